@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_auth::Authenticator;
+use ciqadamq_broker::{Bridges, Connections};
 use ciqadamq_cluster::Cluster;
-use ciqadamq_connection::{Bridges, Connections};
 use ciqadamq_core::{AccessRules, Condition, Health};
 use ciqadamq_gate::GateHandle;
 use ciqadamq_rest::RestHandle;

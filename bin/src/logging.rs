@@ -118,9 +118,11 @@ fn coloured() -> bool {
 
 /// The operator's filter with the chatty libraries turned down.
 fn directives(operator: &str) -> String {
+    // A filter may name the connection plugin by the crate that had its code.
+    let operator = operator.replace("ciqadamq_connection", "ciqadamq_broker");
     let named = |library: &str| operator.split(',').any(|directive| directive.trim().starts_with(library));
     let quiet = CHATTY.iter().filter(|library| !named(library)).map(|library| format!(",{library}=warn"));
-    quiet.fold(operator.to_owned(), |all, one| all + &one)
+    quiet.fold(operator.clone(), |all, one| all + &one)
 }
 
 /// Suppresses records of the engine's crates that would show a secret or that repeat one of our own, and rate-limits
@@ -257,6 +259,7 @@ mod tests {
     #[test]
     fn the_engine_is_quiet_unless_the_operator_names_it() {
         assert!(directives("info").contains("rmqtt=warn"));
+        assert!(directives("ciqadamq_connection=debug").starts_with("ciqadamq_broker=debug,"));
         assert!(!directives("info,rmqtt=debug").contains("rmqtt=warn"));
         assert!(!directives("rmqtt_http_api=info").contains("rmqtt=warn"));
         assert!(EnvFilter::builder().parse(directives("warn,ciqadamq=debug")).is_ok());

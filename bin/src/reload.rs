@@ -46,7 +46,7 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
         policies.accounts = settings::account_policy(&with_quotas);
         policies.delivery.delayed_per_user = with_quotas.limits.delayed_per_user;
     });
-    running.connections.set_trusted_users(settings::account_options(&with_quotas).trusted_users);
+    running.connections.reload(settings::broker(&with_quotas));
     if running.rules.replace(&rules) {
         running.connections.remove_forbidden_subscriptions().await;
     }

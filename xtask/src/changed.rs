@@ -70,7 +70,7 @@ mod tests {
     fn a_change_reaches_dependants_but_not_dependencies() -> anyhow::Result<()> {
         let packages = workspace::packages()?;
         let affected = with_dependants(&packages, &["ciqadamq-consensus"].into());
-        for name in ["ciqadamq-consensus", "ciqadamq-session-log", "ciqadamq-connection", "ciqadamq"] {
+        for name in ["ciqadamq-consensus", "ciqadamq-session-log", "ciqadamq-broker", "ciqadamq"] {
             assert!(affected.contains(name), "{name}");
         }
         assert!(!affected.contains("ciqadamq-core") && !affected.contains("ciqadamq-gate"));

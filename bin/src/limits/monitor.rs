@@ -5,8 +5,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ciqadamq_broker::Connections;
 use ciqadamq_config::{Config, settings};
-use ciqadamq_connection::Connections;
 use ciqadamq_core::{Condition, Health};
 use ciqadamq_resources::memory::{Limits, MemoryLimit};
 use ciqadamq_resources::{Usage, files};

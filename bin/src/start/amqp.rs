@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_amqp::{AmqpConfig, AmqpDeps};
+use ciqadamq_broker::Connections;
 use ciqadamq_config::settings;
-use ciqadamq_connection::Connections;
 use ciqadamq_gate::Gate;
 
 use super::{Node, has_acl};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ciqadamq_backup::protocol::SERVICE;
 use ciqadamq_backup::{BackupDeps, BackupService};
-use ciqadamq_connection::Connections;
+use ciqadamq_broker::Connections;
 
 use super::Node;
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use ciqadamq_broker::{Connections, Membership, Start};
 use ciqadamq_cluster::{Cluster, ClusterDeps, ClusterMetrics, RoutesPart};
 use ciqadamq_config::{official, settings};
-use ciqadamq_connection::Connections;
-use ciqadamq_core::FrameHandler;
 
 use super::Node;
 use crate::lost::Lost;
@@ -18,7 +17,6 @@ impl Node<'_> {
         let Some((config, ports)) = settings::cluster(self.config).zip(self.loopback_ports.take()) else {
             return Ok(None);
         };
-        connections.name_nodes(config.raft.node_grpc_addrs.clone());
         let deps = ClusterDeps {
             peers: self.peers.clone(),
             health: self.health.clone(),
@@ -36,11 +34,7 @@ impl Node<'_> {
     }
 
     /// Waits for the other nodes, and starts rmqtt-cluster-raft.
-    pub(super) async fn join(
-        &self,
-        cluster: &Arc<Cluster>,
-        connections: &Connections,
-    ) -> anyhow::Result<Arc<dyn FrameHandler>> {
+    pub(super) async fn join(&self, cluster: &Arc<Cluster>, broker: &Start) -> anyhow::Result<Membership> {
         cluster.listen(self.config.cluster.grpc_laddr, self.config.cluster.raft_laddr).await?;
         // The session log forms only among nodes of this version, which keeps a mixed cluster out of the routes too.
         cluster
@@ -55,6 +49,6 @@ impl Node<'_> {
             return Err(Lost(format!("{error:#}")).into());
         }
         ciqadamq_cluster::register(&self.scx, cluster.clone()).await.context("ciqadamq-cluster")?;
-        Ok(connections.join_cluster(cluster.take_routing().await).await)
+        Ok(broker.join_cluster(cluster.take_routing().await).await)
     }
 }

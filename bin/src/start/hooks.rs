@@ -1,7 +1,10 @@
 //! Finds the hooks that no plugin handles, so that connections need not fire them for each message.
 
-use ciqadamq_connection::UnusedHooks;
+use ciqadamq_broker::{HookShortcuts, UnusedHooks};
+use ciqadamq_topic_acl::PublishCheck;
 use tracing::info;
+
+use super::Node;
 
 /// The plugins that handle none of the hooks in [`UnusedHooks`], and that cannot start another plugin.
 ///
@@ -29,8 +32,23 @@ const WITHOUT_MESSAGE_HOOKS: &[&str] = &[
     "rmqtt-shared-subscription",
 ];
 
+impl Node<'_> {
+    /// The hooks that a message may skip. Call it when all plugins are registered.
+    pub(super) fn hook_shortcuts(&self, acl: Option<PublishCheck>) -> HookShortcuts {
+        let running = self.scx.plugins.iter().filter(|plugin| plugin.active()).map(|plugin| plugin.key().clone());
+        let mut shortcuts =
+            HookShortcuts { unused: unused(running, self.config.rabbitmq.compatible), publish_check: None };
+        // `ciqadamq-rabbitmq` then restores the topic of each delivery.
+        shortcuts.unused.delivery &= !self.config.rabbitmq.sparkplug;
+        if let Some(acl) = acl.filter(|_| shortcuts.unused.delivery) {
+            shortcuts.publish_check = Some(Box::new(move |principal, publish| acl.admits(principal, publish)));
+        }
+        shortcuts
+    }
+}
+
 /// `rewrites_topics` is `rabbitmq.compatible`, with which `ciqadamq-rabbitmq` handles MessagePublish.
-pub(super) fn unused(running: impl IntoIterator<Item: AsRef<str>>, rewrites_topics: bool) -> UnusedHooks {
+fn unused(running: impl IntoIterator<Item: AsRef<str>>, rewrites_topics: bool) -> UnusedHooks {
     let mut unused = UnusedHooks::default();
     match running.into_iter().find(|name| !WITHOUT_MESSAGE_HOOKS.contains(&name.as_ref())) {
         Some(plugin) => info!(plugin = plugin.as_ref(), "all hooks fire for each message"),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use ciqadamq_connection::Bridges;
+use ciqadamq_broker::Bridges;
 
 use super::Node;
 

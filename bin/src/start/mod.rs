@@ -66,41 +66,40 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     // Everything that can fail to open is opened before anything runs.
     let (mut node, mut gate, old_store) = Node::open(config).await?;
     let reload_failed = crate::reload::failure_gauge(&node.metrics)?;
-    let connections = node.register_connections().await.context("ciqadamq-connection")?;
+    let broker = node.register_connections().await.context("ciqadamq-connection")?;
+    let connections = broker.connections().clone();
     let monitor = monitor::start(config, connections.clone(), node.health.clone(), &node.metrics)?;
     let cluster = node.prepare_cluster(connections.clone())?;
     node.offer_backup(connections.clone());
     // Nodes find each other through the API, and `/ready` says what this one waits for.
     let rest = node.open_api(connections.clone()).await?;
     node.secrets.watch();
-    let frames = if let Some(cluster) = &cluster { Some(node.join(cluster, &connections).await?) } else { None };
-    let plugins = node.register_plugins(&connections).await?;
+    let membership = match &cluster {
+        Some(cluster) => node.join(cluster, &broker).await?,
+        None => broker.alone()?,
+    };
+    let plugins = node.register_plugins(&broker).await?;
     let bridges = Arc::new(connections.bridges());
     #[cfg(feature = "bridge-kafka")]
     node.register_kafka(&bridges).await?;
-    // A node without an AMQP listener may lead too.
-    connections.route_dead_letters_with(Box::new(ciqadamq_amqp::StoredMessages));
     if let Some(gate) = &mut gate {
         node.register_amqp(&connections, gate).await.context("ciqadamq-amqp")?;
     }
-    let running = node.scx.plugins.iter().filter(|plugin| plugin.active()).map(|plugin| plugin.key().clone());
-    let mut unused = hooks::unused(running, config.rabbitmq.compatible);
-    // `ciqadamq-rabbitmq` then restores the topic of each delivery.
-    unused.delivery &= !config.rabbitmq.sparkplug;
-    connections.skip_hooks(unused);
-    if let Some(acl) = plugins.acl.clone().filter(|_| unused.delivery) {
-        connections.allow_without_hook(move |principal, publish| acl.admits(principal, publish));
-    }
+    let from_plugins = ciqadamq_broker::Plugins {
+        admission: plugins.auth.clone().map(|auth| auth as _),
+        filter_cache: plugins.filter_cache,
+        shortcuts: node.hook_shortcuts(plugins.acl),
+        // A node without an AMQP listener may lead too.
+        annex_reader: Some(Box::new(ciqadamq_amqp::StoredMessages)),
+        dropped: plugins.dropped,
+    };
     let restored = async {
         node.users.caught_up().await;
-        connections
-            .restore(plugins.auth.clone().map(|auth| auth as _), old_store)
-            .await
-            .context("restoring sessions")?;
+        broker.restore(membership, plugins.store, from_plugins, old_store).await.context("restoring sessions")?;
         plugins.retained.as_ref().inspect(|keeper| keeper.settle());
-        if let Some((cluster, frames)) = cluster.as_ref().zip(frames) {
+        if let Some(cluster) = &cluster {
             cluster.works().await;
-            cluster.start_forwarding(frames).await;
+            cluster.start_forwarding(connections.frame_handler()).await;
         }
         if !bridges.start().await {
             tracing::warn!("the queue of a bridge does not exist yet; the bridge misses messages until it does");

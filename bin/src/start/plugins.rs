@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use ciqadamq_auth::{AdmissionDeps, Authenticator};
+use ciqadamq_broker::{Connections, Deps, RetainedBy, Start, StoragePlugins, Store};
 use ciqadamq_config::{official, settings};
-use ciqadamq_connection::{ConnectionDeps, Connections, RetainedBy};
-use ciqadamq_core::RetainedQuota;
+use ciqadamq_core::{FilterCache, RetainedQuota};
 use ciqadamq_retain::Keeper;
 use ciqadamq_session_log::ClusterDeps;
 use ciqadamq_topic_acl::PublishCheck;
+use prometheus::IntCounterVec;
 use tracing::warn;
 
 use super::{Node, has_acl};
@@ -20,60 +21,61 @@ pub(super) struct Plugins {
     pub(super) auth: Option<Arc<Authenticator>>,
     pub(super) acl: Option<PublishCheck>,
     pub(super) retained: Option<Arc<Keeper>>,
+    pub(super) store: Store,
+    pub(super) filter_cache: Option<Arc<dyn FilterCache>>,
+    pub(super) dropped: Option<IntCounterVec>,
 }
 
 impl Node<'_> {
     /// Registers the connection plugin, which also starts the session log.
-    pub(super) async fn register_connections(&self) -> anyhow::Result<Arc<Connections>> {
+    pub(super) async fn register_connections(&self) -> anyhow::Result<Start> {
         let cluster = self.config.cluster.enabled.then(|| ClusterDeps {
             peers: self.peers.clone(),
             services: self.internal.clone(),
             users: self.users.clone(),
             directory: self.users.clone(),
         });
-        let deps = ConnectionDeps {
+        let deps = Deps {
             log: self.log.clone(),
             cluster,
             directory: Some(self.users.clone()),
             health: self.health.clone(),
             principals: self.principals.clone(),
+            version: env!("CARGO_PKG_VERSION"),
         };
-        let connections =
-            ciqadamq_connection::register(&self.scx, settings::connection(self.config), deps, &self.metrics).await?;
-        connections.set_ack_without_quorum(self.config.cluster.ack_without_quorum);
-        connections.set_options(settings::connection_options(self.config));
-        connections.set_account_options(settings::account_options(self.config));
-        connections.set_lenient_v311(self.config.rabbitmq.compatible);
-        Ok(connections)
+        Start::register(&self.scx, settings::broker(self.config), deps, &self.metrics).await
     }
 
     /// Registers the remaining plugins. The connection plugin, the APIs and the cluster's plugins are already running.
-    pub(super) async fn register_plugins(&self, connections: &Arc<Connections>) -> anyhow::Result<Plugins> {
+    pub(super) async fn register_plugins(&self, broker: &Start) -> anyhow::Result<Plugins> {
         let (scx, metrics) = (&self.scx, &self.metrics);
         if self.starts("ciqadamq-delivery") {
             ciqadamq_delivery::register_name(scx).await.context("ciqadamq-delivery")?;
         }
+        let mut filter_cache = None;
         if self.starts("ciqadamq-router") {
-            let cache = ciqadamq_router::register_with_cache(scx, metrics).await.context("ciqadamq-router")?;
-            connections.use_filter_cache(cache);
+            filter_cache = Some(ciqadamq_router::register_with_cache(scx, metrics).await.context("ciqadamq-router")?);
         }
         official::register(scx, self.config).await?;
-        connections.adapt_storage_plugins().await;
+        let storage = StoragePlugins::adapt(scx).await;
         if self.starts("ciqadamq-expiry") {
             let cap = NonZeroU32::new(self.config.mqtt.message_expiry_secs).unwrap_or(NonZeroU32::MIN);
             ciqadamq_expiry::register_for_connections(scx, cap).await.context("ciqadamq-expiry")?;
         }
-        let quota = self.register_store(connections).await.context("ciqadamq-session-store")?;
+        let store =
+            broker.register_store(storage, self.retained_by(), metrics).await.context("ciqadamq-session-store")?;
+        let mut dropped = None;
         if self.starts("ciqadamq-metrics") {
-            let dropped = ciqadamq_metrics::register_counting(scx, metrics).await.context("ciqadamq-metrics")?;
-            connections.count_dropped_in(dropped);
+            dropped = Some(ciqadamq_metrics::register_counting(scx, metrics).await.context("ciqadamq-metrics")?);
         }
         if self.starts("ciqadamq-user-store") {
             ciqadamq_user_store::register(scx, &self.users).await.context("ciqadamq-user-store")?;
         }
         let retained = self.register_retain().await?;
-        let acl = self.register_acl(quota.or_else(|| retained.clone().map(|keeper| keeper as _))).await?;
-        Ok(Plugins { auth: self.register_admission(connections).await.context("ciqadamq-auth")?, acl, retained })
+        let acl =
+            self.register_acl(store.retained_quota().or_else(|| retained.clone().map(|keeper| keeper as _))).await?;
+        let auth = self.register_admission(broker.connections()).await.context("ciqadamq-auth")?;
+        Ok(Plugins { auth, acl, retained, store, filter_cache, dropped })
     }
 
     /// Whether the session log keeps the Retained Messages.
@@ -81,14 +83,13 @@ impl Node<'_> {
         self.config.keeps_sessions() && !self.config.plugins.starts("rmqtt-retainer", false)
     }
 
-    async fn register_store(&self, connections: &Connections) -> anyhow::Result<Option<Arc<dyn RetainedQuota>>> {
-        let retained_by = match (self.logs_retained(), self.starts("ciqadamq-retain")) {
-            _ if !self.config.keeps_sessions() => return Ok(None),
+    /// `None` if sessions are not kept.
+    fn retained_by(&self) -> Option<RetainedBy> {
+        self.config.keeps_sessions().then(|| match (self.logs_retained(), self.starts("ciqadamq-retain")) {
             (false, _) => RetainedBy::Plugin,
             (true, false) => RetainedBy::Log,
             (true, true) => RetainedBy::LogWithOwners,
-        };
-        connections.register_store(retained_by, &self.metrics).await
+        })
     }
 
     /// `None` if the built-in users are not in use.

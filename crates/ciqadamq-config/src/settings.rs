@@ -1,6 +1,7 @@
 //! Translates the configuration into the settings of our plugins.
 
 mod auth_http;
+mod broker;
 mod cluster;
 mod listener;
 mod pepper;
@@ -16,8 +17,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashParams, LoginOptions};
-use ciqadamq_connection::ConnectionOptions;
-use ciqadamq_connection::{AccountOptions, ConnectionConfig};
 use ciqadamq_core::{AccessRules, LoopbackUsers, Rate, Secret, SecretSource as _, file_text};
 use ciqadamq_gate::{GateConfig, GateListener, ProxyProtocol, Transport, tls_config};
 use ciqadamq_peers::PeersConfig;
@@ -31,6 +30,7 @@ use rmqtt::codec::types::QoS;
 
 pub use auth_http::auth_http;
 pub(crate) use auth_http::auth_http_problem;
+pub use broker::broker;
 pub use cluster::cluster;
 pub use pepper::add_pepper_file;
 
@@ -108,25 +108,6 @@ pub fn has_acl(config: &Config) -> bool {
     config.acl.enabled && !config.auth.disabled && starts("ciqadamq-auth") && starts("ciqadamq-topic-acl")
 }
 
-/// Which users the connection plugin trusts, and how fast the others may cause work.
-pub fn account_options(config: &Config) -> AccountOptions {
-    let mut options = AccountOptions::default();
-    options.trusted_users = config.limits.trusted_users.iter().cloned().collect();
-    options.has_acl = has_acl(config);
-    options.trusts_amqp_logins = config.rabbitmq.trust_amqp_logins;
-    options.messages_per_sec = if options.has_acl { config.limits.publish_messages_per_sec } else { 0 };
-    options
-}
-
-/// The further settings of the connection plugin.
-pub fn connection_options(config: &Config) -> ConnectionOptions {
-    let mut options = ConnectionOptions::default();
-    options.delay_secs_max = config.limits.max_delay_secs;
-    options.keep_alive_secs_max = config.mqtt.max_keepalive_secs;
-    options.server_topic_aliases = config.mqtt.server_topic_aliases;
-    options
-}
-
 /// The rules of the ACL.
 pub fn access_rules(config: &Config) -> anyhow::Result<AccessRules> {
     let acl = &config.acl;
@@ -173,32 +154,11 @@ pub fn loopback_users(config: &Config) -> LoopbackUsers {
     LoopbackUsers::new(config.rabbitmq.loopback_users.clone())
 }
 
-/// The limits and behaviour of MQTT connections.
-pub fn connection(config: &Config) -> ConnectionConfig {
-    let mqtt = &config.mqtt;
-    // The gate binds the listeners, so the address here is only a label.
-    let listener = listener::listener(mqtt, "mqtt", mqtt.tcp_addr.unwrap_or(([0, 0, 0, 0], 0).into()));
-    ConnectionConfig {
-        listener: Arc::new(listener.max_topic_aliases(mqtt.max_topic_aliases)),
-        queue_bytes_max: mqtt.max_mqueue_bytes as usize,
-        connections_max: mqtt.max_connections,
-        sessions_per_user: config.limits.sessions_per_user,
-        stall_timeout: Duration::from_secs(config.limits.lag_secs.into()),
-        allow_control_characters: mqtt.allow_control_characters,
-        one_copy_per_session: config.rabbitmq.compatible,
-        reuse_offline_client_ids: config.rabbitmq.compatible,
-        // The first two handle the hook, and the third can start them later.
-        fires_offline_message: ["rmqtt-session-storage", "rmqtt-web-hook", "rmqtt-http-api"]
-            .iter()
-            .any(|name| config.plugins.starts(name, false)),
-    }
-}
-
 /// The session log. It is in memory and has no quota if sessions are not kept.
 pub fn session_log(config: &Config) -> LogConfig {
     let (mqtt, is_kept) = (&config.mqtt, config.keeps_sessions());
     let limits = ciqadamq_session_state::Limits {
-        queue_messages: connection(config).listener.max_mqueue_len.try_into().unwrap_or(u32::MAX),
+        queue_messages: broker(config).listener.max_mqueue_len.try_into().unwrap_or(u32::MAX),
         queue_bytes: mqtt.max_mqueue_bytes.into(),
         store_messages: if is_kept { mqtt.msg_max_msgs } else { 0 },
         store_bytes: if is_kept { mqtt.msg_max_bytes } else { 0 },

@@ -1,7 +1,9 @@
 //! The plugin's settings.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ciqadamq_broker::Settings;
 use rmqtt::types::ListenerConfig;
 
 /// Limits of connections and sessions.
@@ -35,7 +37,7 @@ pub struct ConnectionConfig {
 pub struct ConnectionOptions {
     /// The longest delay of the delayed messages of users other than superusers, in seconds. 0 means no limit.
     pub delay_secs_max: u32,
-    /// The longest Keep Alive in seconds. 0 means no limit. See [`ciqadamq_protocol::Connection::limit_keep_alive`].
+    /// The longest Keep Alive in seconds. 0 means no limit.
     pub keep_alive_secs_max: u16,
     /// The most Topic Aliases that the broker sends to one client.
     pub server_topic_aliases: u16,
@@ -52,4 +54,58 @@ pub struct UnusedHooks {
     pub publish: bool,
     /// OfflineInflightMessages, and the message in MessageDropped. That hook still fires, but may get an empty message.
     pub undelivered: bool,
+}
+
+/// The settings for [`crate::Connections::set_account_options`].
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct AccountOptions {
+    /// The user names that belong to the backend although they are not superusers.
+    pub trusted_users: BTreeSet<String>,
+    /// Whether an ACL restricts AMQP clients. Without one, each of them may delete every queue.
+    pub has_acl: bool,
+    /// The publish rate that the copies of a user's messages count against. 0 means no limit.
+    pub messages_per_sec: u32,
+    /// Whether an AMQP login that may declare durable queues is trusted. Otherwise it must be able to configure every queue.
+    pub trusts_amqp_logins: bool,
+}
+
+/// The place where Retained Messages are kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RetainedBy {
+    /// Another plugin keeps them, or they are disabled.
+    Plugin,
+    /// The session log.
+    Log,
+    /// The session log, which also limits them per user and clears those of deleted users.
+    LogWithOwners,
+}
+
+impl ConnectionConfig {
+    /// The broker's settings before any setter is called.
+    pub(crate) fn into_settings(self) -> Settings {
+        Settings {
+            listener: self.listener,
+            queue_bytes_max: self.queue_bytes_max,
+            connections_max: self.connections_max,
+            sessions_per_user: self.sessions_per_user,
+            stall_timeout: self.stall_timeout,
+            allow_control_characters: self.allow_control_characters,
+            one_copy_per_session: self.one_copy_per_session,
+            reuse_offline_client_ids: self.reuse_offline_client_ids,
+            fires_offline_message: self.fires_offline_message,
+            malformed_reason: cfg!(feature = "compat").then_some(ciqadamq_core::MALFORMED),
+            ..Settings::default()
+        }
+    }
+}
+
+impl RetainedBy {
+    pub(crate) fn for_broker(self) -> ciqadamq_broker::RetainedBy {
+        match self {
+            Self::Plugin => ciqadamq_broker::RetainedBy::Plugin,
+            Self::Log => ciqadamq_broker::RetainedBy::Log,
+            Self::LogWithOwners => ciqadamq_broker::RetainedBy::LogWithOwners,
+        }
+    }
 }

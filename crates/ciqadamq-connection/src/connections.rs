@@ -1,14 +1,14 @@
-//! The plugin's life cycle: it starts, gets its cluster and store, restores the sessions, serves clients, and drains.
+//! The released setters and steps of the start, in terms of the broker's settings and its typed start.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use async_trait::async_trait;
+use anyhow::Context as _;
+use ciqadamq_broker::{Deps, HookShortcuts, Membership, Plugins, PublishCheck, Settings, Start, StoragePlugins, Store};
 use ciqadamq_core::{
-    Admission, AnnexReader, FilterCache, Forwarding, FrameHandler, Health, OperationError, Principal, Principals,
-    QueueConnector, RetainedQuota, UserDirectory,
+    Admission, AnnexReader, FilterCache, Forwarding, FrameHandler, Health, Principal, Principals, QueueConnector,
+    RetainedQuota, UserDirectory,
 };
 use ciqadamq_gate::{Gate, GateHandle, Handler};
 use ciqadamq_session_log::{ClusterDeps, SessionLog};
@@ -16,41 +16,12 @@ use ciqadamq_session_store::migration::OldStore;
 use parking_lot::Mutex;
 use prometheus::{IntCounterVec, Registry};
 use rmqtt::Result;
-use rmqtt::router::DefaultRouter;
+use rmqtt::context::ServerContext;
 use rmqtt::types::Publish;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
-use tracing::{error, info, warn};
+use tracing::error;
 
-use crate::access::owners::ChangedUsers;
-use crate::amqp::Connector;
-use crate::broker::{Broker, BrokerDeps, Restored};
-use crate::cluster::Cluster;
-use crate::cluster::calls::{self, Calls};
-use crate::cluster::handover::HandoverService;
-use crate::cluster::surveys::{self, Surveys};
-use crate::delivery::shedding::{self, Scope};
-use crate::delivery::turns;
-use crate::engine::adapter::Adapter;
-use crate::engine::adapter::router::AllRoutes;
-use crate::engine::client_events::{self, ClientEvents};
-use crate::engine::dollar_levels::{self, EscapingRouter};
-use crate::engine::plugin_acl;
-use crate::engine::session_hooks::Reports;
-use crate::engine::stream_hooks;
-use crate::env::Env;
-use crate::monitor;
-use crate::mqtt;
-use crate::publish::retention::{RetainedBy, Retention};
-use crate::replica::Replica;
-use crate::send_sync::impl_send_sync;
-use crate::sessions::Sessions;
-use crate::sessions::close::Close;
-use crate::sessions::maintenance::{LogWatch, Maintenance};
-use crate::store;
-use crate::store::import::{Importer, Rebuilt};
-
-const DRAIN_POLL: Duration = Duration::from_millis(10);
+use crate::bridges::Bridges;
+use crate::config::{AccountOptions, ConnectionConfig, ConnectionOptions, RetainedBy, UnusedHooks};
 
 /// What the plugin works with.
 pub struct ConnectionDeps {
@@ -68,122 +39,150 @@ pub struct ConnectionDeps {
 
 /// The connections and sessions of this node.
 pub struct Connections {
-    env: Arc<Env>,
-    sessions: Arc<Sessions>,
-    calls: Arc<Calls>,
-    surveys: Arc<Surveys>,
-    events: Arc<ClientEvents>,
-    log_watch: Arc<LogWatch>,
-    rebuilt: Arc<Rebuilt>,
-    /// `None` once [`Self::restore`] has taken it.
-    setup: Mutex<Option<Setup>>,
-    restored: Restored,
-    tasks: Mutex<JoinSet<()>>,
+    pub(crate) broker: Arc<ciqadamq_broker::Connections>,
+    scx: ServerContext,
+    settings: Mutex<Settings>,
+    account_options: Once,
+    shortcuts: Mutex<Shortcuts>,
+    /// `None` once [`Self::restore`] has taken it. The lock is held for the whole of a step.
+    steps: tokio::sync::Mutex<Option<Steps>>,
 }
 
-impl_send_sync!(Connections: env, sessions, calls, surveys, events, log_watch, rebuilt, setup, restored, tasks);
-
-/// What start-up collects for the [`Broker`]. Nothing else reads it.
-struct Setup {
-    is_clustered: bool,
-    cluster: Option<Arc<Cluster>>,
-    retention: Option<Arc<Retention>>,
-    directory: Option<Arc<dyn UserDirectory>>,
-    changed_users: Arc<ChangedUsers>,
-    health: Arc<Health>,
+/// The results of the steps so far.
+struct Steps {
+    start: Start,
+    membership: Option<Membership>,
+    store: Option<Store>,
 }
 
-/// Receives the frames that other nodes send.
-struct Frames(Restored);
+/// These only save time, so a call that comes too late to set one changes no result.
+#[derive(Default)]
+struct Shortcuts {
+    unused: Option<ciqadamq_broker::UnusedHooks>,
+    publish_check: Option<PublishCheck>,
+    filter_cache: Option<Arc<dyn FilterCache>>,
+}
+
+/// Registers and starts the plugin, which replaces rmqtt's session table.
+///
+/// Register the other plugins next, then call [`Connections::restore`] and [`Connections::serve`].
+#[deprecated(note = "the plugin's start is internal and this function gets no new settings; run the ciqadamq program")]
+pub async fn register(
+    scx: &ServerContext,
+    config: ConnectionConfig,
+    deps: ConnectionDeps,
+    registry: &Registry,
+) -> Result<Arc<Connections>> {
+    let ConnectionDeps { log, cluster, directory, health, principals } = deps;
+    let deps = Deps { log, cluster, directory, health, principals, version: env!("CARGO_PKG_VERSION") };
+    let settings = config.into_settings();
+    let start = Start::register(scx, settings.clone(), deps, registry).await?;
+    Ok(Arc::new(Connections {
+        broker: start.connections().clone(),
+        scx: scx.clone(),
+        settings: Mutex::new(settings),
+        account_options: Once::new(),
+        shortcuts: Mutex::default(),
+        steps: Some(Steps { start, membership: None, store: None }).into(),
+    }))
+}
 
 impl Connections {
     /// Lets a node without a lease acknowledge the QoS 1 and 2 messages that need no log entry. Off by default.
     ///
     /// Such a message misses the subscribers that the node has not heard of.
     pub fn set_ack_without_quorum(&self, is_allowed: bool) {
-        self.sessions.replica().set_ack_without_quorum(is_allowed);
+        self.change(|settings| settings.acks_without_quorum = is_allowed);
     }
 
     /// Adds the dropped messages of streams to these counters, by the label `reason`. No hook fires for them.
     pub fn count_dropped_in(&self, counters: IntCounterVec) {
-        self.env.metrics().dropped.get_or_init(|| counters);
+        self.broker.count_dropped_in(counters);
     }
 
     /// Accepts in MQTT 3.1.1 the reserved flags that RabbitMQ ignores, such as a Will QoS without a Will. Off by default.
     pub fn set_lenient_v311(&self, is_lenient: bool) {
-        self.env.set_lenient_v311(is_lenient);
+        self.change(|settings| settings.is_v311_lenient = is_lenient);
     }
 
     /// Replaces the further settings. They apply to later logins and messages.
-    pub fn set_options(&self, options: crate::ConnectionOptions) {
-        self.env.set_options(options);
+    pub fn set_options(&self, options: ConnectionOptions) {
+        self.change(|settings| {
+            settings.delay_secs_max = options.delay_secs_max;
+            settings.keep_alive_secs_max = options.keep_alive_secs_max;
+            settings.server_topic_aliases = options.server_topic_aliases;
+        });
     }
 
     /// Sets which users are trusted, and how much work the messages of other users may cause. Later calls have no
     /// effect.
-    pub fn set_account_options(&self, options: crate::AccountOptions) {
-        self.env.accounts().set_options(options);
+    pub fn set_account_options(&self, options: AccountOptions) {
+        self.account_options.call_once(|| {
+            self.change(|settings| {
+                settings.trusted_users = options.trusted_users;
+                settings.has_acl = options.has_acl;
+                settings.messages_per_sec = options.messages_per_sec;
+                settings.trusts_amqp_logins = options.trusts_amqp_logins;
+            });
+        });
     }
 
-    /// Replaces [`crate::AccountOptions::trusted_users`], and closes the connections that gain or lose trust as a
+    /// Replaces [`AccountOptions::trusted_users`], and closes the connections that gain or lose trust as a
     /// result.
     pub fn set_trusted_users(&self, names: BTreeSet<String>) {
-        let accounts = self.env.accounts();
-        accounts.set_trusted_users(names);
-        self.sessions.table().all().for_each(|session| accounts.close_if_trust_changed(&session));
+        self.change(|settings| settings.trusted_users = names);
     }
 
     /// Lets this node, while it leads, route the dead letters whose content matters. Call it once, on every node.
     pub fn route_dead_letters_with(&self, reader: Box<dyn AnnexReader<Publish>>) {
-        let reader = self.env.set_annex_reader(reader);
-        self.tasks.lock().spawn(crate::amqp::resolve_referrals(self.restored.clone(), reader));
+        self.broker.route_dead_letters_with(reader);
     }
 
-    /// Skips these hooks, which must have no handler now or later. Without this call, every hook fires. Later calls
-    /// have no effect.
-    pub fn skip_hooks(&self, unused: crate::UnusedHooks) {
-        self.env.set_unused_hooks(unused);
+    /// Skips these hooks, which must have no handler now or later. Without this call, every hook fires. Only the first
+    /// call before [`Self::restore`] has an effect.
+    pub fn skip_hooks(&self, unused: UnusedHooks) {
+        let UnusedHooks { delivery, publish, undelivered } = unused;
+        self.shortcuts.lock().unused.get_or_insert(ciqadamq_broker::UnusedHooks { delivery, publish, undelivered });
     }
 
-    /// Skips MessagePublishCheckAcl for the messages that `admits` allows. Later calls have no effect.
+    /// Skips MessagePublishCheckAcl for the messages that `admits` allows. Only the first call before
+    /// [`Self::restore`] has an effect.
     ///
     /// Use it only if every handler of that hook, now and later, would allow those messages too.
     pub fn allow_without_hook(&self, admits: impl Fn(&Principal, &Publish) -> bool + Send + Sync + 'static) {
-        self.env.set_publish_check(Box::new(admits));
+        self.shortcuts.lock().publish_check.get_or_insert(Box::new(admits));
     }
 
-    /// Makes routing ask this cache of rmqtt's current router before the router itself. Later calls have no effect.
+    /// Makes routing ask this cache of rmqtt's current router before the router itself. Only the first call before
+    /// [`Self::restore`] has an effect.
     pub fn use_filter_cache(&self, cache: Arc<dyn FilterCache>) {
-        self.env.set_filter_cache(cache);
+        self.shortcuts.lock().filter_cache.get_or_insert(cache);
     }
 
     /// Lets rmqtt-retainer and rmqtt-message-storage keep topics such as `a/$b`, which they cannot parse.
     ///
     /// Call it after they have started, and before [`Self::register_store`] or a plugin that wraps their stores.
     pub async fn adapt_storage_plugins(&self) {
-        dollar_levels::wrap_stores(self.env.scx()).await;
+        StoragePlugins::adapt(&self.scx).await;
     }
 
     /// Sets the node names that plugins see, each `ID@HOST:PORT`. rmqtt-cluster-raft may know only the addresses of
     /// loopback tunnels.
     pub fn name_nodes(&self, names: Vec<String>) {
-        self.env.set_node_names(names);
+        self.change(|settings| settings.node_names = names);
     }
 
     /// Takes the session table back from rmqtt-cluster-raft, which has just started, and begins to use the other nodes.
     ///
     /// A node of a cluster calls this once, before [`Self::restore`].
     pub async fn join_cluster(&self, forwarding: Arc<dyn Forwarding>) -> Arc<dyn FrameHandler> {
-        let mut table = self.env.scx().extends.shared_mut().await;
-        match self.setup.lock().as_mut() {
-            Some(setup) => {
-                let engine_table = std::mem::replace(&mut *table, Box::new(self.adapter()));
-                let join = || Arc::new(Cluster::joined(self.env.clone(), forwarding, engine_table));
-                *table = Box::new(self.adapter_for(setup.cluster.get_or_insert_with(join).clone()));
+        match self.steps.lock().await.as_mut() {
+            Some(Steps { start, membership: membership @ None, .. }) => {
+                *membership = Some(start.join_cluster(forwarding).await)
             }
-            None => error!("this node cannot join a cluster: call join_cluster before restore"),
+            _ => error!("this node cannot join a cluster: call join_cluster once, before restore"),
         }
-        Arc::new(Frames(self.restored.clone()))
+        self.broker.frame_handler()
     }
 
     /// Registers and starts `ciqadamq-session-store`. Returns the per-user limit for the ACL, if owners are tracked.
@@ -194,15 +193,11 @@ impl Connections {
         retained_by: RetainedBy,
         registry: &Registry,
     ) -> Result<Option<Arc<dyn RetainedQuota>>> {
-        let retention = {
-            let mut setup = self.setup.lock();
-            let setup = setup.as_mut().context("call register_store before restore")?;
-            let build = || Arc::new(Retention::new(retained_by, self.sessions.clone(), setup.directory.clone()));
-            setup.retention.get_or_insert_with(build).clone()
-        };
-        self.log_watch.report_store_plugin();
-        store::register(&self.env, &self.sessions, &retention, registry).await?;
-        Ok(retention.tracks_retained().then_some(retention as _))
+        let mut steps = self.steps.lock().await;
+        let steps = steps.as_mut().context("call register_store before restore")?;
+        let store =
+            steps.start.register_store(StoragePlugins::unchanged(), Some(retained_by.for_broker()), registry).await?;
+        Ok(steps.store.insert(store).retained_quota())
     }
 
     /// Fires BeforeStartup, imports `old`, ends revoked sessions and starts the timers. Call it once, after the user
@@ -211,52 +206,41 @@ impl Connections {
     ///
     /// `admission` decides who owns a session. With `None`, any accepted login may take any session.
     pub async fn restore(&self, admission: Option<Arc<dyn Admission>>, old: Option<OldStore>) -> Result<()> {
-        let setup = self.setup.lock().take().context("call restore only once")?;
-        let replica = self.sessions.replica();
-        let affinity = turns::affinity(self.env.scx());
-        replica.log.change_policies(|policies| policies.delivery.affinity = affinity);
-        let importer = Importer::new(self.env.clone(), replica.clone(), setup.health.clone());
-        let broker = self.build(setup, admission).await?;
-        plugin_acl::add_hooks(&self.env).await;
-        self.events.add_hooks().await;
-        replica.log.joined().await;
-        self.env.scx().extends.hook_mgr().before_startup().await;
-        importer.import(old, &self.rebuilt, broker.parked()).await?;
-        broker.owners().check_all_owners().await;
-        let (sessions, messages) = replica.read(|state| (state.session_count(), state.usage().messages));
-        info!(sessions, messages, "sessions restored");
-        self.restored.set(broker.clone());
-        replica.log.enable_expiry();
-        self.spawn_tasks(&broker);
-        Ok(())
+        let Steps { start, membership, store } = self.steps.lock().await.take().context("call restore only once")?;
+        let membership = membership.map_or_else(|| start.alone(), Ok)?;
+        let store = match store {
+            Some(store) => store,
+            None => start.register_store(StoragePlugins::unchanged(), None, &Registry::new()).await?,
+        };
+        let Shortcuts { unused, publish_check, filter_cache } = std::mem::take(&mut *self.shortcuts.lock());
+        let shortcuts = HookShortcuts { unused: unused.unwrap_or_default(), publish_check };
+        let plugins = Plugins { admission, filter_cache, shortcuts, annex_reader: None, dropped: None };
+        start.restore(membership, store, plugins, old).await
     }
 
     /// Serves the clients of the gate's listeners. A client that comes before [`Self::restore`] is done waits up to 30 s.
-    pub fn serve(&self, mut gate: Gate) -> GateHandle {
-        let closed = self.env.metrics().closed_before_connect.clone();
-        gate.on_tcp_closed(Arc::new(move |reason: &str| closed.with_label_values(&[reason]).inc()));
-        gate.serve_with(self.handler())
+    pub fn serve(&self, gate: Gate) -> GateHandle {
+        self.broker.serve(gate)
     }
 
     /// The handler that [`Self::serve`] gives to the gate. Call it within a tokio runtime.
     pub fn handler(&self) -> Handler {
-        let restored = self.restored.clone();
-        Arc::new(move |accepted| mqtt::spawn(restored.clone(), accepted))
+        self.broker.handler()
     }
 
     /// The number of this node's connections that have a session.
     pub fn count(&self) -> usize {
-        self.sessions.table().len()
+        self.broker.count()
     }
 
     /// Gives sessions to the clients of the plugin that speaks AMQP.
     pub fn queue_connector(&self) -> Arc<dyn QueueConnector<Publish>> {
-        Arc::new(Connector(self.restored.clone()))
+        self.broker.queue_connector()
     }
 
     /// Gives queues and publishers to the plugins that bridge to other systems. Call it once.
-    pub fn bridges(&self) -> crate::Bridges {
-        crate::Bridges::new(self.restored.clone())
+    pub fn bridges(&self) -> Bridges {
+        Bridges(self.broker.bridges())
     }
 
     /// Closes the connections that hold the most in their queues and buffers, with DISCONNECT 0x97 in MQTT 5, and returns
@@ -265,22 +249,12 @@ impl Connections {
     /// It stops once they free `excess_bytes`, or the others hold at most `kept_bytes`. Stored messages stay. Output
     /// counts only if its connection makes no progress.
     pub fn shed_queues(&self, excess_bytes: usize, kept_bytes: usize) -> usize {
-        shedding::shed(&self.env, self.sessions.table().all(), Scope::All, excess_bytes, kept_bytes)
+        self.broker.shed_queues(excess_bytes, kept_bytes)
     }
 
     /// The memory in the connections' buffers, including the kernel's send queues of the sockets that are full.
     pub fn buffered_bytes(&self) -> usize {
-        self.env.memory().buffered_bytes()
-    }
-
-    /// The part of [`Self::buffered_bytes`] that waits to be sent.
-    pub fn output_bytes(&self) -> usize {
-        self.env.memory().output_bytes()
-    }
-
-    /// Whether a message waits because of [`Self::limit_buffers`].
-    pub fn has_waiting_receivers(&self) -> bool {
-        self.env.memory().has_waiting_receivers()
+        self.broker.buffered_bytes()
     }
 
     /// Makes messages above 16 KiB wait for their turn, so that the output stays within `bytes_max`. If a message waits,
@@ -288,8 +262,7 @@ impl Connections {
     ///
     /// After the first call, repeat it at least once a second, because only this call resumes the waiting messages.
     pub fn limit_buffers(&self, bytes_max: usize) -> usize {
-        let Some(excess_bytes) = self.env.memory().limit_buffers(bytes_max) else { return 0 };
-        shedding::shed(&self.env, self.sessions.table().all(), Scope::Output, excess_bytes, 0)
+        self.broker.limit_buffers(bytes_max)
     }
 
     /// While the alarm is on, pauses the messages of this node's clients and refuses those of the API. Logins and
@@ -297,168 +270,25 @@ impl Connections {
     ///
     /// After the first call, repeat it at least once a second, because only this call resumes the paused clients.
     pub fn set_memory_alarm(&self, has_alarm: bool) {
-        self.env.memory().set_alarm(has_alarm);
+        self.broker.set_memory_alarm(has_alarm);
+    }
+
+    /// Removes the subscriptions and bindings that the ACL forbids, from the sessions of this node and of nodes that
+    /// are down. A connection is closed if its subscriptions cannot be removed.
+    pub async fn remove_forbidden_subscriptions(&self) {
+        self.broker.remove_forbidden_subscriptions().await;
     }
 
     /// Refuses new clients and closes every connection, with DISCONNECT 0x8B in MQTT 5. Persistent sessions stay.
     ///
     /// Returns `false` if some connections are still open after `limit`.
     pub async fn drain(&self, limit: Duration) -> bool {
-        self.sessions.begin_drain();
-        let all_closed = async {
-            self.sessions.close_in_batches().await;
-            while self.env.scx().connections.count() > 0 {
-                sleep(DRAIN_POLL).await;
-            }
-            // If this fails, the other nodes or the next start detach the connections and publish their Wills.
-            drop(self.sessions.replica().catch_up().await);
-            let Ok(broker) = self.started() else { return };
-            broker.parked().release_parked();
-            if let Some(forwarding) = broker.cluster().forwarding() {
-                forwarding.flush().await;
-            }
-            broker.subscriptions().rewrites().finish().await;
-        };
-        let is_drained = timeout(limit, all_closed).await.is_ok();
-        // The time limit may have passed before the last batch of connections was asked to close.
-        self.sessions.table().all().for_each(|session| session.mailbox.request_close(Close::shutting_down()));
-        self.tasks.lock().abort_all();
-        is_drained
+        self.broker.drain(limit).await
     }
 
-    /// Builds the parts that need no other plugin, and starts the log.
-    pub(crate) async fn start(env: Arc<Env>, deps: ConnectionDeps) -> Result<Self> {
-        let ConnectionDeps { log, cluster, directory, health, principals } = deps;
-        let replica = Arc::new(Replica::new(log.clone(), env.metrics().clone(), env.config().fires_offline_message));
-        let sessions = Arc::new(Sessions::new(env.clone(), replica.clone(), principals).await);
-        let restored = Restored::default();
-        let peers = cluster.as_ref().map(|cluster| cluster.peers.clone());
-        let calls = Arc::new(Calls::new(env.clone(), sessions.clone(), peers.clone(), restored.clone()));
-        let events = Arc::new(ClientEvents::new(env.clone(), sessions.clone(), peers.clone()));
-        let surveys = Arc::new(Surveys::new(env.clone(), sessions.clone(), peers));
-        let log_watch = Arc::new(LogWatch::new(sessions.clone(), health.clone()));
-        let changed_users = Arc::new(ChangedUsers::default());
-        if let Some(directory) = &directory {
-            directory.observe(changed_users.clone());
-        }
-        if let Some(cluster) = &cluster {
-            cluster.services.offer(calls::SERVICE, calls.clone());
-            cluster.services.offer(surveys::SERVICE, surveys.clone());
-            let handover = HandoverService::new(events.clone(), restored.clone());
-            cluster.services.offer(client_events::SERVICE, Arc::new(handover));
-        }
-        let setup =
-            Setup { is_clustered: cluster.is_some(), cluster: None, retention: None, directory, changed_users, health };
-        log.start(replica, cluster).await?;
-        let mut tasks = JoinSet::new();
-        tasks.spawn(log_watch.clone().watch_log());
-        Ok(Self {
-            env,
-            sessions,
-            calls,
-            surveys,
-            events,
-            log_watch,
-            rebuilt: Arc::new(Rebuilt::new()),
-            setup: Mutex::new(Some(setup)),
-            restored,
-            tasks: Mutex::new(tasks),
-        })
-    }
-
-    /// The session table of a node that has not joined a cluster.
-    pub(crate) fn adapter(&self) -> Adapter {
-        self.adapter_for(Arc::new(Cluster::single(self.env.clone())))
-    }
-
-    /// Returns the broker, or an error while the node starts. The API opens before the sessions are restored.
-    pub(crate) fn started(&self) -> std::result::Result<&Broker, OperationError> {
-        self.restored.get().map(Arc::as_ref)
-    }
-
-    pub(crate) fn env(&self) -> &Env {
-        &self.env
-    }
-
-    pub(crate) fn sessions(&self) -> &Sessions {
-        &self.sessions
-    }
-
-    pub(crate) fn calls(&self) -> &Calls {
-        &self.calls
-    }
-
-    pub(crate) fn surveys(&self) -> &Surveys {
-        &self.surveys
-    }
-
-    fn adapter_for(&self, cluster: Arc<Cluster>) -> Adapter {
-        Adapter::new(
-            self.env.clone(),
-            self.sessions.clone(),
-            self.calls.clone(),
-            self.rebuilt.clone(),
-            self.restored.clone(),
-            cluster,
-        )
-    }
-
-    /// Builds the broker around the router that the plugins have installed, and gives rmqtt [`AllRoutes`] in its place.
-    async fn build(&self, setup: Setup, admission: Option<Arc<dyn Admission>>) -> Result<Arc<Broker>> {
-        let Setup { is_clustered, cluster, retention, directory, changed_users, .. } = setup;
-        ensure!(cluster.is_some() || !is_clustered, "in a cluster, call join_cluster before restore");
-        let cluster = cluster.unwrap_or_else(|| Arc::new(Cluster::single(self.env.clone())));
-        let retention = retention
-            .unwrap_or_else(|| Arc::new(Retention::new(RetainedBy::Plugin, self.sessions.clone(), directory.clone())));
-        let mut router = self.env.scx().extends.router_mut().await;
-        let broker = Arc::new(Broker::new(BrokerDeps {
-            env: self.env.clone(),
-            sessions: self.sessions.clone(),
-            cluster,
-            retention,
-            router: Arc::new(EscapingRouter(std::mem::replace(&mut *router, Box::new(DefaultRouter::new(None))))),
-            admission,
-            directory,
-            changed_users,
-            events: self.events.clone(),
-            surveys: self.surveys.clone(),
-        }));
-        *router = Box::new(AllRoutes::new(broker.clone(), self.calls.clone()));
-        Ok(broker)
-    }
-
-    fn spawn_tasks(&self, broker: &Broker) {
-        let maintenance = Arc::new(Maintenance::new(
-            self.env.clone(),
-            self.sessions.clone(),
-            broker.dispatcher().clone(),
-            broker.parked().clone(),
-        ));
-        let mut tasks = self.tasks.lock();
-        tasks.spawn(self.sessions.replica().clone().send_deferred());
-        tasks.spawn(Reports::new(self.env.clone(), self.sessions.clone()).fire_reports());
-        tasks.spawn(stream_hooks::fire_offline_hooks(self.env.clone(), self.sessions.clone()));
-        tasks.spawn(broker.subscriptions().rewrites().clone().run());
-        tasks.spawn(broker.delays().clone().run());
-        tasks.spawn(broker.wills().clone().publish_due_wills());
-        tasks.spawn(broker.dispatcher().clone().deliver_published());
-        tasks.spawn(broker.owners().clone().follow_users());
-        tasks.spawn(self.events.clone().sweep());
-        tasks.spawn(self.surveys.timeline().clone().record());
-        tasks.spawn(monitor::watch_backlogs(self.env.clone(), self.sessions.replica().clone()));
-        tasks.spawn(maintenance.clone().beat());
-        tasks.spawn(maintenance.clone().pace_losses());
-        tasks.spawn(maintenance.clone().sweep_mailboxes());
-        tasks.spawn(maintenance.update_gauges());
-    }
-}
-
-#[async_trait]
-impl FrameHandler for Frames {
-    async fn handle(&self, frame: &[u8]) {
-        match self.0.wait().await {
-            Ok(broker) => broker.dispatcher().receive(frame).await,
-            Err(_) => warn!("message from another node dropped: the sessions are not restored yet"),
-        }
+    fn change(&self, edit: impl FnOnce(&mut Settings)) {
+        let mut settings = self.settings.lock();
+        edit(&mut settings);
+        self.broker.reload(settings.clone());
     }
 }

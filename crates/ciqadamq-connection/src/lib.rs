@@ -1,50 +1,17 @@
-//! Runs MQTT and AMQP client connections on top of the session log.
+//! The released Rust API of the plugin `ciqadamq-connection`. Each call is forwarded to the internal crate
+//! `ciqadamq-broker`, and new settings appear only there.
 //!
-//! Each connection is one task ([`mqtt`], [`amqp`]). It joins a byte stream from the gate, the protocol state machine,
-//! rmqtt's hooks and this node's [`replica`] of the sessions. The log decides who has a Client Identifier, and holds
-//! everything that outlives a connection. An offline session exists only there.
-//!
-//! Every message enters through [`publish`], and reaches its recipients in up to two ways ([`delivery`]):
-//!
-//! * Through the log, to persistent sessions and shared groups at QoS 1 and 2, and to named queues. A retained message
-//!   takes this path to all subscribers, so that they see a topic's states in one order.
-//! * Directly to a connection's mailbox, on this node or another, for clean sessions and at QoS 0.
-//!
-//! Other plugins see the sessions through [`engine`], which has the only implementation of rmqtt's `Shared` on the node.
-//!
-//! The crate is built in two steps. [`register`] builds [`sessions`], which needs no other plugin.
-//! [`Connections::restore`] builds the parts of the [`broker`], which need the router, the cluster and the admission.
-//! No part has a field that is set later.
+//! Call [`register`], register the other plugins, and then call [`Connections::restore`] and [`Connections::serve`].
 
-mod access;
-mod accounts;
-mod amqp;
 mod bridges;
-mod broker;
-mod cluster;
 mod config;
 mod connections;
-mod delivery;
-mod engine;
-mod env;
-mod login;
-mod metrics;
-mod monitor;
-mod mqtt;
-mod operations;
-mod plugin;
-mod publish;
-mod recorder;
-mod replica;
-mod send_sync;
-mod sessions;
-mod store;
+mod services;
 
-pub use accounts::AccountOptions;
 pub use bridges::{
     BridgeConsumer, BridgeError, BridgeMessage, BridgePublisher, BridgeQueue, BridgeReceipt, Bridges, Unpublishable,
 };
-pub use config::{ConnectionConfig, ConnectionOptions, UnusedHooks};
+pub use config::{AccountOptions, ConnectionConfig, ConnectionOptions, RetainedBy, UnusedHooks};
+#[allow(deprecated)]
+pub use connections::register;
 pub use connections::{ConnectionDeps, Connections};
-pub use plugin::register;
-pub use publish::retention::RetainedBy;

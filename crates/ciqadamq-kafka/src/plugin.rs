@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::anyhow;
 use async_trait::async_trait;
-use ciqadamq_connection::Bridges;
+use ciqadamq_broker::Bridges;
 use prometheus::Registry;
 use rmqtt::context::ServerContext;
 use rmqtt::plugin::{DynPlugin, DynPluginResult, PackageInfo, Plugin};

@@ -12,6 +12,7 @@ use prometheus::Registry;
 use rmqtt::context::ServerContext;
 use rmqtt::net::Builder;
 
+#[allow(deprecated)]
 pub async fn register(scx: &ServerContext, registry: &Registry) -> Arc<Connections> {
     let config = ConnectionConfig {
         listener: Arc::new(Builder::new()),

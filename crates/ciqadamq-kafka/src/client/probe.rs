@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ciqadamq_connection::BridgeMessage;
+use ciqadamq_broker::BridgeMessage;
 use rdkafka::error::RDKafkaErrorCode as Code;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::timeout;

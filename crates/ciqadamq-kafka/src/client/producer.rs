@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ciqadamq_connection::{BridgeConsumer, BridgeError, BridgeMessage, BridgeQueue};
+use ciqadamq_broker::{BridgeConsumer, BridgeError, BridgeMessage, BridgeQueue};
 use ciqadamq_core::excerpt;
 use rdkafka::error::RDKafkaErrorCode as Code;
 use thiserror::Error;

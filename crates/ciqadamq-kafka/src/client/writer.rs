@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ciqadamq_connection::BridgeMessage;
+use ciqadamq_broker::BridgeMessage;
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};

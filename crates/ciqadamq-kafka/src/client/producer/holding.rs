@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use ciqadamq_connection::BridgeMessage;
+use ciqadamq_broker::BridgeMessage;
 
 use super::{Forwarder, topic_of};
 use crate::client::RETRY_DELAY;

@@ -1,0 +1,68 @@
+//! Sessions that outlive their login: which login may resume one, and which of its messages that login may read.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ciqadamq_core::{Identity, Permissions, filter_matches, split_prefix};
+use ciqadamq_session_state::Claim;
+
+use crate::access::owners::Owners;
+use crate::delivery::message::Delivery;
+use crate::engine::plugin_acl::{self, FileAcl};
+use crate::sessions::session::Session;
+
+/// The permissions of a RabbitMQ user.
+pub(crate) fn permissions(who: &Identity) -> Option<Arc<Permissions>> {
+    who.principal.as_ref()?.permissions()
+}
+
+/// Decides what a login may do with a kept session, which is a session that has outlived a revoked login.
+///
+/// `needs_topics` says that the login would resume subscriptions or messages. Returns `None` if the login must then
+/// wait until the user has topic permissions again.
+pub(crate) fn claim(login: &Identity, owner: &Identity, needs_topics: bool) -> Option<Claim> {
+    let both = login.principal.as_ref().zip(owner.principal.as_ref());
+    let Some((new, _)) = both.filter(|(new, old)| new.userid == old.userid) else { return Some(Claim::Refuse) };
+    if login.username != owner.username {
+        return Some(Claim::Replace);
+    }
+    // Resuming without topic permissions would remove every subscription and message.
+    (!needs_topics || !lacks_topic_row(owner) || new.subject().superuser).then_some(Claim::Resume)
+}
+
+/// Whether a user's topic permissions are missing. That may be temporary, because management tools delete the old
+/// permissions before they set new ones.
+pub(crate) fn lacks_topic_row(who: &Identity) -> bool {
+    permissions(who).is_some_and(|own| own.profile().mqtt_topics().is_none() && !own.profile().unrestricted)
+}
+
+/// Whether a session's user may still read a message that is about to be sent.
+///
+/// A queued message needs this check in three cases:
+///
+/// - The permissions of an imported user or a service user may have been narrowed since it was queued.
+/// - It may be older than the current rules of rmqtt-acl.
+/// - It came from a shared group, and the session has since lost the right to one of its groups.
+pub(crate) async fn may_deliver(owners: &Owners, session: &Session, delivery: &Delivery) -> bool {
+    let Some((admission, principal)) = owners.admission().zip(session.principal.as_ref()) else { return true };
+    let publish = &delivery.message.publish;
+    let is_doubtful = delivery.is_shared && session.has_lost_group.load(Ordering::Acquire)
+        || session.is_persistent
+            && (principal.permissions().is_some()
+                || principal.service().is_some()
+                || owners.file_acl().is_some_and(FileAcl::is_in_force))
+            && publish.target_clientid.is_none()
+            && !matches!(session.engine.session_present().await, Ok(false));
+    if !is_doubtful {
+        return true;
+    }
+    // Resuming has removed the forbidden subscriptions, so a message that matches a remaining one is allowed.
+    let is_match = |name: &str| split_prefix(name).is_ok_and(|(_, filter)| filter_matches(filter, &publish.topic));
+    let is_subscribed = match session.engine.subscriptions().await {
+        Ok(subscriptions) => subscriptions.read().await.keys().any(|name| is_match(name)),
+        Err(_) => false,
+    };
+    is_subscribed
+        || admission.may_read(principal, &publish.topic)
+            && Box::pin(plugin_acl::may_read(owners, session, &publish.topic)).await
+}

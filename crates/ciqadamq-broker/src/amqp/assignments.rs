@@ -1,0 +1,95 @@
+//! Takes the messages that queues have put into the session's window, and reads their content.
+
+use std::time::Duration;
+
+use ciqadamq_core::{Assignment, DeathReason, QueueError, QueueProgress, Settlement, StoredMessage};
+use ciqadamq_session_state::Blob;
+use rmqtt::types::{Publish, Reason};
+
+use super::QueueClient;
+use crate::delivery::message::DropCause;
+use crate::operations::named_queues::unavailable;
+use crate::replica::content::{self, Stored};
+
+impl QueueClient {
+    /// Adds the new assignments and the deleted queues to `progress`.
+    ///
+    /// An AMQP client receives only from queues, so a message that a plugin addresses to the session is dropped.
+    pub(super) async fn take_assignments(&mut self, progress: &mut QueueProgress) {
+        let Self { broker, session, unread, queues, .. } = self;
+        let (is_signalled, direct) =
+            session.mailbox.with(|state| (std::mem::take(&mut state.is_signalled), state.queue.drain()));
+        if !direct.is_empty() {
+            let cause = DropCause::Other(Reason::from_static("an AMQP connection has no subscriptions"));
+            broker.dispatcher().discard(&session.mailbox, direct, cause).await;
+        }
+        if !is_signalled {
+            return;
+        }
+        let replica = broker.replica();
+        replica.with_node(|node, state| {
+            let is_member = |queue| state.is_queue_member(session.handle.session, queue);
+            while let Some((position, source, delivery)) = node.poll_assigned(state, session.connection) {
+                let Some(queue) = source.filter(|queue| is_member(*queue)) else {
+                    node.settle(session.connection, &[position], Settlement::Remove);
+                    continue;
+                };
+                let deliveries = delivery.deliveries();
+                progress.assignments.push(Assignment { queue: queue.0, position, bytes: delivery.size, deliveries });
+                unread.insert(position, delivery);
+            }
+            progress.deleted.extend(queues.extract_if(.., |queue| !is_member(*queue)).map(|queue| queue.0));
+        });
+    }
+
+    pub(super) async fn read_assigned(
+        &mut self,
+        positions: &[u64],
+    ) -> Result<Vec<Option<StoredMessage<Publish>>>, QueueError> {
+        let assigned: Option<Vec<_>> = positions.iter().map(|position| self.unread.remove(position)).collect();
+        let assigned = assigned.ok_or_else(|| unavailable("a stored message is missing"))?;
+        let replica = self.broker.replica();
+        // A message is gone if its queue has been deleted since.
+        let stored: Vec<Option<Stored>> = replica.read(|state| {
+            let remaining = assigned.into_iter().map(|one| state.has_payload(one.payload).then_some(one));
+            remaining.map(|delivery| Some(Stored::new(&replica.log, delivery?))).collect()
+        });
+        let bytes = stored.iter().flatten().map(|stored| stored.delivery.size as usize).sum();
+        self.broker.env().memory().reserve(&self.session.mailbox, bytes);
+        let payloads: Vec<_> = stored.iter().flatten().map(Stored::payload).collect();
+        let cached: Option<Vec<Blob>> = payloads.iter().map(|payload| payload.as_ref()?.cached()).collect();
+        let blobs = match cached {
+            Some(blobs) => blobs,
+            None => content::read(payloads).await.map_err(unavailable)?,
+        };
+        // If the replica has been replaced, the identifiers may name other messages. A replacement closes the
+        // connection, so this check keeps those messages from being sent.
+        self.check_open()?;
+        let now = replica.log.now();
+        let mut blobs = blobs.into_iter();
+        let mut messages = Vec::with_capacity(positions.len());
+        for (position, stored) in positions.iter().zip(&stored) {
+            let Some((stored, blob)) = stored.as_ref().and_then(|stored| Some((stored, blobs.next()?))) else {
+                replica.with_node(|node, _| node.settle(self.session.connection, &[*position], Settlement::Remove));
+                messages.push(None);
+                continue;
+            };
+            let mut message = stored.decode(&blob).ok_or_else(|| unavailable("a stored message is malformed"))?;
+            // An event is stored without a creation time.
+            message.publish.create_time.get_or_insert(now);
+            // The log cannot tell an expiry equal to `mqtt.message_expiry_secs` from none, so it is checked here.
+            if message.expires_at(Duration::ZERO) <= now && !stored.delivery.is_dead_letter() {
+                let id = self.session.connection;
+                replica.with_node(|node, state| node.give_up(state, id, &[*position], DeathReason::Expired));
+                let hooks = self.broker.scx().extends.hook_mgr();
+                hooks.message_dropped(None, message.from, message.publish, Reason::MessageExpiration).await;
+                messages.push(None);
+                continue;
+            }
+            self.broker.metrics().sent.inc();
+            let annex = stored.annex(&blob, self.broker.annex_reader());
+            messages.push(Some(StoredMessage { message: message.publish, annex }));
+        }
+        Ok(messages)
+    }
+}

@@ -1,0 +1,181 @@
+//! Publishes a bridge's messages in order. They share commits, as those of a connection do.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_core::{USER_PROPERTIES_MAX, has_malformed_properties};
+use ciqadamq_protocol::has_control_characters;
+use ciqadamq_session_log::Availability;
+use ciqadamq_session_state::Usage;
+use rmqtt::types::{From, Id, Publish};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::headroom::{Headroom, has_nearly_full_queue};
+use super::{BridgeError, Phase, expiry};
+use crate::broker::{Broker, Restored};
+use crate::delivery::message::{Message, validate};
+use crate::publish::{Entry, Origin, Outcome, Pipeline};
+use crate::replica::failure::Failure;
+use crate::sessions::session::EngineSession;
+
+/// For this long after a failure, each message is proposed only when the previous one is committed.
+const CAUTION: Duration = Duration::from_secs(2);
+/// The longest string in an MQTT packet.
+const STRING_BYTES_MAX: usize = u16::MAX as usize;
+
+/// Publishes without an ACL check. A message that the log refuses reaches nobody, unlike the messages of other plugins.
+pub struct BridgePublisher {
+    stored_expiry: Duration,
+    restored: Restored,
+    phase: watch::Receiver<Phase>,
+    session: Option<EngineSession>,
+    pipeline: Pipeline<()>,
+    failed_at: Option<Instant>,
+}
+
+/// Why a message can never be published.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unpublishable {
+    /// The topic is not a valid Topic Name.
+    Topic,
+    /// The message is larger than `mqtt.max_packet_size`.
+    Size,
+}
+
+impl BridgePublisher {
+    pub(super) fn new(stored_expiry: Duration, restored: Restored, phase: watch::Receiver<Phase>) -> Self {
+        Self { stored_expiry, restored, phase, session: None, pipeline: Pipeline::new(0), failed_at: None }
+    }
+
+    /// Whether the node is shutting down. The node then waits a few seconds for this publisher to be dropped.
+    pub fn is_draining(&self) -> bool {
+        *self.phase.borrow() == Phase::Draining
+    }
+
+    /// Whether the node has started, is not shutting down, and has a quorum or expects one soon.
+    pub fn is_available(&self) -> bool {
+        let can_publish = |broker: &Arc<Broker>| {
+            !broker.replica().is_cut_off() && !broker.replica().read(|state| state.is_restoring())
+        };
+        *self.phase.borrow() == Phase::Serving && self.restored.get().is_ok_and(can_publish)
+    }
+
+    /// Checks a message, and removes the User Properties that MQTT cannot carry. Call it once [`Self::is_available`].
+    pub fn prepare(&self, mut publish: Publish) -> Result<Publish, Unpublishable> {
+        let Ok(broker) = self.restored.get() else { return Ok(publish) };
+        let allows_controls = broker.settings().allow_control_characters;
+        let mut pairs = publish.properties.take().map(|properties| properties.user_properties).unwrap_or_default();
+        if validate(&publish, allows_controls).is_err() {
+            return Err(Unpublishable::Topic);
+        }
+        let mut probe = Message::placeholder().publish.clone();
+        pairs.retain(|(name, value)| {
+            [name, value].into_iter().all(|text| {
+                probe.topic = text.clone();
+                let is_malformed = text.len() > STRING_BYTES_MAX || has_malformed_properties([&**text], None);
+                !is_malformed && (allows_controls || !has_control_characters(&probe))
+            })
+        });
+        pairs.truncate(USER_PROPERTIES_MAX);
+        let pair_bytes: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let bytes = publish.topic.len() + pair_bytes + publish.payload.len();
+        if bytes > broker.settings().listener.max_packet_size as usize {
+            return Err(Unpublishable::Size);
+        }
+        publish.properties = Some(pairs.into());
+        Ok(publish)
+    }
+
+    /// Publishes prepared messages in order, until one fails. Returns how many are durable and delivered, and why the next
+    /// one is not. Any of the others may have been stored, so publishing them again can repeat them.
+    pub async fn publish<'a>(
+        &mut self,
+        messages: impl Iterator<Item = &'a (From, Publish)> + Send,
+    ) -> (usize, Result<(), BridgeError>) {
+        let mut published = 0;
+        let outcome = self.send(messages, &mut published).await;
+        if outcome.is_err() {
+            self.pipeline.clear();
+            self.failed_at = Some(Instant::now());
+        }
+        (published, outcome.map_err(BridgeError))
+    }
+
+    async fn send<'a>(
+        &mut self,
+        messages: impl Iterator<Item = &'a (From, Publish)> + Send,
+        published: &mut usize,
+    ) -> Result<(), Failure> {
+        let broker = self.restored.wait().await?.clone();
+        let session = match &self.session {
+            Some(session) => session.clone(),
+            None => self.session.insert(expiry::session(&broker, self.stored_expiry).await?).clone(),
+        };
+        let mut headroom = Headroom::default();
+        let mut ahead = Usage::default();
+        for (from, publish) in messages {
+            let message = run_hooks(&broker, from, publish).await;
+            if broker.publisher().could_overtake(&message.publish, false, &self.pipeline) {
+                if self.pipeline.has_overtakable_messages() {
+                    self.complete(&broker, published).await?;
+                }
+                broker.publisher().flush_forwarded(&mut self.pipeline.order).await;
+            }
+            if self.pipeline.is_empty() {
+                let is_cautious = self.failed_at.is_some_and(|at| at.elapsed() < CAUTION);
+                headroom = if is_cautious { Headroom::default() } else { Headroom::of(broker.replica()) };
+                ahead = Usage::default();
+            }
+            let may_be_refused = !headroom.spend(message.size())
+                || has_nearly_full_queue(broker.replica(), &message.publish.topic, ahead);
+            ahead += Usage { messages: 1, bytes: message.size() as u64 };
+            if let Err(failure) = self.stage(&broker, &session, &message).await {
+                return self.complete(&broker, published).await.and(Err(failure));
+            }
+            if may_be_refused || self.pipeline.is_full() {
+                self.complete(&broker, published).await?;
+            }
+        }
+        self.complete(&broker, published).await
+    }
+
+    async fn stage(&mut self, broker: &Broker, session: &EngineSession, message: &Arc<Message>) -> Result<(), Failure> {
+        // Without a lease the replica may lack subscriptions.
+        if broker.replica().hold().await != Availability::Leased {
+            return Err(Failure::NoQuorum);
+        }
+        let follows_commit = self.pipeline.has_uncommitted_messages();
+        let staged = broker.publisher().stage(message, None, Origin::Api(session), follows_commit).await?;
+        self.pipeline.push(Entry::Message(staged), ());
+        Ok(())
+    }
+
+    /// Waits for the staged messages and delivers them, up to the first one that fails. No hook reports that message as
+    /// dropped, because the bridge tries again.
+    async fn complete(&mut self, broker: &Broker, published: &mut usize) -> Result<(), Failure> {
+        while self.pipeline.wait().await {
+            let Some((Entry::Message(staged), ())) = self.pipeline.pop().await else { continue };
+            match broker.publisher().complete(staged, &mut self.pipeline.order).await {
+                Outcome::Published(_) | Outcome::Duplicate => *published += 1,
+                Outcome::Refused(failure) | Outcome::Unstored(failure) | Outcome::Unknown(failure) => {
+                    return Err(failure);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn run_hooks(broker: &Broker, from: &From, publish: &Publish) -> Arc<Message> {
+    let publish = publish.clone().create_time(broker.replica().log.now());
+    let publish =
+        broker.scx().extends.hook_mgr().message_publish(None, from.clone(), &publish).await.unwrap_or(publish);
+    if !publish.retain || from.username.is_none() {
+        return Arc::new(Message::new(from.clone(), publish));
+    }
+    // Remove the user name. A user of that name would otherwise own the Retained Message, and that user's limit would
+    // then stop the bridge.
+    let id = Id::new(from.node_id, from.lid, from.local_addr, from.remote_addr, from.client_id.clone(), None);
+    Arc::new(Message::new(From::from_bridge(id), publish))
+}

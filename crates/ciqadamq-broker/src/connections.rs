@@ -1,0 +1,202 @@
+//! The handle of a registered broker. It serves clients, takes new settings, keeps within the memory, and drains.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ciqadamq_core::{AnnexReader, FrameHandler, Health, OperationError, QueueConnector};
+use ciqadamq_gate::{Gate, GateHandle, Handler};
+use prometheus::IntCounterVec;
+use rmqtt::types::Publish;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use crate::amqp::{Connector, resolve_referrals};
+use crate::bridges::Bridges;
+use crate::broker::{Broker, Restored, SharedAnnexReader};
+use crate::cluster::calls::Calls;
+use crate::cluster::surveys::Surveys;
+use crate::delivery::shedding::{self, Scope};
+use crate::env::Env;
+use crate::mqtt;
+use crate::send_sync::impl_send_sync;
+use crate::sessions::Sessions;
+use crate::sessions::close::Close;
+use crate::settings::Settings;
+use crate::tasks::Tasks;
+
+const DRAIN_POLL: Duration = Duration::from_millis(10);
+
+/// The connections and sessions of this node. Its methods may be called at any time, also while the node starts.
+pub struct Connections {
+    pub(crate) env: Arc<Env>,
+    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) calls: Arc<Calls>,
+    pub(crate) surveys: Arc<Surveys>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) restored: Restored,
+    pub(crate) annex_reader: SharedAnnexReader,
+    pub(crate) tasks: Tasks,
+}
+
+impl_send_sync!(Connections: env, sessions, calls, surveys, health, restored, annex_reader, tasks);
+
+/// Receives the frames that other nodes send.
+struct Frames(Restored);
+
+impl Connections {
+    /// Puts new settings in force for later logins and messages, and closes the connections that gain or lose trust.
+    ///
+    /// `listener`, `queue_bytes_max` and `connections_max` must stay as they are, because parts are sized by them.
+    pub fn reload(&self, settings: Settings) {
+        let previous = self.env.replace_settings(settings);
+        let settings = self.env.settings();
+        if settings.trusted_users != previous.trusted_users {
+            self.sessions.table().all().for_each(|session| settings.close_if_trust_changed(&session));
+        }
+    }
+
+    /// The receiver of the frames that other nodes send.
+    pub fn frame_handler(&self) -> Arc<dyn FrameHandler> {
+        Arc::new(Frames(self.restored.clone()))
+    }
+
+    /// Serves the clients of the gate's listeners. A client that comes before [`crate::Start::restore`] is done waits up to 30 s.
+    pub fn serve(&self, mut gate: Gate) -> GateHandle {
+        let closed = self.env.metrics().closed_before_connect.clone();
+        gate.on_tcp_closed(Arc::new(move |reason: &str| closed.with_label_values(&[reason]).inc()));
+        gate.serve_with(self.handler())
+    }
+
+    /// The handler that [`Self::serve`] gives to the gate. Call it within a tokio runtime.
+    pub fn handler(&self) -> Handler {
+        let restored = self.restored.clone();
+        Arc::new(move |accepted| mqtt::spawn(restored.clone(), accepted))
+    }
+
+    /// The number of this node's connections that have a session.
+    pub fn count(&self) -> usize {
+        self.sessions.table().len()
+    }
+
+    /// Gives sessions to the clients of the plugin that speaks AMQP.
+    pub fn queue_connector(&self) -> Arc<dyn QueueConnector<Publish>> {
+        Arc::new(Connector(self.restored.clone()))
+    }
+
+    /// Gives queues and publishers to the plugins that bridge to other systems. Call it once.
+    pub fn bridges(&self) -> Bridges {
+        Bridges::new(self.restored.clone(), Tasks::new(self.health.clone()))
+    }
+
+    /// Closes the connections that hold the most in their queues and buffers, with DISCONNECT 0x97 in MQTT 5, and returns
+    /// their number.
+    ///
+    /// It stops once they free `excess_bytes`, or the others hold at most `kept_bytes`. Stored messages stay. Output
+    /// counts only if its connection makes no progress.
+    pub fn shed_queues(&self, excess_bytes: usize, kept_bytes: usize) -> usize {
+        shedding::shed(&self.env, self.sessions.table().all(), Scope::All, excess_bytes, kept_bytes)
+    }
+
+    /// The memory in the connections' buffers, including the kernel's send queues of the sockets that are full.
+    pub fn buffered_bytes(&self) -> usize {
+        self.env.memory().buffered_bytes()
+    }
+
+    /// The part of [`Self::buffered_bytes`] that waits to be sent.
+    pub fn output_bytes(&self) -> usize {
+        self.env.memory().output_bytes()
+    }
+
+    /// Whether a message waits because of [`Self::limit_buffers`].
+    pub fn has_waiting_receivers(&self) -> bool {
+        self.env.memory().has_waiting_receivers()
+    }
+
+    /// Makes messages above 16 KiB wait for their turn, so that the output stays within `bytes_max`. If a message waits,
+    /// this closes stalled connections as [`Self::shed_queues`] does, and returns their number.
+    ///
+    /// After the first call, repeat it at least once a second, because only this call resumes the waiting messages.
+    pub fn limit_buffers(&self, bytes_max: usize) -> usize {
+        let Some(excess_bytes) = self.env.memory().limit_buffers(bytes_max) else { return 0 };
+        shedding::shed(&self.env, self.sessions.table().all(), Scope::Output, excess_bytes, 0)
+    }
+
+    /// While the alarm is on, pauses the messages of this node's clients and refuses those of the API. Logins and
+    /// deliveries continue.
+    ///
+    /// After the first call, repeat it at least once a second, because only this call resumes the paused clients.
+    pub fn set_memory_alarm(&self, has_alarm: bool) {
+        self.env.memory().set_alarm(has_alarm);
+    }
+
+    /// Refuses new clients and closes every connection, with DISCONNECT 0x8B in MQTT 5. Persistent sessions stay.
+    ///
+    /// Returns `false` if some connections are still open after `limit`.
+    pub async fn drain(&self, limit: Duration) -> bool {
+        self.sessions.begin_drain();
+        let all_closed = async {
+            self.sessions.close_in_batches().await;
+            while self.env.scx().connections.count() > 0 {
+                sleep(DRAIN_POLL).await;
+            }
+            // If this fails, the other nodes or the next start detach the connections and publish their Wills.
+            drop(self.sessions.replica().catch_up().await);
+            let Ok(broker) = self.started() else { return };
+            broker.parked().release_parked();
+            if let Some(forwarding) = broker.cluster().forwarding() {
+                forwarding.flush().await;
+            }
+            broker.subscriptions().rewrites().finish().await;
+        };
+        let is_drained = timeout(limit, all_closed).await.is_ok();
+        // The time limit may have passed before the last batch of connections was asked to close.
+        self.sessions.table().all().for_each(|session| session.mailbox.request_close(Close::shutting_down()));
+        self.tasks.cancel_all();
+        is_drained
+    }
+
+    /// Sets [`crate::Plugins::dropped`]. The released API of `ciqadamq-connection` allows that at any time.
+    #[doc(hidden)]
+    pub fn count_dropped_in(&self, counters: IntCounterVec) {
+        self.env.metrics().dropped.get_or_init(|| counters);
+    }
+
+    /// Sets [`crate::Plugins::annex_reader`]. The released API of `ciqadamq-connection` allows that at any time.
+    #[doc(hidden)]
+    pub fn route_dead_letters_with(&self, reader: Box<dyn AnnexReader<Publish>>) {
+        let reader = self.annex_reader.get_or_init(|| reader.into()).clone();
+        self.tasks.spawn("dead letters", resolve_referrals(self.restored.clone(), reader));
+    }
+
+    /// Returns the broker, or an error while the node starts. The API opens before the sessions are restored.
+    pub(crate) fn started(&self) -> Result<&Broker, OperationError> {
+        self.restored.get().map(Arc::as_ref)
+    }
+
+    pub(crate) fn env(&self) -> &Env {
+        &self.env
+    }
+
+    pub(crate) fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    pub(crate) fn calls(&self) -> &Calls {
+        &self.calls
+    }
+
+    pub(crate) fn surveys(&self) -> &Surveys {
+        &self.surveys
+    }
+}
+
+#[async_trait]
+impl FrameHandler for Frames {
+    async fn handle(&self, frame: &[u8]) {
+        match self.0.wait().await {
+            Ok(broker) => broker.dispatcher().receive(frame).await,
+            Err(_) => warn!("message from another node dropped: the sessions are not restored yet"),
+        }
+    }
+}

@@ -1,0 +1,323 @@
+//! Hands messages to their direct recipients, on this node and on others. A direct recipient gets a message from
+//! memory, and not through the log.
+
+pub(crate) mod backlog;
+pub(crate) mod list_property;
+pub(crate) mod mailbox;
+pub(crate) mod memory;
+pub(crate) mod message;
+pub(crate) mod progress;
+pub(crate) mod queue;
+pub(crate) mod retained;
+pub(crate) mod routing;
+pub(crate) mod shedding;
+pub(crate) mod turns;
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use ciqadamq_codec::{Encoder, from_qos, to_qos};
+use ciqadamq_session_state::{
+    self as state, Audience, Command, Feature, Identities, Retain, SessionId, SessionIdentity,
+};
+use rmqtt::types::{self as engine, QoS, Reason};
+use tokio::task::yield_now;
+use tracing::warn;
+
+use crate::cluster::Cluster;
+use crate::cluster::remote::{Header, Remote, decode_frame};
+use crate::delivery::backlog::Backlog;
+use crate::delivery::mailbox::Mailbox;
+use crate::delivery::message::{Delivery, DropCause, Message, seconds};
+use crate::delivery::queue::{BATCH, Mark};
+use crate::delivery::retained::Cursor;
+use crate::delivery::routing::{Plan, Routed, Routing, Target};
+use crate::env::{Env, guarded};
+use crate::replica::content;
+use crate::replica::failure::Failure;
+use crate::replica::{Commit, Flush, Published, Replica};
+use crate::sessions::close::Close;
+use crate::settings::Settings;
+
+/// Takes messages to this node's mailboxes and to the other nodes.
+pub(crate) struct Dispatcher {
+    env: Arc<Env>,
+    replica: Arc<Replica>,
+    routing: Arc<Routing>,
+    cluster: Arc<Cluster>,
+    remote: Remote,
+    backlog: Backlog,
+}
+
+impl Dispatcher {
+    pub(crate) fn new(env: Arc<Env>, replica: Arc<Replica>, routing: Arc<Routing>, cluster: Arc<Cluster>) -> Self {
+        let remote = Remote::new(env.clone(), cluster.clone());
+        let backlog = Backlog::new(&env.settings());
+        Self { env, replica, routing, cluster, remote, backlog }
+    }
+
+    /// The log time.
+    pub(crate) fn now(&self) -> state::Millis {
+        self.replica.log.now()
+    }
+
+    pub(crate) fn remote(&self) -> &Remote {
+        &self.remote
+    }
+
+    pub(crate) fn replica(&self) -> &Arc<Replica> {
+        &self.replica
+    }
+
+    /// The log's form of a message. `annex` is what [`ciqadamq_codec::message_annex`] returns.
+    pub(crate) fn encode(
+        &self,
+        message: &Message,
+        annex: &[u8],
+        retain: Retain,
+        plan: Plan,
+    ) -> Result<Box<state::Message>, Failure> {
+        self.encode_with(&Encoder::default(), message, annex, retain, plan)
+    }
+
+    /// Like [`Self::encode`], but reuses the encoder of the publisher's connection.
+    pub(crate) fn encode_with(
+        &self,
+        encoder: &Encoder,
+        message: &Message,
+        annex: &[u8],
+        retain: Retain,
+        plan: Plan,
+    ) -> Result<Box<state::Message>, Failure> {
+        let mut encoded = encode(&self.env.settings(), encoder, message, annex, retain, plan)?;
+        if self.replica.has(Feature::MessageExpiry) {
+            // Pass the publisher's own expiry. The log applies the configured limit, because that limit holds for
+            // sessions and not for named queues.
+            encoded.expiry_secs = message.expiry_interval().map_or(u32::MAX, NonZeroU32::get);
+        }
+        Ok(encoded)
+    }
+
+    /// Waits until the other nodes have queued the direct messages sent so far. Call it before proposing a message that
+    /// the log delivers to clean sessions.
+    pub(crate) async fn flush_forwarded(&self) {
+        if let Some(forwarding) = self.cluster.forwarding() {
+            forwarding.flush().await;
+        }
+    }
+
+    /// Hands the messages that the log publishes to this node's clean sessions. Runs until it is cancelled.
+    pub(crate) async fn deliver_published(self: Arc<Self>) {
+        loop {
+            for logged in self.replica.published.take().await {
+                let message = match logged {
+                    Published::Content(content) => content::decode(&content.0),
+                    Published::Event(stored) => Box::pin(stored.read()).await,
+                };
+                if let Some(mut message) = message {
+                    // An event is stored without a creation time. It gets the log time, because the wall clock must not
+                    // decide when it expires.
+                    message.publish.create_time.get_or_insert_with(|| self.now());
+                    let subscribers = self.routing.local_subscribers(&Arc::new(message)).await;
+                    guarded(self.enqueue(subscribers)).await;
+                }
+                self.replica.published.done(1);
+            }
+        }
+    }
+
+    /// Hands a message to its direct recipients. Other nodes do so after they have applied the entry `barrier`.
+    pub(crate) async fn deliver(&self, mut routed: Routed, barrier: u64) {
+        if !routed.local.is_empty() {
+            self.enqueue(std::mem::take(&mut routed.local)).await;
+        }
+        if !routed.targets.is_empty() {
+            let own =
+                routed.targets.extract_if(.., |target| target.connection.0.node == self.env.scx().node.id()).collect();
+            Box::pin(self.deliver_to(&routed.message, own)).await;
+        }
+        if routed.is_for_other_nodes() {
+            Box::pin(self.remote.send_to_nodes(routed, barrier)).await;
+        }
+    }
+
+    /// Handles a frame of another node.
+    pub(crate) async fn receive(&self, frame: &[u8]) {
+        match decode_frame(frame) {
+            Some((Header::Deliver { barrier, msg_id, to_subscribers, targets }, message)) => {
+                self.replica.reach(barrier).await;
+                if to_subscribers {
+                    self.deliver_to_subscribers(&message, msg_id).await;
+                }
+                if !targets.is_empty() {
+                    Box::pin(self.deliver_to(&message, targets)).await;
+                }
+            }
+            Some((Header::DeliverToUsers { barrier, copies }, message)) => {
+                self.replica.reach(barrier).await;
+                for copy in copies {
+                    self.deliver_to_subscribers(&message.share_with(&copy.userid), copy.msg_id).await;
+                }
+            }
+            Some((Header::Retain { msg_id, expiry }, message)) => {
+                let retained = engine::Retain { msg_id, from: message.from.clone(), publish: message.publish.clone() };
+                if let Err(error) =
+                    self.env.scx().extends.retain().await.set(&message.publish.topic, retained, expiry).await
+                {
+                    self.env.report_unstored(&message, &Failure::other(error));
+                }
+            }
+            Some((Header::Identities(_), _)) | None => {
+                if let Some(suppressed) = self.env.log_budget().spend() {
+                    warn!(suppressed, "malformed message from another node; run one version on all nodes");
+                }
+            }
+        }
+    }
+
+    /// Hands another node's message to the clean sessions here that have subscribed to it.
+    async fn deliver_to_subscribers(&self, message: &Arc<Message>, msg_id: Option<engine::MsgID>) {
+        let subscribers = self.routing.local_subscribers(message).await;
+        if let Some(msg_id) = msg_id {
+            let names = subscribers.iter().map(|(mailbox, _)| (mailbox.id.client_id.clone(), None)).collect();
+            self.cluster.mark_forwarded(message.from.node_id, msg_id, names).await;
+        }
+        self.enqueue(subscribers).await;
+    }
+
+    /// Hands a message to connections of this node. If a connection has ended, a QoS 0 message is queued for its
+    /// session through the log instead.
+    async fn deliver_to(&self, message: &Arc<Message>, targets: Vec<Target>) {
+        let (template, mut all) = (message.delivery(self.env.settings().listener.message_expiry_interval), Vec::new());
+        for Target { session, connection: (process, id), qos, retain, subscription_ids: ids, identity } in targets {
+            let delivery = Delivery {
+                qos: from_qos(qos),
+                retain,
+                subscription_ids: (!ids.is_empty()).then(|| ids.into()),
+                ..template.clone()
+            };
+            match self.replica.mailbox(id).filter(|_| process == self.replica.log.process()) {
+                Some((_, found)) if identity.is_some_and(|meant| meant != found) => {
+                    self.replica.log.report_mismatch(message.from.node_id);
+                }
+                Some((mailbox, _)) => {
+                    if self.replica.has_work() {
+                        // The log may hold an earlier broadcast that the connection has not been told of yet. The
+                        // signal makes the connection send that broadcast first.
+                        mailbox.signal();
+                    }
+                    all.push((mailbox, delivery));
+                }
+                None if delivery.qos == QoS::AtMostOnce => drop(self.queue_in_log(session, identity, &delivery).await),
+                // Only a clean session gets a message above QoS 0 directly, and that session has ended with its
+                // connection.
+                None => {}
+            }
+        }
+        self.enqueue(all).await;
+    }
+
+    /// Proposes a delivery for one session, regardless of its subscriptions. A failure is logged.
+    pub(crate) async fn queue_in_log(
+        &self,
+        session: SessionId,
+        addressee: Option<SessionIdentity>,
+        delivery: &Delivery,
+    ) -> Option<Commit> {
+        let (from, publish) = delivery.to_publish(None);
+        let audience = Audience::Direct(session, delivery.subscription_ids.as_deref().unwrap_or_default().into());
+        let retain = if publish.retain { Retain::FlagOnly } else { Retain::No };
+        let proposing = async {
+            self.replica.check_disk()?;
+            let message = self.encode(&Message::new(from, publish), &[], retain, Plan::to(audience))?;
+            let identities = Identities { session: None, addressee };
+            let flush = Flush::now_if(delivery.qos != QoS::AtMostOnce);
+            self.replica.propose_checked(Command::Publish(message), identities, flush).await
+        };
+        proposing.await.inspect_err(|failure| self.env.report_unstored(&delivery.message, failure)).ok()
+    }
+
+    /// Queues deliveries for their connections. Never waits for a client.
+    pub(crate) async fn enqueue(&self, deliveries: Vec<(Arc<Mailbox>, Delivery)>) {
+        self.env.metrics().delivered.inc_by(deliveries.len() as u64);
+        let follows = self.replica.last_id();
+        let is_fanout = |topic: &str| self.replica.log.policies().policy.is_fanout(topic);
+        for (mailbox, delivery) in deliveries {
+            let (dropped, reason) = mailbox.with(|state| {
+                match () {
+                    () if state.has_ended => return (vec![delivery], Reason::ConnectRemoteClose),
+                    () if state.is_blocked => self.env.metrics().deferred.inc(),
+                    () => state.wake(),
+                }
+                let dropped = self.backlog.push(&mut state.queue, Delivery { follows, ..delivery }, is_fanout);
+                (dropped, Reason::MessageQueueFull)
+            });
+            if !dropped.is_empty() {
+                Box::pin(self.discard(&mailbox, dropped, DropCause::Other(reason))).await;
+            }
+        }
+    }
+
+    /// Queues earlier messages as [`crate::delivery::queue::Queue::insert`] does. A full queue drops them.
+    pub(crate) async fn insert(&self, mailbox: &Mailbox, mark: &mut Mark, deliveries: Vec<Delivery>) {
+        // Wait until the mailbox has every retained message that the log had published when `deliveries` were read.
+        self.replica.reach(0).await;
+        let refused = mailbox.with(|state| self.backlog.insert(&mut state.queue, mark, deliveries));
+        self.discard(mailbox, refused, DropCause::Other(Reason::MessageQueueFull)).await;
+    }
+
+    /// Like [`Self::insert`], for a cursor that reads Retained Messages later. A client whose queue is full of cursors
+    /// is disconnected.
+    pub(crate) async fn insert_cursor(&self, mailbox: &Mailbox, mark: Mark, cursor: Cursor) {
+        // Wait until the mailbox has every retained message that the log had published when the cursor was made.
+        self.replica.reach(0).await;
+        if !mailbox.with(|state| self.backlog.insert_cursor(&mut state.queue, mark, cursor)) {
+            mailbox.request_close(Close::shed());
+        }
+    }
+
+    /// Tells the hooks about deliveries that have left a connection's queue unsent.
+    pub(crate) async fn discard(&self, mailbox: &Mailbox, deliveries: Vec<Delivery>, cause: DropCause) {
+        self.env.recorder().dropped(&mailbox.id, &cause, deliveries.len());
+        if let Some((reason, connection)) = cause.loss().zip(mailbox.connection.get())
+            && deliveries.iter().any(|delivery| delivery.qos != QoS::AtMostOnce)
+        {
+            self.replica.with_node(|node, state| node.report_loss(state, *connection, reason));
+        }
+        for (count, delivery) in (1..).zip(deliveries) {
+            let (from, publish) = delivery.to_publish(None);
+            self.env
+                .scx()
+                .extends
+                .hook_mgr()
+                .message_dropped(Some(mailbox.id.clone()), from, publish, cause.reason())
+                .await;
+            if count % BATCH == 0 {
+                yield_now().await;
+            }
+        }
+    }
+}
+
+/// The log's form of a message, with this node's limit on its expiry.
+pub(crate) fn encode(
+    settings: &Settings,
+    encoder: &Encoder,
+    message: &Message,
+    annex: &[u8],
+    retain: Retain,
+    plan: Plan,
+) -> Result<Box<state::Message>, Failure> {
+    let content = encoder.message(&message.from, &message.publish, annex).map_err(Failure::other)?;
+    Ok(Box::new(state::Message {
+        topic: (*message.publish.topic).into(),
+        qos: to_qos(message.publish.qos),
+        retain,
+        publisher: (*message.from.client_id).into(),
+        expiry_secs: seconds(message.lifetime(settings.listener.message_expiry_interval)),
+        size: content.len().try_into().ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MAX),
+        content: content[..].into(),
+        audience: plan.audience,
+        members: plan.members,
+    }))
+}

@@ -1,0 +1,141 @@
+//! What every part works with: rmqtt's context, the settings, and the places that events are reported to.
+
+use std::mem::discriminant;
+use std::panic::AssertUnwindSafe;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use ciqadamq_core::{AUDIT, LineBudgets, Principal, excerpt};
+use ciqadamq_protocol::{Violation, code};
+use futures::FutureExt as _;
+use rmqtt::context::ServerContext;
+use rmqtt::types::{Id, ListenerId, NodeId};
+use tracing::warn;
+
+use crate::delivery::memory::Memory;
+use crate::delivery::message::Message;
+use crate::metrics::Metrics;
+use crate::recorder::Recorder;
+use crate::replica::failure::Failure;
+use crate::send_sync::impl_send_sync;
+use crate::settings::Settings;
+
+/// rmqtt's listener id for plain TCP. Stored sessions contain these ids.
+pub(crate) const TCP_LISTENER: ListenerId = 1;
+/// rmqtt's listener id for all other transports.
+pub(crate) const OTHER_LISTENER: ListenerId = 2;
+/// rmqtt's listener id for AMQP.
+pub(crate) const AMQP_LISTENER: ListenerId = ciqadamq_core::AMQP_LISTENER;
+
+pub(crate) struct Env {
+    scx: ServerContext,
+    settings: ArcSwap<Settings>,
+    metrics: Arc<Metrics>,
+    recorder: Recorder,
+    memory: Memory,
+    log_budget: LineBudgets,
+}
+
+impl_send_sync!(Env: scx, settings, metrics, recorder, memory, log_budget);
+
+impl Env {
+    pub(crate) fn new(scx: ServerContext, settings: Settings, metrics: Arc<Metrics>) -> Self {
+        let recorder = Recorder::new(scx.node.id());
+        Self {
+            scx,
+            settings: ArcSwap::from_pointee(settings),
+            memory: Memory::new(metrics.buffered_bytes.clone()),
+            metrics,
+            recorder,
+            log_budget: LineBudgets::default(),
+        }
+    }
+
+    pub(crate) fn node_name(&self, node: NodeId) -> Option<String> {
+        let prefix = format!("{node}@");
+        self.settings().node_names.iter().find(|name| name.starts_with(&prefix)).cloned()
+    }
+
+    pub(crate) fn scx(&self) -> &ServerContext {
+        &self.scx
+    }
+
+    /// The current settings. Do not hold them across an await: a thread has only a few guards that are cheap.
+    pub(crate) fn settings(&self) -> Guard<Arc<Settings>> {
+        self.settings.load()
+    }
+
+    /// Puts new settings in force, and returns the previous ones.
+    pub(crate) fn replace_settings(&self, settings: Settings) -> Arc<Settings> {
+        self.settings.swap(Arc::new(settings))
+    }
+
+    pub(crate) fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
+    }
+
+    pub(crate) fn recorder(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    pub(crate) fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    pub(crate) fn log_budget(&self) -> &LineBudgets {
+        &self.log_budget
+    }
+
+    pub(crate) fn allows_control_characters(&self, is_superuser: bool, principal: Option<&Principal>) -> bool {
+        self.settings().allow_control_characters || is_superuser || principal.is_some_and(|who| who.subject().superuser)
+    }
+
+    pub(crate) fn report_violation(&self, id: &Id, violation: &Violation) {
+        self.metrics.violations.inc();
+        if let Some(suppressed) = self.log_budget.spend() {
+            warn!(
+                target: AUDIT,
+                event = "protocol_violation",
+                reason = violation.reason,
+                username = id.username_ref(),
+                client_id = &*id.client_id,
+                address = id.remote_addr.map(tracing::field::display),
+                check = limit_of(violation.code),
+                suppressed,
+                "packet refused"
+            );
+        }
+    }
+
+    pub(crate) fn report_unstored(&self, message: &Message, failure: &Failure) {
+        let kind = (discriminant(failure), failure.advice());
+        if let Some(suppressed) = self.log_budget.spend_about(kind, &*message.from.client_id) {
+            let (client_id, topic) = (&*message.from.client_id, excerpt(&message.publish.topic));
+            warn!(client_id, topic, reason = %failure, check = failure.advice(), suppressed, "message could not be stored");
+        }
+    }
+}
+
+/// The configuration key of the limit that a packet with this Reason Code has exceeded.
+pub(crate) fn limit_of(code: u8) -> Option<&'static str> {
+    match code {
+        code::PACKET_TOO_LARGE => Some("mqtt.max_packet_size"),
+        code::RECEIVE_MAXIMUM_EXCEEDED => Some("mqtt.max_inflight"),
+        code::TOPIC_ALIAS_INVALID => Some("mqtt.max_topic_aliases"),
+        _ => None,
+    }
+}
+
+/// Runs `work`, and returns the default value if it panics, so that a hook cannot end the calling task. The panic is
+/// logged.
+pub(crate) async fn guarded<T: Default>(work: impl Future<Output = T>) -> T {
+    AssertUnwindSafe(work).catch_unwind().await.unwrap_or_default()
+}
+
+/// A faster `Box::pin`, for code that runs for every message. It allocates first, so that a large future is built in
+/// place and not copied.
+#[inline(always)]
+pub(crate) fn boxed<F: Future>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
+    Box::into_pin(Box::write(Box::new_uninit(), make()))
+}

@@ -1,0 +1,135 @@
+//! Runs the authentication hooks for a login of any protocol.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_core::{LoginVerdict, login_tag};
+use ciqadamq_protocol::code;
+use rmqtt::codec::v3;
+use rmqtt::types::{ConnectAckReason, ConnectInfo};
+use rmqtt::utils::timestamp;
+use tokio::time::{Instant, timeout};
+
+use crate::broker::Broker;
+use crate::engine::official;
+use crate::login::attach::Login;
+use crate::login::denial::Denial;
+use crate::login::token_times::{Time, TokenTimes};
+use crate::sessions::close::CREDENTIAL_EXPIRED;
+
+/// The longest wait for the authentication hooks. The built-in one has shorter limits of its own.
+const AUTHENTICATION_WAIT: Duration = Duration::from_secs(120);
+/// The longest lifetime of a credential. It keeps the timer from overflowing for an expiry in the far future.
+const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
+/// How far a token's `nbf` may be ahead. rmqtt-auth-jwt allows as much for a whole number.
+const NOT_BEFORE_LEEWAY: Duration = Duration::from_secs(60);
+
+/// Runs the hooks that authenticate a login. `departure` completes if the client disconnects meanwhile.
+pub(crate) async fn authenticate(
+    broker: &Broker,
+    mut info: ConnectInfo,
+    departure: impl Future<Output = ()>,
+) -> Result<Login, Denial> {
+    let (scx, listener) = (broker.scx(), broker.settings().listener.clone());
+    let arrival = broker.logins().next_arrival();
+    if scx.busy_check_enable && scx.node.sys_is_busy() {
+        return Err(Denial::unavailable("the node is overloaded"));
+    }
+    if broker.replica().is_cut_off() {
+        return Err(Denial::no_quorum());
+    }
+    scx.extends.hook_mgr().client_connect(&info).await;
+    if listener.max_clientid_len > 0 && info.client_id().len() > listener.max_clientid_len {
+        let detail = "the client id is longer than mqtt.max_clientid_len";
+        return Err(Denial::new(code::CLIENT_IDENTIFIER_NOT_VALID, "client_id_too_long", detail));
+    }
+    if info.client_id().starts_with(crate::bridges::CLIENT_ID_PREFIX) {
+        let detail = "client ids that start with $bridge/ are reserved for the queues of bridges";
+        return Err(Denial::new(code::CLIENT_IDENTIFIER_NOT_VALID, "foreign_client_id", detail));
+    }
+    let (admission, tag) = (broker.owners().admission(), login_tag(info.id()));
+    // Abandon the login when the client leaves, so that a storm of logins hashes no passwords for departed clients.
+    let watch_socket = async {
+        departure.await;
+        if let Some(admission) = admission {
+            admission.abandon(tag);
+        }
+        pending().await
+    };
+    let hooks = scx.extends.hook_mgr().client_authenticate(&info, listener.allow_anonymous);
+    let outcome = tokio::select! {
+        biased;
+        outcome = timeout(AUTHENTICATION_WAIT, hooks) => outcome,
+        never = watch_socket => never,
+    };
+    let principal = match admission.and_then(|admission| admission.take_verdict(tag)) {
+        Some(LoginVerdict::Accepted(principal)) => Some(principal),
+        Some(LoginVerdict::Unavailable) => return Err(Denial::audited(code::SERVER_UNAVAILABLE)),
+        Some(LoginVerdict::QuotaExceeded) => return Err(Denial::audited(code::QUOTA_EXCEEDED)),
+        None => None,
+    };
+    let (reason, is_superuser, auth_info) =
+        outcome.map_err(|_| Denial::unavailable("the authentication plugins did not decide in time"))?;
+    let code = match reason {
+        _ if reason.success() => {
+            if principal.as_ref().is_some_and(|principal| principal.discards_will()) {
+                discard_will(&mut info);
+            }
+            return Ok(Login { info: Arc::new(info), principal, is_superuser, auth_info, arrival });
+        }
+        ConnectAckReason::V5(reason) => reason.into(),
+        ConnectAckReason::V3(v3::ConnectAckReason::BadUserNameOrPassword) => code::BAD_USER_NAME_OR_PASSWORD,
+        ConnectAckReason::V3(_) => code::NOT_AUTHORIZED,
+    };
+    Err(match admission {
+        Some(_) => Denial::audited(code),
+        None => Denial::new(code, "not_authenticated", "no authentication plugin accepted the login"),
+    })
+}
+
+fn discard_will(info: &mut ConnectInfo) {
+    match info {
+        ConnectInfo::V3(_, connect) => connect.last_will = None,
+        ConnectInfo::V5(_, connect) => connect.last_will = None,
+    }
+}
+
+/// Returns when the connection must end because its credential expires.
+///
+/// A credential that has already expired is refused here. rmqtt-auth-jwt accepts one for a minute or longer, and its
+/// holder could empty the session's queue in that time.
+pub(crate) async fn expiry(broker: &Broker, login: &Login) -> Result<Option<Instant>, Denial> {
+    let (scx, Some(auth)) = (broker.scx(), &login.auth_info) else { return Ok(None) };
+    let times = official::token(scx, &login.info).await.map(TokenTimes::overlooked).unwrap_or_default();
+    if let Some(denial) = times.not_before.and_then(too_early)
+        && official::validates_claim(scx, "nbf")
+    {
+        return Err(denial);
+    }
+    let Some(expires) = auth.expire_at.map(Time::At).or(times.expires) else { return Ok(None) };
+    // An unreadable time has no effect unless the file asks for a valid one.
+    let disconnects = expires != Time::Unreadable && official::disconnects_at_expiry(scx).await;
+    match lifetime(expires) {
+        Ok(remaining) if disconnects => Ok(Instant::now().checked_add(remaining.min(LIFETIME_MAX))),
+        Err(denial) if disconnects || official::validates_claim(scx, "exp") => Err(denial),
+        _ => Ok(None),
+    }
+}
+
+fn lifetime(expires: Time) -> Result<Duration, Denial> {
+    let Time::At(at) = expires else { return Err(invalid_token("the token's exp is not a number of seconds")) };
+    at.checked_sub(timestamp()).ok_or_else(|| Denial::new(code::NOT_AUTHORIZED, "expired", CREDENTIAL_EXPIRED))
+}
+
+fn too_early(not_before: Time) -> Option<Denial> {
+    match not_before {
+        Time::At(at) if at <= timestamp() + NOT_BEFORE_LEEWAY => None,
+        Time::At(_) => Some(invalid_token("the token is not valid yet")),
+        Time::Unreadable => Some(invalid_token("the token's nbf is not a number of seconds")),
+    }
+}
+
+fn invalid_token(detail: &'static str) -> Denial {
+    Denial::new(code::NOT_AUTHORIZED, "invalid_token", detail)
+}

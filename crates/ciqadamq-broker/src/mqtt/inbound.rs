@@ -1,0 +1,237 @@
+//! Dispatches the client's packets.
+
+use std::num::{NonZeroU16, NonZeroU32};
+
+use ciqadamq_core::expand_queue_prefix;
+use ciqadamq_protocol::{Event, Violation, code};
+use rmqtt::codec::v5::SubscriptionOptions;
+use rmqtt::types::{Disconnect, QoS, Reason, Subscribe, TopicFilter, Unsubscribe};
+use tokio::time::Instant;
+
+use super::held::Wait;
+use super::responses::{Ack, Response};
+use super::{Client, Flow};
+use crate::delivery::message::clears_retained;
+use crate::env::boxed;
+use crate::sessions::close::Close;
+use crate::sessions::subscriptions::Changes;
+
+/// The work of changing a subscription, in packets.
+const SUBSCRIPTION_WORK: usize = 8;
+
+impl Client {
+    /// Handles the packets that have been read, until reading must pause.
+    pub(super) async fn handle_input(&mut self) -> Flow {
+        while let Some(event) = self.next_packet()? {
+            let is_ping = matches!(event, Event::Ping);
+            self.handle(event).await?;
+            if !self.broker.unused_hooks().delivery {
+                self.hooks.client_keepalive(is_ping).await;
+                self.engine.keepalive(is_ping).await;
+            }
+            if let Some(pause) = self.session.take_pause() {
+                self.broker.metrics().throttled.inc();
+                self.throttled_until = Some(Instant::now() + pause.min(super::THROTTLE_MAX));
+            }
+            self.spend(1).await;
+        }
+        Ok(())
+    }
+
+    /// Ends the connection, but only after the packets that wait for their turn.
+    pub(super) fn end_input(&mut self, close: Box<Close>) -> Flow {
+        let Some(held) = &mut self.held else { return Err(close) };
+        held.end = Some(close);
+        Ok(())
+    }
+
+    /// The next packet that need not wait.
+    #[inline]
+    fn next_packet(&mut self) -> Flow<Option<Event>> {
+        if self.held.is_none() {
+            let Some(event) = self.decode_packet()? else { return Ok(None) };
+            let Some(wait) = self.wait_for(&event) else { return Ok(Some(event)) };
+            self.held.get_or_insert_default().hold(event, wait);
+        }
+        self.next_packet_beside_held()
+    }
+
+    /// Like [`Self::next_packet`], while packets are held. Most connections never get here.
+    #[cold]
+    fn next_packet_beside_held(&mut self) -> Flow<Option<Event>> {
+        loop {
+            if let Some(end) = self.held.take_if(|held| held.is_empty()).and_then(|held| held.end) {
+                return Err(end);
+            }
+            let is_due = self.has_due_packet();
+            let next = match self.held.as_mut().filter(|_| is_due).and_then(|held| held.pop()) {
+                Some((event, true)) => Some(event),
+                Some((event, false)) => self.hold_for_turn(event),
+                None => {
+                    let Some(event) = self.decode_packet()? else { return Ok(None) };
+                    match &mut self.held {
+                        Some(held) => held.offer(event),
+                        None => self.hold_for_turn(event),
+                    }
+                }
+            };
+            if next.is_some() {
+                return Ok(next);
+            }
+        }
+    }
+
+    /// Decodes the next packet. Returns `None` if there is no whole packet, or if reading must pause.
+    #[inline]
+    fn decode_packet(&mut self) -> Flow<Option<Event>> {
+        if !self.has_input || !self.may_read() {
+            return Ok(None);
+        }
+        let event = match self.socket.mqtt.poll_event() {
+            Ok(event) => event,
+            Err(violation) => {
+                self.end_input(self.violation(violation))?;
+                None
+            }
+        };
+        self.has_input = event.is_some() && self.socket.mqtt.has_input();
+        Ok(event.inspect(|event| self.broker.recorder().received(&self.engine.id, event)))
+    }
+
+    /// Holds a packet that must wait. Returns the packet if it need not.
+    fn hold_for_turn(&mut self, event: Event) -> Option<Event> {
+        let Some(wait) = self.wait_for(&event) else { return Some(event) };
+        self.held.get_or_insert_default().hold(event, wait);
+        None
+    }
+
+    /// A PUBLISH waits for the end of a memory alarm, and then for its user's turn, which this call takes.
+    #[inline]
+    fn wait_for(&self, event: &Event) -> Option<Wait> {
+        let Event::Publish(packet) = event else { return None };
+        if self.broker.env().memory().has_alarm() && !clears_retained(packet) {
+            return Some(Wait::Memory);
+        }
+        let turn = self.session.account.as_ref()?.take_turn(|| self.broker.publisher().logged_work(&packet.topic))?;
+        self.broker.metrics().throttled.inc();
+        Some(Wait::Turn(turn))
+    }
+
+    fn violation(&self, violation: Violation) -> Box<Close> {
+        self.broker.env().report_violation(&self.engine.id, &violation);
+        Close::new(violation.code, Reason::ProtocolError(violation.reason.into()))
+    }
+
+    async fn handle(&mut self, event: Event) -> Flow {
+        match event {
+            Event::Publish(packet) => boxed(|| self.on_publish(packet)).await?,
+            Event::DuplicatePublish(packet_id) => {
+                self.broker.scx().metrics.client_publish_duplicate_inc();
+                let code = self.waiting_code(packet_id).unwrap_or(code::SUCCESS);
+                self.respond(None, Response::Acknowledge(Ack::new(packet_id, QoS::ExactlyOnce, code)));
+            }
+            Event::Release { packet_id, known } => {
+                let commit = if self.session.is_persistent {
+                    Some(Box::pin(self.release_inbound(packet_id)).await?)
+                } else {
+                    None
+                };
+                self.respond(commit, Response::Complete(packet_id, known));
+            }
+            Event::Acknowledged(packet_id) => {
+                let is_refusal = self.socket.mqtt.was_refusal();
+                self.on_settled(packet_id, QoS::AtLeastOnce, is_refusal).await;
+            }
+            Event::Completed(packet_id) => self.on_settled(packet_id, QoS::ExactlyOnce, false).await,
+            Event::Rejected(packet_id) => self.on_settled(packet_id, QoS::ExactlyOnce, true).await,
+            Event::Received(packet_id) => self.on_received(packet_id),
+            Event::Subscribe { packet_id, id, filters } => Box::pin(self.on_subscribe(packet_id, id, filters)).await?,
+            Event::Unsubscribe { packet_id, filters } => Box::pin(self.on_unsubscribe(packet_id, filters)).await?,
+            Event::Ping => {
+                // A client that pings is probably idle, so free the memory that was kept for its next message.
+                if self.logged.in_flight.is_empty() {
+                    self.logged.in_flight.shrink_to_fit();
+                }
+                self.respond(None, Response::Pong);
+            }
+            Event::Disconnect { packet, publish_will } => {
+                let packet = packet.map_or(Disconnect::V3, |packet| Disconnect::V5(*packet));
+                return Err(Box::new(Close {
+                    code: None,
+                    reason: Reason::ConnectDisconnect(Some(packet)),
+                    publish_will,
+                }));
+            }
+            Event::Connect { .. } => {
+                return Err(Close::new(code::PROTOCOL_ERROR, Reason::from_static("second CONNECT")));
+            }
+        }
+        Ok(())
+    }
+
+    async fn on_subscribe(
+        &mut self,
+        packet_id: NonZeroU16,
+        id: Option<NonZeroU32>,
+        filters: impl Iterator<Item = (TopicFilter, SubscriptionOptions)>,
+    ) -> Flow {
+        self.drain_pipeline().await?;
+        let (broker, session) = (self.broker.clone(), self.session.clone());
+        let can_share = broker.scx().extends.shared_subscription().await.is_supported();
+        let (mut changes, mut codes) = (Changes::begin(broker.subscriptions(), &session).await?, Vec::new());
+        for (filter, mut options) in filters {
+            let filter = with_share_prefix(filter);
+            let is_shared = filter.starts_with("$share/");
+            // A Shared Subscription must not set No Local (MQTT-3.8.3-4).
+            if is_shared && options.no_local {
+                return Err(self
+                    .violation(Violation { code: code::PROTOCOL_ERROR, reason: "No Local in a Shared Subscription" }));
+            }
+            if self.is_bridge {
+                (options.no_local, options.retain_as_published) = (!is_shared, true);
+            }
+            let parsed = match self.is_v5 || self.is_bridge {
+                true => Subscribe::from_v5(&filter, &options, can_share, true, id),
+                false => Subscribe::from_v3(&filter, options.qos, can_share, true),
+            };
+            let code = match parsed {
+                Ok(subscription) => changes.subscribe(subscription).await.ack_reason.into(),
+                Err(_) if is_shared && !can_share => code::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED,
+                Err(_) => code::TOPIC_FILTER_INVALID,
+            };
+            broker.recorder().subscribed(&self.engine.id, &filter, code);
+            codes.push(code);
+            self.spend(SUBSCRIPTION_WORK).await;
+        }
+        changes.commit().await?;
+        broker.recorder().sent_codes(&self.engine.id, "SUBACK", packet_id, &codes);
+        self.socket.mqtt.suback(packet_id, &codes);
+        Ok(())
+    }
+
+    async fn on_unsubscribe(&mut self, packet_id: NonZeroU16, filters: impl Iterator<Item = TopicFilter>) -> Flow {
+        self.drain_pipeline().await?;
+        let (broker, session) = (self.broker.clone(), self.session.clone());
+        let (mut changes, mut codes) = (Changes::begin(broker.subscriptions(), &session).await?, Vec::new());
+        for filter in filters {
+            codes.push(match Unsubscribe::from(&with_share_prefix(filter), true, true) {
+                Err(_) => code::TOPIC_FILTER_INVALID,
+                Ok(request) => match changes.unsubscribe(request).await {
+                    Ok(true) => code::SUCCESS,
+                    Ok(false) => code::NO_SUBSCRIPTION_EXISTED,
+                    // Close the connection, because an MQTT 3 UNSUBACK cannot report a failure.
+                    Err(error) => return Err(Close::new(code::UNSPECIFIED_ERROR, error.into())),
+                },
+            });
+            self.spend(SUBSCRIPTION_WORK).await;
+        }
+        changes.commit().await?;
+        broker.recorder().sent_codes(&self.engine.id, "UNSUBACK", packet_id, &codes);
+        self.socket.mqtt.unsuback(packet_id, &codes);
+        Ok(())
+    }
+}
+
+fn with_share_prefix(filter: TopicFilter) -> TopicFilter {
+    expand_queue_prefix(&filter).map_or(filter, Into::into)
+}

@@ -1,0 +1,36 @@
+//! Reads the next Retained Messages of a cursor into the mailbox, just before they are written.
+
+use rmqtt::types::QoS;
+
+use super::{Client, Flow};
+use crate::delivery::message::Message;
+use crate::delivery::retained::PageLimit;
+use crate::replica::content::Stored;
+
+impl Client {
+    /// Reads one page of Retained Messages into the mailbox. Does nothing unless a cursor is first in the queue.
+    pub(super) async fn read_retained(&mut self, page_bytes: usize) -> Flow {
+        let window = self.window();
+        let Some(mut cursor) = self.session.mailbox.with(|state| state.queue.take_cursor(window)) else {
+            return Ok(());
+        };
+        let messages = if cursor.qos() == QoS::AtMostOnce { usize::MAX } else { window.quota };
+        let limit = PageLimit { messages, bytes: page_bytes, message_bytes: window.message_bytes_max };
+        let replica = self.broker.replica();
+        let now = replica.log.now();
+        let stored: Vec<Stored> = replica.read(|state| {
+            let page = cursor.next_page(state, now, limit);
+            page.into_iter().map(|delivery| Stored::new(&replica.log, delivery)).collect()
+        });
+        let expiry_max = self.broker.settings().listener.message_expiry_interval;
+        let page = Box::pin(self.load(&stored)).await?.into_iter().flatten().map(|delivery| {
+            let (from, mut publish, _) = delivery.to_retained(now);
+            publish.retain = true;
+            Message::new(from, publish.create_time(now)).replay_to(cursor.subscription(), expiry_max)
+        });
+        let page = page.collect();
+        let rest = (!cursor.is_done()).then_some(cursor);
+        self.session.mailbox.with(|state| state.queue.put_page(page, rest));
+        Ok(())
+    }
+}

@@ -1,0 +1,147 @@
+//! Encodes one PUBLISH, after the checks and hooks of its delivery.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use ciqadamq_protocol::{Expiry, Outgoing};
+use ciqadamq_session_state::Millis;
+use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
+
+use super::Client;
+use crate::access::kept;
+use crate::delivery::list_property::without_list;
+use crate::delivery::message::{Delivery, DropCause, seconds};
+use crate::delivery::queue::Outbound;
+use crate::replica::SKEW_TOLERATED;
+
+/// The clocks at the start of a batch.
+#[derive(Clone, Copy)]
+pub(super) struct Clock {
+    /// The log time.
+    now: Millis,
+    /// How far the wall clock is ahead of the log time. `None` if no hook needs the wall clock.
+    skew: Option<Millis>,
+}
+
+/// Why a message is not sent.
+type Dropped = Box<DropCause>;
+
+impl Client {
+    pub(super) fn read_clock(&self) -> Clock {
+        let log = &self.broker.replica().log;
+        Clock { now: log.now(), skew: (!self.broker.unused_hooks().delivery).then(|| log.clock_skew()) }
+    }
+
+    pub(super) async fn send(&mut self, next: &Outbound, Clock { now, skew }: Clock) -> Result<(), Dropped> {
+        let delivery = &next.delivery;
+        if !kept::may_deliver(self.broker.owners(), &self.session, delivery).await {
+            return Err(DropCause::Forbidden.into());
+        }
+        if let Some(skew) = skew {
+            return Box::pin(self.send_with_hooks(next, now, skew)).await;
+        }
+        let expiry_max = self.broker.settings().listener.message_expiry_interval;
+        let expiry = expiry(next, remaining_lifetime(delivery, expiry_max, now), expiry_max, now)?;
+        self.write_publish(next, &delivery.message.publish, delivery.retain, expiry)?;
+        self.broker.recorder().sent_publish_with(&self.engine.id, || as_sent(next).1);
+        Ok(())
+    }
+
+    async fn send_with_hooks(&mut self, next: &Outbound, now: Millis, skew: Millis) -> Result<(), Dropped> {
+        let (from, mut publish) = as_sent(next);
+        let expiry_max = self.broker.settings().listener.message_expiry_interval;
+        let extension = next.delivery.extension(expiry_max);
+        let mut remaining = self.check_expiry(&from, &mut publish, skew + extension).await;
+        if remaining.is_expiry()
+            && let current = self.broker.replica().log.clock_skew()
+            && (current - skew).abs() >= SKEW_TOLERATED
+        {
+            // The wall clock has jumped during this batch.
+            remaining = Box::pin(self.check_expiry(&from, &mut publish, current + extension)).await;
+        }
+        let expiry = expiry(next, remaining, expiry_max, now)?;
+        let publish = self.hooks.message_delivered(from, &publish).await.unwrap_or(publish);
+        self.write_publish(next, &publish, publish.retain, expiry)?;
+        self.broker.recorder().sent_publish(&self.engine.id, &publish);
+        Ok(())
+    }
+
+    /// Fires MessageExpiryCheck. rmqtt and its plugins compare a message's creation time with the wall clock, so that
+    /// time is shifted by `skew` during the call.
+    async fn check_expiry(&self, from: &From, publish: &mut Publish, skew: Millis) -> MessageExpiryCheckResult {
+        let created = publish.create_time;
+        publish.create_time = created.map(|time| time.saturating_add(skew));
+        let remaining = self.hooks.message_expiry_check(from.clone(), publish).await;
+        publish.create_time = created;
+        remaining
+    }
+
+    fn write_publish(
+        &mut self,
+        next: &Outbound,
+        message: &Publish,
+        retain: bool,
+        expiry: Expiry,
+    ) -> Result<(), Dropped> {
+        let &Outbound { ref delivery, packet_id, dup } = next;
+        let subscription_ids = delivery.subscription_ids.as_deref().unwrap_or_default();
+        let message = &*without_list(message);
+        let outgoing = Outgoing { message, qos: delivery.qos, retain, dup, packet_id, subscription_ids, expiry };
+        if self.socket.mqtt.publish(outgoing).is_err() {
+            // Discarded as if it had been sent (MQTT-3.1.2-25).
+            self.broker.metrics().too_large.inc();
+            return Err(DropCause::TooLarge.into());
+        }
+        self.broker.metrics().sent.inc();
+        Ok(())
+    }
+}
+
+/// The recipient's copy, as hooks expect it.
+fn as_sent(next: &Outbound) -> (From, Publish) {
+    let (from, mut publish) = next.delivery.to_publish(next.packet_id);
+    publish.dup = next.dup;
+    (from, publish)
+}
+
+/// The result of MessageExpiryCheck if it has no handler.
+fn remaining_lifetime(delivery: &Delivery, expiry_max: Duration, now: Millis) -> MessageExpiryCheckResult {
+    let message = &delivery.message;
+    let lifetime =
+        message.expiry_interval().map_or(expiry_max.as_millis() as Millis, |secs| Millis::from(secs.get()) * 1000);
+    if lifetime == 0 {
+        return MessageExpiryCheckResult::Remaining(None);
+    }
+    let age =
+        message.publish.create_time.map_or(0, |created| now.saturating_sub(created) - delivery.extension(expiry_max));
+    match lifetime.saturating_sub(age) {
+        left @ 1.. => MessageExpiryCheckResult::Remaining(NonZeroU32::new((left / 1000) as u32)),
+        _ => MessageExpiryCheckResult::Expiry,
+    }
+}
+
+/// The Message Expiry Interval to send, unless the message has expired.
+fn expiry(
+    Outbound { delivery, dup, .. }: &Outbound,
+    remaining: MessageExpiryCheckResult,
+    expiry_max: Duration,
+    now: Millis,
+) -> Result<Expiry, Dropped> {
+    // A QoS 2 exchange that has begun must be completed, even if the message has expired (MQTT-4.3.3-7).
+    let has_begun = *dup && delivery.qos == QoS::ExactlyOnce;
+    if (remaining.is_expiry() || delivery.expires_at <= now) && !has_begun {
+        return Err(DropCause::Other(Reason::MessageExpiration).into());
+    }
+    let remaining = remaining.message_expiry_interval().map(NonZeroU32::get);
+    Ok(match delivery.message.expiry_interval() {
+        // A Retained Message stays valid for as long as its publisher says, so the node's limit does not shorten it.
+        Some(_) if delivery.message.publish.retain => Expiry::Publisher(remaining.unwrap_or(0)),
+        Some(own) if seconds(delivery.message.lifetime(expiry_max)) < own.get() => {
+            let cut = own.get() - seconds(expiry_max);
+            Expiry::Publisher(remaining.unwrap_or(0).saturating_sub(cut).max(1))
+        }
+        Some(_) => Expiry::Publisher(remaining.unwrap_or(0)),
+        None if delivery.message.publish.retain => Expiry::None,
+        None => remaining.map_or(Expiry::None, Expiry::Server),
+    })
+}

@@ -1,0 +1,223 @@
+//! Serves the operator's requests. Each node keeps its own history and traces in memory, and a request merges them.
+
+pub(crate) mod authors;
+pub(crate) mod control;
+mod diagnosis;
+pub(crate) mod exchanges;
+mod groups;
+pub(crate) mod listing;
+pub(crate) mod named_queues;
+mod policies;
+mod publish;
+mod queue_details;
+mod queues;
+mod retained;
+mod store;
+pub(crate) mod timeline;
+
+use async_trait::async_trait;
+use ciqadamq_core::{
+    ApplicationMessage, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedLogin, FailedLogins, Inspection,
+    OperationError, Operations, Page, Problems, PublishRequest, PublishResult, QueueDetails, QueuePage, QueueQuery,
+    RetainedInfo, Sample, SessionDetails, SessionQuery, SharedGroup, Statistics, StoreAccount, StoreStatus, Timeline,
+    Trace, TraceBatch, UserPresence,
+};
+use ciqadamq_session_log::Availability;
+
+pub(crate) use self::queues::{purge_direct, read_direct};
+use crate::cluster::surveys::Call;
+use crate::connections::Connections;
+use crate::monitor::problems;
+use crate::operations::listing::{Search, VISITS_MAX};
+use crate::recorder;
+use crate::replica::failure::Failure;
+
+// A method with a default body would otherwise be easy to forget.
+#[deny(clippy::missing_trait_methods)]
+#[async_trait]
+impl Operations for Connections {
+    async fn diagnose(&self, client_id: &str) -> Diagnosis {
+        self.inspect(client_id).await.diagnosis
+    }
+
+    async fn inspect(&self, client_id: &str) -> Inspection {
+        diagnosis::inspect(self, client_id).await
+    }
+
+    async fn search_sessions(&self, query: &SessionQuery, online: Option<bool>) -> Option<Page<SessionDetails>> {
+        Some(self.search(Search { query, online, visits_max: VISITS_MAX }).await)
+    }
+
+    async fn presence(&self, userids: &[String]) -> Result<Vec<UserPresence>, OperationError> {
+        // A partitioned node would report outdated presence.
+        if self.started()?.replica().hold().await != Availability::Leased {
+            return Err(Failure::NoQuorum.into());
+        }
+        self.calls().refresh().await;
+        Ok(self.sessions().replica().read(|state| {
+            let describe = |userid: &String| {
+                let found = state.presence(userid);
+                let mut presence = UserPresence::default();
+                presence.online = found.online;
+                presence.devices = found.devices;
+                presence.last_seen = found.last_seen;
+                presence
+            };
+            userids.iter().map(describe).collect()
+        }))
+    }
+
+    async fn failed_logins(&self, username: &str) -> Result<FailedLogins, OperationError> {
+        let call = Call::FailedLogins(username.into());
+        let (others, unreachable) = self.surveys().ask_others::<Vec<FailedLogin>>(&call).await;
+        let mut found = FailedLogins::default();
+        found.logins = self.env().recorder().failed_logins(username);
+        found.unreachable = unreachable;
+        others.into_iter().flatten().for_each(|login| recorder::merge_login(&mut found.logins, login));
+        Ok(found)
+    }
+
+    async fn read_queue(&self, client_id: &str, query: QueueQuery) -> Result<Option<QueuePage>, OperationError> {
+        queues::read(self, client_id, query).await
+    }
+
+    async fn purge_queue(&self, client_id: &str) -> Result<Option<usize>, OperationError> {
+        queues::purge(self, client_id).await
+    }
+
+    async fn shared_groups(&self, after: Option<&str>, limit: usize) -> Result<Page<SharedGroup>, OperationError> {
+        let replica = self.started()?.replica();
+        self.calls().refresh().await;
+        Ok(replica.read(|state| groups::page(state, after, limit)))
+    }
+
+    async fn read_group(
+        &self,
+        name: &str,
+        filter: &str,
+        query: QueueQuery,
+    ) -> Result<Option<QueuePage>, OperationError> {
+        queues::read_backlog(self, |state| state.share(&groups::key(name, filter)), query).await
+    }
+
+    async fn purge_group(&self, name: &str, filter: &str) -> Result<Option<usize>, OperationError> {
+        groups::purge(self, groups::key(name, filter)).await
+    }
+
+    async fn group_details(&self, name: &str, filter: &str) -> Result<Option<QueueDetails>, OperationError> {
+        queue_details::of_group(self, &groups::key(name, filter)).await
+    }
+
+    async fn named_queue_details(&self, name: &str) -> Result<Option<QueueDetails>, OperationError> {
+        queue_details::of_queue(self, name)
+    }
+
+    async fn read_named_queue(&self, name: &str, query: QueueQuery) -> Result<Option<QueuePage>, OperationError> {
+        queues::read_backlog(self, |state| state.queue_id(name), query).await
+    }
+
+    async fn problems(&self) -> Result<Problems, OperationError> {
+        problems::list(self).await
+    }
+
+    async fn store_status(&self, limit: usize) -> Result<StoreStatus, OperationError> {
+        store::status(self, limit).await
+    }
+
+    async fn store_account(&self, userid: &str) -> Result<StoreAccount, OperationError> {
+        store::account(self, userid)
+    }
+
+    async fn list_delayed(&self, query: &DelayedQuery) -> Result<Page<DelayedMessage>, OperationError> {
+        store::list_delayed(self, query).await
+    }
+
+    async fn cancel_delayed(&self, id: DelayedId) -> Result<bool, OperationError> {
+        store::cancel_delayed(self, id).await
+    }
+
+    fn queues(&self) -> Option<&dyn ciqadamq_core::Queues> {
+        Some(self)
+    }
+
+    async fn timeline(&self, since: i64) -> Result<Timeline, OperationError> {
+        let (mut nodes, unreachable) = self.surveys().ask_others::<(_, Vec<Sample>)>(&Call::Timeline(since)).await;
+        nodes.push(self.surveys().samples(since));
+        nodes.sort_by_key(|(id, _)| *id);
+        let limits = self.sessions().replica().log.config().limits;
+        let mut timeline = Timeline::default();
+        timeline.interval_secs = timeline::INTERVAL_SECS;
+        timeline.store_bytes_max = limits.store_bytes;
+        timeline.store_messages_max = limits.store_messages;
+        timeline.nodes = nodes;
+        timeline.unreachable = unreachable;
+        Ok(timeline)
+    }
+
+    async fn poll_trace(&self, trace: &Trace) -> Result<TraceBatch, OperationError> {
+        if self.sessions().is_draining() {
+            return Err(unavailable("the node is shutting down"));
+        }
+        let mut batch = self.env().recorder().poll_trace(trace).map_err(unavailable)?;
+        let (others, unreachable) = self.surveys().ask_others::<TraceBatch>(&Call::Trace(trace.clone())).await;
+        for other in others {
+            batch.events.extend(other.events);
+            batch.lost += other.lost;
+        }
+        batch.events.sort_by_key(|event| event.at);
+        Ok(TraceBatch { unreachable, ..batch })
+    }
+
+    async fn statistics(&self) -> Statistics {
+        let (mut nodes, unreachable) = self.surveys().ask_others(&Call::Statistics).await;
+        nodes.push(self.surveys().statistics());
+        nodes.sort_by_key(|node| node.id);
+        let retained = self.env().scx().extends.retain().await.count().await.max(0) as u64;
+        Statistics {
+            sessions: self.sessions().replica().read(|state| state.session_count() as u64),
+            retained,
+            nodes,
+            unreachable,
+        }
+    }
+
+    async fn publish(&self, messages: Vec<ApplicationMessage>) -> Result<Vec<bool>, OperationError> {
+        let results = self.publish_requests(messages.into_iter().map(Into::into).collect()).await?;
+        Ok(results.into_iter().map(|result| result.is_matched).collect())
+    }
+
+    async fn publish_requests(&self, requests: Vec<PublishRequest>) -> Result<Vec<PublishResult>, OperationError> {
+        publish::all(self.started()?, requests).await
+    }
+
+    async fn list_retained(
+        &self,
+        filter: &str,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<RetainedInfo>, OperationError> {
+        let page = retained::list(self.started()?, self.calls(), filter, after, limit, usize::MAX).await;
+        Ok(page.map_err(unavailable)?.items)
+    }
+
+    async fn search_retained(
+        &self,
+        filter: &str,
+        after: &str,
+        limit: usize,
+    ) -> Result<Page<RetainedInfo>, OperationError> {
+        retained::list(self.started()?, self.calls(), filter, after, limit, VISITS_MAX).await.map_err(unavailable)
+    }
+
+    async fn read_retained(&self, topic: &str) -> Result<Option<ApplicationMessage>, OperationError> {
+        retained::read(self.started()?, self.calls(), topic).await.map_err(unavailable)
+    }
+
+    async fn delete_retained(&self, topic: &str) -> Result<bool, OperationError> {
+        retained::delete(self.started()?, self.calls(), topic).await.map_err(unavailable)
+    }
+}
+
+fn unavailable(reason: impl ToString) -> OperationError {
+    OperationError::Unavailable(reason.to_string())
+}

@@ -1,0 +1,127 @@
+//! Checks a message of a REST request as the decoder checks a PUBLISH, and builds that PUBLISH.
+
+use ciqadamq_core::{
+    ApplicationMessage, ListFault, MessageProperties, OperationError, PublishRequest, USER_PROPERTIES_MAX,
+    USERIDS_PROPERTY, topic_name_fault,
+};
+use ciqadamq_protocol::has_control_characters;
+use rmqtt::codec::v5::PublishProperties;
+use rmqtt::types::{CodecPublish, Publish, QoS};
+
+use crate::broker::Broker;
+use crate::delivery::list_property::without_list;
+use crate::delivery::message::{is_too_deep, validate};
+
+/// The most that a PUBLISH without properties adds to its topic and payload.
+const HEADER_BYTES: usize = 10;
+/// The most that a property adds to its texts.
+const PROPERTY_BYTES: usize = 5;
+const TOPIC_NAME: &str = "must be a Topic Name: 1 to 65,535 bytes in at most 1,000 levels, without +, # or NUL";
+const TEXT: &str = "must have at most 65,535 bytes, and no NUL";
+
+/// Why a message is refused.
+pub(super) enum Fault {
+    /// A field, and what is wrong with it.
+    Field(&'static str, &'static str),
+    List(ListFault),
+}
+
+impl Fault {
+    /// `index` is the message's position in its request.
+    pub(super) fn at(self, index: usize) -> OperationError {
+        match self {
+            Self::Field(field, reason) => OperationError::Invalid { index, field, reason: reason.into() },
+            Self::List(fault @ ListFault::OldCluster) => OperationError::Unavailable(fault.to_string()),
+            Self::List(fault) => {
+                OperationError::Invalid { index, field: "userids", reason: format!("is refused: {fault}") }
+            }
+        }
+    }
+}
+
+pub(super) fn check(broker: &Broker, request: PublishRequest, can_retain: bool) -> Result<Publish, Fault> {
+    let PublishRequest { message, mut properties, list, .. } = request;
+    let ApplicationMessage { topic, payload, qos, retain } = message;
+    let qos = QoS::try_from(qos).map_err(|_| Fault::Field("qos", "must be 0, 1 or 2"))?;
+    if !is_topic_name(&topic) {
+        return Err(Fault::Field("topic", TOPIC_NAME));
+    }
+    if topic.starts_with("$delayed/") {
+        return Err(Fault::Field("topic", "starts with $delayed/, which only MQTT clients can use"));
+    }
+    let size = HEADER_BYTES + topic.len() + payload.len() + check_properties(&properties)?;
+    if size > broker.settings().listener.max_packet_size as usize {
+        return Err(Fault::Field("payload", "makes the message larger than mqtt.max_packet_size"));
+    }
+    if retain && !can_retain {
+        return Err(Fault::Field("retain", "cannot be set, because retained messages are disabled"));
+    }
+    // Put the list into a User Property, so that hooks see it as they do in a message from MQTT.
+    properties.user_properties.extend(list.map(|list| (USERIDS_PROPERTY.into(), list.to_value())));
+    let mut publish = Publish::from(CodecPublish {
+        dup: false,
+        retain,
+        qos,
+        topic: topic.into(),
+        packet_id: None,
+        payload: payload.into(),
+        properties: None,
+    });
+    let allows_control_characters = broker.settings().allow_control_characters;
+    let control_character = |field| Fault::Field(field, "has a control character; see mqtt.allow_control_characters");
+    if !allows_control_characters && has_control_characters(&publish) {
+        return Err(control_character("topic"));
+    }
+    publish.properties = Some(to_mqtt(properties));
+    if !allows_control_characters && has_control_characters(&publish) {
+        return Err(control_character("properties"));
+    }
+    broker.publisher().read_list(&publish, None).map_err(Fault::List)?;
+    validate(&without_list(&publish), true).map_err(|_| Fault::Field("payload", "is marked as UTF-8 and is not"))?;
+    Ok(publish.create_time(broker.replica().log.now()))
+}
+
+/// Checks the properties, and returns their size in a packet.
+fn check_properties(properties: &MessageProperties) -> Result<usize, Fault> {
+    let MessageProperties { content_type, response_topic, correlation_data, user_properties, .. } = properties;
+    let pairs = || user_properties.iter().flat_map(|(name, value)| [name, value]);
+    if content_type.as_deref().is_some_and(|text| !is_text(text)) {
+        return Err(Fault::Field("properties.content_type", TEXT));
+    }
+    if response_topic.as_deref().is_some_and(|topic| !is_topic_name(topic)) {
+        return Err(Fault::Field("properties.response_topic", TOPIC_NAME));
+    }
+    if correlation_data.as_ref().is_some_and(|data| data.len() > u16::MAX.into()) {
+        return Err(Fault::Field("properties.correlation_data", "must have at most 65,535 bytes"));
+    }
+    if user_properties.len() > USER_PROPERTIES_MAX {
+        return Err(Fault::Field("properties.user_properties", "must have at most 128 pairs"));
+    }
+    if !pairs().all(|text| is_text(text)) {
+        return Err(Fault::Field("properties.user_properties", "has a text with NUL or with more than 65,535 bytes"));
+    }
+    let texts = pairs().chain(content_type).chain(response_topic).map(String::len);
+    let flags = properties.expiry_secs.map(|_| 0).into_iter().chain(properties.is_utf8_payload.then_some(0));
+    Ok(texts.chain(correlation_data.as_ref().map(Vec::len)).chain(flags).map(|len| PROPERTY_BYTES + len).sum())
+}
+
+fn to_mqtt(properties: MessageProperties) -> PublishProperties {
+    let pairs = properties.user_properties.into_iter();
+    PublishProperties {
+        is_utf8_payload: properties.is_utf8_payload,
+        message_expiry_interval: properties.expiry_secs,
+        content_type: properties.content_type.map(Into::into),
+        response_topic: properties.response_topic.map(Into::into),
+        correlation_data: properties.correlation_data.map(Into::into),
+        user_properties: pairs.map(|(name, value)| (name.into(), value.into())).collect(),
+        ..PublishProperties::default()
+    }
+}
+
+fn is_text(text: &str) -> bool {
+    text.len() <= u16::MAX.into() && !text.contains('\0')
+}
+
+fn is_topic_name(topic: &str) -> bool {
+    is_text(topic) && topic_name_fault(topic).is_none() && !is_too_deep(topic)
+}

@@ -1,0 +1,66 @@
+//! The path of every new message, from MQTT, AMQP, the REST API, a plugin or a Will.
+//!
+//! 1. [`Publisher::authorize`] checks a client's message.
+//! 2. [`Publisher::stage`] finds the recipients, and proposes the message if it needs the log.
+//! 3. The message waits in its sender's [`Pipeline`], so that one sender's messages share commits.
+//! 4. [`Publisher::complete`] hands it to the direct recipients, and returns the [`Outcome`].
+//!
+//! A sender adds only its own responses. Wills and delayed messages end at [`Publisher::prepare`], because the log
+//! publishes them to all subscribers.
+
+mod complete;
+pub(crate) mod delays;
+mod list;
+mod origin;
+mod pipeline;
+mod plugin;
+mod refusal;
+pub(crate) mod retention;
+pub(crate) mod shortcuts;
+mod stage;
+pub(crate) mod wills;
+
+use std::sync::Arc;
+
+pub(crate) use self::complete::{Order, Outcome, Staged};
+pub(crate) use self::origin::{Envelope, Origin};
+pub(crate) use self::pipeline::{Entry, Pipeline};
+pub(crate) use self::refusal::{Refused, Sender};
+use self::retention::Retention;
+use self::shortcuts::{HookShortcuts, UnusedHooks};
+use crate::access::owners::Owners;
+use crate::cluster::surveys::Surveys;
+use crate::delivery::Dispatcher;
+use crate::delivery::routing::Routing;
+use crate::env::Env;
+use crate::replica::Replica;
+
+pub(crate) struct Publisher {
+    env: Arc<Env>,
+    replica: Arc<Replica>,
+    owners: Arc<Owners>,
+    routing: Arc<Routing>,
+    retention: Arc<Retention>,
+    dispatcher: Arc<Dispatcher>,
+    surveys: Arc<Surveys>,
+    shortcuts: HookShortcuts,
+}
+
+impl Publisher {
+    pub(crate) fn new(
+        env: Arc<Env>,
+        owners: Arc<Owners>,
+        routing: Arc<Routing>,
+        retention: Arc<Retention>,
+        dispatcher: Arc<Dispatcher>,
+        surveys: Arc<Surveys>,
+        shortcuts: HookShortcuts,
+    ) -> Self {
+        let replica = dispatcher.replica().clone();
+        Self { env, replica, owners, routing, retention, dispatcher, surveys, shortcuts }
+    }
+
+    pub(crate) fn unused_hooks(&self) -> UnusedHooks {
+        self.shortcuts.unused
+    }
+}

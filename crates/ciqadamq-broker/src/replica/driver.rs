@@ -1,0 +1,192 @@
+//! The calls that the log makes. They run under the state's lock, so they only wake other tasks.
+
+use std::sync::atomic::Ordering;
+
+use ciqadamq_session_log::{Batch, Changes, Driver};
+use ciqadamq_session_state::{
+    Ack, Audience, Blob, Change, CloseReason, Command, DiscardCause, Effects, Event, Feature, Notice, OfflineNotices,
+    Record, Refusal, Reply, Request, State, StreamNotice, UserEvent,
+};
+
+use super::content::Stored;
+use super::discards::is_user_limit;
+use super::failure::Failure;
+use super::{Attached, Committed, Inner, Published, Replica};
+use crate::engine::stream_hooks;
+use crate::monitor::Holder;
+use crate::replica::notices;
+use crate::sessions::close::Close;
+
+impl Driver for Replica {
+    fn poll_records(&self, state: &State, bytes_max: usize) -> Batch {
+        self.poll_changes(state, bytes_max).into()
+    }
+
+    fn poll_changes(&self, state: &State, bytes_max: usize) -> Changes {
+        let mut inner = self.inner.lock();
+        if !self.schedule.take() {
+            return Changes::default();
+        }
+        let changes = inner.node.poll_changes(state, self.started.elapsed().as_millis() as u64, bytes_max);
+        if changes.len() < inner.node.pending() {
+            self.schedule.hurry();
+        }
+        let needs_sync = changes.iter().any(|change| match change {
+            Change::Record(Record::Proposal { sequence, command, .. }, _) => {
+                *sequence <= inner.sync_until || must_be_synced(state, command)
+            }
+            Change::Operation { sequence, .. } => *sequence <= inner.sync_until,
+            _ => true,
+        });
+        Changes::new(changes, needs_sync)
+    }
+
+    fn retry(&self) {
+        self.inner.lock().node.retry();
+    }
+
+    fn applied(&self, state: &State, effects: Effects, is_durable: bool) {
+        let mut inner = self.inner.lock();
+        if !inner.mailboxes.is_empty() {
+            let for_all = effects.wills.into_iter().filter(|message| message.audience == Audience::All);
+            self.published.extend(for_all.map(|message| self.published_form(message.content)).collect());
+        }
+        let events = inner.node.applied(state, effects.addressed);
+        self.dispatch(&mut inner, state, events, is_durable);
+    }
+
+    fn streamed(&self, state: &State, notices: Vec<StreamNotice>) {
+        for notice in &notices {
+            if let StreamNotice::Refused(sequence, limit) = notice {
+                self.inner.lock().limits_reached.insert(*sequence, limit.cause);
+            }
+        }
+        let queued = stream_hooks::digest(notices, state, &self.log, self.env.metrics());
+        if self.env.settings().fires_offline_message {
+            self.broadcasts.extend(queued);
+        }
+    }
+
+    fn offline_notices(&self) -> OfflineNotices {
+        if self.env.settings().fires_offline_message { OfflineNotices::Report } else { OfflineNotices::Omit }
+    }
+
+    fn is_busy(&self) -> bool {
+        self.reports.len() > notices::BUSY
+    }
+
+    fn installed(&self, state: &State) {
+        let mut inner = self.inner.lock();
+        let events = inner.node.installed(state);
+        // Close the clean sessions, because the skipped entries may have had messages for them. The messages of
+        // persistent sessions are in the snapshot.
+        for mailbox in inner.mailboxes.values() {
+            if state.session(&mailbox.id.client_id).is_some_and(|session| !session.is_persistent) {
+                mailbox.request_close(Close::by_log(CloseReason::Snapshot));
+            }
+        }
+        self.dispatch(&mut inner, state, events, true);
+    }
+
+    fn replaced(&self, state: &State) {
+        let mut inner = self.inner.lock();
+        let events = inner.node.replaced(state);
+        self.dispatch(&mut inner, state, events, true);
+    }
+}
+
+impl Replica {
+    fn published_form(&self, content: Blob) -> Published {
+        match UserEvent::decode(&content.0) {
+            Some(UserEvent::About(delivery)) => Published::Event(Stored::new(&self.log, delivery)),
+            _ => Published::Content(content),
+        }
+    }
+
+    /// Hands the events of an entry to the tasks that wait for them. A failure to send is ignored, because it only
+    /// means that the task no longer waits.
+    fn dispatch(&self, inner: &mut Inner, state: &State, events: Vec<Event>, is_durable: bool) {
+        let (mut replies, mut notices) = (Vec::new(), Vec::new());
+        for event in events {
+            match event {
+                Event::Accepted { connection, is_present, barrier } => {
+                    if let Some((mailbox, outbox)) = inner.mailboxes.get(&connection).zip(inner.node.outbox(connection))
+                    {
+                        mailbox.outbox.get_or_init(|| outbox);
+                    }
+                    drop(
+                        inner
+                            .logins
+                            .remove(&connection)
+                            .map(|login| login.send(Ok(Attached { connection, is_present, barrier }))),
+                    );
+                }
+                Event::Refused(id, refusal) => {
+                    drop(inner.logins.remove(&id).map(|login| login.send(Err(refusal.into()))))
+                }
+                Event::Close(id, reason) => {
+                    drop(inner.logins.remove(&id).map(|login| login.send(Err(Refusal::Stale.into()))));
+                    inner.mailboxes.remove(&id).inspect(|mailbox| mailbox.supersede(reason));
+                }
+                Event::Ready(id) => {
+                    inner.mailboxes.get(&id).inspect(|mailbox| mailbox.signal());
+                }
+                Event::Reply(sequence, outcome) => replies.push((sequence, outcome)),
+                Event::Notice(Notice::QueuedOffline(..)) if !self.env.settings().fires_offline_message => {}
+                Event::Notice(notice) => notices.push(notice),
+            }
+        }
+        self.reports.extend(notices::digest(notices, state, &self.log, self.env.metrics()));
+        // Wake the publishers last, so that a publisher's next direct message is queued behind this entry's messages.
+        self.has_work.store(state.has_work(), Ordering::Release);
+        self.wants_stubs.store(state.wants_stubs(), Ordering::Relaxed);
+        self.last_id.store(state.last_id(), Ordering::Release);
+        self.applied.store(state.applied(), Ordering::Release);
+        for (sequence, outcome) in replies {
+            // `Refusal` is a released type and reports all limits as `StoreFull`, so the exact limit comes separately.
+            let limit = inner.limits_reached.get(&sequence).copied();
+            let outcome = outcome.map_err(|refusal| match limit {
+                Some(cause) if refusal == Refusal::StoreFull && is_user_limit(cause) => Failure::UserLimit(cause),
+                _ => Failure::Refused(refusal),
+            });
+            match outcome {
+                Ok(Reply::Published(count)) => {
+                    self.env.metrics().delivered.inc_by(count as u64);
+                    self.env.metrics().stored.inc();
+                }
+                Err(Failure::Refused(Refusal::StoreFull)) => {
+                    self.env.metrics().refused.inc();
+                    // From cluster version 5 on, the state names every limit but the store's own, so a refusal without
+                    // a name is the store's.
+                    if limit.is_none() && Feature::NamedRefusals.is_in(state.version()) {
+                        self.env.metrics().discards.note_refusal(state, &Holder::store(), DiscardCause::StoreFull);
+                    }
+                }
+                _ => {}
+            }
+            inner.unawaited.pop_front_if(|(pending, _)| *pending == sequence);
+            if let Some((_, waiter)) = inner.waiters.pop_front_if(|(pending, _)| *pending == sequence) {
+                let committed =
+                    |reply| Committed { reply, index: state.applied(), version: state.version(), is_durable };
+                drop(waiter.send(outcome.map(committed)));
+            }
+        }
+        inner.limits_reached.clear();
+        if inner.node.has_due_wills() {
+            self.will_due.notify_one();
+        }
+        self.progress.notify_waiters();
+    }
+}
+
+/// Whether losing a command that `Node` proposes by itself could repeat a QoS 2 message or a Will.
+fn must_be_synced(state: &State, command: &Command) -> bool {
+    match command {
+        Command::Session(_, Request::Bind(_)) | Command::PublishWill { .. } => true,
+        Command::Session(handle, Request::Acknowledge(acks)) => {
+            acks.iter().any(|(_, ack)| *ack == Ack::Received)
+                && state.session_by_id(handle.session).is_some_and(|session| session.is_persistent)
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,118 @@
+//! A session while it is connected to this node.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use ciqadamq_core::{Identity, Principal};
+use ciqadamq_session_state::{self as state, ConnectionId, Handle, Owner, SessionIdentity, State};
+use rmqtt::types::{Id, SharedGroup, Subscribe, TopicFilter};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, SetOnce};
+use tokio::time::timeout;
+
+use crate::accounts::Account;
+use crate::delivery::mailbox::Mailbox;
+use crate::delivery::memory::Lane;
+use crate::trust::Trust;
+
+/// The object that rmqtt's hooks take. It describes the connection and lists the subscriptions.
+pub(crate) type EngineSession = rmqtt::session::Session;
+
+pub(crate) struct Session {
+    pub(crate) engine: EngineSession,
+    pub(crate) mailbox: Arc<Mailbox>,
+    /// `None` if another plugin accepted the login.
+    pub(crate) principal: Option<Arc<Principal>>,
+    /// `None` for a login that is trusted, or has no userid.
+    pub(crate) account: Option<Account>,
+    pub(crate) trust: Trust,
+    pub(crate) connection: ConnectionId,
+    pub(crate) handle: Handle,
+    pub(crate) identity: SessionIdentity,
+    /// Whether the session began before this connection or may outlive it. If so, the log also serves its unshared
+    /// subscriptions.
+    pub(crate) is_persistent: bool,
+    /// The Session Expiry Interval of the CONNECT.
+    pub(crate) expiry_secs: u32,
+    /// Sessions are numbered in the order in which they enter the table.
+    pub(crate) serial: u64,
+    /// The position of the session's CONNECT in the order of arrival.
+    pub(crate) arrival: u64,
+    /// The permit that counts against the connection limit. It is shared with the next connection during a takeover.
+    pub(crate) slot: Arc<OwnedSemaphorePermit>,
+    /// Serializes changes to the subscriptions, which plugins can request too. It is held across awaits.
+    pub(crate) changing: Mutex<()>,
+    /// Whether the ACL has removed one of the session's Shared Subscriptions. The session's window may still hold
+    /// messages of that group.
+    pub(crate) has_lost_group: AtomicBool,
+    /// Whether `engine` may hold the placeholders of [`crate::engine::mirror`].
+    pub(crate) is_mirrored: AtomicBool,
+    /// Set when the connection has detached and left the table.
+    pub(crate) gone: SetOnce<()>,
+}
+
+impl Session {
+    /// This session's counterpart in the replica. The identity is compared too, because after the replica has been
+    /// replaced the number may name another session.
+    pub(crate) fn logged<'a>(&self, state: &'a State) -> Option<&'a state::Session> {
+        state.session_by_id(self.handle.session).filter(|session| session.identity() == self.identity)
+    }
+
+    pub(crate) fn lane(&self) -> Lane {
+        if self.trust == Trust::None { Lane::Device } else { Lane::Backend }
+    }
+
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.principal.as_ref().is_some_and(|principal| principal.is_withdrawn())
+    }
+
+    /// Takes the time for which reading must pause because the client has exceeded its publish rate.
+    pub(crate) fn take_pause(&self) -> Option<Duration> {
+        self.principal.as_ref().and_then(|principal| principal.meter.take_owed())
+    }
+
+    /// Returns whether the connection has detached within `limit`.
+    pub(crate) async fn wait_gone(&self, limit: Duration) -> bool {
+        timeout(limit, self.gone.wait()).await.is_ok()
+    }
+}
+
+/// The subscriptions of a session. The filters have no `$share` prefix.
+pub(crate) async fn list(engine: &EngineSession) -> Vec<Subscribe> {
+    // rmqtt's sessions hold them in memory and cannot fail here.
+    let subscriptions = engine.subscriptions().await.unwrap_or_default();
+    let subscriptions = subscriptions.read().await;
+    let all = subscriptions.iter().map(|(name, options)| {
+        let shared = name.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
+        Subscribe {
+            topic_filter: shared.map_or_else(|| name.clone(), |(_, filter)| filter.into()),
+            opts: options.clone(),
+        }
+    });
+    all.collect()
+}
+
+/// The name under which a session lists a subscription.
+pub(crate) fn name(filter: &TopicFilter, group: Option<&SharedGroup>) -> TopicFilter {
+    group.map_or_else(|| filter.clone(), |group| format!("$share/{group}/{filter}").into())
+}
+
+pub(crate) fn identity(id: &Id, principal: Option<Arc<Principal>>) -> Identity {
+    Identity {
+        client_id: id.client_id.to_string(),
+        username: id.username.as_deref().unwrap_or_default().to_owned(),
+        address: id.remote_addr,
+        principal,
+    }
+}
+
+pub(crate) fn owner(who: &Identity) -> Owner {
+    match &who.principal {
+        Some(known) => Owner {
+            username: known.username.as_str().into(),
+            userid: Some(known.userid.as_str().into()),
+            login: known.login,
+        },
+        None => Owner { username: who.username.as_str().into(), ..Owner::default() },
+    }
+}

@@ -1,0 +1,87 @@
+//! Decides which logins are trusted as the backend's. A trusted login has no account, and its groups and queues drop no
+//! messages.
+
+use ciqadamq_core::{Permissions, Principal, QueueRequest};
+
+use crate::env::AMQP_LISTENER;
+use crate::login::attach::Login;
+use crate::sessions::close::Close;
+use crate::sessions::session::Session;
+use crate::settings::Settings;
+
+/// The prefix of the queue names that the server generates. A device's permissions may allow such names.
+const GENERATED_PREFIX: &str = "amq.";
+
+/// Why a login belongs to the backend.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trust {
+    None,
+    /// The user is in [`Settings::trusted_users`], which a reload can change.
+    ByName,
+    ByRights,
+}
+
+impl Settings {
+    pub(crate) fn trust_of(&self, login: &Login) -> Trust {
+        let id = login.info.id();
+        let has_rights = |principal: &Principal| {
+            principal.subject().superuser || id.lid == AMQP_LISTENER && self.is_amqp_backend(principal)
+        };
+        if login.is_superuser || login.principal.as_deref().is_some_and(has_rights) {
+            Trust::ByRights
+        } else if self.is_named(id.username.as_deref()) {
+            Trust::ByName
+        } else {
+            Trust::None
+        }
+    }
+
+    /// Whether a durable queue that this user was allowed to declare is the backend's, although its login is not
+    /// trusted.
+    ///
+    /// The login cannot always tell whether a user may declare queues: an HTTP service cannot list a user's rights, and
+    /// some permission regexes do not reveal them.
+    pub(crate) fn trusts_declarations_of(&self, principal: &Principal) -> bool {
+        self.trusts_amqp_logins && (principal.service().is_some() || principal.permissions().is_some())
+    }
+
+    /// Whether a user of the management API is trusted as it would be over AMQP. See [`declares_lasting_queue`].
+    pub(crate) fn trusts_manager(&self, user: &ciqadamq_core::Account, declares_lasting_queue: bool) -> bool {
+        user.superuser
+            || self.is_named(Some(user.username.as_str()))
+            || self.has_backend_rights(user.permissions().as_ref())
+            || declares_lasting_queue && self.trusts_amqp_logins && !user.is_native()
+    }
+
+    /// Closes a connection whose user has been added to or removed from the trusted users. The client must log in
+    /// again, because the log records trust only at a login.
+    pub(crate) fn close_if_trust_changed(&self, session: &Session) {
+        let is_named = self.is_named(session.engine.id.username.as_deref());
+        if session.trust != Trust::ByRights && is_named != (session.trust == Trust::ByName) {
+            session.mailbox.request_close(Close::trust_changed());
+        }
+    }
+
+    fn is_named(&self, username: Option<&str>) -> bool {
+        username.is_some_and(|name| self.trusted_users.contains(name))
+    }
+
+    /// Whether an AMQP login has the rights of a backend. An external login never has, because the broker cannot tell
+    /// the rights of a login that another plugin or a service has accepted.
+    fn is_amqp_backend(&self, principal: &Principal) -> bool {
+        !principal.login.is_external() && self.has_backend_rights(principal.permissions().as_deref())
+    }
+
+    fn has_backend_rights(&self, permissions: Option<&Permissions>) -> bool {
+        !self.has_acl
+            || permissions.is_some_and(|permissions| {
+                permissions.may_configure_all() || self.trusts_amqp_logins && permissions.may_declare_queues()
+            })
+    }
+}
+
+/// Whether a request declares a queue that outlives its consumers, under a name that no device needs.
+pub(crate) fn declares_lasting_queue(queue: &str, request: &QueueRequest) -> bool {
+    let Some(settings) = request.declaration().map(|declaration| declaration.settings) else { return false };
+    !settings.is_exclusive && (settings.is_durable || !settings.is_auto_delete) && !queue.starts_with(GENERATED_PREFIX)
+}
