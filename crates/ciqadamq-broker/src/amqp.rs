@@ -45,8 +45,6 @@ struct QueueClient {
     broker: Arc<Broker>,
     session: Arc<Session>,
     hooks: Arc<dyn Hook>,
-    /// Whether another plugin accepted the login as a superuser's.
-    is_superuser: bool,
     /// The messages that have no outcome yet.
     pipeline: Pipeline<()>,
     /// The assigned messages that have not been read, by position. The log has their content.
@@ -65,16 +63,16 @@ struct QueueClient {
 #[async_trait]
 impl QueueConnection<Publish> for QueueClient {
     fn principal(&self) -> Option<&Principal> {
-        self.session.principal.as_deref()
+        self.session.caller.principal()
     }
 
     fn is_superuser(&self) -> bool {
-        self.is_superuser || self.principal().is_some_and(|principal| principal.subject().superuser)
+        self.session.caller.is_superuser()
     }
 
     async fn may_subscribe(&self, filter: &str) -> bool {
         let Ok(request) = Subscribe::from_v3(&filter.into(), QoS::AtLeastOnce, false, false) else { return false };
-        event_topics::allows(self.broker.owners(), filter, self.is_superuser, self.principal())
+        event_topics::allows(self.broker.owners(), filter, self.is_superuser())
             && self.hooks.client_subscribe_check_acl(&request).await.is_none_or(|verdict| verdict.success().is_some())
     }
 

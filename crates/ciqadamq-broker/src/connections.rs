@@ -52,7 +52,7 @@ impl Connections {
         let previous = self.env.replace_settings(settings);
         let settings = self.env.settings();
         if settings.trusted_users != previous.trusted_users {
-            self.sessions.table().all().for_each(|session| settings.close_if_trust_changed(&session));
+            self.sessions.table().all().for_each(|session| session.close_if_trust_changed(&settings));
         }
     }
 

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
-use ciqadamq_core::{AUDIT, LineBudgets, Principal, excerpt};
+use ciqadamq_core::{AUDIT, LineBudgets, excerpt};
 use ciqadamq_protocol::{Violation, code};
 use futures::FutureExt as _;
 use rmqtt::context::ServerContext;
@@ -85,10 +85,6 @@ impl Env {
 
     pub(crate) fn log_budget(&self) -> &LineBudgets {
         &self.log_budget
-    }
-
-    pub(crate) fn allows_control_characters(&self, is_superuser: bool, principal: Option<&Principal>) -> bool {
-        self.settings().allow_control_characters || is_superuser || principal.is_some_and(|who| who.subject().superuser)
     }
 
     pub(crate) fn report_violation(&self, id: &Id, violation: &Violation) {

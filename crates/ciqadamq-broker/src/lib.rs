@@ -21,6 +21,7 @@ mod accounts;
 mod amqp;
 mod bridges;
 mod broker;
+mod caller;
 mod cluster;
 mod connections;
 mod delivery;

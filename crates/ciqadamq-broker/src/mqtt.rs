@@ -25,7 +25,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ciqadamq_codec::Encoder;
-use ciqadamq_core::Principal;
 use ciqadamq_gate::Accepted;
 use ciqadamq_protocol::code;
 use futures::FutureExt as _;
@@ -70,7 +69,6 @@ struct Client {
     session: Arc<Session>,
     engine: EngineSession,
     hooks: Arc<dyn Hook>,
-    principal: Option<Arc<Principal>>,
     socket: Socket,
     encoder: Encoder,
     pipeline: Pipeline<Response>,
@@ -98,8 +96,6 @@ struct Client {
     is_v5: bool,
     /// Whether the client is a Mosquitto bridge, which must not get its own messages back.
     is_bridge: bool,
-    /// Whether another plugin accepted the login as a superuser's.
-    is_superuser: bool,
 }
 
 /// Serves a connection in a task, which `Connections::drain` stops.

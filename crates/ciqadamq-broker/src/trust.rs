@@ -2,11 +2,9 @@
 //! messages.
 
 use ciqadamq_core::{Permissions, Principal, QueueRequest};
+use rmqtt::types::Id;
 
 use crate::env::AMQP_LISTENER;
-use crate::login::attach::Login;
-use crate::sessions::close::Close;
-use crate::sessions::session::Session;
 use crate::settings::Settings;
 
 /// The prefix of the queue names that the server generates. A device's permissions may allow such names.
@@ -22,12 +20,9 @@ pub(crate) enum Trust {
 }
 
 impl Settings {
-    pub(crate) fn trust_of(&self, login: &Login) -> Trust {
-        let id = login.info.id();
-        let has_rights = |principal: &Principal| {
-            principal.subject().superuser || id.lid == AMQP_LISTENER && self.is_amqp_backend(principal)
-        };
-        if login.is_superuser || login.principal.as_deref().is_some_and(has_rights) {
+    /// The trust of a login that is not a superuser's.
+    pub(crate) fn trust_of(&self, id: &Id, principal: Option<&Principal>) -> Trust {
+        if id.lid == AMQP_LISTENER && principal.is_some_and(|principal| self.is_amqp_backend(principal)) {
             Trust::ByRights
         } else if self.is_named(id.username.as_deref()) {
             Trust::ByName
@@ -53,16 +48,7 @@ impl Settings {
             || declares_lasting_queue && self.trusts_amqp_logins && !user.is_native()
     }
 
-    /// Closes a connection whose user has been added to or removed from the trusted users. The client must log in
-    /// again, because the log records trust only at a login.
-    pub(crate) fn close_if_trust_changed(&self, session: &Session) {
-        let is_named = self.is_named(session.engine.id.username.as_deref());
-        if session.trust != Trust::ByRights && is_named != (session.trust == Trust::ByName) {
-            session.mailbox.request_close(Close::trust_changed());
-        }
-    }
-
-    fn is_named(&self, username: Option<&str>) -> bool {
+    pub(crate) fn is_named(&self, username: Option<&str>) -> bool {
         username.is_some_and(|name| self.trusted_users.contains(name))
     }
 

@@ -1,15 +1,12 @@
 //! Restricts the topics of events to superusers, whatever the ACL allows.
 
-use ciqadamq_core::{Principal, names_event};
+use ciqadamq_core::names_event;
 
 use crate::access::owners::Owners;
 
 /// Whether a login may use this topic, filter, routing key or binding key, as far as the events are concerned.
 ///
-/// `is_superuser` is rmqtt's flag. Without the built-in users there are no userids, and so no events.
-pub(crate) fn allows(owners: &Owners, topic: &str, is_superuser: bool, principal: Option<&Principal>) -> bool {
-    !names_event(topic)
-        || is_superuser
-        || principal.is_some_and(|principal| principal.subject().superuser)
-        || owners.admission().is_none()
+/// Without the built-in users there are no userids, and so no events.
+pub(crate) fn allows(owners: &Owners, topic: &str, is_superuser: bool) -> bool {
+    !names_event(topic) || is_superuser || owners.admission().is_none()
 }

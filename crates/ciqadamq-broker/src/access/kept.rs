@@ -44,7 +44,7 @@ pub(crate) fn lacks_topic_row(who: &Identity) -> bool {
 /// - It may be older than the current rules of rmqtt-acl.
 /// - It came from a shared group, and the session has since lost the right to one of its groups.
 pub(crate) async fn may_deliver(owners: &Owners, session: &Session, delivery: &Delivery) -> bool {
-    let Some((admission, principal)) = owners.admission().zip(session.principal.as_ref()) else { return true };
+    let Some((admission, principal)) = owners.admission().zip(session.caller.principal()) else { return true };
     let publish = &delivery.message.publish;
     let is_doubtful = delivery.is_shared && session.has_lost_group.load(Ordering::Acquire)
         || session.is_persistent

@@ -186,7 +186,8 @@ impl Owners {
     pub(crate) fn may_keep(&self, who: &Identity, Subscription { key, options }: &Subscription) -> bool {
         let prefix = FilterPrefix::of(key.share.as_deref(), options.limit.map(|limit| limit as usize));
         // A login that another plugin has accepted has no principal. Its subscription was checked when it was made.
-        event_topics::allows(self, &key.filter, who.principal.is_none(), who.principal.as_deref())
+        let is_superuser = who.principal.as_ref().is_none_or(|principal| principal.subject().superuser);
+        event_topics::allows(self, &key.filter, is_superuser)
             && self.admission().is_none_or(|admission| admission.may_keep(who, prefix, &key.filter))
     }
 

@@ -73,7 +73,7 @@ pub(crate) async fn recheck_binding(
 /// Whether the ACL governs a session's bindings. That is so only for a native user, whose bindings count as
 /// subscriptions.
 fn has_acl_bindings(session: &Session) -> bool {
-    session.principal.as_ref().is_some_and(|principal| {
+    session.caller.principal().is_some_and(|principal| {
         !principal.subject().superuser && principal.permissions().is_none() && principal.service().is_none()
     })
 }
@@ -84,7 +84,7 @@ async fn unbind_if_forbidden(
     session: &Session,
     bindings: Vec<(Box<str>, Binding)>,
 ) -> Result<(), Failure> {
-    let who = identity(&session.engine.id, session.principal.clone());
+    let who = identity(&session.engine.id, session.caller.principal.clone());
     let mut last_commit = None;
     for (name, binding) in bindings.into_iter().filter(|(_, binding)| binding.source == ExchangeName::Mqtt) {
         let filter = SubscriptionKey { filter: covering_filter(&binding.key).into(), share: None };

@@ -15,16 +15,16 @@ use crate::delivery::mailbox::Mailbox;
 use crate::operations::authors::retired_creator;
 use crate::replica::failure::Failure;
 use crate::replica::{Commit, Flush};
-use crate::trust::{Trust, declares_lasting_queue};
+use crate::trust::declares_lasting_queue;
 
 impl QueueClient {
     /// Whether this request, which the user's permissions have allowed, shows that an untrusted login is a backend.
     pub(super) fn shows_backend(&self, queue: &str, request: &QueueRequest) -> bool {
         let settings = self.broker.settings();
-        self.session.trust == Trust::None
+        !self.session.caller.is_trusted()
             && declares_lasting_queue(queue, request)
             && self.broker.replica().has(Feature::Creators)
-            && self.session.principal.as_deref().is_some_and(|user| settings.trusts_declarations_of(user))
+            && self.session.caller.principal().is_some_and(|user| settings.trusts_declarations_of(user))
     }
 
     /// Proposes a request as one of the user's sessions. A declaration may take the queue over from a retired creator.

@@ -30,7 +30,7 @@ impl QueueClient {
     }
 
     fn check_event_key(&self, action: &'static str, key: &str) -> Result<(), QueueError> {
-        if event_topics::allows(self.broker.owners(), key, self.is_superuser, self.principal()) {
+        if event_topics::allows(self.broker.owners(), key, self.is_superuser()) {
             return Ok(());
         }
         self.report_denial(action, key, REFUSAL);

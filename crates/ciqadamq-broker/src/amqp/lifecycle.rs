@@ -87,7 +87,6 @@ async fn log_in(broker: &Arc<Broker>, info: ConnectInfo) -> Result<QueueClient, 
         broker: broker.clone(),
         hooks: broker.scx().extends.hook_mgr().hook(session.engine.clone()),
         session,
-        is_superuser: login.is_superuser,
         pipeline: Pipeline::new(attached.barrier),
         unread: Default::default(),
         queues: Default::default(),
@@ -120,7 +119,7 @@ impl QueueClient {
         if !session.mailbox.is_superseded() {
             guarded(self.hooks.session_terminated(close.reason_for_hooks())).await;
         }
-        if let Some(principal) = &session.principal {
+        if let Some(principal) = session.caller.principal() {
             broker.sessions().principals().remove(&principal.client_id, principal.tag);
         }
         broker.env().memory().release(&session.mailbox);

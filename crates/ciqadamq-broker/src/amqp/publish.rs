@@ -143,9 +143,8 @@ impl QueueClient {
     /// The ACL lets only a superuser name a recipient. A message for a session's queue has its `addressee` in its
     /// topic, so the ACL checks the topic and does not see that recipient. It does see a recipient that a hook has set.
     async fn authorize(&self, message: &Message, addressee: Option<ClientId>) -> Result<(), QueueError> {
-        let principal = self.session.principal.as_deref();
-        let sender =
-            Sender { id: &self.session.engine.id, hooks: &*self.hooks, principal, is_superuser: self.is_superuser };
+        let caller = &self.session.caller;
+        let sender = Sender { id: &self.session.engine.id, hooks: &*self.hooks, caller };
         let mut judged = Cow::Borrowed(&message.publish);
         if addressee.is_some() && judged.target_clientid == addressee {
             judged.to_mut().target_clientid = None;
@@ -158,8 +157,7 @@ impl QueueClient {
         if refused.ack_code() == PublishAckReason::ImplementationSpecificError {
             return Err(unavailable(ServiceRefusal::Unavailable));
         }
-        let is_trusted = self.broker.env().allows_control_characters(self.is_superuser, principal);
-        let violation = validate(&message.publish, is_trusted).err();
+        let violation = validate(&message.publish, caller.may_use_control_characters(&self.broker.settings())).err();
         let reason = violation.map_or("the topic or a property is not valid in MQTT", |violation| violation.reason);
         Err(QueueError::Invalid(reason.into()))
     }

@@ -78,7 +78,7 @@ pub(crate) async fn may_keep(owners: &Owners, session: &Session, filter: &str) -
 
 /// Whether rmqtt-acl would allow a subscription to this topic or filter.
 pub(crate) async fn may_read(owners: &Owners, session: &Session, topic: &str) -> bool {
-    allows(owners, &session.engine, session.principal.as_deref(), Action::Subscribe, topic).await
+    allows(owners, &session.engine, session.caller.principal(), Action::Subscribe, topic).await
 }
 
 /// Whether rmqtt-acl allows a Will that is due.

@@ -19,6 +19,7 @@ use tracing::warn;
 
 use crate::access::kept;
 use crate::access::owners::{Owners, Standing};
+use crate::caller::Caller;
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::message::seconds;
 use crate::engine::client_events::ClientEvents;
@@ -32,7 +33,6 @@ use crate::sessions::close::Close;
 use crate::sessions::session::{EngineSession, Session, identity, owner};
 use crate::sessions::table::{DISCONNECT_GRACE, LOCK_WAIT};
 use crate::sessions::view::View;
-use crate::trust::Trust;
 
 const RETRY: Duration = Duration::from_millis(25);
 const FIRST_WINDOW: NonZeroU16 = NonZeroU16::new(64).unwrap();
@@ -40,9 +40,7 @@ const FIRST_WINDOW: NonZeroU16 = NonZeroU16::new(64).unwrap();
 /// An accepted login.
 pub(crate) struct Login {
     pub(crate) info: Arc<ConnectInfo>,
-    pub(crate) principal: Option<Arc<Principal>>,
-    /// rmqtt's flag, which skips the ACL hooks. Built-in superusers do not have it.
-    pub(crate) is_superuser: bool,
+    pub(crate) caller: Caller,
     pub(crate) auth_info: Option<AuthInfo>,
     pub(crate) arrival: u64,
 }
@@ -65,7 +63,6 @@ struct Attempt<'a> {
     events: &'a ClientEvents,
     login: &'a Login,
     who: Identity,
-    trust: Trust,
     fitter: FitterType,
     mailbox: Arc<Mailbox>,
     slot: Arc<OwnedSemaphorePermit>,
@@ -125,7 +122,6 @@ impl Logins {
         let predecessor = self.sessions.table().get(&id.client_id);
         let slot = predecessor.as_ref().map(|session| session.slot.clone());
         let slot = slot.or_else(|| self.connection_slots.clone().try_acquire_owned().ok().map(Arc::new));
-        let trust = self.env.settings().trust_of(login);
         let listener = self.env.settings().listener.clone();
         let attempt = Attempt {
             env: &self.env,
@@ -133,8 +129,7 @@ impl Logins {
             owners: &self.owners,
             events: &self.events,
             login,
-            who: identity(id, login.principal.clone()),
-            trust,
+            who: identity(id, login.caller.principal.clone()),
             fitter: self.env.scx().extends.fitter_mgr().await.create(login.info.clone(), id.clone(), listener),
             mailbox: Arc::new(Mailbox::new(self.env.scx().clone(), id.clone())),
             slot: slot.ok_or_else(|| {
@@ -149,7 +144,7 @@ impl Logins {
             attempt.refuse(&failure)
         })?;
         // A reload of the trusted users during the login has missed this connection.
-        self.env.settings().close_if_trust_changed(&session);
+        session.close_if_trust_changed(&self.env.settings());
         Ok((session, attached))
     }
 }
@@ -184,7 +179,7 @@ impl Attempt<'_> {
                 command.expiry_secs > 0 || holder.as_ref().is_some_and(|holder| holder.view.expiry_secs > 0),
             );
             let identity = holder.as_ref().map(|holder| holder.identity);
-            let client = state::Client::new(self.fitter.max_inflight(), self.trust != Trust::None);
+            let client = state::Client::new(self.fitter.max_inflight(), self.login.caller.is_trusted());
             match replica
                 .attach(Attach { claim, ..command.clone() }, identity, client, self.mailbox.clone(), flush)
                 .await
@@ -206,7 +201,7 @@ impl Attempt<'_> {
             let delay_secs = seconds(will.will_delay_interval().unwrap_or_default());
             encode_connection(info).map(|content| Will { delay_secs, content: content[..].into() })
         });
-        let is_limited = self.login.principal.as_ref().is_some_and(|principal| !principal.subject().superuser);
+        let is_limited = self.login.caller.principal().is_some_and(|principal| !principal.subject().superuser);
         Ok(Attach {
             client_id: self.who.client_id.as_str().into(),
             owner: owner(&self.who),
@@ -351,7 +346,7 @@ impl Attempt<'_> {
             view.created_at,
             login.info.clone(),
             attached.is_present,
-            login.is_superuser,
+            login.caller.has_engine_flag(),
             true,
             timestamp_millis(),
             view.subscription_map(),
@@ -359,19 +354,18 @@ impl Attempt<'_> {
             holder.filter(|_| attached.is_present).map(|holder| holder.view.id()),
         );
         let engine = engine.await.map_err(Failure::other)?;
-        if let Some(principal) = &login.principal {
+        if let Some(principal) = &login.caller.principal {
             // Insert first, then confirm: a concurrent change of the user either finds the principal or is seen here.
             self.sessions.principals().insert(principal.clone());
             self.confirm().inspect_err(|_| self.sessions.principals().remove(&principal.client_id, principal.tag))?;
         }
         let messages_per_sec = self.env.settings().messages_per_sec;
-        let untrusted = login.principal.as_deref().filter(|_| self.trust == Trust::None);
+        let untrusted = login.caller.principal().filter(|_| !login.caller.is_trusted());
         Ok(self.sessions.table().insert(|serial| Session {
             engine,
             mailbox: self.mailbox.clone(),
-            principal: login.principal.clone(),
+            caller: login.caller.clone(),
             account: untrusted.map(|user| self.sessions.accounts().open(user, messages_per_sec)),
-            trust: self.trust,
             connection: attached.connection,
             handle,
             identity,
@@ -388,7 +382,7 @@ impl Attempt<'_> {
     }
 
     fn confirm(&self) -> Result<(), Failure> {
-        let both = self.owners.admission().zip(self.login.principal.as_ref());
+        let both = self.owners.admission().zip(self.login.caller.principal());
         if both.is_none_or(|(admission, principal)| admission.confirm(principal)) {
             Ok(())
         } else {

@@ -12,6 +12,7 @@ use rmqtt::utils::timestamp;
 use tokio::time::{Instant, timeout};
 
 use crate::broker::Broker;
+use crate::caller::Caller;
 use crate::engine::official;
 use crate::login::attach::Login;
 use crate::login::denial::Denial;
@@ -69,14 +70,15 @@ pub(crate) async fn authenticate(
         Some(LoginVerdict::QuotaExceeded) => return Err(Denial::audited(code::QUOTA_EXCEEDED)),
         None => None,
     };
-    let (reason, is_superuser, auth_info) =
+    let (reason, has_engine_flag, auth_info) =
         outcome.map_err(|_| Denial::unavailable("the authentication plugins did not decide in time"))?;
     let code = match reason {
         _ if reason.success() => {
             if principal.as_ref().is_some_and(|principal| principal.discards_will()) {
                 discard_will(&mut info);
             }
-            return Ok(Login { info: Arc::new(info), principal, is_superuser, auth_info, arrival });
+            let caller = Caller::new(&broker.settings(), info.id(), principal, has_engine_flag);
+            return Ok(Login { info: Arc::new(info), caller, auth_info, arrival });
         }
         ConnectAckReason::V5(reason) => reason.into(),
         ConnectAckReason::V3(v3::ConnectAckReason::BadUserNameOrPassword) => code::BAD_USER_NAME_OR_PASSWORD,

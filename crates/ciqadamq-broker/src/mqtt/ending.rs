@@ -55,8 +55,8 @@ impl Client {
         // Detach again, in case a hook in `leave` has panicked. The session must not stay attached.
         broker.replica().detach(session.connection, Detach { publish_will: close.publish_will, ..Detach::default() });
         session
-            .principal
-            .as_ref()
+            .caller
+            .principal()
             .inspect(|principal| broker.sessions().principals().remove(&principal.client_id, principal.tag));
         broker.sessions().table().remove(session);
         let mut socket = { *self }.socket;

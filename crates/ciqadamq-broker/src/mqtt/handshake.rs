@@ -89,7 +89,6 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         in_flight_max: session.engine.fitter.max_inflight(),
         broker,
         session,
-        principal: login.principal,
         socket,
         pipeline: Pipeline::new(attached.barrier),
         failure: None,
@@ -104,7 +103,6 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         has_assigned_id,
         is_v5: matches!(*login.info, ConnectInfo::V5(..)),
         is_bridge,
-        is_superuser: login.is_superuser,
     }))
 }
 
@@ -185,8 +183,7 @@ async fn check(broker: &Broker, login: &Login) -> Result<(), Denial> {
     let Some(will) = login.info.last_will() else { return Ok(()) };
     let will = Publish::try_from(will)
         .map_err(|_| Denial::invalid(Violation { code: code::MALFORMED_PACKET, reason: "the Will is malformed" }))?;
-    let is_trusted = broker.env().allows_control_characters(login.is_superuser, login.principal.as_deref());
-    validate(&will, is_trusted).map_err(|violation| {
+    validate(&will, login.caller.may_use_control_characters(&broker.settings())).map_err(|violation| {
         broker.env().report_violation(login.info.id(), &violation);
         Denial::audited(code::NOT_AUTHORIZED)
     })

@@ -62,12 +62,7 @@ impl Client {
             Box::pin(self.complete_direct_messages()).await?;
         }
         let message = Arc::new(Message::new(from, publish));
-        let sender = Sender {
-            id: &self.engine.id,
-            hooks: &*self.hooks,
-            principal: self.principal.as_deref(),
-            is_superuser: self.is_superuser,
-        };
+        let sender = Sender { id: &self.engine.id, hooks: &*self.hooks, caller: &self.session.caller };
         let response = match self.broker.publisher().authorize(sender, &message.publish).await.and(within_limit) {
             Err(refused) => Box::pin(self.refuse(&message, ack, refused)).await?,
             Ok(()) => match self.stage(&message, list.as_ref(), ack).await {
@@ -114,7 +109,7 @@ impl Client {
     }
 
     fn may_send_list(&self) -> bool {
-        self.is_superuser || self.principal.as_ref().is_some_and(|principal| principal.subject().superuser)
+        self.session.caller.is_superuser()
     }
 
     /// Removes the list of userids from a superuser's message, and returns it.
@@ -170,8 +165,8 @@ impl Client {
     /// Applies the user's limits on delayed messages, and rmqtt-delayed's limit on the number of all of them.
     async fn limit_delay(&mut self, publish: &mut Publish) -> Flow<Result<(), Refused>> {
         let delays = self.broker.delays().clone();
-        let user = self.principal.as_ref().filter(|principal| !principal.subject().superuser);
-        if let Some(user) = user.filter(|_| !self.is_superuser)
+        let caller = &self.session.caller;
+        if let Some(user) = caller.principal().filter(|_| !caller.is_superuser())
             && let Err(refused) = delays.check_user(user, publish)
         {
             // MQTT 3 has no Reason Code, so the client would assume that the message was stored unless it is

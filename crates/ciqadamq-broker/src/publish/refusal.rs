@@ -1,6 +1,5 @@
 //! Checks a client's message, and reports every message that is refused.
 
-use ciqadamq_core::Principal;
 use ciqadamq_protocol::code;
 use rmqtt::codec::v5::PublishAckReason;
 use rmqtt::hook::Hook;
@@ -8,6 +7,7 @@ use rmqtt::types::{Id, Publish, PublishResult, Reason};
 
 use super::Publisher;
 use crate::access::event_topics;
+use crate::caller::Caller;
 use crate::delivery::message::{Message, is_malformed, validate};
 use crate::replica::failure::Failure;
 
@@ -15,9 +15,7 @@ use crate::replica::failure::Failure;
 pub(crate) struct Sender<'a> {
     pub(crate) id: &'a Id,
     pub(crate) hooks: &'a dyn Hook,
-    pub(crate) principal: Option<&'a Principal>,
-    /// Whether another plugin accepted the login as a superuser's.
-    pub(crate) is_superuser: bool,
+    pub(crate) caller: &'a Caller,
 }
 
 /// Why a message is refused.
@@ -60,20 +58,20 @@ impl Refused {
 impl Publisher {
     /// Asks the ACL hooks, and checks for the faults that are refused regardless of the ACL.
     pub(crate) async fn authorize(&self, sender: Sender<'_>, publish: &Publish) -> Result<(), Refused> {
-        let Sender { id, hooks, principal, is_superuser } = sender;
-        let check = self.shortcuts.publish_check.as_ref().zip(principal);
-        if is_superuser || !check.is_some_and(|(admits, principal)| admits(principal, publish)) {
+        let Sender { id, hooks, caller } = sender;
+        let check = self.shortcuts.publish_check.as_ref().zip(caller.principal());
+        if caller.has_engine_flag() || !check.is_some_and(|(admits, principal)| admits(principal, publish)) {
             let verdict = hooks.message_publish_check_acl(publish).await.pub_res();
             if !verdict.is_success() {
                 self.env.scx().metrics.client_publish_auth_error_inc();
                 return Err(Refused::by_hook(&verdict, publish, self.env.settings().malformed_reason));
             }
         }
-        if !event_topics::allows(&self.owners, &publish.topic, is_superuser, principal) {
+        if !event_topics::allows(&self.owners, &publish.topic, caller.is_superuser()) {
             return Err(Refused::new(code::NOT_AUTHORIZED, "only superusers may publish to the topics of events"));
         }
         self.env.recorder().allowed(id, "publish", &publish.topic);
-        validate(publish, self.env.allows_control_characters(is_superuser, principal)).map_err(|violation| {
+        validate(publish, caller.may_use_control_characters(&self.env.settings())).map_err(|violation| {
             self.env.report_violation(id, &violation);
             // Do not disconnect for a repeat. A client resends the message first after each reconnect, so closing again
             // would lock it out.

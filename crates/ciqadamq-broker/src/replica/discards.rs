@@ -111,7 +111,7 @@ impl Discards {
         let is_nearly_full = session.logged(state).is_some_and(|logged| {
             !state.has_room_in_account(logged, bytes + margin) || state.object_share_ratio(logged) >= NEAR_LIMIT
         });
-        if let Some(principal) = session.principal.as_ref().filter(|_| is_nearly_full) {
+        if let Some(principal) = session.caller.principal().filter(|_| is_nearly_full) {
             let user = Holder::new(HolderKind::User, principal.userid.as_str());
             self.note_near_limit(state, &user, DiscardCause::AccountFull);
         }

@@ -11,9 +11,11 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, SetOnce};
 use tokio::time::timeout;
 
 use crate::accounts::Account;
+use crate::caller::Caller;
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::memory::Lane;
-use crate::trust::Trust;
+use crate::sessions::close::Close;
+use crate::settings::Settings;
 
 /// The object that rmqtt's hooks take. It describes the connection and lists the subscriptions.
 pub(crate) type EngineSession = rmqtt::session::Session;
@@ -21,11 +23,9 @@ pub(crate) type EngineSession = rmqtt::session::Session;
 pub(crate) struct Session {
     pub(crate) engine: EngineSession,
     pub(crate) mailbox: Arc<Mailbox>,
-    /// `None` if another plugin accepted the login.
-    pub(crate) principal: Option<Arc<Principal>>,
+    pub(crate) caller: Caller,
     /// `None` for a login that is trusted, or has no userid.
     pub(crate) account: Option<Account>,
-    pub(crate) trust: Trust,
     pub(crate) connection: ConnectionId,
     pub(crate) handle: Handle,
     pub(crate) identity: SessionIdentity,
@@ -59,16 +59,24 @@ impl Session {
     }
 
     pub(crate) fn lane(&self) -> Lane {
-        if self.trust == Trust::None { Lane::Device } else { Lane::Backend }
+        if self.caller.is_trusted() { Lane::Backend } else { Lane::Device }
+    }
+
+    /// Closes the connection if its user has been added to or removed from the trusted users. The client must log in
+    /// again, because the log records trust only at a login.
+    pub(crate) fn close_if_trust_changed(&self, settings: &Settings) {
+        if self.caller.has_outdated_trust(settings, &self.engine.id) {
+            self.mailbox.request_close(Close::trust_changed());
+        }
     }
 
     pub(crate) fn is_revoked(&self) -> bool {
-        self.principal.as_ref().is_some_and(|principal| principal.is_withdrawn())
+        self.caller.principal().is_some_and(|principal| principal.is_withdrawn())
     }
 
     /// Takes the time for which reading must pause because the client has exceeded its publish rate.
     pub(crate) fn take_pause(&self) -> Option<Duration> {
-        self.principal.as_ref().and_then(|principal| principal.meter.take_owed())
+        self.caller.principal().and_then(|principal| principal.meter.take_owed())
     }
 
     /// Returns whether the connection has detached within `limit`.

@@ -198,7 +198,7 @@ impl<'a> Changes<'a> {
     /// Removes the subscriptions that this node's ACL forbids, and returns the others.
     pub(crate) async fn remove_forbidden(&mut self) -> anyhow::Result<Vec<Subscribe>> {
         let mut kept = Vec::new();
-        let who = identity(&self.session.engine.id, self.session.principal.clone());
+        let who = identity(&self.session.engine.id, self.session.caller.principal.clone());
         for subscription in list(&self.session.engine).await {
             let is_allowed = self.parent.owners.may_keep(&who, &to_subscription(&subscription))
                 && plugin_acl::may_keep(&self.parent.owners, self.session, &subscription.topic_filter).await;
@@ -213,7 +213,7 @@ impl<'a> Changes<'a> {
     }
 
     fn has_service_user(&self) -> bool {
-        self.session.principal.as_ref().is_some_and(|principal| principal.service().is_some())
+        self.session.caller.principal().is_some_and(|principal| principal.service().is_some())
     }
 
     /// Closes the connection because the service has not answered. Many clients ignore a failure in SUBACK, but all
@@ -228,8 +228,8 @@ impl<'a> Changes<'a> {
     /// changes, so each login asks again. The login fails if the service does not answer.
     async fn remove_denied_by_service(&mut self) -> anyhow::Result<()> {
         let Some(admission) = self.parent.owners.admission() else { return Ok(()) };
-        let who = identity(&self.session.engine.id, self.session.principal.clone());
-        let service = self.session.principal.as_deref().and_then(Principal::service);
+        let who = identity(&self.session.engine.id, self.session.caller.principal.clone());
+        let service = self.session.caller.principal().and_then(Principal::service);
         let subscriptions = list(&self.session.engine).await;
         let mut unchecked = subscriptions.as_slice();
         // The first check runs alone, because it caches the permissions that all subscriptions share.
@@ -262,9 +262,7 @@ impl<'a> Changes<'a> {
             let Some(granted) = verdict.success() else { return Ok(verdict) };
             subscription.opts.set_qos(subscription.opts.qos().less_value(granted));
         }
-        let is_superuser = session.engine.superuser().await.unwrap_or_default();
-        if !event_topics::allows(&parent.owners, &subscription.topic_filter, is_superuser, session.principal.as_deref())
-        {
+        if !event_topics::allows(&parent.owners, &subscription.topic_filter, session.caller.is_superuser()) {
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::NotAuthorized));
         }
         let mut logged = to_subscription(&subscription);
@@ -322,7 +320,7 @@ impl<'a> Changes<'a> {
                 });
                 if is_added {
                     discards.watch_account(state, session, unlogged);
-                } else if let Some(principal) = &session.principal {
+                } else if let Some(principal) = session.caller.principal() {
                     let user = Holder::new(HolderKind::User, principal.userid.as_str());
                     discards.note_refusal(state, &user, DiscardCause::AccountFull);
                 }
