@@ -31,14 +31,14 @@ use tracing::warn;
 pub(crate) use self::dead_letters::resolve_referrals;
 pub(crate) use self::lifecycle::Connector;
 use crate::access::{event_topics, reload};
+use crate::base::close::Close;
+use crate::base::mailbox::memory::Direction;
+use crate::base::message::Message;
 use crate::broker::Broker;
-use crate::delivery::memory::Direction;
-use crate::delivery::message::Message;
 use crate::operations::exchanges;
 use crate::operations::named_queues::{self, unavailable};
 use crate::publish::{Envelope, Pipeline};
 use crate::replica::Flush;
-use crate::sessions::close::Close;
 use crate::sessions::session::Session;
 
 struct QueueClient {
@@ -126,7 +126,7 @@ impl QueueConnection<Publish> for QueueClient {
             reload::recheck_binding(&self.broker, &self.session, queue, binding).await.map_err(unavailable)?;
         }
         if named_queues::is_change(&request) {
-            replica.read(|state| self.broker.metrics().discards.watch_account(state, &self.session, 0));
+            replica.read(|state| self.session.watch_account(state, &self.broker.metrics().discards, 0));
         }
         if joins {
             self.queues.insert(ShareId(reply.id));
@@ -172,7 +172,7 @@ impl QueueConnection<Publish> for QueueClient {
         let id = self.session.connection;
         exchanges::change(replica, name, request, |node, name, request| node.request_exchange(id, name, request))
             .await?;
-        replica.read(|state| self.broker.metrics().discards.watch_account(state, &self.session, 0));
+        replica.read(|state| self.session.watch_account(state, &self.broker.metrics().discards, 0));
         Ok(())
     }
 

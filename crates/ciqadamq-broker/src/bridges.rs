@@ -25,9 +25,9 @@ pub(crate) use self::leftovers::end_if_idle;
 pub use self::publisher::{BridgePublisher, Unpublishable};
 pub use self::queue::BridgeQueue;
 use self::queue::QueueName;
+use crate::base::failure::{COMMIT_WAIT, Failure};
+use crate::base::tasks::Tasks;
 use crate::broker::Restored;
-use crate::replica::failure::{COMMIT_WAIT, Failure};
-use crate::tasks::Tasks;
 
 /// The prefix of the Client Identifier of every bridge queue's session. No client may use it.
 pub(crate) const CLIENT_ID_PREFIX: &str = "$bridge/";

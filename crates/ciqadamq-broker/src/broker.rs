@@ -14,29 +14,29 @@ use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
 use crate::access::owners::{ChangedUsers, Owners};
+use crate::base::env::Env;
+use crate::base::failure::{COMMIT_WAIT, Failure};
+use crate::base::metrics::Metrics;
+use crate::base::recorder::Recorder;
+use crate::base::send_sync::impl_send_sync;
+use crate::base::settings::Settings;
 use crate::cluster::Cluster;
 use crate::cluster::surveys::Surveys;
 use crate::delivery::Dispatcher;
 use crate::delivery::routing::Routing;
 use crate::engine::client_events::ClientEvents;
 use crate::engine::plugin_acl::FileAcl;
-use crate::env::Env;
 use crate::login::attach::Logins;
-use crate::metrics::Metrics;
 use crate::publish::Publisher;
 use crate::publish::delays::Delays;
 use crate::publish::retention::Retention;
 use crate::publish::shortcuts::{HookShortcuts, UnusedHooks};
 use crate::publish::wills::Wills;
-use crate::recorder::Recorder;
 use crate::replica::Replica;
-use crate::replica::failure::{COMMIT_WAIT, Failure};
-use crate::send_sync::impl_send_sync;
 use crate::sessions::Sessions;
 use crate::sessions::parked::Parked;
 use crate::sessions::replay::Replay;
 use crate::sessions::subscriptions::Subscriptions;
-use crate::settings::Settings;
 
 /// Reads the AMQP part of stored messages. It is empty on a node that has no such reader.
 pub(crate) type SharedAnnexReader = Arc<OnceLock<Arc<dyn AnnexReader<Publish>>>>;

@@ -13,8 +13,8 @@ use rmqtt::shared::{DefaultShared, Shared};
 use rmqtt::types::{ForwardedRecipients, MsgID};
 use tracing::warn;
 
-use crate::env::Env;
-use crate::send_sync::impl_send_sync;
+use crate::base::env::Env;
+use crate::base::send_sync::impl_send_sync;
 
 pub(crate) struct Cluster {
     env: Arc<Env>,

@@ -12,18 +12,19 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::amqp::{Connector, resolve_referrals};
+use crate::base::close::Close;
+use crate::base::env::Env;
+use crate::base::send_sync::impl_send_sync;
+use crate::base::settings::Settings;
+use crate::base::tasks::Tasks;
 use crate::bridges::Bridges;
 use crate::broker::{Broker, Restored, SharedAnnexReader};
 use crate::cluster::calls::Calls;
 use crate::cluster::surveys::Surveys;
 use crate::delivery::shedding::{self, Scope};
-use crate::env::Env;
+use crate::monitor::backlogs::Backlogs;
 use crate::mqtt;
-use crate::send_sync::impl_send_sync;
 use crate::sessions::Sessions;
-use crate::sessions::close::Close;
-use crate::settings::Settings;
-use crate::tasks::Tasks;
 
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 
@@ -33,13 +34,14 @@ pub struct Connections {
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) surveys: Arc<Surveys>,
+    pub(crate) backlogs: Arc<Backlogs>,
     pub(crate) health: Arc<Health>,
     pub(crate) restored: Restored,
     pub(crate) annex_reader: SharedAnnexReader,
     pub(crate) tasks: Tasks,
 }
 
-impl_send_sync!(Connections: env, sessions, calls, surveys, health, restored, annex_reader, tasks);
+impl_send_sync!(Connections: env, sessions, calls, surveys, backlogs, health, restored, annex_reader, tasks);
 
 /// Receives the frames that other nodes send.
 struct Frames(Restored);

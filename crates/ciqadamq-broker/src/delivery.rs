@@ -2,13 +2,6 @@
 //! memory, and not through the log.
 
 pub(crate) mod backlog;
-pub(crate) mod list_property;
-pub(crate) mod mailbox;
-pub(crate) mod memory;
-pub(crate) mod message;
-pub(crate) mod progress;
-pub(crate) mod queue;
-pub(crate) mod retained;
 pub(crate) mod routing;
 pub(crate) mod shedding;
 pub(crate) mod turns;
@@ -24,20 +17,19 @@ use rmqtt::types::{self as engine, QoS, Reason};
 use tokio::task::yield_now;
 use tracing::warn;
 
+use crate::base::close::Close;
+use crate::base::env::{Env, guarded};
+use crate::base::failure::Failure;
+use crate::base::mailbox::Mailbox;
+use crate::base::mailbox::queue::{BATCH, Mark};
+use crate::base::mailbox::retained::Cursor;
+use crate::base::message::{Delivery, DropCause, Message, seconds};
+use crate::base::settings::Settings;
 use crate::cluster::Cluster;
 use crate::cluster::remote::{Header, Remote, decode_frame};
 use crate::delivery::backlog::Backlog;
-use crate::delivery::mailbox::Mailbox;
-use crate::delivery::message::{Delivery, DropCause, Message, seconds};
-use crate::delivery::queue::{BATCH, Mark};
-use crate::delivery::retained::Cursor;
 use crate::delivery::routing::{Plan, Routed, Routing, Target};
-use crate::env::{Env, guarded};
-use crate::replica::content;
-use crate::replica::failure::Failure;
-use crate::replica::{Commit, Flush, Published, Replica};
-use crate::sessions::close::Close;
-use crate::settings::Settings;
+use crate::replica::{Commit, Flush, Published, Replica, content};
 
 /// Takes messages to this node's mailboxes and to the other nodes.
 pub(crate) struct Dispatcher {
@@ -258,7 +250,7 @@ impl Dispatcher {
         }
     }
 
-    /// Queues earlier messages as [`crate::delivery::queue::Queue::insert`] does. A full queue drops them.
+    /// Queues earlier messages as [`crate::base::mailbox::queue::Queue::insert`] does. A full queue drops them.
     pub(crate) async fn insert(&self, mailbox: &Mailbox, mark: &mut Mark, deliveries: Vec<Delivery>) {
         // Wait until the mailbox has every retained message that the log had published when `deliveries` were read.
         self.replica.reach(0).await;

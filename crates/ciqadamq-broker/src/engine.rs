@@ -4,7 +4,6 @@ pub(crate) mod adapter;
 pub(crate) mod client_events;
 pub(crate) mod dollar_levels;
 pub(crate) mod mirror;
-pub(crate) mod official;
 pub(crate) mod plugin_acl;
 pub(crate) mod session_hooks;
 pub(crate) mod stream_hooks;

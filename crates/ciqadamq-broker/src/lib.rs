@@ -19,36 +19,29 @@
 mod access;
 mod accounts;
 mod amqp;
+mod base;
 mod bridges;
 mod broker;
-mod caller;
 mod cluster;
 mod connections;
 mod delivery;
 mod engine;
-mod env;
 mod login;
-mod metrics;
 mod monitor;
 mod mqtt;
 mod operations;
 mod plugin;
 mod publish;
-mod recorder;
 mod replica;
-mod send_sync;
 mod sessions;
-mod settings;
 mod start;
 mod store;
-mod tasks;
-mod trust;
 
+pub use base::settings::Settings;
 pub use bridges::{
     BridgeConsumer, BridgeError, BridgeMessage, BridgePublisher, BridgeQueue, BridgeReceipt, Bridges, Unpublishable,
 };
 pub use connections::Connections;
 pub use publish::retention::RetainedBy;
 pub use publish::shortcuts::{HookShortcuts, PublishCheck, UnusedHooks};
-pub use settings::Settings;
 pub use start::{Deps, Membership, Plugins, Start, StoragePlugins, Store};

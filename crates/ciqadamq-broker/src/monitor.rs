@@ -2,76 +2,22 @@
 
 pub(crate) mod backlogs;
 pub(crate) mod gauges;
-pub(crate) mod incidents;
-pub(crate) mod limits;
 pub(crate) mod problems;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_session_state::{HolderKind, QueueHolder, State};
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::env::Env;
+use self::backlogs::Backlogs;
 use crate::replica::Replica;
 
-/// A limit counts as nearly reached once this fraction of it is used. The shipped alerts use the same value.
-pub(crate) const NEAR_LIMIT: f64 = 0.7;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The prefixes of the userids of imported and service users. Those userids are hashes of the user names.
-const HASHED_USERID_PREFIXES: [&str; 2] = ["rmq-", "ext-"];
-
-/// A queue, a group, a user or the store. The order of the fields is the wire format.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Holder {
-    /// `store`, or one of [`HolderKind::as_str`].
-    pub(crate) kind: String,
-    /// As in [`ciqadamq_core::Problem::name`].
-    pub(crate) name: String,
-}
-
-impl Holder {
-    pub(crate) fn new(kind: HolderKind, name: &str) -> Self {
-        Self { kind: kind.as_str().into(), name: name.into() }
-    }
-
-    pub(crate) fn store() -> Self {
-        Self { kind: "store".into(), name: String::new() }
-    }
-
-    pub(crate) fn of(holder: QueueHolder<'_>) -> Self {
-        match holder {
-            QueueHolder::Session(session) => Self::new(HolderKind::Session, &session.client_id),
-            QueueHolder::Group(key) => {
-                let share_name = key.share.as_deref().unwrap_or_default();
-                Self::new(HolderKind::Group, &format!("{share_name}/{}", key.filter))
-            }
-            QueueHolder::Queue(name) => Self::new(HolderKind::Queue, name),
-            QueueHolder::Stream(filter) => Self::new(HolderKind::Stream, filter),
-            _ => Self { kind: "other".into(), name: String::new() },
-        }
-    }
-
-    pub(crate) fn is(&self, kind: HolderKind) -> bool {
-        self.kind == kind.as_str()
-    }
-
-    /// The name that the operator knows. For a userid that is a hash, that is the user name of one of its sessions.
-    pub(crate) fn known_name<'a>(&'a self, state: &'a State) -> &'a str {
-        let session = self.has_hashed_name().then(|| state.sessions_with_userid(&self.name).next());
-        session.flatten().map_or(&self.name, |session| &session.owner.username)
-    }
-
-    pub(crate) fn has_hashed_name(&self) -> bool {
-        self.is(HolderKind::User) && HASHED_USERID_PREFIXES.iter().any(|prefix| self.name.starts_with(prefix))
-    }
-}
 
 /// Keeps the gauges current. Runs until it is cancelled.
-pub(crate) async fn watch_backlogs(env: Arc<Env>, replica: Arc<Replica>) {
+pub(crate) async fn watch_backlogs(backlogs: Arc<Backlogs>, replica: Arc<Replica>) {
     loop {
-        env.metrics().backlogs.sample(&replica).await;
+        backlogs.sample(&replica).await;
         sleep(SAMPLE_INTERVAL).await;
     }
 }

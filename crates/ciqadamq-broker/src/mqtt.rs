@@ -39,11 +39,11 @@ use self::outbound::Logged;
 use self::pacer::Pacer;
 use self::responses::Response;
 use self::socket::Socket;
+use crate::base::close::Close;
+use crate::base::env::boxed;
+use crate::base::mailbox::memory::Direction;
 use crate::broker::{Broker, Restored};
-use crate::delivery::memory::Direction;
-use crate::env::boxed;
 use crate::publish::Pipeline;
-use crate::sessions::close::Close;
 use crate::sessions::session::{EngineSession, Session};
 
 /// The number of packets after which a busy task lets the others run. A publisher therefore cannot run far ahead of the

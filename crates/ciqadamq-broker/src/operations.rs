@@ -25,12 +25,12 @@ use ciqadamq_core::{
 use ciqadamq_session_log::Availability;
 
 pub(crate) use self::queues::{purge_direct, read_direct};
+use crate::base::failure::Failure;
+use crate::base::recorder;
 use crate::cluster::surveys::Call;
 use crate::connections::Connections;
 use crate::monitor::problems;
 use crate::operations::listing::{Search, VISITS_MAX};
-use crate::recorder;
-use crate::replica::failure::Failure;
 
 // A method with a default body would otherwise be easy to forget.
 #[deny(clippy::missing_trait_methods)]

@@ -7,8 +7,8 @@ use rmqtt::Result;
 use rmqtt::plugin::{DynPlugin, DynPluginResult, PackageInfo, Plugin};
 use tracing::{info, warn};
 
+use crate::base::env::{AMQP_LISTENER, Env, OTHER_LISTENER, TCP_LISTENER};
 use crate::engine::adapter::Adapter;
-use crate::env::{AMQP_LISTENER, Env, OTHER_LISTENER, TCP_LISTENER};
 
 const NAME: &str = "ciqadamq-connection";
 

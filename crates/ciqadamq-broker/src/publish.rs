@@ -29,10 +29,10 @@ pub(crate) use self::refusal::{Refused, Sender};
 use self::retention::Retention;
 use self::shortcuts::{HookShortcuts, UnusedHooks};
 use crate::access::owners::Owners;
+use crate::base::env::Env;
 use crate::cluster::surveys::Surveys;
 use crate::delivery::Dispatcher;
 use crate::delivery::routing::Routing;
-use crate::env::Env;
 use crate::replica::Replica;
 
 pub(crate) struct Publisher {

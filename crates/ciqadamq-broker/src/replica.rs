@@ -4,9 +4,7 @@
 
 mod commit;
 pub(crate) mod content;
-pub(crate) mod discards;
 mod driver;
-pub(crate) mod failure;
 pub(crate) mod notices;
 mod schedule;
 
@@ -27,12 +25,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::commit::{Commit, Committed};
 use self::schedule::Schedule;
-use crate::delivery::mailbox::Mailbox;
+use crate::base::env::Env;
+use crate::base::failure::{COMMIT_WAIT, Failure};
+use crate::base::mailbox::Mailbox;
+use crate::base::send_sync::impl_send_sync;
 use crate::engine::stream_hooks::Broadcast;
-use crate::env::Env;
-use crate::replica::failure::{COMMIT_WAIT, Failure};
 use crate::replica::notices::{Inbox, Report};
-use crate::send_sync::impl_send_sync;
 
 const NODE: NodeConfig = NodeConfig { pending_bytes_max: 16 << 20, retry_millis: 1000 };
 /// The longest wait for this replica, or the others, to apply a committed entry.

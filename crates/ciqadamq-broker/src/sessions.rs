@@ -2,7 +2,6 @@
 //!
 //! This part needs no other plugin, so it serves the API while the node starts.
 
-pub(crate) mod close;
 pub(crate) mod losses;
 pub(crate) mod maintenance;
 pub(crate) mod parked;
@@ -27,12 +26,12 @@ use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 
 use crate::accounts::Accounts;
-use crate::env::Env;
+use crate::base::close::Close;
+use crate::base::env::Env;
+use crate::base::failure::Failure;
+use crate::base::send_sync::impl_send_sync;
 use crate::replica::content::Contents;
-use crate::replica::failure::Failure;
 use crate::replica::{Flush, Replica};
-use crate::send_sync::impl_send_sync;
-use crate::sessions::close::Close;
 use crate::sessions::losses::Losses;
 use crate::sessions::session::{EngineSession, Session};
 use crate::sessions::table::{LOCK_WAIT, Table};

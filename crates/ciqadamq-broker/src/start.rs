@@ -19,6 +19,10 @@ use rmqtt::types::Publish;
 use tracing::info;
 
 use crate::access::owners::ChangedUsers;
+use crate::base::env::Env;
+use crate::base::metrics::Metrics;
+use crate::base::settings::Settings;
+use crate::base::tasks::Tasks;
 use crate::broker::{Broker, BrokerDeps, Restored};
 use crate::cluster::Cluster;
 use crate::cluster::calls::{self, Calls};
@@ -30,22 +34,17 @@ use crate::engine::adapter::Adapter;
 use crate::engine::adapter::router::AllRoutes;
 use crate::engine::client_events::{self, ClientEvents};
 use crate::engine::dollar_levels::{self, EscapingRouter};
-use crate::engine::plugin_acl;
 use crate::engine::session_hooks::Reports;
-use crate::engine::stream_hooks;
-use crate::env::Env;
-use crate::metrics::Metrics;
-use crate::monitor;
-use crate::plugin;
+use crate::engine::{plugin_acl, stream_hooks};
+use crate::monitor::backlogs::Backlogs;
+use crate::monitor::gauges::Gauges;
 use crate::publish::retention::{RetainedBy, Retention};
 use crate::publish::shortcuts::HookShortcuts;
 use crate::replica::Replica;
 use crate::sessions::Sessions;
 use crate::sessions::maintenance::{LogWatch, Maintenance};
-use crate::settings::Settings;
-use crate::store;
 use crate::store::import::{Importer, Rebuilt};
-use crate::tasks::Tasks;
+use crate::{monitor, plugin, store};
 
 /// What the broker works with.
 pub struct Deps {
@@ -103,6 +102,8 @@ impl Start {
     pub async fn register(scx: &ServerContext, settings: Settings, deps: Deps, registry: &Registry) -> Result<Self> {
         let Deps { log, cluster, directory, health, principals, version } = deps;
         let metrics = Arc::new(Metrics::new(registry, log.config().limits)?);
+        let backlogs = Arc::<Backlogs>::default();
+        registry.register(Box::new(Gauges::new(backlogs.clone(), metrics.discards.incidents.clone())?))?;
         let env = Arc::new(Env::new(scx.clone(), settings, metrics));
         let replica = Arc::new(Replica::new(env.clone(), log.clone()));
         let sessions = Arc::new(Sessions::new(env.clone(), replica.clone(), principals).await);
@@ -127,8 +128,17 @@ impl Start {
         let tasks = Tasks::new(health.clone());
         tasks.spawn("the health of the log", log_watch.clone().watch_log());
         let annex_reader = Arc::default();
-        let connections =
-            Arc::new(Connections { env: env.clone(), sessions, calls, surveys, health, restored, annex_reader, tasks });
+        let connections = Arc::new(Connections {
+            env: env.clone(),
+            sessions,
+            calls,
+            surveys,
+            backlogs,
+            health,
+            restored,
+            annex_reader,
+            tasks,
+        });
         let rebuilt = Arc::new(Rebuilt::new());
         let start = Self { connections, events, log_watch, rebuilt, directory, changed_users, is_clustered, version };
         plugin::register(&env, start.single_adapter(), version).await?;
@@ -245,7 +255,7 @@ impl Start {
     }
 
     fn spawn_tasks(&self, broker: &Broker) {
-        let Connections { env, sessions, surveys, tasks, .. } = &*self.connections;
+        let Connections { env, sessions, surveys, backlogs, tasks, .. } = &*self.connections;
         let (dispatcher, replica) = (broker.dispatcher(), sessions.replica());
         let maintenance =
             Arc::new(Maintenance::new(env.clone(), sessions.clone(), dispatcher.clone(), broker.parked().clone()));
@@ -259,7 +269,7 @@ impl Start {
         tasks.spawn("revocation", broker.owners().clone().follow_users());
         tasks.spawn("the order of client events", self.events.clone().sweep());
         tasks.spawn("statistics", surveys.timeline().clone().record());
-        tasks.spawn("the gauges of the backend's queues", monitor::watch_backlogs(env.clone(), replica.clone()));
+        tasks.spawn("the gauges of the backend's queues", monitor::watch_backlogs(backlogs.clone(), replica.clone()));
         tasks.spawn("heartbeats", maintenance.clone().beat());
         tasks.spawn("lost connections", maintenance.clone().pace_losses());
         tasks.spawn("the expiry of direct messages", maintenance.clone().sweep_mailboxes());

@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 use self::gauges::{StoreGauges, Totals};
 use self::retained::RetainedMessages;
-use crate::env::Env;
+use crate::base::env::Env;
 use crate::publish::retention::Retention;
 use crate::sessions::Sessions;
 

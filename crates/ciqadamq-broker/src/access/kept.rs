@@ -7,7 +7,7 @@ use ciqadamq_core::{Identity, Permissions, filter_matches, split_prefix};
 use ciqadamq_session_state::Claim;
 
 use crate::access::owners::Owners;
-use crate::delivery::message::Delivery;
+use crate::base::message::Delivery;
 use crate::engine::plugin_acl::{self, FileAcl};
 use crate::sessions::session::Session;
 

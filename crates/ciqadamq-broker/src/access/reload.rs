@@ -4,9 +4,9 @@ use ciqadamq_core::{Binding, Destination, ExchangeName, QueueRequest, covering_f
 use ciqadamq_session_state::{Operation, Options, QueueCommand, Subscription, SubscriptionKey};
 use futures::{StreamExt as _, stream};
 
+use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::connections::Connections;
-use crate::replica::failure::Failure;
 use crate::sessions::session::{Session, identity};
 use crate::sessions::subscriptions::Changes;
 

@@ -7,7 +7,7 @@ use ciqadamq_session_state::Blob;
 use rmqtt::types::{Publish, Reason};
 
 use super::QueueClient;
-use crate::delivery::message::DropCause;
+use crate::base::message::DropCause;
 use crate::operations::named_queues::unavailable;
 use crate::replica::content::{self, Stored};
 

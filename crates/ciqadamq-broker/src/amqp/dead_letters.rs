@@ -12,10 +12,10 @@ use rmqtt::types::Publish;
 use tokio::time::sleep;
 use tracing::debug;
 
+use crate::base::failure::Failure;
+use crate::base::message::{Message, validate};
 use crate::broker::{Broker, Restored};
-use crate::delivery::message::{Message, validate};
 use crate::replica::content::{self, Stored};
-use crate::replica::failure::Failure;
 
 const TICK: Duration = Duration::from_millis(50);
 /// The most dead letters that share a commit.

@@ -11,11 +11,11 @@ use ciqadamq_session_state::{Attach, Client, ConnectionId, Detach, Feature, Node
 use rmqtt::types::Id;
 
 use super::QueueClient;
-use crate::delivery::mailbox::Mailbox;
+use crate::base::failure::Failure;
+use crate::base::mailbox::Mailbox;
+use crate::base::trust::declares_lasting_queue;
 use crate::operations::authors::retired_creator;
-use crate::replica::failure::Failure;
 use crate::replica::{Commit, Flush};
-use crate::trust::declares_lasting_queue;
 
 impl QueueClient {
     /// Whether this request, which the user's permissions have allowed, shows that an untrusted login is a backend.

@@ -11,13 +11,13 @@ use rmqtt::codec::v5;
 use rmqtt::types::{ConnectInfo, Id, Publish, Reason};
 
 use super::QueueClient;
+use crate::base::close::Close;
+use crate::base::env::{AMQP_LISTENER, guarded};
+use crate::base::failure::Failure;
 use crate::broker::{Broker, Restored};
-use crate::env::{AMQP_LISTENER, guarded};
 use crate::login::authentication::{authenticate, expiry};
 use crate::login::denial::Denial;
 use crate::publish::Pipeline;
-use crate::replica::failure::Failure;
-use crate::sessions::close::Close;
 
 pub(crate) struct Connector(pub(crate) Restored);
 

@@ -12,12 +12,12 @@ use rmqtt::types::{ClientId, From, Publish};
 use tokio::time::Instant;
 
 use super::QueueClient;
-use crate::delivery::list_property::disregard_list;
-use crate::delivery::message::{Message, validate};
+use crate::base::failure::Failure;
+use crate::base::list_property::disregard_list;
+use crate::base::message::{Message, validate};
 use crate::mqtt::THROTTLE_MAX;
 use crate::operations::named_queues::unavailable;
 use crate::publish::{Entry, Envelope, Origin, Outcome, Refused, Sender};
-use crate::replica::failure::Failure;
 
 impl QueueClient {
     pub(super) async fn stage(

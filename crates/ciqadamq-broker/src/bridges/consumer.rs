@@ -10,13 +10,13 @@ use ciqadamq_session_state::{ConnectionId, Detach, Outbound, QoS};
 use rmqtt::types::{From, Publish};
 
 use super::BridgeError;
-use super::queue::{WINDOW, WINDOW_BYTES};
+use crate::base::failure::Failure;
+use crate::base::list_property::without_list;
+use crate::base::mailbox::Mailbox;
+use crate::base::message::{Delivery, Message};
+use crate::bridges::queue::{WINDOW, WINDOW_BYTES};
 use crate::broker::Broker;
-use crate::delivery::list_property::without_list;
-use crate::delivery::mailbox::Mailbox;
-use crate::delivery::message::{Delivery, Message};
 use crate::replica::content::Stored;
-use crate::replica::failure::Failure;
 
 /// This node's exclusive use of a bridge queue. Dropping it returns the unacknowledged messages to the queue, in order.
 ///

@@ -9,8 +9,8 @@ use std::time::Duration;
 use rmqtt::fitter::Fitter;
 use rmqtt::types::{CodecPublish, Disconnect, FitterType};
 
+use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::replica::failure::Failure;
 use crate::sessions::session::EngineSession;
 use crate::sessions::view::View;
 

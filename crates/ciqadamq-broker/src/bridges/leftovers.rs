@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
 use super::CLIENT_ID_PREFIX;
-use super::queue::QueueName;
+use crate::base::failure::Failure;
+use crate::bridges::queue::QueueName;
 use crate::broker::Broker;
-use crate::replica::failure::Failure;
 use crate::replica::{Flush, Replica};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -11,12 +11,12 @@ use rmqtt::types::{From, Id, Publish};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::headroom::{Headroom, has_nearly_full_queue};
 use super::{BridgeError, Phase, expiry};
+use crate::base::failure::Failure;
+use crate::base::message::{Message, validate};
+use crate::bridges::headroom::{Headroom, has_nearly_full_queue};
 use crate::broker::{Broker, Restored};
-use crate::delivery::message::{Message, validate};
 use crate::publish::{Entry, Origin, Outcome, Pipeline};
-use crate::replica::failure::Failure;
 use crate::sessions::session::EngineSession;
 
 /// For this long after a failure, each message is proposed only when the previous one is committed.

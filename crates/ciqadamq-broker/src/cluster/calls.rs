@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tracing::debug;
 
+use crate::base::close::Close;
+use crate::base::env::Env;
 use crate::broker::Restored;
-use crate::env::Env;
 use crate::sessions::Sessions;
-use crate::sessions::close::Close;
 
 pub(crate) const SERVICE: &str = "connections";
 pub(crate) const CALL_WAIT: Duration = Duration::from_secs(1);

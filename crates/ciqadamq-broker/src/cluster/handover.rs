@@ -5,9 +5,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use ciqadamq_core::{InternalService, ServiceError};
 
+use crate::base::official::SYS_TOPIC;
 use crate::broker::Restored;
 use crate::engine::client_events::{ClientEvents, Handover};
-use crate::engine::official::SYS_TOPIC;
 
 pub(crate) struct HandoverService {
     events: Arc<ClientEvents>,

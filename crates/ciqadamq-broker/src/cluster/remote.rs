@@ -10,10 +10,10 @@ use rmqtt::retain::RetainSyncMode;
 use rmqtt::types::{MsgID, Reason, Retain};
 use serde::{Deserialize, Serialize};
 
+use crate::base::env::Env;
+use crate::base::message::Message;
 use crate::cluster::Cluster;
-use crate::delivery::message::Message;
 use crate::delivery::routing::{ListedCopy, Routed, Target};
-use crate::env::Env;
 use crate::replica::content;
 
 #[derive(Serialize, Deserialize)]

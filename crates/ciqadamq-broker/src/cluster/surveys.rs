@@ -14,12 +14,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 
+use crate::base::env::Env;
 use crate::cluster::calls::CALL_WAIT;
-use crate::env::Env;
 use crate::operations::timeline::Timeline;
 use crate::operations::{purge_direct, read_direct};
-use crate::sessions::Sessions;
-use crate::sessions::session;
+use crate::sessions::{Sessions, session};
 
 pub(crate) const SERVICE: &str = "operations";
 /// A diagnosis lists at most this many filters.

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::delivery::message::Delivery;
-use crate::delivery::queue::{Limit, Mark, Queue};
-use crate::delivery::retained::Cursor;
-use crate::settings::Settings;
+use crate::base::mailbox::queue::{Limit, Mark, Queue};
+use crate::base::mailbox::retained::Cursor;
+use crate::base::message::Delivery;
+use crate::base::settings::Settings;
 
 /// The size of the budget, in multiples of one queue's byte limit.
 const QUEUES_MAX: usize = 6;

@@ -17,12 +17,12 @@ use rmqtt::types::{ClientId, ForwardedRecipients, Id, MsgID, QoS, SharedGroup, S
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
+use crate::base::dollar_levels::escape;
+use crate::base::env::Env;
+use crate::base::mailbox::Mailbox;
+use crate::base::message::{Delivery, Message};
 use crate::cluster::Cluster;
-use crate::delivery::mailbox::Mailbox;
-use crate::delivery::message::{Delivery, Message};
 use crate::delivery::turns::Turns;
-use crate::engine::dollar_levels::escape;
-use crate::env::Env;
 use crate::replica::Flush;
 use crate::sessions::Sessions;
 

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use tracing::warn;
 
-use crate::delivery::mailbox::Mailbox;
-use crate::env::Env;
-use crate::sessions::close::Close;
+use crate::base::close::Close;
+use crate::base::env::Env;
+use crate::base::mailbox::Mailbox;
 use crate::sessions::session::Session;
 
 /// During the memory alarm, when all publishers wait, output counts after this time without progress.
@@ -34,7 +34,7 @@ struct Candidate<T> {
     memory_bytes: usize,
 }
 
-/// See [`crate::Connections::shed_queues`].
+/// Closes connections to free memory. See [`crate::Connections::shed_queues`].
 pub(crate) fn shed(
     env: &Env,
     sessions: impl Iterator<Item = Arc<Session>>,

@@ -20,12 +20,12 @@ use rmqtt::types::{
 };
 
 use self::entry::SessionEntry;
+use crate::base::env::Env;
+use crate::base::message::Message;
 use crate::broker::Restored;
 use crate::cluster::Cluster;
 use crate::cluster::calls::Calls;
 use crate::cluster::remote::Remote;
-use crate::delivery::message::Message;
-use crate::env::Env;
 use crate::sessions::Sessions;
 use crate::sessions::session::EngineSession;
 use crate::sessions::view::View;

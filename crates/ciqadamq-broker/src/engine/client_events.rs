@@ -22,10 +22,10 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
-use crate::delivery::message::Message;
-use crate::engine::official::{SYS_TOPIC, WEB_HOOK};
-use crate::env::Env;
-use crate::replica::failure::COMMIT_WAIT;
+use crate::base::env::Env;
+use crate::base::failure::COMMIT_WAIT;
+use crate::base::message::Message;
+use crate::base::official::{SYS_TOPIC, WEB_HOOK};
 use crate::sessions::Sessions;
 use crate::sessions::view::View;
 

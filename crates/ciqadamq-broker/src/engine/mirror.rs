@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use rmqtt::inflight::{MomentStatus, OutInflightMessage};
 
-use crate::delivery::message::Message;
+use crate::base::message::Message;
 use crate::sessions::session::{EngineSession, Session};
 
 /// Makes the session show these numbers of waiting and unacknowledged messages until the next sweep.

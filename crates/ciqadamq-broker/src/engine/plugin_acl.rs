@@ -20,8 +20,8 @@ use tracing::warn;
 
 pub(crate) use self::hooks::add_hooks;
 use self::rules::{Requester, Rules};
-use super::official::{self, ACL};
 use crate::access::owners::Owners;
+use crate::base::official::{self, ACL};
 use crate::sessions::session::Session;
 
 /// How long the rules of rmqtt-acl are cached. rmqtt-http-api can start that plugin or reload its file, and no hook

@@ -8,9 +8,9 @@ use rmqtt::types::Reason;
 use tokio::task::yield_now;
 use tracing::info;
 
-use crate::delivery::message::DropCause;
-use crate::delivery::queue::BATCH;
-use crate::env::{Env, guarded};
+use crate::base::env::{Env, guarded};
+use crate::base::mailbox::queue::BATCH;
+use crate::base::message::DropCause;
 use crate::replica::notices::{BUSY, Report, end_reason};
 use crate::sessions::Sessions;
 use crate::sessions::table::DISCONNECT_GRACE;

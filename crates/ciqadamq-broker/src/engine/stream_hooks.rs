@@ -6,9 +6,9 @@ use ciqadamq_session_log::SessionLog;
 use ciqadamq_session_state::{DropReason, EndReason, SessionId, State, StreamNotice};
 use tokio::task::yield_now;
 
-use crate::env::{Env, guarded};
-use crate::metrics::Metrics;
-use crate::monitor::Holder;
+use crate::base::env::{Env, guarded};
+use crate::base::limits::holder::Holder;
+use crate::base::metrics::Metrics;
 use crate::replica::content::Stored;
 use crate::sessions::Sessions;
 use crate::sessions::view::View;

@@ -11,13 +11,13 @@ use rmqtt::types::{ConnectAckReason, ConnectInfo};
 use rmqtt::utils::timestamp;
 use tokio::time::{Instant, timeout};
 
+use crate::base::caller::Caller;
+use crate::base::close::CREDENTIAL_EXPIRED;
+use crate::base::official;
 use crate::broker::Broker;
-use crate::caller::Caller;
-use crate::engine::official;
 use crate::login::attach::Login;
 use crate::login::denial::Denial;
 use crate::login::token_times::{Time, TokenTimes};
-use crate::sessions::close::CREDENTIAL_EXPIRED;
 
 /// The longest wait for the authentication hooks. The built-in one has shorter limits of its own.
 const AUTHENTICATION_WAIT: Duration = Duration::from_secs(120);

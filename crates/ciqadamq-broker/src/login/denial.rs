@@ -7,7 +7,7 @@ use ciqadamq_protocol::{Violation, code};
 use rmqtt::types::Id;
 use tracing::{debug, warn};
 
-use crate::env::{Env, limit_of};
+use crate::base::env::{Env, limit_of};
 
 /// A refused CONNECT.
 pub(crate) struct Denial {

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use ciqadamq_session_state::{Millis, ObjectLimit, PayloadId, ShareId, SharedQueue, State, Usage};
 use parking_lot::Mutex;
 
-use super::{Holder, NEAR_LIMIT};
+use crate::base::limits::NEAR_LIMIT;
+use crate::base::limits::holder::Holder;
 use crate::replica::Replica;
 use crate::replica::content::Stored;
 

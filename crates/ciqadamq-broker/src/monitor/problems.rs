@@ -6,13 +6,13 @@ use ciqadamq_core::{OperationError, Problems, excerpt};
 use ciqadamq_session_state::{DiscardCause, HolderKind, Limits, State};
 
 use self::findings::{Finding, Kind};
-use super::backlogs::{QueueSample, Sample};
-use super::incidents::{Incident, Severity};
-use super::limits::{Limit, count_messages, longest_backend_queue, setting_of, text_of};
-use super::{Holder, NEAR_LIMIT};
 use crate::access::owners::Owners;
+use crate::base::limits::holder::Holder;
+use crate::base::limits::incidents::{Incident, Severity};
+use crate::base::limits::{Limit, NEAR_LIMIT, count_messages, longest_backend_queue, setting_of, text_of};
 use crate::cluster::surveys::Call;
 use crate::connections::Connections;
+use crate::monitor::backlogs::{QueueSample, Sample};
 
 const PROBLEMS_MAX: usize = 100;
 /// A queue without a consumer is reported only when its first message is this old. A client that polls with `basic.get`
@@ -47,7 +47,7 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
     let replica = broker.replica();
     let (others, unreachable) = connections.surveys().ask_others::<Vec<Incident>>(&Call::Incidents).await;
     let incidents = merge(broker.metrics().discards.incidents.recent(), others.into_iter().flatten());
-    let sample = broker.metrics().backlogs.sample(replica).await;
+    let sample = connections.backlogs.sample(replica).await;
     let sender_names: Vec<_> = sample.senders.iter().map(|sender| username(broker.owners(), &sender.userid)).collect();
     let found = replica.read(|state| {
         let limits = &replica.log.config().limits;

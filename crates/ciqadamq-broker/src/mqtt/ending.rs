@@ -11,12 +11,12 @@ use rmqtt::types::{QoS, Reason};
 use tracing::{debug, warn};
 
 use super::Client;
-use crate::delivery::memory::{Memory, SMALL_BYTES};
-use crate::delivery::message::{DropCause, seconds};
-use crate::env::guarded;
+use crate::base::close::Close;
+use crate::base::env::guarded;
+use crate::base::failure::COMMIT_WAIT;
+use crate::base::mailbox::memory::{Memory, SMALL_BYTES};
+use crate::base::message::{DropCause, seconds};
 use crate::replica::content::Stored;
-use crate::replica::failure::COMMIT_WAIT;
-use crate::sessions::close::Close;
 
 /// If the client has been silent for less than this, the end of its connection counts as the time it was last seen.
 const IDLE_MILLIS_MIN: u64 = 100;

@@ -10,18 +10,18 @@ use ciqadamq_protocol::{Accept, Config, Connect, Event, Violation, code, peek_cl
 use rmqtt::codec::{v3, v5};
 use rmqtt::types::{ConnectAckReason, ConnectInfo, Id, Publish, Reason};
 
-use super::socket::Socket;
 use super::{Client, Flow};
+use crate::base::close::Close;
+use crate::base::env::{OTHER_LISTENER, TCP_LISTENER};
+use crate::base::list_property::PROPERTIES_WITH_LIST_MAX;
+use crate::base::message::validate;
 use crate::broker::Broker;
-use crate::delivery::list_property::PROPERTIES_WITH_LIST_MAX;
-use crate::delivery::message::validate;
-use crate::env::{OTHER_LISTENER, TCP_LISTENER};
 use crate::login::attach::Login;
 use crate::login::authentication::{authenticate, expiry};
 use crate::login::denial::Denial;
 use crate::login::pacing::LoginKey;
+use crate::mqtt::socket::Socket;
 use crate::publish::Pipeline;
-use crate::sessions::close::Close;
 use crate::sessions::subscriptions::Changes;
 
 /// A valid CONNECT.

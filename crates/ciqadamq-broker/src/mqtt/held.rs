@@ -9,7 +9,7 @@ use std::num::NonZeroU16;
 use ciqadamq_protocol::Event;
 use tokio::time::Instant;
 
-use crate::sessions::close::Close;
+use crate::base::close::Close;
 
 /// Reading pauses at either limit.
 const PACKETS_MAX: usize = 256;

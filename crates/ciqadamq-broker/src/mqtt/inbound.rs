@@ -8,12 +8,12 @@ use rmqtt::codec::v5::SubscriptionOptions;
 use rmqtt::types::{Disconnect, QoS, Reason, Subscribe, TopicFilter, Unsubscribe};
 use tokio::time::Instant;
 
-use super::held::Wait;
-use super::responses::{Ack, Response};
 use super::{Client, Flow};
-use crate::delivery::message::clears_retained;
-use crate::env::boxed;
-use crate::sessions::close::Close;
+use crate::base::close::Close;
+use crate::base::env::boxed;
+use crate::base::message::clears_retained;
+use crate::mqtt::held::Wait;
+use crate::mqtt::responses::{Ack, Response};
 use crate::sessions::subscriptions::Changes;
 
 /// The work of changing a subscription, in packets.

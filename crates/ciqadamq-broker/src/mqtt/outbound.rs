@@ -9,11 +9,11 @@ use rmqtt::types::{HashMap, QoS};
 use tracing::error;
 
 use super::{Client, Flow};
-use crate::delivery::mailbox::State;
-use crate::delivery::message::{Delivery, DropCause};
-use crate::delivery::queue::{BATCH, Outbound, Queue, Window};
+use crate::base::failure::Failure;
+use crate::base::mailbox::State;
+use crate::base::mailbox::queue::{BATCH, Outbound, Queue, Window};
+use crate::base::message::{Delivery, DropCause};
 use crate::replica::content::Stored;
-use crate::replica::failure::Failure;
 
 /// The most queued bytes that are encoded for one write. A slow link gets fewer.
 const BATCH_BYTES: usize = 128 * 1024;

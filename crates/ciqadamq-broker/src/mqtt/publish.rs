@@ -11,16 +11,16 @@ use ciqadamq_session_state::{Audience, CloseReason, Inbound, Request, Retain};
 use rmqtt::session::SessionState;
 use rmqtt::types::{CodecPublish, From, Publish, QoS};
 
-use super::responses::{Ack, Response};
 use super::{Client, Flow};
-use crate::delivery::list_property::disregard_list;
-use crate::delivery::message::Message;
+use crate::base::close::Close;
+use crate::base::failure::Failure;
+use crate::base::list_property::disregard_list;
+use crate::base::message::Message;
 use crate::delivery::routing::Plan;
+use crate::mqtt::responses::{Ack, Response};
 use crate::publish::delays::DelayVerdict;
 use crate::publish::{Origin, Refused, Sender, Staged};
-use crate::replica::failure::Failure;
 use crate::replica::{Commit, Flush};
-use crate::sessions::close::Close;
 
 impl Client {
     pub(super) async fn on_publish(&mut self, packet: Box<CodecPublish>) -> Flow {

@@ -3,8 +3,8 @@
 use rmqtt::types::QoS;
 
 use super::{Client, Flow};
-use crate::delivery::message::Message;
-use crate::delivery::retained::PageLimit;
+use crate::base::mailbox::retained::PageLimit;
+use crate::base::message::Message;
 use crate::replica::content::Stored;
 
 impl Client {

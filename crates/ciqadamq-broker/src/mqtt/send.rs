@@ -9,9 +9,9 @@ use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
 
 use super::Client;
 use crate::access::kept;
-use crate::delivery::list_property::without_list;
-use crate::delivery::message::{Delivery, DropCause, seconds};
-use crate::delivery::queue::Outbound;
+use crate::base::list_property::without_list;
+use crate::base::mailbox::queue::Outbound;
+use crate::base::message::{Delivery, DropCause, seconds};
 use crate::replica::SKEW_TOLERATED;
 
 /// The clocks at the start of a batch.

@@ -3,8 +3,8 @@
 use ciqadamq_core::QueueRequest;
 use ciqadamq_session_state::{Author, Creator, Feature};
 
+use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::replica::failure::Failure;
 
 /// The author of a change that a user makes through the management API.
 pub(super) fn author(broker: &Broker, username: &str, declares_lasting_queue: bool) -> Result<Author, Failure> {

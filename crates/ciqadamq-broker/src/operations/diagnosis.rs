@@ -4,10 +4,10 @@ use ciqadamq_codec::from_subscription;
 use ciqadamq_core::{ClientHistory, Diagnosis, Inspection, SessionQuery};
 use futures::future::join3;
 
+use crate::base::recorder::{self, Departure};
 use crate::cluster::surveys::{Call, Findings, named};
 use crate::connections::Connections;
 use crate::operations::listing::Search;
-use crate::recorder::{self, Departure};
 
 pub(super) async fn inspect(connections: &Connections, client_id: &str) -> Inspection {
     let surveys = connections.surveys();

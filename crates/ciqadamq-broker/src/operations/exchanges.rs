@@ -9,10 +9,10 @@ use ciqadamq_session_state::{
     ExchangeCommand, Feature, Identities, Management, Node, Operation, ProposeError, TopologyChange, exchange_result,
 };
 
-use super::authors::author;
-use super::named_queues::unavailable;
 use crate::Connections;
-use crate::replica::failure::Failure;
+use crate::base::failure::Failure;
+use crate::operations::authors::author;
+use crate::operations::named_queues::unavailable;
 use crate::replica::{Flush, Replica};
 
 #[async_trait]

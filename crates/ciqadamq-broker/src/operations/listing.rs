@@ -3,7 +3,7 @@
 use ciqadamq_core::{Page, SessionDetails, SessionInfo, SessionQuery};
 use ciqadamq_session_state::{Millis, Session, State};
 
-use crate::env::AMQP_LISTENER;
+use crate::base::env::AMQP_LISTENER;
 use crate::replica::Replica;
 use crate::sessions::view::View;
 

@@ -9,12 +9,12 @@ use ciqadamq_session_state::{
     Feature, Management, Operation, QueueCommand, ShareId, State, TopologyChange, queue_result,
 };
 
-use super::authors::{author, retired_creator};
 use crate::Connections;
+use crate::base::failure::Failure;
+use crate::base::trust::declares_lasting_queue;
 use crate::broker::Broker;
-use crate::replica::failure::Failure;
+use crate::operations::authors::{author, retired_creator};
 use crate::replica::{Commit, Replica};
-use crate::trust::declares_lasting_queue;
 
 #[async_trait]
 impl Queues for Connections {

@@ -4,10 +4,10 @@ use async_trait::async_trait;
 use ciqadamq_core::{ExchangeName, POLICIES_MAX, PolicyName, QueueError, QueuePolicies, QueuePolicy};
 use ciqadamq_session_state::{Operation, Refusal, Reply};
 
-use super::named_queues::unavailable;
 use crate::Connections;
+use crate::base::failure::{COMMIT_WAIT, Failure};
+use crate::operations::named_queues::unavailable;
 use crate::replica::Replica;
-use crate::replica::failure::{COMMIT_WAIT, Failure};
 
 #[async_trait]
 impl QueuePolicies for Connections {

@@ -9,10 +9,10 @@ use ciqadamq_session_log::Availability;
 use rmqtt::types::{From, Id, Publish};
 
 use super::unavailable;
+use crate::base::failure::Failure;
+use crate::base::message::Message;
 use crate::broker::Broker;
-use crate::delivery::message::Message;
 use crate::publish::{Entry, Origin, Outcome, Pipeline, Refused};
-use crate::replica::failure::Failure;
 use crate::sessions::session::EngineSession;
 use crate::sessions::view::View;
 

@@ -3,8 +3,8 @@
 use ciqadamq_core::{OperationError, QueueConsumer, QueueDeclaration, QueueDetails};
 use ciqadamq_session_state::{Creator, Feature, Millis, Service, Session, ShareId, State, SubscriptionKey};
 
+use crate::base::limits::amounts;
 use crate::connections::Connections;
-use crate::monitor::limits::amounts;
 
 const CONSUMERS_MAX: usize = 100;
 

@@ -4,9 +4,9 @@ use ciqadamq_core::{NodeId, OperationError, QueuePage, QueueQuery, QueuedMessage
 use ciqadamq_session_state::{self as state, Millis, ShareId, State};
 
 use super::unavailable;
+use crate::base::message::Delivery;
 use crate::cluster::surveys::Call;
 use crate::connections::Connections;
-use crate::delivery::message::Delivery;
 use crate::replica::Replica;
 use crate::replica::content::Stored;
 use crate::sessions::Sessions;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::env::Env;
+use crate::base::env::Env;
 use crate::sessions::Sessions;
 
 pub(crate) const INTERVAL_SECS: u32 = 5;

@@ -6,9 +6,9 @@ use ciqadamq_session_state::{Feature, Refusal, Reply, State};
 use rmqtt::types::{Publish, QoS};
 
 use super::{Origin, Pipeline, Publisher};
-use crate::delivery::message::Message;
+use crate::base::failure::Failure;
+use crate::base::message::Message;
 use crate::delivery::routing::Routed;
-use crate::replica::failure::Failure;
 use crate::replica::{Commit, Committed};
 
 /// A message that is routed, and proposed if it needs the log.

@@ -10,12 +10,12 @@ use futures::future::join_all;
 use rmqtt::types::{Publish, QoS};
 
 use super::{Origin, Publisher, Refused, Staged};
+use crate::base::failure::Failure;
+use crate::base::list_property::{PROPERTIES_WITH_LIST_MAX, remove_list};
+use crate::base::message::Message;
 use crate::cluster::surveys::Call;
-use crate::delivery::list_property::{PROPERTIES_WITH_LIST_MAX, remove_list};
-use crate::delivery::message::Message;
 use crate::delivery::routing::{Logging, Plan, Routed};
 use crate::replica::Flush;
-use crate::replica::failure::Failure;
 
 impl Refused {
     pub(crate) fn list(fault: ListFault) -> Self {

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Order, Staged};
-use crate::replica::failure::{COMMIT_WAIT, Failure};
+use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::replica::{Commit, Committed};
 
 /// Reading pauses at either limit.

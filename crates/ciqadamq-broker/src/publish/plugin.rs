@@ -8,8 +8,8 @@ use ciqadamq_session_state::Retain;
 use rmqtt::types::{FromType, MsgID, QoS};
 
 use super::{Order, Origin, Outcome, Publisher};
-use crate::delivery::message::Message;
-use crate::replica::failure::Failure;
+use crate::base::failure::Failure;
+use crate::base::message::Message;
 
 /// The longest wait of one message during a memory alarm. The message is then published anyway, because a bridge does
 /// not repeat a refused message.

@@ -7,9 +7,9 @@ use rmqtt::types::{Id, Publish, PublishResult, Reason};
 
 use super::Publisher;
 use crate::access::event_topics;
-use crate::caller::Caller;
-use crate::delivery::message::{Message, is_malformed, validate};
-use crate::replica::failure::Failure;
+use crate::base::caller::Caller;
+use crate::base::failure::Failure;
+use crate::base::message::{Message, is_malformed, validate};
 
 /// The connection behind a message.
 pub(crate) struct Sender<'a> {

@@ -7,7 +7,7 @@ use ciqadamq_core::{RetainedQuota, UserDirectory};
 use ciqadamq_session_state::{self as state, Owner};
 use rmqtt::types::Id;
 
-use crate::delivery::message::{Message, seconds};
+use crate::base::message::{Message, seconds};
 use crate::sessions::Sessions;
 use crate::sessions::session::{identity, owner};
 

@@ -13,10 +13,10 @@ use ciqadamq_session_state::{
 use rmqtt::types::{self as engine, MsgID, QoS};
 
 use super::{Envelope, Origin, Publisher, Staged};
-use crate::delivery::message::{Message, clears_retained};
+use crate::base::env::boxed;
+use crate::base::failure::Failure;
+use crate::base::message::{Message, clears_retained};
 use crate::delivery::routing::{Logging, Plan, Routed};
-use crate::env::boxed;
-use crate::replica::failure::Failure;
 use crate::replica::notices::BEHIND;
 use crate::replica::{Commit, Flush};
 use crate::sessions::session::EngineSession;

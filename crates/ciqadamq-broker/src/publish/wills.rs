@@ -11,12 +11,11 @@ use tracing::error;
 
 use super::Publisher;
 use crate::access::owners::{Owners, Standing};
-use crate::delivery::list_property::disregard_list;
-use crate::delivery::message::Message;
+use crate::base::env::{Env, guarded};
+use crate::base::list_property::disregard_list;
+use crate::base::message::Message;
 use crate::engine::plugin_acl;
-use crate::env::{Env, guarded};
-use crate::replica::Flush;
-use crate::replica::content;
+use crate::replica::{Flush, content};
 use crate::sessions::Sessions;
 use crate::sessions::session::EngineSession;
 use crate::sessions::table::LOCK_WAIT;

@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::replica::failure::{COMMIT_WAIT, Failure};
+use crate::base::failure::{COMMIT_WAIT, Failure};
 
 /// A proposal on its way. Dropping this does not withdraw it.
 pub(crate) struct Commit(pub(super) oneshot::Receiver<Result<Committed, Failure>>);

@@ -13,9 +13,9 @@ use rmqtt::types::{From, Publish};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::delivery::list_property::without_list;
-use crate::delivery::message::{Delivery, Message};
-use crate::replica::failure::{COMMIT_WAIT, Failure};
+use crate::base::failure::{COMMIT_WAIT, Failure};
+use crate::base::list_property::without_list;
+use crate::base::message::{Delivery, Message};
 
 const CACHE_SLOTS: usize = 4096;
 const KEPT_BYTES_MAX: usize = 4 << 20;

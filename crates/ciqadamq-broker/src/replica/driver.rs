@@ -8,14 +8,14 @@ use ciqadamq_session_state::{
     Record, Refusal, Reply, Request, State, StreamNotice, UserEvent,
 };
 
-use super::content::Stored;
-use super::discards::is_user_limit;
-use super::failure::Failure;
 use super::{Attached, Committed, Inner, Published, Replica};
+use crate::base::close::Close;
+use crate::base::failure::Failure;
+use crate::base::limits::discards::is_user_limit;
+use crate::base::limits::holder::Holder;
 use crate::engine::stream_hooks;
-use crate::monitor::Holder;
+use crate::replica::content::Stored;
 use crate::replica::notices;
-use crate::sessions::close::Close;
 
 impl Driver for Replica {
     fn poll_records(&self, state: &State, bytes_max: usize) -> Batch {

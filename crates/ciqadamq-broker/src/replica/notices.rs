@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::metrics::Metrics;
+use crate::base::metrics::Metrics;
 use crate::replica::content::Stored;
 use crate::sessions::view::View;
 

@@ -10,14 +10,14 @@ use ciqadamq_session_state::{BEAT_SECS, CloseReason, Command};
 use rmqtt::types::{ClientId, Reason};
 use tokio::time::{Instant, sleep};
 
+use crate::base::close::Close;
+use crate::base::env::{AMQP_LISTENER, Env, guarded};
+use crate::base::failure::Failure;
+use crate::base::message::DropCause;
 use crate::delivery::Dispatcher;
-use crate::delivery::message::DropCause;
 use crate::engine::mirror;
-use crate::env::{AMQP_LISTENER, Env, guarded};
 use crate::replica::Flush;
-use crate::replica::failure::Failure;
 use crate::sessions::Sessions;
-use crate::sessions::close::Close;
 use crate::sessions::parked::Parked;
 
 const TICK: Duration = Duration::from_millis(100);

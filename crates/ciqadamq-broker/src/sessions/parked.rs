@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rmqtt::types::{ClientId, DashMap};
 
-use crate::env::Env;
+use crate::base::env::Env;
 use crate::replica::Replica;
 use crate::sessions::session::EngineSession;
 use crate::sessions::view::View;

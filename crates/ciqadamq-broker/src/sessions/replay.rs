@@ -9,12 +9,12 @@ use rmqtt::types::{ClientId, MsgID, QoS, Subscribe};
 use tokio::task::yield_now;
 use tracing::warn;
 
+use crate::base::env::Env;
+use crate::base::mailbox::queue::Mark;
+use crate::base::mailbox::retained::Cursor;
+use crate::base::message::{MESSAGE_OVERHEAD, Message};
 use crate::cluster::Cluster;
 use crate::delivery::Dispatcher;
-use crate::delivery::message::{MESSAGE_OVERHEAD, Message};
-use crate::delivery::queue::Mark;
-use crate::delivery::retained::Cursor;
-use crate::env::Env;
 use crate::publish::retention::Retention;
 use crate::replica::Replica;
 use crate::sessions::session::Session;

@@ -13,7 +13,7 @@ use rmqtt::types::ClientId;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::env::Env;
+use crate::base::env::Env;
 use crate::sessions::session::{EngineSession, Session};
 
 /// How long a rewrite waits for the earlier writes to finish. Those overtake each other only while a thread waits for a

@@ -5,17 +5,22 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ciqadamq_core::{Identity, Principal};
-use ciqadamq_session_state::{self as state, ConnectionId, Handle, Owner, SessionIdentity, State};
+use ciqadamq_session_state::{
+    self as state, ConnectionId, DiscardCause, Handle, HolderKind, Owner, SessionIdentity, State,
+};
 use rmqtt::types::{Id, SharedGroup, Subscribe, TopicFilter};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, SetOnce};
 use tokio::time::timeout;
 
 use crate::accounts::Account;
-use crate::caller::Caller;
-use crate::delivery::mailbox::Mailbox;
-use crate::delivery::memory::Lane;
-use crate::sessions::close::Close;
-use crate::settings::Settings;
+use crate::base::caller::Caller;
+use crate::base::close::Close;
+use crate::base::limits::NEAR_LIMIT;
+use crate::base::limits::discards::Discards;
+use crate::base::limits::holder::Holder;
+use crate::base::mailbox::Mailbox;
+use crate::base::mailbox::memory::Lane;
+use crate::base::settings::Settings;
 
 /// The object that rmqtt's hooks take. It describes the connection and lists the subscriptions.
 pub(crate) type EngineSession = rmqtt::session::Session;
@@ -67,6 +72,20 @@ impl Session {
     pub(crate) fn close_if_trust_changed(&self, settings: &Settings) {
         if self.caller.has_outdated_trust(settings, &self.engine.id) {
             self.mailbox.request_close(Close::trust_changed());
+        }
+    }
+
+    /// Warns if the account of the session's user would be nearly full after adding `bytes`.
+    ///
+    /// Accounts are checked as they grow, because finding the fullest one would visit all users.
+    pub(crate) fn watch_account(&self, state: &State, discards: &Discards, bytes: u64) {
+        let margin = (state.account_policy().account_bytes as f64 * (1.0 - NEAR_LIMIT)) as u64;
+        let is_nearly_full = self.logged(state).is_some_and(|logged| {
+            !state.has_room_in_account(logged, bytes + margin) || state.object_share_ratio(logged) >= NEAR_LIMIT
+        });
+        if let Some(principal) = self.caller.principal().filter(|_| is_nearly_full) {
+            let user = Holder::new(HolderKind::User, principal.userid.as_str());
+            discards.note_near_limit(state, &user, DiscardCause::AccountFull);
         }
     }
 

@@ -24,17 +24,17 @@ use tracing::debug;
 
 use crate::access::event_topics;
 use crate::access::owners::Owners;
+use crate::base::close::Close;
+use crate::base::env::Env;
+use crate::base::failure::{COMMIT_WAIT, Failure};
+use crate::base::limits::holder::Holder;
+use crate::base::mailbox::queue::Mark;
+use crate::base::message::is_too_deep;
 use crate::cluster::Cluster;
-use crate::delivery::message::is_too_deep;
-use crate::delivery::queue::Mark;
 use crate::delivery::routing::Routing;
 use crate::engine::plugin_acl;
-use crate::env::Env;
-use crate::monitor::Holder;
 use crate::publish::retention::Retention;
-use crate::replica::failure::{COMMIT_WAIT, Failure};
 use crate::replica::{Commit, Flush, Replica};
-use crate::sessions::close::Close;
 use crate::sessions::replay::Replay;
 use crate::sessions::rewrites::Rewrites;
 use crate::sessions::session::{Session, identity, list, name};
@@ -319,7 +319,7 @@ impl<'a> Changes<'a> {
                     session.logged(state).is_none_or(|logged| state.has_room_in_account(logged, sum))
                 });
                 if is_added {
-                    discards.watch_account(state, session, unlogged);
+                    session.watch_account(state, discards, unlogged);
                 } else if let Some(principal) = session.caller.principal() {
                     let user = Holder::new(HolderKind::User, principal.userid.as_str());
                     discards.note_refusal(state, &user, DiscardCause::AccountFull);

@@ -8,7 +8,7 @@ use rmqtt::types::{ClientId, DashMap};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 
-use crate::delivery::mailbox::Mailbox;
+use crate::base::mailbox::Mailbox;
 use crate::sessions::session::Session;
 use crate::sessions::shards::Shards;
 

@@ -7,7 +7,7 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge};
 
-use crate::metrics::Metrics;
+use crate::base::metrics::Metrics;
 use crate::sessions::Sessions;
 
 const GAUGES: [(&str, &str); 9] = [

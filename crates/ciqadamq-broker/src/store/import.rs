@@ -18,8 +18,8 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 pub(crate) use self::rebuilt::Rebuilt;
-use crate::env::Env;
-use crate::replica::failure::Failure;
+use crate::base::env::Env;
+use crate::base::failure::Failure;
 use crate::replica::{Commit, Flush, Replica};
 use crate::sessions::parked::Parked;
 

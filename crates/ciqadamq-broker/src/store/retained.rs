@@ -11,14 +11,14 @@ use rmqtt::retain::RetainStorage;
 use rmqtt::types::{Retain, TopicFilter, TopicName};
 use rmqtt::utils::StatsMergeMode;
 
+use crate::base::env::Env;
+use crate::base::failure::Failure;
+use crate::base::message::Message;
 use crate::delivery::encode;
-use crate::delivery::message::Message;
 use crate::delivery::routing::Plan;
-use crate::env::Env;
 use crate::publish::retention::Retention;
 use crate::replica::Flush;
 use crate::replica::content::Stored;
-use crate::replica::failure::Failure;
 use crate::sessions::Sessions;
 
 type Listed = (TopicName, Retain, Option<Duration>);

@@ -8,8 +8,8 @@ use ciqadamq_session_state::{Command, Feature, Operation, State};
 use tracing::info;
 
 use super::{Owners, PAGE};
+use crate::base::failure::Failure;
 use crate::replica::Flush;
-use crate::replica::failure::Failure;
 
 impl Owners {
     /// Schedules a check of each user that owns retained or delayed messages.

@@ -5,8 +5,8 @@ use ciqadamq_session_state::{Creator, Feature, Operation, Owner, Refusal, Reques
 
 use super::{Owners, Standing};
 use crate::access::kept;
+use crate::base::failure::Failure;
 use crate::replica::Flush;
-use crate::replica::failure::Failure;
 
 /// Stands for `{client_id}` in the rules that judge a dead letter, which has no client.
 const NO_CLIENT_ID: &str = "{client_id}";

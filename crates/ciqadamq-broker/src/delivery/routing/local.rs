@@ -7,8 +7,8 @@ use rmqtt::types::{SubscriptionIdentifier, SubscriptionOptions};
 use tracing::warn;
 
 use super::Routing;
-use crate::delivery::mailbox::Mailbox;
-use crate::delivery::message::{Delivery, Message};
+use crate::base::mailbox::Mailbox;
+use crate::base::message::{Delivery, Message};
 use crate::sessions::table::Table;
 
 type Subscribers = Vec<(Arc<Mailbox>, Delivery)>;

@@ -16,8 +16,8 @@ use tracing::warn;
 
 use super::router::describe;
 use super::{Parts, forward};
+use crate::base::close::Close;
 use crate::engine::mirror;
-use crate::sessions::close::Close;
 use crate::sessions::session::{self, EngineSession, Session};
 use crate::sessions::subscriptions::Changes;
 use crate::sessions::view::View;

@@ -15,9 +15,9 @@ use rmqtt::types::{
 };
 use rmqtt::utils::Counter;
 
+use crate::base::dollar_levels::unescape;
 use crate::broker::Broker;
 use crate::cluster::calls::Calls;
-use crate::engine::dollar_levels::unescape;
 use crate::sessions::view::View;
 
 pub(crate) struct AllRoutes {

@@ -11,7 +11,7 @@ use rmqtt::types::{
 };
 use rmqtt::utils::Counter;
 
-use super::{escape, escape_name, unescape};
+use crate::base::dollar_levels::{escape, escape_name, unescape};
 
 /// Escapes topics and filters for the wrapped router, and unescapes its results. The keys of [`Router::relations`] and
 /// the two `list_` methods still show the escaped filters.

@@ -10,7 +10,7 @@ use rmqtt::retain::{DefaultRetainStorage, RetainStorage, RetainSyncMode};
 use rmqtt::types::{ForwardedRecipients, From, MsgID, Publish, Retain, SharedGroup, TopicFilter, TopicName};
 use rmqtt::utils::StatsMergeMode;
 
-use super::{escape, escape_name, unescape};
+use crate::base::dollar_levels::{escape, escape_name, unescape};
 
 /// Wraps the stores that are in use now.
 pub(crate) async fn wrap_stores(scx: &ServerContext) {

@@ -13,8 +13,8 @@ use serde::Deserialize;
 
 use super::rules::Requester;
 use super::{Action, FileAcl, lists, report};
-use crate::engine::dollar_levels::has_dollar_level;
-use crate::engine::official::{self, ACL, AUTH_HTTP, AUTH_JWT, HTTP_API};
+use crate::base::dollar_levels::has_dollar_level;
+use crate::base::official::{self, ACL, AUTH_HTTP, AUTH_JWT, HTTP_API};
 
 /// The plugins with topic rules, and their default priorities.
 const PLUGINS: [(&str, Priority); 3] = [(AUTH_HTTP, 100), (AUTH_JWT, 50), (ACL, 10)];

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use ciqadamq_core::Problem;
 
-use crate::monitor::Holder;
+use crate::base::limits::holder::Holder;
 
 /// The most facts in the text of one problem. A dead worker can bring thousands of users to their quota.
 const FACTS_MAX: usize = 5;

@@ -8,9 +8,9 @@ use ciqadamq_protocol::has_control_characters;
 use rmqtt::codec::v5::PublishProperties;
 use rmqtt::types::{CodecPublish, Publish, QoS};
 
+use crate::base::list_property::without_list;
+use crate::base::message::{is_too_deep, validate};
 use crate::broker::Broker;
-use crate::delivery::list_property::without_list;
-use crate::delivery::message::{is_too_deep, validate};
 
 /// The most that a PUBLISH without properties adds to its topic and payload.
 const HEADER_BYTES: usize = 10;

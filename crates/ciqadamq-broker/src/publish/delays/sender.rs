@@ -11,7 +11,7 @@ use rmqtt::delayed::{DefaultDelayedSender, DelayedSender};
 use rmqtt::types::{DelayedPublishDetail, DelayedPublishInfo, From, Publish, Reason, TimestampMillis};
 
 use super::{DelayVerdict, Delays};
-use crate::delivery::message::Message;
+use crate::base::message::Message;
 use crate::replica::content;
 
 /// Delayed messages that a listing visits under one lock.

@@ -11,14 +11,14 @@ use rmqtt::types::{self, ConnectInfo, From, Publish, Tx};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::base::env::Env;
+use crate::base::message::{Message, seconds};
+use crate::base::settings::Settings;
 use crate::delivery::encode;
-use crate::delivery::message::{Message, seconds};
 use crate::delivery::routing::Plan;
-use crate::env::Env;
 use crate::sessions::parked::Parked;
 use crate::sessions::session::{self, EngineSession, identity, owner};
 use crate::sessions::table::LOCK_WAIT;
-use crate::settings::Settings;
 
 /// Collects the rebuilt sessions until the import takes them.
 pub(crate) struct Rebuilt(Mutex<Option<Vec<(EngineSession, Tx)>>>);

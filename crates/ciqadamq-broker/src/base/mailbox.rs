@@ -1,5 +1,10 @@
 //! The inbox of a connection's task: direct messages, signals from the log, and the request to close.
 
+pub(crate) mod memory;
+pub(crate) mod progress;
+pub(crate) mod queue;
+pub(crate) mod retained;
+
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
@@ -10,9 +15,9 @@ use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
 use rmqtt::types::Id;
 
-use crate::delivery::progress::{MEASURE_EVERY, Progress};
-use crate::delivery::queue::Queue;
-use crate::sessions::close::Close;
+use crate::base::close::Close;
+use crate::base::mailbox::progress::{MEASURE_EVERY, Progress};
+use crate::base::mailbox::queue::Queue;
 
 /// The inbox of one connection. It is created before the connection gets its session, so that no message is lost in
 /// between.
@@ -24,7 +29,7 @@ pub(crate) struct Mailbox {
     pub(crate) outbox: OnceLock<Outbox>,
     /// The log's messages that were sent and are not acknowledged.
     logged_in_flight: AtomicUsize,
-    /// This connection's part of [`crate::delivery::memory::Memory::buffered_bytes`].
+    /// This connection's part of [`crate::base::mailbox::memory::Memory::buffered_bytes`].
     buffered_bytes: AtomicUsize,
     /// The same if the buffers hold output, and otherwise 0.
     output_bytes: AtomicUsize,

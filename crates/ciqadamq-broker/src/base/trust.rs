@@ -4,8 +4,8 @@
 use ciqadamq_core::{Permissions, Principal, QueueRequest};
 use rmqtt::types::Id;
 
-use crate::env::AMQP_LISTENER;
-use crate::settings::Settings;
+use crate::base::env::AMQP_LISTENER;
+use crate::base::settings::Settings;
 
 /// The prefix of the queue names that the server generates. A device's permissions may allow such names.
 const GENERATED_PREFIX: &str = "amq.";

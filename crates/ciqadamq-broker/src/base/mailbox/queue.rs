@@ -12,8 +12,8 @@ use ciqadamq_session_state::{Millis, PACKET_IDS};
 use rmqtt::types::{HashMap, QoS};
 
 use self::cursors::Cursors;
-use crate::delivery::message::{Delivery, Message};
-use crate::delivery::retained::Cursor;
+use crate::base::mailbox::retained::Cursor;
+use crate::base::message::{Delivery, Message};
 
 /// The number of messages that a loop over a whole queue handles before it lets other tasks run.
 pub(crate) const BATCH: usize = 32;

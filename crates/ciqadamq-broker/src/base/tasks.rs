@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tracing::error;
 
-use crate::env::guarded;
+use crate::base::env::guarded;
 
 /// The condition of readiness that stands for all background tasks.
 const CONDITION: &str = "tasks";

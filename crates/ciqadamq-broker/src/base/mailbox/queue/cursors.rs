@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::delivery::retained::Cursor;
+use crate::base::mailbox::retained::Cursor;
 
 #[derive(Default)]
 pub(super) struct Cursors {

@@ -8,10 +8,9 @@ use ciqadamq_session_state::{Discard, DiscardCause, HolderKind, Limits, State, S
 use prometheus::{IntCounterVec, Opts};
 use tracing::{info, warn};
 
-use crate::monitor::incidents::{Incidents, Severity};
-use crate::monitor::limits::{Limit, is_limited_by_store};
-use crate::monitor::{Holder, NEAR_LIMIT};
-use crate::sessions::session::Session;
+use crate::base::limits::holder::Holder;
+use crate::base::limits::incidents::{Incidents, Severity};
+use crate::base::limits::{Limit, is_limited_by_store};
 
 pub(crate) struct Discards {
     pub(crate) incidents: Arc<Incidents>,
@@ -103,20 +102,6 @@ impl Discards {
         self.incidents.note(Severity::Refusal, holder, reason, 1, limit);
     }
 
-    /// Warns if the account of a session's user would be nearly full after adding `bytes`.
-    ///
-    /// Accounts are checked as they grow, because finding the fullest one would visit all users.
-    pub(crate) fn watch_account(&self, state: &State, session: &Session, bytes: u64) {
-        let margin = (state.account_policy().account_bytes as f64 * (1.0 - NEAR_LIMIT)) as u64;
-        let is_nearly_full = session.logged(state).is_some_and(|logged| {
-            !state.has_room_in_account(logged, bytes + margin) || state.object_share_ratio(logged) >= NEAR_LIMIT
-        });
-        if let Some(principal) = session.caller.principal().filter(|_| is_nearly_full) {
-            let user = Holder::new(HolderKind::User, principal.userid.as_str());
-            self.note_near_limit(state, &user, DiscardCause::AccountFull);
-        }
-    }
-
     /// Warns that a limit will soon refuse a user for this cause.
     pub(crate) fn note_near_limit(&self, state: &State, user: &Holder, cause: DiscardCause) {
         let limit = self.lines.spend_about(cause.as_str(), &user.name).map(|suppressed| {
@@ -157,6 +142,6 @@ fn is_declared(cause: DiscardCause) -> bool {
 }
 
 /// Whether a refusal says something about one user, and nothing about the store.
-pub(super) fn is_user_limit(cause: DiscardCause) -> bool {
+pub(crate) fn is_user_limit(cause: DiscardCause) -> bool {
     matches!(cause, DiscardCause::InputQuota | DiscardCause::AccountFull | DiscardCause::DelayedLimit)
 }

@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Holder;
-use super::limits::Limit;
+use crate::base::limits::Limit;
+use crate::base::limits::holder::Holder;
 
 /// An incident is forgotten this long after it last happened.
 pub(crate) const KEPT_FOR: Duration = Duration::from_secs(300);

@@ -8,7 +8,7 @@ use rmqtt::types::{Id, Reason};
 use rmqtt::utils::timestamp_millis;
 use serde::{Deserialize, Serialize};
 
-use crate::sessions::close::Close;
+use crate::base::close::Close;
 
 /// The end of a client's last connection to this node.
 #[derive(Clone, Default, Serialize, Deserialize)]

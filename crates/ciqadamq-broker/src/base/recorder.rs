@@ -15,8 +15,8 @@ use self::history::{Action, History};
 pub(crate) use self::history::{merge, merge_login};
 pub(crate) use self::traces::TooManyTraces;
 use self::traces::Traces;
-use crate::delivery::message::DropCause;
-use crate::sessions::close::Close;
+use crate::base::close::Close;
+use crate::base::message::DropCause;
 
 /// The most filters or Reason Codes of one packet that a trace shows.
 const ITEMS_MAX: usize = 8;

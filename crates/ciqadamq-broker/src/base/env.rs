@@ -13,13 +13,13 @@ use rmqtt::context::ServerContext;
 use rmqtt::types::{Id, ListenerId, NodeId};
 use tracing::warn;
 
-use crate::delivery::memory::Memory;
-use crate::delivery::message::Message;
-use crate::metrics::Metrics;
-use crate::recorder::Recorder;
-use crate::replica::failure::Failure;
-use crate::send_sync::impl_send_sync;
-use crate::settings::Settings;
+use crate::base::failure::Failure;
+use crate::base::mailbox::memory::Memory;
+use crate::base::message::Message;
+use crate::base::metrics::Metrics;
+use crate::base::recorder::Recorder;
+use crate::base::send_sync::impl_send_sync;
+use crate::base::settings::Settings;
 
 /// rmqtt's listener id for plain TCP. Stored sessions contain these ids.
 pub(crate) const TCP_LISTENER: ListenerId = 1;

@@ -5,7 +5,7 @@ use ciqadamq_session_state::CloseReason;
 use rmqtt::codec::v5::ToReasonCode as _;
 use rmqtt::types::{Disconnect, Reason};
 
-use crate::replica::failure::Failure;
+use crate::base::failure::Failure;
 
 pub(crate) const CREDENTIAL_EXPIRED: &str = "the credential has expired";
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use ciqadamq_core::Principal;
 use rmqtt::types::Id;
 
-use crate::settings::Settings;
-use crate::trust::Trust;
+use crate::base::settings::Settings;
+use crate::base::trust::Trust;
 
 /// An accepted login of any protocol, whichever plugin has accepted it.
 #[derive(Clone)]

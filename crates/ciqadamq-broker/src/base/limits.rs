@@ -1,9 +1,16 @@
 //! Names the limit behind a refusal or a loss, and the setting that raises it.
 
+pub(crate) mod discards;
+pub(crate) mod holder;
+pub(crate) mod incidents;
+
 use ciqadamq_session_state::{DiscardCause, HolderKind, Limits, State, Thresholds};
 use serde::{Deserialize, Serialize};
 
-use super::Holder;
+use crate::base::limits::holder::Holder;
+
+/// A limit counts as nearly reached once this fraction of it is used. The shipped alerts use the same value.
+pub(crate) const NEAR_LIMIT: f64 = 0.7;
 
 /// A description of a limit for the operator. The order of the fields is the wire format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{DiscardCause, Refusal};
 use thiserror::Error;
 
-use crate::monitor::limits::setting_of;
+use crate::base::limits::setting_of;
 
 /// The longest wait for the log.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(30);

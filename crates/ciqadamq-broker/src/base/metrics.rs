@@ -1,13 +1,11 @@
 //! Counters. The `auth` and `delivery` prefixes are released names.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use ciqadamq_session_state::Limits;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
-use crate::monitor::backlogs::Backlogs;
-use crate::monitor::gauges::Gauges;
-use crate::replica::discards::Discards;
+use crate::base::limits::discards::Discards;
 
 pub(crate) struct Metrics {
     pub(crate) received: IntCounter,
@@ -29,7 +27,6 @@ pub(crate) struct Metrics {
     pub(crate) buffered_bytes: IntGauge,
     pub(crate) memory_bytes: IntGauge,
     pub(crate) disk_free_bytes: IntGauge,
-    pub(crate) backlogs: Arc<Backlogs>,
     // The store's plugin registers the following metrics.
     pub(crate) stored: IntCounter,
     pub(crate) refused: IntCounter,
@@ -61,9 +58,6 @@ impl Metrics {
         let connect_refused = IntCounterVec::new(Opts::new("ciqadamq_connect_refused_total", help), &["reason"])?;
         connect_refused.with_label_values(&["invalid_packet"]);
         registry.register(Box::new(connect_refused.clone()))?;
-        let backlogs = Arc::<Backlogs>::default();
-        let discards = Discards::new(limits)?;
-        registry.register(Box::new(Gauges::new(backlogs.clone(), discards.incidents.clone())?))?;
         Ok(Self {
             received: counter("messages_received", "Messages from clients, Wills and plugins that passed the ACL")?,
             delivered: counter("messages_delivered", "Messages handed to subscribers' sessions, one for each")?,
@@ -94,8 +88,7 @@ impl Metrics {
                 "Messages that expired in a queue",
             )?,
             retained_cleared: IntCounter::new("ciqadamq_retain_cleared_total", "Retained messages of deleted users")?,
-            backlogs,
-            discards,
+            discards: Discards::new(limits)?,
             dropped: OnceLock::new(),
         })
     }

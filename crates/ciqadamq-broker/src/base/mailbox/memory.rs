@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::time::{sleep, timeout};
 
-use crate::delivery::mailbox::Mailbox;
+use crate::base::mailbox::Mailbox;
 
 /// A message up to this size never waits, and a connection's buffers up to this size are not counted.
 pub(crate) const SMALL_BYTES: usize = 16 * 1024;

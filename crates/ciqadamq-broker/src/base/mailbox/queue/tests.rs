@@ -9,7 +9,7 @@ const OPEN: Window = Window { quota: 1, bytes_max: usize::MAX, message_bytes_max
 /// The expiry time doubles as the message's number.
 fn message(number: Millis, qos: QoS) -> Delivery {
     Delivery {
-        message: crate::delivery::message::Message::placeholder().into(),
+        message: crate::base::message::Message::placeholder().into(),
         size: 10,
         expires_at: number,
         qos,
@@ -25,7 +25,7 @@ fn is_fanout(topic: &str) -> bool {
 }
 
 fn broadcast(number: Millis) -> Delivery {
-    let mut published = crate::delivery::message::Message::placeholder();
+    let mut published = crate::base::message::Message::placeholder();
     published.publish.topic = "fanout".into();
     Delivery { message: published.into(), ..message(number, AtLeastOnce) }
 }
@@ -137,7 +137,7 @@ fn queues_share_the_memory_of_a_common_message() {
 
 #[test]
 fn the_copies_for_a_room_share_the_memory_of_their_payload() {
-    let mut original = crate::delivery::message::Message::placeholder();
+    let mut original = crate::base::message::Message::placeholder();
     original.publish.payload = vec![0; 100_000].into();
     let original = Arc::new(original);
     let queue_for = |userid: &str| {
