@@ -7,6 +7,8 @@ pub(crate) mod content;
 mod driver;
 pub(crate) mod notices;
 mod schedule;
+pub(crate) mod streams;
+pub(crate) mod view;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -29,8 +31,8 @@ use crate::base::env::Env;
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::mailbox::Mailbox;
 use crate::base::send_sync::impl_send_sync;
-use crate::engine::stream_hooks::Broadcast;
 use crate::replica::notices::{Inbox, Report};
+use crate::replica::streams::Broadcast;
 
 const NODE: NodeConfig = NodeConfig { pending_bytes_max: 16 << 20, retry_millis: 1000 };
 /// The longest wait for this replica, or the others, to apply a committed entry.

@@ -11,7 +11,6 @@ pub(crate) mod session;
 mod shards;
 pub(crate) mod subscriptions;
 pub(crate) mod table;
-pub(crate) mod view;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,11 +30,11 @@ use crate::base::env::Env;
 use crate::base::failure::Failure;
 use crate::base::send_sync::impl_send_sync;
 use crate::replica::content::Contents;
+use crate::replica::view::View;
 use crate::replica::{Flush, Replica};
 use crate::sessions::losses::Losses;
 use crate::sessions::session::{EngineSession, Session};
 use crate::sessions::table::{LOCK_WAIT, Table};
-use crate::sessions::view::View;
 
 /// Connections that a drain closes at once.
 const CLOSE_BATCH: usize = 2048;

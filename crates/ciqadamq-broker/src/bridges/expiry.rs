@@ -11,8 +11,8 @@ use rmqtt::types::{CodecPublish, Disconnect, FitterType};
 
 use crate::base::failure::Failure;
 use crate::broker::Broker;
+use crate::replica::view::View;
 use crate::sessions::session::EngineSession;
-use crate::sessions::view::View;
 
 struct FixedExpiry {
     expiry: Duration,

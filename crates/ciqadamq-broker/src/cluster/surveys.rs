@@ -18,6 +18,7 @@ use crate::base::env::Env;
 use crate::cluster::calls::CALL_WAIT;
 use crate::operations::timeline::Timeline;
 use crate::operations::{purge_direct, read_direct};
+use crate::replica::view;
 use crate::sessions::{Sessions, session};
 
 pub(crate) const SERVICE: &str = "operations";
@@ -173,7 +174,7 @@ impl InternalService for Surveys {
 /// The QoS of each subscription, by its listed name.
 pub(crate) fn named(all: impl Iterator<Item = Subscribe>) -> BTreeMap<String, u8> {
     let entry = |Subscribe { topic_filter, opts }| {
-        (session::name(&topic_filter, opts.shared_group()).to_string(), opts.qos().value())
+        (view::name(&topic_filter, opts.shared_group()).to_string(), opts.qos().value())
     };
     all.take(FILTERS_MAX).map(entry).collect()
 }

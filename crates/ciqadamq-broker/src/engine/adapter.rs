@@ -26,9 +26,9 @@ use crate::broker::Restored;
 use crate::cluster::Cluster;
 use crate::cluster::calls::Calls;
 use crate::cluster::remote::Remote;
+use crate::replica::view::View;
 use crate::sessions::Sessions;
 use crate::sessions::session::EngineSession;
-use crate::sessions::view::View;
 use crate::store::import::Rebuilt;
 
 type Undelivered = Vec<(To, From, Publish, Reason)>;

@@ -26,8 +26,8 @@ use crate::base::env::Env;
 use crate::base::failure::COMMIT_WAIT;
 use crate::base::message::Message;
 use crate::base::official::{SYS_TOPIC, WEB_HOOK};
+use crate::replica::view::View;
 use crate::sessions::Sessions;
-use crate::sessions::view::View;
 
 pub(crate) const SERVICE: &str = "client-events";
 

@@ -1,49 +1,17 @@
-//! Counts what happens in streams, and fires OfflineMessage for their subscribers a page at a time.
+//! Fires OfflineMessage for the subscribers of streams, a page at a time.
 
 use std::sync::Arc;
 
-use ciqadamq_session_log::SessionLog;
-use ciqadamq_session_state::{DropReason, EndReason, SessionId, State, StreamNotice};
+use ciqadamq_session_state::SessionId;
 use tokio::task::yield_now;
 
 use crate::base::env::{Env, guarded};
-use crate::base::limits::holder::Holder;
-use crate::base::metrics::Metrics;
-use crate::replica::content::Stored;
+use crate::replica::streams::Broadcast;
+use crate::replica::view::View;
 use crate::sessions::Sessions;
-use crate::sessions::view::View;
 
 /// Subscribers that are copied under one lock.
 const PAGE: usize = 256;
-
-/// A message that was queued in the streams of these filters.
-pub(crate) struct Broadcast(Vec<Box<str>>, Stored);
-
-/// Counts the dropped messages as their hooks would, and returns the newly queued broadcasts. The caller holds the
-/// state's lock.
-pub(crate) fn digest(notices: Vec<StreamNotice>, state: &State, log: &SessionLog, metrics: &Metrics) -> Vec<Broadcast> {
-    let mut queued = Vec::new();
-    for notice in notices {
-        match notice {
-            StreamNotice::Queued(filters, delivery) => queued.push(Broadcast(filters, Stored::new(log, delivery))),
-            StreamNotice::Dropped(count, DropReason::Expired) => {
-                metrics.expired_in_store.inc_by(count);
-                metrics.expired.inc_by(count);
-            }
-            StreamNotice::Dropped(count, _) => metrics.count_dropped("queue_full", count),
-            StreamNotice::Ended(count, EndReason::Expired | EndReason::Evicted) => {
-                metrics.count_dropped("session_expired", count);
-            }
-            StreamNotice::Ended(count, _) => metrics.count_dropped("session_ended", count),
-            StreamNotice::Discarded(discard) => metrics.discards.note_discard(state, &discard),
-            StreamNotice::Refused(_, limit) => {
-                metrics.discards.note_refusal(state, &Holder::new(limit.holder, &limit.name), limit.cause)
-            }
-            _ => {}
-        }
-    }
-    queued
-}
 
 /// Fires OfflineMessage for each broadcast, until it is cancelled. This needs a task of its own, because one broadcast
 /// can take seconds.

@@ -28,11 +28,11 @@ use crate::base::message::seconds;
 use crate::engine::client_events::ClientEvents;
 use crate::login::denial::Denial;
 use crate::login::pacing::Pacing;
+use crate::replica::view::View;
 use crate::replica::{Attached, Flush};
 use crate::sessions::Sessions;
 use crate::sessions::session::{EngineSession, Session, identity, owner};
 use crate::sessions::table::{DISCONNECT_GRACE, LOCK_WAIT};
-use crate::sessions::view::View;
 
 const RETRY: Duration = Duration::from_millis(25);
 const FIRST_WINDOW: NonZeroU16 = NonZeroU16::new(64).unwrap();

@@ -5,7 +5,7 @@ use ciqadamq_session_state::{Millis, Session, State};
 
 use crate::base::env::AMQP_LISTENER;
 use crate::replica::Replica;
-use crate::sessions::view::View;
+use crate::replica::view::View;
 
 /// The most sessions of one owner that are sorted under the replica's lock. If the owner has more, a scan finds them
 /// instead.

@@ -13,8 +13,8 @@ use crate::base::failure::Failure;
 use crate::base::message::Message;
 use crate::broker::Broker;
 use crate::publish::{Entry, Origin, Outcome, Pipeline, Refused};
+use crate::replica::view::View;
 use crate::sessions::session::EngineSession;
-use crate::sessions::view::View;
 
 /// The Client Identifier that plugins see.
 const PUBLISHER: &str = "ciqadamq-rest";

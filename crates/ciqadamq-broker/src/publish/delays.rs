@@ -28,9 +28,9 @@ use crate::base::limits::holder::Holder;
 use crate::base::message::Message;
 use crate::delivery::Dispatcher;
 use crate::delivery::routing::Plan;
+use crate::replica::view::View;
 use crate::replica::{Commit, Flush, content};
 use crate::sessions::Sessions;
-use crate::sessions::view::View;
 
 const PLUGIN: &str = "rmqtt-delayed";
 const TICK: Duration = Duration::from_millis(100);

@@ -15,11 +15,11 @@ use crate::base::env::{Env, guarded};
 use crate::base::list_property::disregard_list;
 use crate::base::message::Message;
 use crate::engine::plugin_acl;
+use crate::replica::view::View;
 use crate::replica::{Flush, content};
 use crate::sessions::Sessions;
 use crate::sessions::session::EngineSession;
 use crate::sessions::table::LOCK_WAIT;
-use crate::sessions::view::View;
 
 /// Due Wills that are handled at once.
 const CONCURRENCY: usize = 64;

@@ -13,9 +13,8 @@ use crate::base::close::Close;
 use crate::base::failure::Failure;
 use crate::base::limits::discards::is_user_limit;
 use crate::base::limits::holder::Holder;
-use crate::engine::stream_hooks;
 use crate::replica::content::Stored;
-use crate::replica::notices;
+use crate::replica::{notices, streams};
 
 impl Driver for Replica {
     fn poll_records(&self, state: &State, bytes_max: usize) -> Batch {
@@ -61,7 +60,7 @@ impl Driver for Replica {
                 self.inner.lock().limits_reached.insert(*sequence, limit.cause);
             }
         }
-        let queued = stream_hooks::digest(notices, state, &self.log, self.env.metrics());
+        let queued = streams::digest(notices, state, &self.log, self.env.metrics());
         if self.env.settings().fires_offline_message {
             self.broadcasts.extend(queued);
         }

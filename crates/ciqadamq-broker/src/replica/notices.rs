@@ -15,7 +15,7 @@ use tracing::warn;
 
 use crate::base::metrics::Metrics;
 use crate::replica::content::Stored;
-use crate::sessions::view::View;
+use crate::replica::view::View;
 
 /// Above this many unhandled events, the log postpones expiry, so that a mass expiry does not make publishers wait.
 pub(crate) const BUSY: u64 = 2_000;

@@ -6,8 +6,8 @@ use rmqtt::types::{ClientId, DashMap};
 
 use crate::base::env::Env;
 use crate::replica::Replica;
+use crate::replica::view::View;
 use crate::sessions::session::EngineSession;
-use crate::sessions::view::View;
 
 /// The parked objects, at most one for each Client Identifier. There are none unless rmqtt-session-storage runs.
 pub(crate) struct Parked {

@@ -8,7 +8,7 @@ use ciqadamq_core::{Identity, Principal};
 use ciqadamq_session_state::{
     self as state, ConnectionId, DiscardCause, Handle, HolderKind, Owner, SessionIdentity, State,
 };
-use rmqtt::types::{Id, SharedGroup, Subscribe, TopicFilter};
+use rmqtt::types::{Id, Subscribe};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, SetOnce};
 use tokio::time::timeout;
 
@@ -117,11 +117,6 @@ pub(crate) async fn list(engine: &EngineSession) -> Vec<Subscribe> {
         }
     });
     all.collect()
-}
-
-/// The name under which a session lists a subscription.
-pub(crate) fn name(filter: &TopicFilter, group: Option<&SharedGroup>) -> TopicFilter {
-    group.map_or_else(|| filter.clone(), |group| format!("$share/{group}/{filter}").into())
 }
 
 pub(crate) fn identity(id: &Id, principal: Option<Arc<Principal>>) -> Identity {

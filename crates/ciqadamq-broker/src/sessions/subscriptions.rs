@@ -34,10 +34,11 @@ use crate::cluster::Cluster;
 use crate::delivery::routing::Routing;
 use crate::engine::plugin_acl;
 use crate::publish::retention::Retention;
+use crate::replica::view::name;
 use crate::replica::{Commit, Flush, Replica};
 use crate::sessions::replay::Replay;
 use crate::sessions::rewrites::Rewrites;
-use crate::sessions::session::{Session, identity, list, name};
+use crate::sessions::session::{Session, identity, list};
 
 /// Changes the subscriptions of connected sessions, through [`Changes`].
 pub(crate) struct Subscriptions {

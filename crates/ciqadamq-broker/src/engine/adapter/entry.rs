@@ -18,9 +18,9 @@ use super::router::describe;
 use super::{Parts, forward};
 use crate::base::close::Close;
 use crate::engine::mirror;
+use crate::replica::view::View;
 use crate::sessions::session::{self, EngineSession, Session};
 use crate::sessions::subscriptions::Changes;
-use crate::sessions::view::View;
 
 #[derive(Clone)]
 pub(super) struct SessionEntry {

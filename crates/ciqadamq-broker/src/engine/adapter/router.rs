@@ -18,7 +18,7 @@ use rmqtt::utils::Counter;
 use crate::base::dollar_levels::unescape;
 use crate::broker::Broker;
 use crate::cluster::calls::Calls;
-use crate::sessions::view::View;
+use crate::replica::view::View;
 
 pub(crate) struct AllRoutes {
     broker: Arc<Broker>,

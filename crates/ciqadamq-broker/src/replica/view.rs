@@ -2,9 +2,7 @@
 
 use ciqadamq_codec::{decode_connection, from_subscription};
 use ciqadamq_session_state::{self as state, Blob, Millis, NodeId, Owner, Subscription};
-use rmqtt::types::{ConnectInfo, Id, SessionSubMap, SessionSubs};
-
-use crate::sessions::session::name;
+use rmqtt::types::{ConnectInfo, Id, SessionSubMap, SessionSubs, SharedGroup, TopicFilter};
 
 #[derive(Default)]
 pub(crate) struct View {
@@ -65,4 +63,9 @@ impl View {
             all.map(|one| (name(&one.topic_filter, one.opts.shared_group()), one.opts)).collect::<SessionSubMap>(),
         )
     }
+}
+
+/// The name under which a session lists a subscription.
+pub(crate) fn name(filter: &TopicFilter, group: Option<&SharedGroup>) -> TopicFilter {
+    group.map_or_else(|| filter.clone(), |group| format!("$share/{group}/{filter}").into())
 }
