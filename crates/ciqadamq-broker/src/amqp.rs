@@ -30,7 +30,6 @@ use tracing::warn;
 
 pub(crate) use self::dead_letters::resolve_referrals;
 pub(crate) use self::lifecycle::Connector;
-use crate::access::{event_topics, reload};
 use crate::base::close::Close;
 use crate::base::mailbox::memory::Direction;
 use crate::base::message::Message;
@@ -38,7 +37,9 @@ use crate::broker::Broker;
 use crate::operations::exchanges;
 use crate::operations::named_queues::{self, unavailable};
 use crate::publish::{Envelope, Pipeline};
+use crate::reload;
 use crate::replica::Flush;
+use crate::sessions::access::event_topics;
 use crate::sessions::session::Session;
 
 struct QueueClient {

@@ -13,7 +13,6 @@ use rmqtt::types::Publish;
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
-use crate::access::owners::{ChangedUsers, Owners};
 use crate::base::env::Env;
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::metrics::Metrics;
@@ -23,20 +22,21 @@ use crate::base::settings::Settings;
 use crate::cluster::Cluster;
 use crate::cluster::surveys::Surveys;
 use crate::delivery::Dispatcher;
+use crate::delivery::replay::Replay;
 use crate::delivery::routing::Routing;
+use crate::delivery::subscriptions::Subscriptions;
 use crate::engine::client_events::ClientEvents;
-use crate::engine::plugin_acl::FileAcl;
 use crate::login::attach::Logins;
 use crate::publish::Publisher;
 use crate::publish::delays::Delays;
-use crate::publish::retention::Retention;
 use crate::publish::shortcuts::{HookShortcuts, UnusedHooks};
 use crate::publish::wills::Wills;
 use crate::replica::Replica;
 use crate::sessions::Sessions;
+use crate::sessions::access::owners::{ChangedUsers, Owners};
+use crate::sessions::access::plugin_acl::FileAcl;
 use crate::sessions::parked::Parked;
-use crate::sessions::replay::Replay;
-use crate::sessions::subscriptions::Subscriptions;
+use crate::sessions::retention::Retention;
 
 /// Reads the AMQP part of stored messages. It is empty on a node that has no such reader.
 pub(crate) type SharedAnnexReader = Arc<OnceLock<Arc<dyn AnnexReader<Publish>>>>;

@@ -2,8 +2,11 @@
 //! memory, and not through the log.
 
 pub(crate) mod backlog;
+pub(crate) mod maintenance;
+pub(crate) mod replay;
 pub(crate) mod routing;
 pub(crate) mod shedding;
+pub(crate) mod subscriptions;
 pub(crate) mod turns;
 
 use std::num::NonZeroU32;

@@ -1,9 +1,8 @@
 //! What rmqtt and its official plugins see of the sessions: their table, and the hooks that no connection fires.
 
+pub(crate) mod acl_hooks;
 pub(crate) mod adapter;
 pub(crate) mod client_events;
 pub(crate) mod dollar_levels;
-pub(crate) mod mirror;
-pub(crate) mod plugin_acl;
 pub(crate) mod session_hooks;
 pub(crate) mod stream_hooks;

@@ -16,8 +16,6 @@
 //! [`Start::restore`] builds the parts of the [`broker`], which need the router, the cluster and the admission.
 //! No part has a field that is set later.
 
-mod access;
-mod accounts;
 mod amqp;
 mod base;
 mod bridges;
@@ -32,6 +30,7 @@ mod mqtt;
 mod operations;
 mod plugin;
 mod publish;
+mod reload;
 mod replica;
 mod sessions;
 mod start;
@@ -42,6 +41,6 @@ pub use bridges::{
     BridgeConsumer, BridgeError, BridgeMessage, BridgePublisher, BridgeQueue, BridgeReceipt, Bridges, Unpublishable,
 };
 pub use connections::Connections;
-pub use publish::retention::RetainedBy;
 pub use publish::shortcuts::{HookShortcuts, PublishCheck, UnusedHooks};
+pub use sessions::retention::RetainedBy;
 pub use start::{Deps, Membership, Plugins, Start, StoragePlugins, Store};

@@ -15,7 +15,6 @@ mod origin;
 mod pipeline;
 mod plugin;
 mod refusal;
-pub(crate) mod retention;
 pub(crate) mod shortcuts;
 mod stage;
 pub(crate) mod wills;
@@ -26,14 +25,14 @@ pub(crate) use self::complete::{Order, Outcome, Staged};
 pub(crate) use self::origin::{Envelope, Origin};
 pub(crate) use self::pipeline::{Entry, Pipeline};
 pub(crate) use self::refusal::{Refused, Sender};
-use self::retention::Retention;
 use self::shortcuts::{HookShortcuts, UnusedHooks};
-use crate::access::owners::Owners;
 use crate::base::env::Env;
 use crate::cluster::surveys::Surveys;
 use crate::delivery::Dispatcher;
 use crate::delivery::routing::Routing;
 use crate::replica::Replica;
+use crate::sessions::access::owners::Owners;
+use crate::sessions::retention::Retention;
 
 pub(crate) struct Publisher {
     env: Arc<Env>,

@@ -2,14 +2,16 @@
 //!
 //! This part needs no other plugin, so it serves the API while the node starts.
 
+pub(crate) mod access;
+pub(crate) mod accounts;
+pub(crate) mod log_watch;
 pub(crate) mod losses;
-pub(crate) mod maintenance;
+pub(crate) mod mirror;
 pub(crate) mod parked;
-pub(crate) mod replay;
+pub(crate) mod retention;
 pub(crate) mod rewrites;
 pub(crate) mod session;
 mod shards;
-pub(crate) mod subscriptions;
 pub(crate) mod table;
 
 use std::sync::Arc;
@@ -24,7 +26,6 @@ use rmqtt::types::{ConnectInfo, DisconnectInfo};
 use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 
-use crate::accounts::Accounts;
 use crate::base::close::Close;
 use crate::base::env::Env;
 use crate::base::failure::Failure;
@@ -32,6 +33,7 @@ use crate::base::send_sync::impl_send_sync;
 use crate::replica::content::Contents;
 use crate::replica::view::View;
 use crate::replica::{Flush, Replica};
+use crate::sessions::accounts::Accounts;
 use crate::sessions::losses::Losses;
 use crate::sessions::session::{EngineSession, Session};
 use crate::sessions::table::{LOCK_WAIT, Table};

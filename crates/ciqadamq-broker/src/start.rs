@@ -18,7 +18,6 @@ use rmqtt::router::DefaultRouter;
 use rmqtt::types::Publish;
 use tracing::info;
 
-use crate::access::owners::ChangedUsers;
 use crate::base::env::Env;
 use crate::base::metrics::Metrics;
 use crate::base::settings::Settings;
@@ -29,20 +28,22 @@ use crate::cluster::calls::{self, Calls};
 use crate::cluster::handover::HandoverService;
 use crate::cluster::surveys::{self, Surveys};
 use crate::connections::Connections;
+use crate::delivery::maintenance::Maintenance;
 use crate::delivery::turns;
 use crate::engine::adapter::Adapter;
 use crate::engine::adapter::router::AllRoutes;
 use crate::engine::client_events::{self, ClientEvents};
 use crate::engine::dollar_levels::{self, EscapingRouter};
 use crate::engine::session_hooks::Reports;
-use crate::engine::{plugin_acl, stream_hooks};
+use crate::engine::{acl_hooks, stream_hooks};
 use crate::monitor::backlogs::Backlogs;
 use crate::monitor::gauges::Gauges;
-use crate::publish::retention::{RetainedBy, Retention};
 use crate::publish::shortcuts::HookShortcuts;
 use crate::replica::Replica;
 use crate::sessions::Sessions;
-use crate::sessions::maintenance::{LogWatch, Maintenance};
+use crate::sessions::access::owners::ChangedUsers;
+use crate::sessions::log_watch::LogWatch;
+use crate::sessions::retention::{RetainedBy, Retention};
 use crate::store::import::{Importer, Rebuilt};
 use crate::{monitor, plugin, store};
 
@@ -232,7 +233,7 @@ impl Start {
             connections.count_dropped_in(counters);
         }
         let scx = connections.env.scx();
-        let file_acl = plugin_acl::add_hooks(scx).await;
+        let file_acl = acl_hooks::add_hooks(scx).await;
         let mut router = scx.extends.router_mut().await;
         let broker = Arc::new(Broker::new(BrokerDeps {
             env: connections.env.clone(),

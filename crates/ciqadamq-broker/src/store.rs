@@ -16,8 +16,8 @@ use tracing::{info, warn};
 use self::gauges::{StoreGauges, Totals};
 use self::retained::RetainedMessages;
 use crate::base::env::Env;
-use crate::publish::retention::Retention;
 use crate::sessions::Sessions;
+use crate::sessions::retention::Retention;
 
 const NAME: &str = "ciqadamq-session-store";
 

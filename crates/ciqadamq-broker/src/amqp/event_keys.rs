@@ -3,7 +3,7 @@
 use ciqadamq_core::{Binding, ExchangeName, QueueConnection as _, QueueError, QueueRequest};
 
 use super::QueueClient;
-use crate::access::event_topics;
+use crate::sessions::access::event_topics;
 
 const REFUSAL: &str = "only superusers may use the keys of events";
 

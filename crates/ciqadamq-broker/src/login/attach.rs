@@ -17,8 +17,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::access::kept;
-use crate::access::owners::{Owners, Standing};
 use crate::base::caller::Caller;
 use crate::base::close::Close;
 use crate::base::env::Env;
@@ -31,6 +29,8 @@ use crate::login::pacing::Pacing;
 use crate::replica::view::View;
 use crate::replica::{Attached, Flush};
 use crate::sessions::Sessions;
+use crate::sessions::access::kept;
+use crate::sessions::access::owners::{Owners, Standing};
 use crate::sessions::session::{EngineSession, Session, identity, owner};
 use crate::sessions::table::{DISCONNECT_GRACE, LOCK_WAIT};
 

@@ -6,13 +6,13 @@ use ciqadamq_core::{OperationError, Problems, excerpt};
 use ciqadamq_session_state::{DiscardCause, HolderKind, Limits, State};
 
 use self::findings::{Finding, Kind};
-use crate::access::owners::Owners;
 use crate::base::limits::holder::Holder;
 use crate::base::limits::incidents::{Incident, Severity};
 use crate::base::limits::{Limit, NEAR_LIMIT, count_messages, longest_backend_queue, setting_of, text_of};
 use crate::cluster::surveys::Call;
 use crate::connections::Connections;
 use crate::monitor::backlogs::{QueueSample, Sample};
+use crate::sessions::access::owners::Owners;
 
 const PROBLEMS_MAX: usize = 100;
 /// A queue without a consumer is reported only when its first message is this old. A client that polls with `basic.get`

@@ -16,13 +16,13 @@ use crate::base::env::{OTHER_LISTENER, TCP_LISTENER};
 use crate::base::list_property::PROPERTIES_WITH_LIST_MAX;
 use crate::base::message::validate;
 use crate::broker::Broker;
+use crate::delivery::subscriptions::Changes;
 use crate::login::attach::Login;
 use crate::login::authentication::{authenticate, expiry};
 use crate::login::denial::Denial;
 use crate::login::pacing::LoginKey;
 use crate::mqtt::socket::Socket;
 use crate::publish::Pipeline;
-use crate::sessions::subscriptions::Changes;
 
 /// A valid CONNECT.
 struct ConnectRequest {

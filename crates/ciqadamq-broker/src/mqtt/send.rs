@@ -8,11 +8,11 @@ use ciqadamq_session_state::Millis;
 use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
 
 use super::Client;
-use crate::access::kept;
 use crate::base::list_property::without_list;
 use crate::base::mailbox::queue::Outbound;
 use crate::base::message::{Delivery, DropCause, seconds};
 use crate::replica::SKEW_TOLERATED;
+use crate::sessions::access::kept;
 
 /// The clocks at the start of a batch.
 #[derive(Clone, Copy)]

@@ -12,10 +12,10 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::access::owners::{Standing, unverified};
 use crate::cluster::calls::CALL_WAIT;
 use crate::connections::Connections;
 use crate::operations::listing::Search;
+use crate::sessions::access::owners::{Standing, unverified};
 use crate::sessions::table::{DISCONNECT_GRACE, LOCK_WAIT};
 
 impl Connections {

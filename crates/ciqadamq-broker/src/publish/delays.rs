@@ -20,7 +20,6 @@ use tracing::debug;
 
 use self::sender::LogSender;
 use super::{Publisher, Refused};
-use crate::access::owners::Owners;
 use crate::base::env::{Env, guarded};
 use crate::base::failure::Failure;
 use crate::base::limits::NEAR_LIMIT;
@@ -31,6 +30,7 @@ use crate::delivery::routing::Plan;
 use crate::replica::view::View;
 use crate::replica::{Commit, Flush, content};
 use crate::sessions::Sessions;
+use crate::sessions::access::owners::Owners;
 
 const PLUGIN: &str = "rmqtt-delayed";
 const TICK: Duration = Duration::from_millis(100);

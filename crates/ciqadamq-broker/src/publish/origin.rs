@@ -5,7 +5,7 @@ use ciqadamq_core::{Routing, UserList};
 use ciqadamq_session_state::{ConnectionId, Inbound};
 use rmqtt::types::{MsgID, QoS};
 
-use crate::accounts::Account;
+use crate::sessions::accounts::Account;
 use crate::sessions::session::EngineSession;
 
 pub(crate) enum Origin<'a> {

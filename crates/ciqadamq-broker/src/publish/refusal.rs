@@ -6,10 +6,10 @@ use rmqtt::hook::Hook;
 use rmqtt::types::{Id, Publish, PublishResult, Reason};
 
 use super::Publisher;
-use crate::access::event_topics;
 use crate::base::caller::Caller;
 use crate::base::failure::Failure;
 use crate::base::message::{Message, is_malformed, validate};
+use crate::sessions::access::event_topics;
 
 /// The connection behind a message.
 pub(crate) struct Sender<'a> {

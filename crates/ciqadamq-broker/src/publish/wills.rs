@@ -10,14 +10,14 @@ use rmqtt::types::{From, Publish};
 use tracing::error;
 
 use super::Publisher;
-use crate::access::owners::{Owners, Standing};
 use crate::base::env::{Env, guarded};
 use crate::base::list_property::disregard_list;
 use crate::base::message::Message;
-use crate::engine::plugin_acl;
 use crate::replica::view::View;
 use crate::replica::{Flush, content};
 use crate::sessions::Sessions;
+use crate::sessions::access::owners::{Owners, Standing};
+use crate::sessions::access::plugin_acl;
 use crate::sessions::session::EngineSession;
 use crate::sessions::table::LOCK_WAIT;
 

@@ -12,7 +12,6 @@ use rmqtt::types::{Id, Subscribe};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, SetOnce};
 use tokio::time::timeout;
 
-use crate::accounts::Account;
 use crate::base::caller::Caller;
 use crate::base::close::Close;
 use crate::base::limits::NEAR_LIMIT;
@@ -21,6 +20,7 @@ use crate::base::limits::holder::Holder;
 use crate::base::mailbox::Mailbox;
 use crate::base::mailbox::memory::Lane;
 use crate::base::settings::Settings;
+use crate::sessions::accounts::Account;
 
 /// The object that rmqtt's hooks take. It describes the connection and lists the subscriptions.
 pub(crate) type EngineSession = rmqtt::session::Session;
@@ -50,7 +50,7 @@ pub(crate) struct Session {
     /// Whether the ACL has removed one of the session's Shared Subscriptions. The session's window may still hold
     /// messages of that group.
     pub(crate) has_lost_group: AtomicBool,
-    /// Whether `engine` may hold the placeholders of [`crate::engine::mirror`].
+    /// Whether `engine` may hold the placeholders of [`crate::sessions::mirror`].
     pub(crate) is_mirrored: AtomicBool,
     /// Set when the connection has detached and left the table.
     pub(crate) gone: SetOnce<()>,

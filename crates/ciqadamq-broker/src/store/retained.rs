@@ -16,10 +16,10 @@ use crate::base::failure::Failure;
 use crate::base::message::Message;
 use crate::delivery::encode;
 use crate::delivery::routing::Plan;
-use crate::publish::retention::Retention;
 use crate::replica::Flush;
 use crate::replica::content::Stored;
 use crate::sessions::Sessions;
+use crate::sessions::retention::Retention;
 
 type Listed = (TopicName, Retain, Option<Duration>);
 

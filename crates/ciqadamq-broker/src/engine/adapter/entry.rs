@@ -17,10 +17,10 @@ use tracing::warn;
 use super::router::describe;
 use super::{Parts, forward};
 use crate::base::close::Close;
-use crate::engine::mirror;
+use crate::delivery::subscriptions::Changes;
 use crate::replica::view::View;
+use crate::sessions::mirror;
 use crate::sessions::session::{self, EngineSession, Session};
-use crate::sessions::subscriptions::Changes;
 
 #[derive(Clone)]
 pub(super) struct SessionEntry {

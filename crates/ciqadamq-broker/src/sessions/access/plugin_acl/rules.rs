@@ -12,13 +12,13 @@ const USERNAME: &str = "%u";
 const CLIENT_ID: &str = "%c";
 
 /// The settings of the plugin.
-pub(super) struct Rules {
+pub(crate) struct Rules {
     all: Vec<Rule>,
     /// The plugin's setting `disconnect_if_pub_rejected`.
-    pub(super) disconnects: bool,
+    pub(crate) disconnects: bool,
 }
 
-pub(super) struct Requester<'a> {
+pub(crate) struct Requester<'a> {
     id: &'a Id,
     password: Option<&'a Password>,
     protocol: Option<u8>,
@@ -48,7 +48,7 @@ struct Pattern {
 }
 
 impl Rules {
-    pub(super) fn new(settings: &Value) -> Self {
+    pub(crate) fn new(settings: &Value) -> Self {
         Self {
             all: settings["rules"].as_array().into_iter().flatten().map(Rule::new).collect(),
             disconnects: settings["disconnect_if_pub_rejected"] != false,
@@ -56,14 +56,14 @@ impl Rules {
     }
 
     /// The first rule that applies decides. Without one, the request is refused.
-    pub(super) fn allows(&self, client: &Requester<'_>, action: Action, topic: &str) -> bool {
+    pub(crate) fn allows(&self, client: &Requester<'_>, action: Action, topic: &str) -> bool {
         let mut own = self.all.iter().filter(|rule| rule.actions.contains(&action) && rule.who.includes(client));
         own.find(|rule| rule.applies_to(client.id, topic)).is_some_and(|rule| rule.is_allow)
     }
 }
 
 impl<'a> Requester<'a> {
-    pub(super) async fn of(session: &'a Session) -> Self {
+    pub(crate) async fn of(session: &'a Session) -> Self {
         Self { id: &session.id, password: session.password(), protocol: session.protocol().await.ok() }
     }
 }

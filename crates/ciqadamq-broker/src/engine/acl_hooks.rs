@@ -1,4 +1,7 @@
-//! The hooks that apply the topic rules. Each runs just before the hook of the plugin whose rules it applies.
+//! The hooks that apply the topic rules of the official plugins. Each runs just before the hook of the plugin
+//! whose rules it applies.
+
+mod lists;
 
 use std::sync::Arc;
 
@@ -11,10 +14,10 @@ use rmqtt::session::Session;
 use rmqtt::types::{Publish, PublishAclResult, Subscribe, SubscribeAclResult};
 use serde::Deserialize;
 
-use super::rules::Requester;
-use super::{Action, FileAcl, lists, report};
 use crate::base::dollar_levels::has_dollar_level;
 use crate::base::official::{self, ACL, AUTH_HTTP, AUTH_JWT, HTTP_API};
+use crate::sessions::access::plugin_acl::rules::Requester;
+use crate::sessions::access::plugin_acl::{Action, FileAcl, report};
 
 /// The plugins with topic rules, and their default priorities.
 const PLUGINS: [(&str, Priority); 3] = [(AUTH_HTTP, 100), (AUTH_JWT, 50), (ACL, 10)];
@@ -63,7 +66,7 @@ enum RuleSource {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Request<'a> {
+enum Request<'a> {
     Publish(&'a Publish),
     Subscribe(&'a Subscribe),
 }
@@ -136,7 +139,7 @@ async fn decide_by_list(
 }
 
 impl<'a> Request<'a> {
-    pub(super) fn topic(self) -> &'a str {
+    fn topic(self) -> &'a str {
         match self {
             Self::Publish(publish) => &publish.topic,
             Self::Subscribe(subscribe) => &subscribe.topic_filter,

@@ -3,4 +3,4 @@
 pub(crate) mod event_topics;
 pub(crate) mod kept;
 pub(crate) mod owners;
-pub(crate) mod reload;
+pub(crate) mod plugin_acl;

@@ -2,7 +2,7 @@
 
 use ciqadamq_core::names_event;
 
-use crate::access::owners::Owners;
+use crate::sessions::access::owners::Owners;
 
 /// Whether a login may use this topic, filter, routing key or binding key, as far as the events are concerned.
 ///

@@ -20,13 +20,13 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
-use crate::access::event_topics;
 use crate::base::close::Close;
 use crate::base::env::Env;
 use crate::base::failure::Failure;
-use crate::engine::plugin_acl::FileAcl;
-use crate::publish::retention::Retention;
 use crate::sessions::Sessions;
+use crate::sessions::access::event_topics;
+use crate::sessions::access::plugin_acl::FileAcl;
+use crate::sessions::retention::Retention;
 use crate::sessions::table::LOCK_WAIT;
 
 /// How often all sessions are checked. This finds the sessions that were committed after their user had changed.

@@ -3,8 +3,8 @@
 use rmqtt::acl::{Action as RuleAction, AuthInfo, Permission, Rule};
 use rmqtt::types::Id;
 
-use super::hooks::Request;
-use super::{applies, applies_exactly, has_wildcard};
+use super::Request;
+use crate::sessions::access::plugin_acl::{applies, applies_exactly, has_wildcard};
 
 /// Whether the first rule that applies allows the request. `None` if no rule applies.
 pub(super) fn decide(login: &AuthInfo, id: &Id, request: Request<'_>) -> Option<bool> {

@@ -15,8 +15,8 @@ use crate::base::mailbox::retained::Cursor;
 use crate::base::message::{MESSAGE_OVERHEAD, Message};
 use crate::cluster::Cluster;
 use crate::delivery::Dispatcher;
-use crate::publish::retention::Retention;
 use crate::replica::Replica;
+use crate::sessions::retention::Retention;
 use crate::sessions::session::Session;
 
 /// The Retained Messages in the log are read at once if the queue is no larger than this with them.

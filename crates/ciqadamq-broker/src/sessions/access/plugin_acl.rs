@@ -4,9 +4,7 @@
 //! in a later level, and they treat a wildcard in a client id as part of the rule. rmqtt-acl also fills in `%u` and
 //! `%c` only some time after CONNACK, and sees neither Wills nor stored subscriptions.
 
-mod hooks;
-mod lists;
-mod rules;
+pub(crate) mod rules;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,10 +16,9 @@ use rmqtt::session::Session as EngineSession;
 use rmqtt::types::Id;
 use tracing::warn;
 
-pub(crate) use self::hooks::add_hooks;
 use self::rules::{Requester, Rules};
-use crate::access::owners::Owners;
 use crate::base::official::{self, ACL};
+use crate::sessions::access::owners::Owners;
 use crate::sessions::session::Session;
 
 /// How long the rules of rmqtt-acl are cached. rmqtt-http-api can start that plugin or reload its file, and no hook
@@ -29,7 +26,7 @@ use crate::sessions::session::Session;
 const RULES_LIFETIME: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Action {
+pub(crate) enum Action {
     Publish,
     Subscribe,
 }
@@ -39,11 +36,11 @@ pub(crate) struct FileAcl {
     scx: ServerContext,
     /// The cached rules, with the time at which they were read.
     rules: RwLock<Option<(Arc<Rules>, Instant)>>,
-    refusal_lines: LineBudgets,
+    pub(crate) refusal_lines: LineBudgets,
 }
 
 impl FileAcl {
-    async fn new(scx: ServerContext) -> Self {
+    pub(crate) async fn new(scx: ServerContext) -> Self {
         let acl = Self { scx, rules: RwLock::default(), refusal_lines: LineBudgets::default() };
         acl.rules().await;
         acl
@@ -55,7 +52,7 @@ impl FileAcl {
     }
 
     /// Returns the rules, or `None` if rmqtt-acl does not run.
-    async fn rules(&self) -> Option<Arc<Rules>> {
+    pub(crate) async fn rules(&self) -> Option<Arc<Rules>> {
         let known = self.rules.read().clone();
         if let Some((rules, _)) = known.filter(|(_, read_at)| read_at.elapsed() < RULES_LIFETIME) {
             return Some(rules);
@@ -117,20 +114,20 @@ async fn allows(
 /// Whether the filter of a rule applies to a topic or a Topic Filter.
 ///
 /// An allow rule must cover every topic that the request can reach. A deny rule needs only one of them.
-fn applies(rule_filter: &str, is_allow: bool, request: &str) -> bool {
+pub(crate) fn applies(rule_filter: &str, is_allow: bool, request: &str) -> bool {
     if is_allow { filter_contains(rule_filter, request) } else { filters_overlap(rule_filter, request) }
 }
 
 /// Like [`applies`], for a rule that names one exact topic or Topic Filter.
-fn applies_exactly(rule_text: &str, is_allow: bool, request: &str) -> bool {
+pub(crate) fn applies_exactly(rule_text: &str, is_allow: bool, request: &str) -> bool {
     rule_text == request || !has_wildcard(rule_text) && applies(rule_text, is_allow, request)
 }
 
-fn has_wildcard(text: &str) -> bool {
+pub(crate) fn has_wildcard(text: &str) -> bool {
     text.contains(['+', '#'])
 }
 
-fn report(lines: &LineBudgets, event: &'static str, id: &Id, topic: &str) {
+pub(crate) fn report(lines: &LineBudgets, event: &'static str, id: &Id, topic: &str) {
     if let Some(suppressed) = lines.spend_for(event) {
         warn!(
             target: AUDIT,

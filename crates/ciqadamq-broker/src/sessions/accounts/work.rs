@@ -152,7 +152,7 @@ mod tests {
     use ciqadamq_core::{Principal, Revision, UserId};
 
     use super::*;
-    use crate::accounts::Accounts;
+    use crate::sessions::accounts::Accounts;
 
     fn accounts<const N: usize>(messages_per_sec: u32, userids: [&str; N]) -> [Account; N] {
         let accounts = Arc::new(Accounts::default());

@@ -1,24 +1,18 @@
 //! The node's periodic work. Each task runs until it is cancelled.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ciqadamq_core::{Condition, Health};
-use ciqadamq_session_log::Availability;
-use ciqadamq_session_state::{BEAT_SECS, CloseReason, Command};
+use ciqadamq_session_state::{BEAT_SECS, Command};
 use rmqtt::types::{ClientId, Reason};
 use tokio::time::{Instant, sleep};
 
-use crate::base::close::Close;
-use crate::base::env::{AMQP_LISTENER, Env, guarded};
-use crate::base::failure::Failure;
+use crate::base::env::{Env, guarded};
 use crate::base::message::DropCause;
 use crate::delivery::Dispatcher;
-use crate::engine::mirror;
 use crate::replica::Flush;
-use crate::sessions::Sessions;
 use crate::sessions::parked::Parked;
+use crate::sessions::{Sessions, mirror};
 
 const TICK: Duration = Duration::from_millis(100);
 const BEAT_INTERVAL: Duration = Duration::from_secs(BEAT_SECS as u64 * 2 / 3);
@@ -26,68 +20,6 @@ const SWEEP_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(15);
 /// The pause between two updates of the gauges grows by this much for each parked session.
 const COUNT_PAUSE: Duration = Duration::from_micros(50);
-
-/// Watches the health of the log, from the moment that the log starts.
-pub(crate) struct LogWatch {
-    sessions: Arc<Sessions>,
-    health: Arc<Health>,
-    /// Whether the store's plugin runs. Without it, the store's condition is reported only when there is a fault.
-    has_store_plugin: AtomicBool,
-}
-
-impl LogWatch {
-    pub(crate) fn new(sessions: Arc<Sessions>, health: Arc<Health>) -> Self {
-        Self { sessions, health, has_store_plugin: AtomicBool::new(false) }
-    }
-
-    pub(crate) fn report_store_plugin(&self) {
-        self.has_store_plugin.store(true, Ordering::Relaxed);
-    }
-
-    /// Reports the state of the store, and keeps clients from waiting for a log that cannot serve them.
-    pub(crate) async fn watch_log(self: Arc<Self>) {
-        let log = &self.sessions.replica().log;
-        let mut was_cut_off = false;
-        loop {
-            let is_cut_off = self.sessions.replica().is_cut_off();
-            if is_cut_off {
-                self.sessions.replica().give_up();
-            }
-            if is_cut_off && !was_cut_off {
-                // Close the AMQP connections. Unlike an MQTT client, an AMQP consumer gets nothing without the log, and
-                // should move to another node.
-                let all = self.sessions.table().all();
-                let amqp = all.filter(|session| session.engine.id.lid == AMQP_LISTENER);
-                amqp.for_each(|session| session.mailbox.request_close(Failure::NoQuorum.into()));
-            }
-            was_cut_off = is_cut_off;
-            if log.availability() == Availability::Excluded {
-                self.sessions
-                    .table()
-                    .all()
-                    .for_each(|session| session.mailbox.request_close(Close::by_log(CloseReason::NodeDown)));
-            }
-            if self.has_store_plugin.load(Ordering::Relaxed) || log.fault().is_some() {
-                // A single node stays ready, because most of what its clients do needs no disk and they have nowhere
-                // else to go. A cluster node that still follows the log stays ready too, because its clients can free
-                // disk space.
-                let condition = if log.availability() == Availability::Excluded && log.fault().is_some() {
-                    Condition::Unmet
-                } else {
-                    Condition::Degraded
-                };
-                self.health.set(
-                    "session-store",
-                    self.sessions
-                        .replica()
-                        .store_refusal()
-                        .map_or(Condition::Met, |reason| condition(reason.to_string())),
-                );
-            }
-            sleep(TICK).await;
-        }
-    }
-}
 
 /// The tasks that begin when the sessions are restored.
 pub(crate) struct Maintenance {

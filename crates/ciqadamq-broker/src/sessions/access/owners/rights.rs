@@ -4,9 +4,9 @@ use ciqadamq_core::{ExchangeName, Identity, Subject, names_event};
 use ciqadamq_session_state::{Creator, Feature, Operation, Owner, Refusal, Request};
 
 use super::{Owners, Standing};
-use crate::access::kept;
 use crate::base::failure::Failure;
 use crate::replica::Flush;
+use crate::sessions::access::kept;
 
 /// Stands for `{client_id}` in the rules that judge a dead letter, which has no client.
 const NO_CLIENT_ID: &str = "{client_id}";

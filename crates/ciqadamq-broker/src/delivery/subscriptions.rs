@@ -22,8 +22,6 @@ use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::access::event_topics;
-use crate::access::owners::Owners;
 use crate::base::close::Close;
 use crate::base::env::Env;
 use crate::base::failure::{COMMIT_WAIT, Failure};
@@ -31,12 +29,13 @@ use crate::base::limits::holder::Holder;
 use crate::base::mailbox::queue::Mark;
 use crate::base::message::is_too_deep;
 use crate::cluster::Cluster;
+use crate::delivery::replay::Replay;
 use crate::delivery::routing::Routing;
-use crate::engine::plugin_acl;
-use crate::publish::retention::Retention;
 use crate::replica::view::name;
 use crate::replica::{Commit, Flush, Replica};
-use crate::sessions::replay::Replay;
+use crate::sessions::access::owners::Owners;
+use crate::sessions::access::{event_topics, plugin_acl};
+use crate::sessions::retention::Retention;
 use crate::sessions::rewrites::Rewrites;
 use crate::sessions::session::{Session, identity, list};
 

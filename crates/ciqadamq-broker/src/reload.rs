@@ -7,8 +7,8 @@ use futures::{StreamExt as _, stream};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::connections::Connections;
+use crate::delivery::subscriptions::Changes;
 use crate::sessions::session::{Session, identity};
-use crate::sessions::subscriptions::Changes;
 
 /// Sessions that are checked at once, so that they share commits.
 const CONCURRENCY: usize = 256;

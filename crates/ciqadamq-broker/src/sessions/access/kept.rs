@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use ciqadamq_core::{Identity, Permissions, filter_matches, split_prefix};
 use ciqadamq_session_state::Claim;
 
-use crate::access::owners::Owners;
 use crate::base::message::Delivery;
-use crate::engine::plugin_acl::{self, FileAcl};
+use crate::sessions::access::owners::Owners;
+use crate::sessions::access::plugin_acl::{self, FileAcl};
 use crate::sessions::session::Session;
 
 /// The permissions of a RabbitMQ user.
