@@ -19,11 +19,12 @@ use crate::base::settings::Settings;
 use crate::base::tasks::Tasks;
 use crate::bridges::Bridges;
 use crate::broker::{Broker, Restored, SharedAnnexReader};
-use crate::cluster::calls::Calls;
-use crate::cluster::surveys::Surveys;
+use crate::delivery::cluster::surveys::Surveys;
 use crate::delivery::shedding::{self, Scope};
+use crate::engine::calls::Calls;
 use crate::monitor::backlogs::Backlogs;
 use crate::mqtt;
+use crate::operations::responder::Responder;
 use crate::sessions::Sessions;
 
 const DRAIN_POLL: Duration = Duration::from_millis(10);
@@ -34,6 +35,7 @@ pub struct Connections {
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) surveys: Arc<Surveys>,
+    pub(crate) responder: Arc<Responder>,
     pub(crate) backlogs: Arc<Backlogs>,
     pub(crate) health: Arc<Health>,
     pub(crate) restored: Restored,
@@ -41,7 +43,7 @@ pub struct Connections {
     pub(crate) tasks: Tasks,
 }
 
-impl_send_sync!(Connections: env, sessions, calls, surveys, backlogs, health, restored, annex_reader, tasks);
+impl_send_sync!(Connections: env, sessions, calls, surveys, responder, backlogs, health, restored, annex_reader, tasks);
 
 /// Receives the frames that other nodes send.
 struct Frames(Restored);

@@ -2,6 +2,7 @@
 //! memory, and not through the log.
 
 pub(crate) mod backlog;
+pub(crate) mod cluster;
 pub(crate) mod maintenance;
 pub(crate) mod replay;
 pub(crate) mod routing;
@@ -28,9 +29,9 @@ use crate::base::mailbox::queue::{BATCH, Mark};
 use crate::base::mailbox::retained::Cursor;
 use crate::base::message::{Delivery, DropCause, Message, seconds};
 use crate::base::settings::Settings;
-use crate::cluster::Cluster;
-use crate::cluster::remote::{Header, Remote, decode_frame};
 use crate::delivery::backlog::Backlog;
+use crate::delivery::cluster::Cluster;
+use crate::delivery::cluster::remote::{Header, Remote, decode_frame};
 use crate::delivery::routing::{Plan, Routed, Routing, Target};
 use crate::replica::{Commit, Flush, Published, Replica, content};
 

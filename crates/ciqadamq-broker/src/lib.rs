@@ -20,7 +20,6 @@ mod amqp;
 mod base;
 mod bridges;
 mod broker;
-mod cluster;
 mod connections;
 mod delivery;
 mod engine;

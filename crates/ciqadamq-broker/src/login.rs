@@ -3,5 +3,6 @@
 pub(crate) mod attach;
 pub(crate) mod authentication;
 pub(crate) mod denial;
+pub(crate) mod handover;
 pub(crate) mod pacing;
 mod token_times;

@@ -11,6 +11,7 @@ mod policies;
 mod publish;
 mod queue_details;
 mod queues;
+pub(crate) mod responder;
 mod retained;
 mod store;
 pub(crate) mod timeline;
@@ -24,11 +25,10 @@ use ciqadamq_core::{
 };
 use ciqadamq_session_log::Availability;
 
-pub(crate) use self::queues::{purge_direct, read_direct};
 use crate::base::failure::Failure;
 use crate::base::recorder;
-use crate::cluster::surveys::Call;
 use crate::connections::Connections;
+use crate::delivery::cluster::surveys::Call;
 use crate::monitor::problems;
 use crate::operations::listing::{Search, VISITS_MAX};
 
@@ -142,7 +142,7 @@ impl Operations for Connections {
 
     async fn timeline(&self, since: i64) -> Result<Timeline, OperationError> {
         let (mut nodes, unreachable) = self.surveys().ask_others::<(_, Vec<Sample>)>(&Call::Timeline(since)).await;
-        nodes.push(self.surveys().samples(since));
+        nodes.push(self.responder.samples(since));
         nodes.sort_by_key(|(id, _)| *id);
         let limits = self.sessions().replica().log.config().limits;
         let mut timeline = Timeline::default();
@@ -170,7 +170,7 @@ impl Operations for Connections {
 
     async fn statistics(&self) -> Statistics {
         let (mut nodes, unreachable) = self.surveys().ask_others(&Call::Statistics).await;
-        nodes.push(self.surveys().statistics());
+        nodes.push(self.responder.statistics());
         nodes.sort_by_key(|node| node.id);
         let retained = self.env().scx().extends.retain().await.count().await.max(0) as u64;
         Statistics {

@@ -23,21 +23,22 @@ use crate::base::metrics::Metrics;
 use crate::base::settings::Settings;
 use crate::base::tasks::Tasks;
 use crate::broker::{Broker, BrokerDeps, Restored};
-use crate::cluster::Cluster;
-use crate::cluster::calls::{self, Calls};
-use crate::cluster::handover::HandoverService;
-use crate::cluster::surveys::{self, Surveys};
 use crate::connections::Connections;
+use crate::delivery::cluster::Cluster;
+use crate::delivery::cluster::surveys::{self, Surveys};
 use crate::delivery::maintenance::Maintenance;
 use crate::delivery::turns;
 use crate::engine::adapter::Adapter;
 use crate::engine::adapter::router::AllRoutes;
+use crate::engine::calls::{self, Calls};
 use crate::engine::client_events::{self, ClientEvents};
 use crate::engine::dollar_levels::{self, EscapingRouter};
 use crate::engine::session_hooks::Reports;
 use crate::engine::{acl_hooks, stream_hooks};
+use crate::login::handover::HandoverService;
 use crate::monitor::backlogs::Backlogs;
 use crate::monitor::gauges::Gauges;
+use crate::operations::responder::Responder;
 use crate::publish::shortcuts::HookShortcuts;
 use crate::replica::Replica;
 use crate::sessions::Sessions;
@@ -113,6 +114,7 @@ impl Start {
         let calls = Arc::new(Calls::new(env.clone(), sessions.clone(), peers.clone(), restored.clone()));
         let events = Arc::new(ClientEvents::new(env.clone(), sessions.clone(), peers.clone()));
         let surveys = Arc::new(Surveys::new(env.clone(), sessions.clone(), peers));
+        let responder = Arc::new(Responder::new(env.clone(), sessions.clone(), surveys.clone()));
         let log_watch = Arc::new(LogWatch::new(sessions.clone(), health.clone()));
         let changed_users = Arc::new(ChangedUsers::default());
         if let Some(directory) = &directory {
@@ -120,7 +122,7 @@ impl Start {
         }
         if let Some(cluster) = &cluster {
             cluster.services.offer(calls::SERVICE, calls.clone());
-            cluster.services.offer(surveys::SERVICE, surveys.clone());
+            cluster.services.offer(surveys::SERVICE, responder.clone());
             let handover = HandoverService::new(events.clone(), restored.clone());
             cluster.services.offer(client_events::SERVICE, Arc::new(handover));
         }
@@ -134,6 +136,7 @@ impl Start {
             sessions,
             calls,
             surveys,
+            responder,
             backlogs,
             health,
             restored,
@@ -256,7 +259,7 @@ impl Start {
     }
 
     fn spawn_tasks(&self, broker: &Broker) {
-        let Connections { env, sessions, surveys, backlogs, tasks, .. } = &*self.connections;
+        let Connections { env, sessions, responder, backlogs, tasks, .. } = &*self.connections;
         let (dispatcher, replica) = (broker.dispatcher(), sessions.replica());
         let maintenance =
             Arc::new(Maintenance::new(env.clone(), sessions.clone(), dispatcher.clone(), broker.parked().clone()));
@@ -269,7 +272,7 @@ impl Start {
         tasks.spawn("the log's messages to clean sessions", dispatcher.clone().deliver_published());
         tasks.spawn("revocation", broker.owners().clone().follow_users());
         tasks.spawn("the order of client events", self.events.clone().sweep());
-        tasks.spawn("statistics", surveys.timeline().clone().record());
+        tasks.spawn("statistics", responder.timeline().clone().record());
         tasks.spawn("the gauges of the backend's queues", monitor::watch_backlogs(backlogs.clone(), replica.clone()));
         tasks.spawn("heartbeats", maintenance.clone().beat());
         tasks.spawn("lost connections", maintenance.clone().pace_losses());

@@ -21,7 +21,7 @@ use crate::base::dollar_levels::escape;
 use crate::base::env::Env;
 use crate::base::mailbox::Mailbox;
 use crate::base::message::{Delivery, Message};
-use crate::cluster::Cluster;
+use crate::delivery::cluster::Cluster;
 use crate::delivery::turns::Turns;
 use crate::replica::Flush;
 use crate::sessions::Sessions;

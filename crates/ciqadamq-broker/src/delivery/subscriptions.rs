@@ -28,7 +28,7 @@ use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::limits::holder::Holder;
 use crate::base::mailbox::queue::Mark;
 use crate::base::message::is_too_deep;
-use crate::cluster::Cluster;
+use crate::delivery::cluster::Cluster;
 use crate::delivery::replay::Replay;
 use crate::delivery::routing::Routing;
 use crate::replica::view::name;

@@ -9,8 +9,8 @@ use self::findings::{Finding, Kind};
 use crate::base::limits::holder::Holder;
 use crate::base::limits::incidents::{Incident, Severity};
 use crate::base::limits::{Limit, NEAR_LIMIT, count_messages, longest_backend_queue, setting_of, text_of};
-use crate::cluster::surveys::Call;
 use crate::connections::Connections;
+use crate::delivery::cluster::surveys::Call;
 use crate::monitor::backlogs::{QueueSample, Sample};
 use crate::sessions::access::owners::Owners;
 

@@ -12,8 +12,8 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::cluster::calls::CALL_WAIT;
 use crate::connections::Connections;
+use crate::delivery::cluster::CALL_WAIT;
 use crate::operations::listing::Search;
 use crate::sessions::access::owners::{Standing, unverified};
 use crate::sessions::table::{DISCONNECT_GRACE, LOCK_WAIT};

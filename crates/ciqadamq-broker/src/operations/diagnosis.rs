@@ -5,9 +5,10 @@ use ciqadamq_core::{ClientHistory, Diagnosis, Inspection, SessionQuery};
 use futures::future::join3;
 
 use crate::base::recorder::{self, Departure};
-use crate::cluster::surveys::{Call, Findings, named};
 use crate::connections::Connections;
+use crate::delivery::cluster::surveys::Call;
 use crate::operations::listing::Search;
+use crate::operations::responder::{Findings, named};
 
 pub(super) async fn inspect(connections: &Connections, client_id: &str) -> Inspection {
     let surveys = connections.surveys();
@@ -26,7 +27,7 @@ pub(super) async fn inspect(connections: &Connections, client_id: &str) -> Inspe
         named(state.session(client_id).into_iter().flat_map(|session| &session.subscriptions).map(from_subscription))
     });
     let mut history = ClientHistory::default();
-    let own = surveys.findings(client_id).await;
+    let own = connections.responder.findings(client_id).await;
     for findings in others.into_iter().chain([own]) {
         recorder::merge(&mut history, findings.history);
         if !findings.filters.is_empty() {

@@ -5,8 +5,8 @@ use ciqadamq_session_state::{self as state, Millis, ShareId, State};
 
 use super::unavailable;
 use crate::base::message::Delivery;
-use crate::cluster::surveys::Call;
 use crate::connections::Connections;
+use crate::delivery::cluster::surveys::Call;
 use crate::replica::Replica;
 use crate::replica::content::Stored;
 use crate::sessions::Sessions;
@@ -39,7 +39,8 @@ pub(super) async fn read(
         let mut rest = query;
         rest.skip = query.skip.saturating_sub(total);
         rest.limit = if has_all_stored { query.limit - stored.len() } else { 0 };
-        let direct = connections.surveys().ask::<QueuePage>(node, Call::ReadQueue(client_id.into(), rest)).await;
+        let own = async { read_direct(connections.sessions(), client_id, rest) };
+        let direct = connections.surveys().ask(node, Call::ReadQueue(client_id.into(), rest), own).await;
         let direct = direct.map_err(|_| unavailable(format!("the client's node {node} did not list its messages")))?;
         page.total += direct.total;
         page.messages.extend(direct.messages);
@@ -68,7 +69,8 @@ pub(super) async fn purge(connections: &Connections, client_id: &str) -> Result<
     connections.started()?.replica().catch_up().await?;
     let Some(stored) = connections.sessions().purge(client_id).await? else { return Ok(None) };
     let Some(node) = node_of(connections, client_id) else { return Ok(Some(stored)) };
-    match connections.surveys().ask::<usize>(node, Call::PurgeQueue(client_id.into())).await {
+    let own = async { purge_direct(connections.sessions(), client_id) };
+    match connections.surveys().ask(node, Call::PurgeQueue(client_id.into()), own).await {
         Ok(direct) => Ok(Some(stored + direct)),
         Err(_) => Err(unavailable(format!(
             "{stored} stored messages were purged, but the client's node {node} did not purge the others; try again"
@@ -95,7 +97,7 @@ async fn load_page(
 }
 
 /// The direct messages that wait for a connection of this node.
-pub(crate) fn read_direct(sessions: &Sessions, client_id: &str, query: QueueQuery) -> QueuePage {
+pub(super) fn read_direct(sessions: &Sessions, client_id: &str, query: QueueQuery) -> QueuePage {
     let mut page = QueuePage::default();
     let Some(session) = sessions.table().get(client_id) else { return page };
     let selected: Vec<Delivery> = session.mailbox.with(|state| {
@@ -107,7 +109,7 @@ pub(crate) fn read_direct(sessions: &Sessions, client_id: &str, query: QueueQuer
 }
 
 /// Discards the direct messages that wait for a connection of this node, and returns their number.
-pub(crate) fn purge_direct(sessions: &Sessions, client_id: &str) -> usize {
+pub(super) fn purge_direct(sessions: &Sessions, client_id: &str) -> usize {
     let Some(session) = sessions.table().get(client_id) else { return 0 };
     let purged = session.mailbox.with(|state| state.queue.purge());
     // Messages in the log may have been waiting behind the purged ones.

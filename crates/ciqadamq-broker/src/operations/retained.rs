@@ -10,7 +10,7 @@ use tokio::task::yield_now;
 
 use crate::base::message::is_too_deep;
 use crate::broker::Broker;
-use crate::cluster::calls::Calls;
+use crate::engine::calls::Calls;
 use crate::operations::publish::publisher;
 use crate::replica::Replica;
 

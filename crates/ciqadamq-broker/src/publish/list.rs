@@ -13,7 +13,6 @@ use super::{Origin, Publisher, Refused, Staged};
 use crate::base::failure::Failure;
 use crate::base::list_property::{PROPERTIES_WITH_LIST_MAX, remove_list};
 use crate::base::message::Message;
-use crate::cluster::surveys::Call;
 use crate::delivery::routing::{Logging, Plan, Routed};
 use crate::replica::Flush;
 
@@ -102,9 +101,9 @@ impl Publisher {
             let by_node = by_node_of_clean_session(state, &unlogged);
             (unlogged, by_node)
         });
-        let ask = |(node, userids)| self.surveys.ask::<Vec<String>>(node, Call::Subscribed(template.into(), userids));
+        let ask = |(node, userids)| self.surveys.subscribed_on(node, template, userids);
         let responses = join_all(by_node.into_iter().map(ask)).await;
-        let subscribed: BTreeSet<_> = responses.into_iter().flatten().flatten().collect();
+        let subscribed: BTreeSet<_> = responses.into_iter().flatten().collect();
         unlogged.retain(|userid| !subscribed.contains(userid.as_str()));
         (unlogged, subscribed)
     }

@@ -17,7 +17,7 @@ use rmqtt::utils::Counter;
 
 use crate::base::dollar_levels::unescape;
 use crate::broker::Broker;
-use crate::cluster::calls::Calls;
+use crate::engine::calls::Calls;
 use crate::replica::view::View;
 
 pub(crate) struct AllRoutes {

@@ -1,11 +1,10 @@
 //! Communication with the other nodes: our links for direct messages, and rmqtt's calls between its plugins.
 
-pub(crate) mod calls;
-pub(crate) mod handover;
 pub(crate) mod remote;
 pub(crate) mod surveys;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ciqadamq_core::Forwarding;
 use ciqadamq_session_state::NodeId;
@@ -15,6 +14,9 @@ use tracing::warn;
 
 use crate::base::env::Env;
 use crate::base::send_sync::impl_send_sync;
+
+/// The longest wait for the response of another node.
+pub(crate) const CALL_WAIT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Cluster {
     env: Arc<Env>,

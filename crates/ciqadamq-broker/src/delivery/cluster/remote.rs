@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::env::Env;
 use crate::base::message::Message;
-use crate::cluster::Cluster;
+use crate::delivery::cluster::Cluster;
 use crate::delivery::routing::{ListedCopy, Routed, Target};
 use crate::replica::content;
 

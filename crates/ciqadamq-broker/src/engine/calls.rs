@@ -4,7 +4,6 @@
 //! close it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{InternalService, Lane, NodeId, Peers, ServiceError, SessionInfo};
@@ -18,10 +17,10 @@ use tracing::debug;
 use crate::base::close::Close;
 use crate::base::env::Env;
 use crate::broker::Restored;
+use crate::delivery::cluster::CALL_WAIT;
 use crate::sessions::Sessions;
 
 pub(crate) const SERVICE: &str = "connections";
-pub(crate) const CALL_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
 enum Call {

@@ -1,0 +1,104 @@
+//! Responds to the surveys of other nodes with what only this node knows.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use ciqadamq_core::{ClientHistory, InternalService, NodeId, NodeStatistics, Sample, ServiceError};
+use rmqtt::types::Subscribe;
+use serde::{Deserialize, Serialize};
+
+use crate::base::env::Env;
+use crate::delivery::cluster::surveys::{Call, Surveys};
+use crate::operations::queues::{purge_direct, read_direct};
+use crate::operations::timeline::Timeline;
+use crate::replica::view;
+use crate::sessions::{Sessions, session};
+
+/// A diagnosis lists at most this many filters.
+const FILTERS_MAX: usize = 1000;
+
+/// One node's part of a diagnosis.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Findings {
+    pub(crate) history: ClientHistory,
+    /// Empty unless the client is connected to this node.
+    pub(crate) filters: BTreeMap<String, u8>,
+}
+
+pub(crate) struct Responder {
+    env: Arc<Env>,
+    sessions: Arc<Sessions>,
+    surveys: Arc<Surveys>,
+    timeline: Arc<Timeline>,
+}
+
+impl Responder {
+    pub(crate) fn new(env: Arc<Env>, sessions: Arc<Sessions>, surveys: Arc<Surveys>) -> Self {
+        let timeline = Arc::new(Timeline::new(env.clone(), sessions.clone()));
+        Self { env, sessions, surveys, timeline }
+    }
+
+    pub(crate) fn timeline(&self) -> &Arc<Timeline> {
+        &self.timeline
+    }
+
+    pub(crate) async fn findings(&self, client_id: &str) -> Findings {
+        let filters = match self.sessions.table().get(client_id) {
+            Some(session) => named(session::list(&session.engine).await.into_iter()),
+            None => BTreeMap::new(),
+        };
+        Findings { history: self.env.recorder().history_of(client_id), filters }
+    }
+
+    /// Returns this node's id, and its samples that are later than `since`.
+    pub(crate) fn samples(&self, since: i64) -> (NodeId, Vec<Sample>) {
+        (self.env.scx().node.id(), self.timeline.since(since))
+    }
+
+    pub(crate) fn statistics(&self) -> NodeStatistics {
+        NodeStatistics {
+            id: self.env.scx().node.id(),
+            connections: self.sessions.table().len() as u64,
+            received: self.env.metrics().received.get(),
+            sent: self.env.metrics().sent.get(),
+            dropped: self.env.recorder().dropped_total(),
+        }
+    }
+}
+
+#[async_trait]
+impl InternalService for Responder {
+    async fn call(&self, body: Vec<u8>) -> Result<Vec<u8>, ServiceError> {
+        let call = postcard::from_bytes(&body).map_err(|error| ServiceError::BadRequest(error.to_string()))?;
+        let response = match call {
+            Call::Diagnose(client_id) => postcard::to_stdvec(&self.findings(&client_id).await),
+            Call::Trace(trace) => postcard::to_stdvec(
+                &self
+                    .env
+                    .recorder()
+                    .poll_trace(&trace)
+                    .map_err(|error| ServiceError::Unavailable(error.to_string()))?,
+            ),
+            Call::Statistics => postcard::to_stdvec(&self.statistics()),
+            Call::Departure(client_id) => postcard::to_stdvec(&self.env.recorder().departure(&client_id)),
+            Call::FailedLogins(username) => postcard::to_stdvec(&self.env.recorder().failed_logins(&username)),
+            Call::Timeline(since) => postcard::to_stdvec(&self.samples(since)),
+            Call::ReadQueue(client_id, query) => postcard::to_stdvec(&read_direct(&self.sessions, &client_id, query)),
+            Call::PurgeQueue(client_id) => postcard::to_stdvec(&purge_direct(&self.sessions, &client_id)),
+            Call::Incidents => postcard::to_stdvec(&self.env.metrics().discards.incidents.recent()),
+            Call::Subscribed(template, userids) => {
+                postcard::to_stdvec(&self.surveys.subscribed(&template, userids).await)
+            }
+        };
+        response.map_err(|error| ServiceError::Unavailable(error.to_string()))
+    }
+}
+
+/// The QoS of each subscription, by its listed name.
+pub(crate) fn named(all: impl Iterator<Item = Subscribe>) -> BTreeMap<String, u8> {
+    let entry = |Subscribe { topic_filter, opts }| {
+        (view::name(&topic_filter, opts.shared_group()).to_string(), opts.qos().value())
+    };
+    all.take(FILTERS_MAX).map(entry).collect()
+}
