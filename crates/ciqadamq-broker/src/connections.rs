@@ -11,19 +11,19 @@ use rmqtt::types::Publish;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use crate::amqp::{Connector, resolve_referrals};
 use crate::base::close::Close;
 use crate::base::env::Env;
 use crate::base::send_sync::impl_send_sync;
 use crate::base::settings::Settings;
 use crate::base::tasks::Tasks;
-use crate::bridges::Bridges;
-use crate::broker::{Broker, Restored, SharedAnnexReader};
 use crate::delivery::cluster::surveys::Surveys;
 use crate::delivery::shedding::{self, Scope};
 use crate::engine::calls::Calls;
+use crate::front::amqp::{Connector, resolve_referrals};
+use crate::front::bridges::Bridges;
+use crate::front::broker::{Broker, Restored, SharedAnnexReader};
+use crate::front::{mqtt, reload};
 use crate::monitor::backlogs::Backlogs;
-use crate::mqtt;
 use crate::operations::responder::Responder;
 use crate::sessions::Sessions;
 
@@ -57,6 +57,15 @@ impl Connections {
         let settings = self.env.settings();
         if settings.trusted_users != previous.trusted_users {
             self.sessions.table().all().for_each(|session| session.close_if_trust_changed(&settings));
+        }
+    }
+
+    /// Removes the subscriptions and bindings that the ACL forbids, from the sessions of this node and of nodes that
+    /// are down. A connection is closed if its subscriptions cannot be removed.
+    pub async fn remove_forbidden_subscriptions(&self) {
+        // A starting node has no connections, and checks its sessions when it restores them.
+        if let Ok(broker) = self.started() {
+            reload::remove_forbidden(broker).await;
         }
     }
 

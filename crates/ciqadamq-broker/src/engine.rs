@@ -3,7 +3,6 @@
 pub(crate) mod acl_hooks;
 pub(crate) mod adapter;
 pub(crate) mod calls;
-pub(crate) mod client_events;
 pub(crate) mod dollar_levels;
 pub(crate) mod session_hooks;
 pub(crate) mod stream_hooks;

@@ -16,30 +16,25 @@
 //! [`Start::restore`] builds the parts of the [`broker`], which need the router, the cluster and the admission.
 //! No part has a field that is set later.
 
-mod amqp;
 mod base;
-mod bridges;
-mod broker;
 mod connections;
 mod delivery;
 mod engine;
-mod login;
+mod front;
 mod monitor;
-mod mqtt;
 mod operations;
 mod plugin;
 mod publish;
-mod reload;
 mod replica;
 mod sessions;
 mod start;
 mod store;
 
 pub use base::settings::Settings;
-pub use bridges::{
+pub use connections::Connections;
+pub use front::bridges::{
     BridgeConsumer, BridgeError, BridgeMessage, BridgePublisher, BridgeQueue, BridgeReceipt, Bridges, Unpublishable,
 };
-pub use connections::Connections;
 pub use publish::shortcuts::{HookShortcuts, PublishCheck, UnusedHooks};
 pub use sessions::retention::RetainedBy;
 pub use start::{Deps, Membership, Plugins, Start, StoragePlugins, Store};

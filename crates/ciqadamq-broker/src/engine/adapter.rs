@@ -22,10 +22,10 @@ use rmqtt::types::{
 use self::entry::SessionEntry;
 use crate::base::env::Env;
 use crate::base::message::Message;
-use crate::broker::Restored;
 use crate::delivery::cluster::Cluster;
 use crate::delivery::cluster::remote::Remote;
 use crate::engine::calls::Calls;
+use crate::front::broker::Restored;
 use crate::replica::view::View;
 use crate::sessions::Sessions;
 use crate::sessions::session::EngineSession;

@@ -16,8 +16,8 @@ use tracing::debug;
 
 use crate::base::close::Close;
 use crate::base::env::Env;
-use crate::broker::Restored;
 use crate::delivery::cluster::CALL_WAIT;
+use crate::front::broker::Restored;
 use crate::sessions::Sessions;
 
 pub(crate) const SERVICE: &str = "connections";

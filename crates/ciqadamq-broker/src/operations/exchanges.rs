@@ -5,15 +5,12 @@ use ciqadamq_core::{
     Address, Binding, Destination, ExchangeName, ExchangeRequest, ExchangeSettings, ExchangeStatus, Exchanges, Page,
     QueueError,
 };
-use ciqadamq_session_state::{
-    ExchangeCommand, Feature, Identities, Management, Node, Operation, ProposeError, TopologyChange, exchange_result,
-};
+use ciqadamq_session_state::{ExchangeCommand, Feature, Identities, Management, Node, Operation, TopologyChange};
 
 use crate::Connections;
-use crate::base::failure::Failure;
-use crate::operations::authors::author;
-use crate::operations::named_queues::unavailable;
-use crate::replica::{Flush, Replica};
+use crate::front::topology::authors::author;
+use crate::front::topology::exchange_changes::change;
+use crate::front::topology::queue_changes::unavailable;
 
 #[async_trait]
 impl Exchanges for Connections {
@@ -83,43 +80,4 @@ impl Exchanges for Connections {
         };
         change(broker.replica(), name, request, propose).await
     }
-}
-
-/// Returns when the change is durable and in effect on every node.
-pub(crate) async fn change(
-    replica: &Replica,
-    name: &ExchangeName,
-    request: ExchangeRequest,
-    propose: impl FnOnce(&mut Node, ExchangeName, ExchangeRequest) -> Result<u64, ProposeError>,
-) -> Result<(), QueueError> {
-    match (&request, name.built_in()) {
-        _ if *name == ExchangeName::Default => {
-            return Err(QueueError::Denied("the default exchange cannot be changed".into()));
-        }
-        // Declaring a built-in exchange needs no log entry, so it works under every cluster version.
-        (ExchangeRequest::Declare(wanted), Some(existing)) => {
-            return existing.difference(wanted).map_or(Ok(()), |field| Err(QueueError::ExchangeDiffers(field)));
-        }
-        (ExchangeRequest::Delete { .. }, Some(_)) => {
-            return Err(QueueError::Denied("the server's exchanges cannot be deleted".into()));
-        }
-        (ExchangeRequest::Bind(binding) | ExchangeRequest::Unbind(binding), _) => binding.validate()?,
-        _ => {}
-    }
-    replica.hold().await;
-    if !replica.has(Feature::Exchanges) {
-        return Err(unavailable(Failure::OldVersion(Feature::Exchanges.first_version())));
-    }
-    let commit = replica.submit(Flush::Now, |node| propose(node, name.clone(), request.clone()));
-    let outcome = match commit.await.map_err(unavailable)?.done().await {
-        Ok(committed) => {
-            committed.durable().map_err(unavailable)?;
-            // Wait for every node, because a publisher's node looks for exchanges and bindings in its own replica.
-            replica.reach_everywhere(committed.index).await.map_err(unavailable)?;
-            Ok(committed.reply)
-        }
-        Err(Failure::Refused(refusal)) => Err(refusal),
-        Err(failure) => return Err(unavailable(failure)),
-    };
-    exchange_result(name, &request, replica.read(|state| state.exchange(name)).as_ref(), outcome)
 }

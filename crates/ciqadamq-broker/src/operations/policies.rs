@@ -6,7 +6,7 @@ use ciqadamq_session_state::{Operation, Refusal, Reply};
 
 use crate::Connections;
 use crate::base::failure::{COMMIT_WAIT, Failure};
-use crate::operations::named_queues::unavailable;
+use crate::front::topology::queue_changes::unavailable;
 use crate::replica::Replica;
 
 #[async_trait]

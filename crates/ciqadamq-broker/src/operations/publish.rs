@@ -11,7 +11,7 @@ use rmqtt::types::{From, Id, Publish};
 use super::unavailable;
 use crate::base::failure::Failure;
 use crate::base::message::Message;
-use crate::broker::Broker;
+use crate::front::broker::Broker;
 use crate::publish::{Entry, Origin, Outcome, Pipeline, Refused};
 use crate::replica::view::View;
 use crate::sessions::session::EngineSession;

@@ -9,8 +9,8 @@ use rmqtt::utils::timestamp_millis;
 use tokio::task::yield_now;
 
 use crate::base::message::is_too_deep;
-use crate::broker::Broker;
 use crate::engine::calls::Calls;
+use crate::front::broker::Broker;
 use crate::operations::publish::publisher;
 use crate::replica::Replica;
 

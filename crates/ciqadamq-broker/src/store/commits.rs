@@ -34,7 +34,7 @@ impl Commits for Connections {
     }
 
     async fn end_idle_bridges(&self) -> io::Result<()> {
-        crate::bridges::end_if_idle(self.started().map_err(io::Error::other)?).await.map_err(io::Error::other)
+        crate::front::bridges::end_if_idle(self.started().map_err(io::Error::other)?).await.map_err(io::Error::other)
     }
 }
 

@@ -16,8 +16,8 @@ use rmqtt::types::{
 use rmqtt::utils::Counter;
 
 use crate::base::dollar_levels::unescape;
-use crate::broker::Broker;
 use crate::engine::calls::Calls;
+use crate::front::broker::Broker;
 use crate::replica::view::View;
 
 pub(crate) struct AllRoutes {

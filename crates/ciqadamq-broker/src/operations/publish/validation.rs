@@ -10,7 +10,7 @@ use rmqtt::types::{CodecPublish, Publish, QoS};
 
 use crate::base::list_property::without_list;
 use crate::base::message::{is_too_deep, validate};
-use crate::broker::Broker;
+use crate::front::broker::Broker;
 
 /// The most that a PUBLISH without properties adds to its topic and payload.
 const HEADER_BYTES: usize = 10;

@@ -33,11 +33,11 @@ pub(crate) use self::lifecycle::Connector;
 use crate::base::close::Close;
 use crate::base::mailbox::memory::Direction;
 use crate::base::message::Message;
-use crate::broker::Broker;
-use crate::operations::exchanges;
-use crate::operations::named_queues::{self, unavailable};
+use crate::front::broker::Broker;
+use crate::front::reload;
+use crate::front::topology::exchange_changes;
+use crate::front::topology::queue_changes::{self, unavailable};
 use crate::publish::{Envelope, Pipeline};
-use crate::reload;
 use crate::replica::Flush;
 use crate::sessions::access::event_topics;
 use crate::sessions::session::Session;
@@ -105,16 +105,16 @@ impl QueueConnection<Publish> for QueueClient {
         self.check_keys_of(&request)?;
         let replica = self.broker.replica();
         replica.hold().await;
-        let request = named_queues::within_version(replica, request)?;
+        let request = queue_changes::within_version(replica, request)?;
         // Only changes must be flushed to disk. Adding a consumer need not be, because a restart ends every consumer.
         let joins = matches!(request, QueueRequest::Consume { .. } | QueueRequest::Get);
-        let flush = Flush::now_if(named_queues::is_change(&request));
+        let flush = Flush::now_if(queue_changes::is_change(&request));
         let commit = if self.shows_backend(queue, &request) {
             self.declare_as_backend(queue, &request).await
         } else {
             self.propose_request(self.session.connection, queue, &request, flush).await
         };
-        let reply = match named_queues::complete(replica, queue, &request, commit.map_err(unavailable)?).await {
+        let reply = match queue_changes::complete(replica, queue, &request, commit.map_err(unavailable)?).await {
             // The log answers `Locked` both when another connection owns the queue and when only the exclusive flag
             // differs.
             Err(QueueError::Locked) if request.declaration().is_some() && self.may_use(queue) => {
@@ -126,7 +126,7 @@ impl QueueConnection<Publish> for QueueClient {
         if let Some(binding) = request.binding().filter(|_| is_bind) {
             reload::recheck_binding(&self.broker, &self.session, queue, binding).await.map_err(unavailable)?;
         }
-        if named_queues::is_change(&request) {
+        if queue_changes::is_change(&request) {
             replica.read(|state| self.session.watch_account(state, &self.broker.metrics().discards, 0));
         }
         if joins {
@@ -171,8 +171,10 @@ impl QueueConnection<Publish> for QueueClient {
         }
         let replica = self.broker.replica();
         let id = self.session.connection;
-        exchanges::change(replica, name, request, |node, name, request| node.request_exchange(id, name, request))
-            .await?;
+        exchange_changes::change(replica, name, request, |node, name, request| {
+            node.request_exchange(id, name, request)
+        })
+        .await?;
         replica.read(|state| self.session.watch_account(state, &self.broker.metrics().discards, 0));
         Ok(())
     }

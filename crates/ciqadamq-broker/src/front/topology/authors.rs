@@ -4,10 +4,10 @@ use ciqadamq_core::QueueRequest;
 use ciqadamq_session_state::{Author, Creator, Feature};
 
 use crate::base::failure::Failure;
-use crate::broker::Broker;
+use crate::front::broker::Broker;
 
 /// The author of a change that a user makes through the management API.
-pub(super) fn author(broker: &Broker, username: &str, declares_lasting_queue: bool) -> Result<Author, Failure> {
+pub(crate) fn author(broker: &Broker, username: &str, declares_lasting_queue: bool) -> Result<Author, Failure> {
     let user = broker.owners().account_of(username)?;
     let is_trusted = broker.settings().trusts_manager(&user, declares_lasting_queue);
     Ok(Author { username: username.into(), account: (!is_trusted).then(|| user.userid.as_str().into()) })

@@ -10,7 +10,7 @@ use rmqtt::fitter::Fitter;
 use rmqtt::types::{CodecPublish, Disconnect, FitterType};
 
 use crate::base::failure::Failure;
-use crate::broker::Broker;
+use crate::front::broker::Broker;
 use crate::replica::view::View;
 use crate::sessions::session::EngineSession;
 

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use ciqadamq_core::{InternalService, ServiceError};
 
 use crate::base::official::SYS_TOPIC;
-use crate::broker::Restored;
-use crate::engine::client_events::{ClientEvents, Handover};
+use crate::front::broker::Restored;
+use crate::front::login::client_events::{ClientEvents, Handover};
 
 pub(crate) struct HandoverService {
     events: Arc<ClientEvents>,

@@ -8,7 +8,7 @@ use rmqtt::types::{Publish, Reason};
 
 use super::QueueClient;
 use crate::base::message::DropCause;
-use crate::operations::named_queues::unavailable;
+use crate::front::topology::queue_changes::unavailable;
 use crate::replica::content::{self, Stored};
 
 impl QueueClient {

@@ -5,33 +5,26 @@ use ciqadamq_session_state::{Operation, Options, QueueCommand, Subscription, Sub
 use futures::{StreamExt as _, stream};
 
 use crate::base::failure::Failure;
-use crate::broker::Broker;
-use crate::connections::Connections;
 use crate::delivery::subscriptions::Changes;
+use crate::front::broker::Broker;
 use crate::sessions::session::{Session, identity};
 
 /// Sessions that are checked at once, so that they share commits.
 const CONCURRENCY: usize = 256;
 
-impl Connections {
-    /// Removes the subscriptions and bindings that the ACL forbids, from the sessions of this node and of nodes that
-    /// are down. A connection is closed if its subscriptions cannot be removed.
-    pub async fn remove_forbidden_subscriptions(&self) {
-        // A starting node has no connections, and checks its sessions when it restores them.
-        let Ok(broker) = self.started() else { return };
-        let checks =
-            stream::iter(broker.sessions().table().all()).for_each_concurrent(CONCURRENCY, |session| async move {
-                if let Err(failure) = check(broker, &session).await {
-                    session.mailbox.request_close(failure.into());
-                }
-            });
-        checks.await;
-        // The first `catch_up` makes the replica show the sessions that have just gone offline, and the second waits
-        // for the removals. Without a quorum, the periodic check and the next CONNECT do this work.
-        if broker.replica().catch_up().await.is_ok() {
-            broker.owners().check_all_owners().await;
-            drop(broker.replica().catch_up().await);
+/// See [`crate::Connections::remove_forbidden_subscriptions`].
+pub(crate) async fn remove_forbidden(broker: &Broker) {
+    let checks = stream::iter(broker.sessions().table().all()).for_each_concurrent(CONCURRENCY, |session| async move {
+        if let Err(failure) = check(broker, &session).await {
+            session.mailbox.request_close(failure.into());
         }
+    });
+    checks.await;
+    // The first `catch_up` makes the replica show the sessions that have just gone offline, and the second waits
+    // for the removals. Without a quorum, the periodic check and the next CONNECT do this work.
+    if broker.replica().catch_up().await.is_ok() {
+        broker.owners().check_all_owners().await;
+        drop(broker.replica().catch_up().await);
     }
 }
 

@@ -14,8 +14,8 @@ use crate::base::failure::Failure;
 use crate::base::list_property::without_list;
 use crate::base::mailbox::Mailbox;
 use crate::base::message::{Delivery, Message};
-use crate::bridges::queue::{WINDOW, WINDOW_BYTES};
-use crate::broker::Broker;
+use crate::front::bridges::queue::{WINDOW, WINDOW_BYTES};
+use crate::front::broker::Broker;
 use crate::replica::content::Stored;
 
 /// This node's exclusive use of a bridge queue. Dropping it returns the unacknowledged messages to the queue, in order.

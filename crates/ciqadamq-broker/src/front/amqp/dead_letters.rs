@@ -14,7 +14,7 @@ use tracing::debug;
 
 use crate::base::failure::Failure;
 use crate::base::message::{Message, validate};
-use crate::broker::{Broker, Restored};
+use crate::front::broker::{Broker, Restored};
 use crate::replica::content::{self, Stored};
 
 const TICK: Duration = Duration::from_millis(50);

@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout};
 use crate::base::caller::Caller;
 use crate::base::close::CREDENTIAL_EXPIRED;
 use crate::base::official;
-use crate::broker::Broker;
-use crate::login::attach::Login;
-use crate::login::denial::Denial;
-use crate::login::token_times::{Time, TokenTimes};
+use crate::front::broker::Broker;
+use crate::front::login::attach::Login;
+use crate::front::login::denial::Denial;
+use crate::front::login::token_times::{Time, TokenTimes};
 
 /// The longest wait for the authentication hooks. The built-in one has shorter limits of its own.
 const AUTHENTICATION_WAIT: Duration = Duration::from_secs(120);
@@ -45,7 +45,7 @@ pub(crate) async fn authenticate(
         let detail = "the client id is longer than mqtt.max_clientid_len";
         return Err(Denial::new(code::CLIENT_IDENTIFIER_NOT_VALID, "client_id_too_long", detail));
     }
-    if info.client_id().starts_with(crate::bridges::CLIENT_ID_PREFIX) {
+    if info.client_id().starts_with(crate::front::bridges::CLIENT_ID_PREFIX) {
         let detail = "client ids that start with $bridge/ are reserved for the queues of bridges";
         return Err(Denial::new(code::CLIENT_IDENTIFIER_NOT_VALID, "foreign_client_id", detail));
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod attach;
 pub(crate) mod authentication;
+pub(crate) mod client_events;
 pub(crate) mod denial;
 pub(crate) mod handover;
 pub(crate) mod pacing;

@@ -14,7 +14,7 @@ use super::QueueClient;
 use crate::base::failure::Failure;
 use crate::base::mailbox::Mailbox;
 use crate::base::trust::declares_lasting_queue;
-use crate::operations::authors::retired_creator;
+use crate::front::topology::authors::retired_creator;
 use crate::replica::{Commit, Flush};
 
 impl QueueClient {

@@ -14,9 +14,9 @@ use super::QueueClient;
 use crate::base::close::Close;
 use crate::base::env::{AMQP_LISTENER, guarded};
 use crate::base::failure::Failure;
-use crate::broker::{Broker, Restored};
-use crate::login::authentication::{authenticate, expiry};
-use crate::login::denial::Denial;
+use crate::front::broker::{Broker, Restored};
+use crate::front::login::authentication::{authenticate, expiry};
+use crate::front::login::denial::Denial;
 use crate::publish::Pipeline;
 
 pub(crate) struct Connector(pub(crate) Restored);

@@ -15,8 +15,8 @@ use super::QueueClient;
 use crate::base::failure::Failure;
 use crate::base::list_property::disregard_list;
 use crate::base::message::{Message, validate};
-use crate::mqtt::THROTTLE_MAX;
-use crate::operations::named_queues::unavailable;
+use crate::front::mqtt::THROTTLE_MAX;
+use crate::front::topology::queue_changes::unavailable;
 use crate::publish::{Entry, Envelope, Origin, Outcome, Refused, Sender};
 
 impl QueueClient {

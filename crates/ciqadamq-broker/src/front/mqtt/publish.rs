@@ -17,7 +17,7 @@ use crate::base::failure::Failure;
 use crate::base::list_property::disregard_list;
 use crate::base::message::Message;
 use crate::delivery::routing::Plan;
-use crate::mqtt::responses::{Ack, Response};
+use crate::front::mqtt::responses::{Ack, Response};
 use crate::publish::delays::DelayVerdict;
 use crate::publish::{Origin, Refused, Sender, Staged};
 use crate::replica::{Commit, Flush};

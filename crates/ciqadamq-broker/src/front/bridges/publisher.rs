@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::{BridgeError, Phase, expiry};
 use crate::base::failure::Failure;
 use crate::base::message::{Message, validate};
-use crate::bridges::headroom::{Headroom, has_nearly_full_queue};
-use crate::broker::{Broker, Restored};
+use crate::front::bridges::headroom::{Headroom, has_nearly_full_queue};
+use crate::front::broker::{Broker, Restored};
 use crate::publish::{Entry, Origin, Outcome, Pipeline};
 use crate::sessions::session::EngineSession;
 

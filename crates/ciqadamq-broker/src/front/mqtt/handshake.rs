@@ -15,13 +15,13 @@ use crate::base::close::Close;
 use crate::base::env::{OTHER_LISTENER, TCP_LISTENER};
 use crate::base::list_property::PROPERTIES_WITH_LIST_MAX;
 use crate::base::message::validate;
-use crate::broker::Broker;
 use crate::delivery::subscriptions::Changes;
-use crate::login::attach::Login;
-use crate::login::authentication::{authenticate, expiry};
-use crate::login::denial::Denial;
-use crate::login::pacing::LoginKey;
-use crate::mqtt::socket::Socket;
+use crate::front::broker::Broker;
+use crate::front::login::attach::Login;
+use crate::front::login::authentication::{authenticate, expiry};
+use crate::front::login::denial::Denial;
+use crate::front::login::pacing::LoginKey;
+use crate::front::mqtt::socket::Socket;
 use crate::publish::Pipeline;
 
 /// A valid CONNECT.

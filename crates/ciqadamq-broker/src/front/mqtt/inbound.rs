@@ -13,8 +13,8 @@ use crate::base::close::Close;
 use crate::base::env::boxed;
 use crate::base::message::clears_retained;
 use crate::delivery::subscriptions::Changes;
-use crate::mqtt::held::Wait;
-use crate::mqtt::responses::{Ack, Response};
+use crate::front::mqtt::held::Wait;
+use crate::front::mqtt::responses::{Ack, Response};
 
 /// The work of changing a subscription, in packets.
 const SUBSCRIPTION_WORK: usize = 8;

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::{BridgeConsumer, BridgeError, CLIENT_ID_PREFIX, Phase};
 use crate::base::failure::Failure;
 use crate::base::mailbox::Mailbox;
-use crate::broker::{Broker, Restored};
+use crate::front::broker::{Broker, Restored};
 use crate::replica::{Flush, Replica};
 
 /// The most unacknowledged messages of a consumer. The loss of its node can repeat that many.

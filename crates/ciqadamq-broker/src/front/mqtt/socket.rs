@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
-use crate::mqtt::batching::Batching;
+use crate::front::mqtt::batching::Batching;
 
 const READ_BYTES: usize = 32 * 1024;
 /// The longest wait for the last bytes to be written, and then for the client to close.

@@ -42,7 +42,7 @@ use self::socket::Socket;
 use crate::base::close::Close;
 use crate::base::env::boxed;
 use crate::base::mailbox::memory::Direction;
-use crate::broker::{Broker, Restored};
+use crate::front::broker::{Broker, Restored};
 use crate::publish::Pipeline;
 use crate::sessions::session::{EngineSession, Session};
 

@@ -27,7 +27,7 @@ pub use self::queue::BridgeQueue;
 use self::queue::QueueName;
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::tasks::Tasks;
-use crate::broker::Restored;
+use crate::front::broker::Restored;
 
 /// The prefix of the Client Identifier of every bridge queue's session. No client may use it.
 pub(crate) const CLIENT_ID_PREFIX: &str = "$bridge/";

@@ -13,8 +13,8 @@ use tracing::{debug, warn};
 
 use super::CLIENT_ID_PREFIX;
 use crate::base::failure::Failure;
-use crate::bridges::queue::QueueName;
-use crate::broker::Broker;
+use crate::front::bridges::queue::QueueName;
+use crate::front::broker::Broker;
 use crate::replica::{Flush, Replica};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
