@@ -4,5 +4,7 @@ pub(crate) mod acl_hooks;
 pub(crate) mod adapter;
 pub(crate) mod calls;
 pub(crate) mod dollar_levels;
+pub(crate) mod plugin;
 pub(crate) mod session_hooks;
+pub(crate) mod store;
 pub(crate) mod stream_hooks;

@@ -23,12 +23,10 @@ mod engine;
 mod front;
 mod monitor;
 mod operations;
-mod plugin;
 mod publish;
 mod replica;
 mod sessions;
 mod start;
-mod store;
 
 pub use base::settings::Settings;
 pub use connections::Connections;

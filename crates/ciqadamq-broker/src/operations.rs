@@ -1,5 +1,6 @@
 //! Serves the operator's requests. Each node keeps its own history and traces in memory, and a request merges them.
 
+pub(crate) mod commits;
 pub(crate) mod control;
 mod diagnosis;
 pub(crate) mod exchanges;

@@ -32,10 +32,12 @@ use crate::engine::adapter::router::AllRoutes;
 use crate::engine::calls::{self, Calls};
 use crate::engine::dollar_levels::{self, EscapingRouter};
 use crate::engine::session_hooks::Reports;
-use crate::engine::{acl_hooks, stream_hooks};
+use crate::engine::store::import::{Importer, Rebuilt};
+use crate::engine::{acl_hooks, plugin, store, stream_hooks};
 use crate::front::broker::{Broker, BrokerDeps, Restored};
 use crate::front::login::client_events::{self, ClientEvents};
 use crate::front::login::handover::HandoverService;
+use crate::monitor;
 use crate::monitor::backlogs::Backlogs;
 use crate::monitor::gauges::Gauges;
 use crate::operations::responder::Responder;
@@ -45,8 +47,6 @@ use crate::sessions::Sessions;
 use crate::sessions::access::owners::ChangedUsers;
 use crate::sessions::log_watch::LogWatch;
 use crate::sessions::retention::{RetainedBy, Retention};
-use crate::store::import::{Importer, Rebuilt};
-use crate::{monitor, plugin, store};
 
 /// What the broker works with.
 pub struct Deps {

@@ -25,11 +25,11 @@ use crate::base::message::Message;
 use crate::delivery::cluster::Cluster;
 use crate::delivery::cluster::remote::Remote;
 use crate::engine::calls::Calls;
+use crate::engine::store::import::Rebuilt;
 use crate::front::broker::Restored;
 use crate::replica::view::View;
 use crate::sessions::Sessions;
 use crate::sessions::session::EngineSession;
-use crate::store::import::Rebuilt;
 
 type Undelivered = Vec<(To, From, Publish, Reason)>;
 

@@ -1,6 +1,5 @@
 //! The session log as operators know it: the plugin `ciqadamq-session-store`, with its limits and metrics.
 
-pub(crate) mod commits;
 mod gauges;
 pub(crate) mod import;
 mod retained;
