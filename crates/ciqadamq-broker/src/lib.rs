@@ -16,20 +16,18 @@
 //! [`Start::restore`] builds the parts of the [`broker`], which need the router, the cluster and the admission.
 //! No part has a field that is set later.
 
+mod admin;
 mod base;
-mod connections;
 mod delivery;
 mod engine;
 mod front;
-mod monitor;
-mod operations;
 mod publish;
 mod replica;
 mod sessions;
 mod start;
 
+pub use admin::connections::Connections;
 pub use base::settings::Settings;
-pub use connections::Connections;
 pub use front::bridges::{
     BridgeConsumer, BridgeError, BridgeMessage, BridgePublisher, BridgeQueue, BridgeReceipt, Bridges, Unpublishable,
 };

@@ -4,11 +4,11 @@ use ciqadamq_codec::from_subscription;
 use ciqadamq_core::{ClientHistory, Diagnosis, Inspection, SessionQuery};
 use futures::future::join3;
 
+use crate::admin::connections::Connections;
+use crate::admin::operations::listing::Search;
+use crate::admin::operations::responder::{Findings, named};
 use crate::base::recorder::{self, Departure};
-use crate::connections::Connections;
 use crate::delivery::cluster::surveys::Call;
-use crate::operations::listing::Search;
-use crate::operations::responder::{Findings, named};
 
 pub(super) async fn inspect(connections: &Connections, client_id: &str) -> Inspection {
     let surveys = connections.surveys();

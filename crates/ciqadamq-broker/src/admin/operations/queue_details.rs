@@ -3,8 +3,8 @@
 use ciqadamq_core::{OperationError, QueueConsumer, QueueDeclaration, QueueDetails};
 use ciqadamq_session_state::{Creator, Feature, Millis, Service, Session, ShareId, State, SubscriptionKey};
 
+use crate::admin::connections::Connections;
 use crate::base::limits::amounts;
-use crate::connections::Connections;
 
 const CONSUMERS_MAX: usize = 100;
 

@@ -11,6 +11,8 @@ use rmqtt::types::Publish;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use crate::admin::monitor::backlogs::Backlogs;
+use crate::admin::operations::responder::Responder;
 use crate::base::close::Close;
 use crate::base::env::Env;
 use crate::base::send_sync::impl_send_sync;
@@ -23,8 +25,6 @@ use crate::front::amqp::{Connector, resolve_referrals};
 use crate::front::bridges::Bridges;
 use crate::front::broker::{Broker, Restored, SharedAnnexReader};
 use crate::front::{mqtt, reload};
-use crate::monitor::backlogs::Backlogs;
-use crate::operations::responder::Responder;
 use crate::sessions::Sessions;
 
 const DRAIN_POLL: Duration = Duration::from_millis(10);

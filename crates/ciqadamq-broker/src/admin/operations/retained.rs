@@ -8,10 +8,10 @@ use rmqtt::types::{Retain, TopicName};
 use rmqtt::utils::timestamp_millis;
 use tokio::task::yield_now;
 
+use crate::admin::operations::publish::publisher;
 use crate::base::message::is_too_deep;
 use crate::engine::calls::Calls;
 use crate::front::broker::Broker;
-use crate::operations::publish::publisher;
 use crate::replica::Replica;
 
 /// Topics that a search looks at before it releases the replica's lock.

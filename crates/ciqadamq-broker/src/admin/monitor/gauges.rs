@@ -7,8 +7,8 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, IntGauge, IntGaugeVec, Opts};
 
+use crate::admin::monitor::backlogs::{Backlogs, QueueSample};
 use crate::base::limits::incidents::{Incidents, Severity};
-use crate::monitor::backlogs::{Backlogs, QueueSample};
 
 /// The longest `name` label. A group's filter can be far longer than a queue's name.
 const LABEL_BYTES_MAX: usize = 255;

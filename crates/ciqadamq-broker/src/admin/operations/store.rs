@@ -7,7 +7,7 @@ use ciqadamq_session_state::{
     Account, Delayed, Operation, Overflow, PayloadId, QueueHolder, QueueSummary, Reply, State,
 };
 
-use crate::connections::Connections;
+use crate::admin::connections::Connections;
 use crate::replica::Replica;
 use crate::replica::content::Stored;
 

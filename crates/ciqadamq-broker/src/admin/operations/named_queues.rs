@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use ciqadamq_core::{Exchanges, Page, QueueError, QueuePolicies, QueueReply, QueueRequest, QueueStatus, Queues};
 use ciqadamq_session_state::{Feature, Management, Operation, QueueCommand, ShareId, State, TopologyChange};
 
-use crate::Connections;
+use crate::admin::connections::Connections;
 use crate::base::trust::declares_lasting_queue;
 use crate::front::broker::Broker;
 use crate::front::topology::authors::{author, retired_creator};

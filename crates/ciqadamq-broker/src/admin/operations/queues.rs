@@ -4,8 +4,8 @@ use ciqadamq_core::{NodeId, OperationError, QueuePage, QueueQuery, QueuedMessage
 use ciqadamq_session_state::{self as state, Millis, ShareId, State};
 
 use super::unavailable;
+use crate::admin::connections::Connections;
 use crate::base::message::Delivery;
-use crate::connections::Connections;
 use crate::delivery::cluster::surveys::Call;
 use crate::replica::Replica;
 use crate::replica::content::Stored;

@@ -7,7 +7,7 @@ use ciqadamq_core::{
 };
 use ciqadamq_session_state::{ExchangeCommand, Feature, Identities, Management, Node, Operation, TopologyChange};
 
-use crate::Connections;
+use crate::admin::connections::Connections;
 use crate::front::topology::authors::author;
 use crate::front::topology::exchange_changes::change;
 use crate::front::topology::queue_changes::unavailable;

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use ciqadamq_core::{ExchangeName, POLICIES_MAX, PolicyName, QueueError, QueuePolicies, QueuePolicy};
 use ciqadamq_session_state::{Operation, Refusal, Reply};
 
-use crate::Connections;
+use crate::admin::connections::Connections;
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::front::topology::queue_changes::unavailable;
 use crate::replica::Replica;

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use ciqadamq_session_log::Commits;
 use ciqadamq_session_state::{Command, Operation, Refusal};
 
+use crate::admin::connections::Connections;
 use crate::base::failure::Failure;
-use crate::connections::Connections;
 use crate::replica::{Commit, Committed, Flush};
 
 #[async_trait]

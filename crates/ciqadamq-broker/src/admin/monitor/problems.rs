@@ -6,12 +6,12 @@ use ciqadamq_core::{OperationError, Problems, excerpt};
 use ciqadamq_session_state::{DiscardCause, HolderKind, Limits, State};
 
 use self::findings::{Finding, Kind};
+use crate::admin::connections::Connections;
+use crate::admin::monitor::backlogs::{QueueSample, Sample};
 use crate::base::limits::holder::Holder;
 use crate::base::limits::incidents::{Incident, Severity};
 use crate::base::limits::{Limit, NEAR_LIMIT, count_messages, longest_backend_queue, setting_of, text_of};
-use crate::connections::Connections;
 use crate::delivery::cluster::surveys::Call;
-use crate::monitor::backlogs::{QueueSample, Sample};
 use crate::sessions::access::owners::Owners;
 
 const PROBLEMS_MAX: usize = 100;

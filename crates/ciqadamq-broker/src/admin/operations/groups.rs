@@ -3,7 +3,7 @@
 use ciqadamq_core::{OperationError, Page, SharedGroup};
 use ciqadamq_session_state::{GroupSummary, Operation, Reply, State, SubscriptionKey};
 
-use crate::connections::Connections;
+use crate::admin::connections::Connections;
 
 /// `after` and the page's `next` have the form `NAME/FILTER`. A Share Name has no slash.
 pub(super) fn page(state: &State, after: Option<&str>, limit: usize) -> Page<SharedGroup> {

@@ -8,10 +8,10 @@ use ciqadamq_core::{ClientHistory, InternalService, NodeId, NodeStatistics, Samp
 use rmqtt::types::Subscribe;
 use serde::{Deserialize, Serialize};
 
+use crate::admin::operations::queues::{purge_direct, read_direct};
+use crate::admin::operations::timeline::Timeline;
 use crate::base::env::Env;
 use crate::delivery::cluster::surveys::{Call, Surveys};
-use crate::operations::queues::{purge_direct, read_direct};
-use crate::operations::timeline::Timeline;
 use crate::replica::view;
 use crate::sessions::{Sessions, session};
 

@@ -25,12 +25,12 @@ use ciqadamq_core::{
 };
 use ciqadamq_session_log::Availability;
 
+use crate::admin::connections::Connections;
+use crate::admin::monitor::problems;
+use crate::admin::operations::listing::{Search, VISITS_MAX};
 use crate::base::failure::Failure;
 use crate::base::recorder;
-use crate::connections::Connections;
 use crate::delivery::cluster::surveys::Call;
-use crate::monitor::problems;
-use crate::operations::listing::{Search, VISITS_MAX};
 
 // A method with a default body would otherwise be easy to forget.
 #[deny(clippy::missing_trait_methods)]

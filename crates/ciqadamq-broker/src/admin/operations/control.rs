@@ -12,9 +12,9 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::connections::Connections;
+use crate::admin::connections::Connections;
+use crate::admin::operations::listing::Search;
 use crate::delivery::cluster::CALL_WAIT;
-use crate::operations::listing::Search;
 use crate::sessions::access::owners::{Standing, unverified};
 use crate::sessions::table::{DISCONNECT_GRACE, LOCK_WAIT};
 
