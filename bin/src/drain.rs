@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_auth::Authenticator;
-use ciqadamq_broker::{Bridges, Connections};
+use ciqadamq_broker::{Bridges, Connections, ResourceMonitor};
 use ciqadamq_cluster::Cluster;
 use ciqadamq_core::{AccessRules, Condition, Health};
 use ciqadamq_gate::GateHandle;
@@ -17,7 +17,6 @@ use prometheus::IntGauge;
 use tracing::{info, warn};
 
 use crate::certificates::Certificates;
-use crate::limits::monitor::MonitorGuard;
 
 /// How long clients may take to disconnect.
 const CLIENTS: Duration = Duration::from_secs(5);
@@ -49,7 +48,7 @@ pub struct Running {
     pub reload_failed: IntGauge,
     pub secrets: Arc<Secrets>,
     pub cluster: Option<Arc<Cluster>>,
-    pub _monitor: MonitorGuard,
+    pub _monitor: ResourceMonitor,
 }
 
 impl Running {

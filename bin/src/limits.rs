@@ -1,9 +1,4 @@
-//! Keeps the process within its limits of open files and memory.
-
-mod congestion;
-mod metrics;
-pub mod monitor;
-mod pressure;
+//! Raises the limit of open files.
 
 #[cfg(unix)]
 use tracing::{info, warn};

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashPool};
+use ciqadamq_broker::ResourceMonitor;
 use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::Config;
 use ciqadamq_config::settings::has_acl;
@@ -31,7 +32,6 @@ use rmqtt::context::ServerContext;
 
 use crate::certificates::Certificates;
 use crate::drain::Running;
-use crate::limits::monitor;
 use crate::lost::{lost, unless};
 
 /// The condition of readiness that stands for the MQTT listeners.
@@ -68,7 +68,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     let reload_failed = crate::reload::failure_gauge(&node.metrics)?;
     let broker = node.register_connections().await.context("ciqadamq-connection")?;
     let connections = broker.connections().clone();
-    let monitor = monitor::start(config, connections.clone(), node.health.clone(), &node.metrics)?;
+    let monitor = ResourceMonitor::start(connections.clone(), config.limits.memory_bytes, &node.metrics)?;
     let cluster = node.prepare_cluster(connections.clone())?;
     node.offer_backup(connections.clone());
     // Nodes find each other through the API, and `/ready` says what this one waits for.

@@ -3,3 +3,4 @@
 pub(crate) mod connections;
 pub(crate) mod monitor;
 pub(crate) mod operations;
+pub(crate) mod resources;

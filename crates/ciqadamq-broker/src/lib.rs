@@ -27,6 +27,7 @@ mod sessions;
 mod start;
 
 pub use admin::connections::Connections;
+pub use admin::resources::ResourceMonitor;
 pub use base::settings::Settings;
 pub use front::bridges::{
     BridgeConsumer, BridgeError, BridgeMessage, BridgePublisher, BridgeQueue, BridgeReceipt, Bridges, Unpublishable,

@@ -116,16 +116,6 @@ impl Connections {
         self.env.memory().buffered_bytes()
     }
 
-    /// The part of [`Self::buffered_bytes`] that waits to be sent.
-    pub fn output_bytes(&self) -> usize {
-        self.env.memory().output_bytes()
-    }
-
-    /// Whether a message waits because of [`Self::limit_buffers`].
-    pub fn has_waiting_receivers(&self) -> bool {
-        self.env.memory().has_waiting_receivers()
-    }
-
     /// Makes messages above 16 KiB wait for their turn, so that the output stays within `bytes_max`. If a message waits,
     /// this closes stalled connections as [`Self::shed_queues`] does, and returns their number.
     ///

@@ -42,7 +42,7 @@ pub(super) struct Sample {
     /// 0 is no limit.
     pub(super) limit_bytes: u64,
     /// The part of the used memory that the connections' output takes.
-    pub(super) buffered_bytes: u64,
+    pub(super) output_bytes: u64,
     pub(super) connections: u64,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Countermeasures {
 
 impl Pressure {
     pub(super) fn review(&mut self, sample: Sample, now: Instant) -> Countermeasures {
-        let Sample { used_bytes: used, limit_bytes, buffered_bytes, connections } = sample;
+        let Sample { used_bytes: used, limit_bytes, output_bytes, connections } = sample;
         let limit = if limit_bytes == 0 { u64::MAX } else { limit_bytes };
         let percent = limit / 100;
 
@@ -80,7 +80,7 @@ impl Pressure {
             self.last_shed = Some((now, used));
         }
 
-        let buffer_room = (BUFFER_TO_PERCENT * percent).saturating_sub(used.saturating_sub(buffered_bytes));
+        let buffer_room = (BUFFER_TO_PERCENT * percent).saturating_sub(used.saturating_sub(output_bytes));
         Countermeasures {
             has_alarm: self.has_alarm,
             refuses_clients: is_at_cap || used > REFUSE_ALL_FROM_PERCENT * percent,
@@ -100,7 +100,7 @@ mod tests {
 
     /// A node with a limit of 1,000 MB.
     fn using(megabytes: u64) -> Sample {
-        Sample { used_bytes: megabytes * MB, limit_bytes: 1000 * MB, buffered_bytes: 0, connections: 0 }
+        Sample { used_bytes: megabytes * MB, limit_bytes: 1000 * MB, output_bytes: 0, connections: 0 }
     }
 
     #[test]
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn buffers_get_the_memory_that_is_left_within_their_limits() {
         let budgets = [(100, 0), (600, 0), (650, 50), (950, 10)].map(|(used, buffered)| {
-            let sample = Sample { buffered_bytes: buffered * MB, ..using(used) };
+            let sample = Sample { output_bytes: buffered * MB, ..using(used) };
             Pressure::default().review(sample, Instant::now()).buffered_bytes_max / MB
         });
         assert_eq!(budgets, [250, 100, 100, 40]);

@@ -1,21 +1,25 @@
 //! Measures the process and acts near its limits. It has a thread, so that a flood of messages cannot delay it.
 
+mod congestion;
+mod metrics;
+mod pressure;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ciqadamq_broker::Connections;
-use ciqadamq_config::{Config, settings};
 use ciqadamq_core::{Condition, Health};
 use ciqadamq_resources::memory::{Limits, MemoryLimit};
 use ciqadamq_resources::{Usage, files};
-use ciqadamq_session_log::LogConfig;
 use prometheus::{IntCounter, Registry};
 use tracing::{info, warn};
 
-use super::congestion::Congestion;
-use super::pressure::{Pressure, Sample};
+use self::congestion::Congestion;
+use self::pressure::{Pressure, Sample};
+use super::connections::Connections;
+use crate::base::tasks::report_stopped;
 
 /// The period of all measurements but that of the used memory.
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
@@ -23,15 +27,14 @@ const SURVEY_EVERY: Duration = Duration::from_secs(1);
 const SURVEY_COST_RATIO: u32 = 100;
 const SURVEY_EVERY_MAX: Duration = Duration::from_secs(10);
 
-/// The monitor runs until this is dropped.
-pub struct MonitorGuard {
+/// Keeps the process within its limits of memory and open files, until it is dropped.
+pub struct ResourceMonitor {
     _stop: mpsc::Sender<()>,
 }
 
 struct Monitor {
     connections: Arc<Connections>,
     health: Arc<Health>,
-    store: LogConfig,
     memory_limit: MemoryLimit,
     /// As of the last survey.
     limits: Limits,
@@ -41,33 +44,32 @@ struct Monitor {
     next_survey: Instant,
 }
 
-/// Takes the first measurement, and starts the thread.
-pub fn start(
-    config: &Config,
-    connections: Arc<Connections>,
-    health: Arc<Health>,
-    registry: &Registry,
-) -> anyhow::Result<MonitorGuard> {
-    let mut monitor = Monitor {
-        connections,
-        health,
-        store: settings::session_log(config),
-        memory_limit: MemoryLimit::find(config.limits.memory_bytes),
-        limits: Limits::default(),
-        pressure: Pressure::default(),
-        congestion: Congestion::default(),
-        shed: super::metrics::register(registry)?,
-        next_survey: Instant::now(),
-    };
-    let mut pause = monitor.step();
-    info!(limit = Usage::current().memory_bytes_max, "memory");
-    let (stop, stopped) = mpsc::channel::<()>();
-    thread::Builder::new().name("limits".into()).spawn(move || {
-        while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-            pause = monitor.step();
-        }
-    })?;
-    Ok(MonitorGuard { _stop: stop })
+impl ResourceMonitor {
+    /// Takes the first measurement, and starts the thread. `memory_bytes` is the operator's own limit.
+    pub fn start(connections: Arc<Connections>, memory_bytes: u64, registry: &Registry) -> anyhow::Result<Self> {
+        let mut monitor = Monitor {
+            health: connections.health.clone(),
+            connections,
+            memory_limit: MemoryLimit::find(memory_bytes),
+            limits: Limits::default(),
+            pressure: Pressure::default(),
+            congestion: Congestion::default(),
+            shed: metrics::register(registry)?,
+            next_survey: Instant::now(),
+        };
+        let mut pause = monitor.step();
+        info!(limit = Usage::current().memory_bytes_max, "memory");
+        let (stop, stopped) = mpsc::channel::<()>();
+        thread::Builder::new().name("limits".into()).spawn(move || {
+            while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+                match catch_unwind(AssertUnwindSafe(|| monitor.step())) {
+                    Ok(next) => pause = next,
+                    Err(_) => return report_stopped(&monitor.health, "the limits of memory and files"),
+                }
+            }
+        })?;
+        Ok(Self { _stop: stop })
+    }
 }
 
 impl Monitor {
@@ -84,7 +86,7 @@ impl Monitor {
         let sample = Sample {
             used_bytes: usage.memory_bytes,
             limit_bytes: usage.memory_bytes_max,
-            buffered_bytes: self.connections.output_bytes() as u64,
+            output_bytes: self.connections.env.memory().output_bytes() as u64,
             connections: self.connections.count() as u64,
         };
         let verdict = self.pressure.review(sample, now);
@@ -116,17 +118,18 @@ impl Monitor {
         usage.memory_bytes_max = self.limits.lowest_bytes().unwrap_or(usage.memory_bytes_max);
         usage.open_files = files::count().unwrap_or(usage.open_files);
         usage.open_files_max = files::limits().map_or(usage.open_files_max, |limits| limits.soft);
+        let store = self.connections.sessions.replica().log.config();
         // In memory mode, only the data directory above the store's exists.
-        if let Some(free) = self.store.path.ancestors().find_map(|dir| fs2::available_space(dir).ok()) {
+        if let Some(free) = store.path.ancestors().find_map(|dir| fs2::available_space(dir).ok()) {
             usage.disk_free_bytes = free;
-            usage.disk_reserve_bytes = self.store.reserve_bytes;
+            usage.disk_reserve_bytes = store.reserve_bytes;
         }
     }
 
     /// Reports the start or the end of a long wait for the budget of the connections' output.
     fn watch_congestion(&mut self, now: Instant) {
         let was_lasting = self.congestion.is_lasting();
-        self.congestion.note(self.connections.has_waiting_receivers(), now);
+        self.congestion.note(self.connections.env.memory().has_waiting_receivers(), now);
         match (was_lasting, self.congestion.is_lasting()) {
             (false, true) => {
                 warn!("large messages wait for the buffers of slow clients; send smaller ones, or add memory");
