@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: formatting, clippy, the console, the AMQP backends, documentation, licences, features.
+//! `cargo xtask lint`: formatting, layers, clippy, the console, the AMQP backends, documentation, licences, features.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,13 +6,14 @@ use std::process::Command;
 use crate::cargo::{KAFKA, cargo, cmake, execute, is_there, locate, root, target_directory};
 use crate::phases::Phases;
 use crate::tools::Tool;
-use crate::{chat, features, licences, perf, simulate, tools};
+use crate::{chat, features, layers, licences, perf, simulate, tools};
 
 type Check = fn() -> anyhow::Result<()>;
 
 /// Each check with its name.
-pub const CHECKS: [(&str, Check); 10] = [
+pub const CHECKS: [(&str, Check); 11] = [
     ("formatting", formatting),
+    ("layers", layers::check),
     ("clippy", clippy),
     ("clippy without compat", features::lint_broker),
     ("clippy on the simulation", simulate::lint),

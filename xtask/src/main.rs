@@ -17,6 +17,7 @@ mod fuzz;
 mod haproxy;
 mod image;
 mod kafka;
+mod layers;
 mod licences;
 mod lint;
 mod notices;

@@ -1,4 +1,4 @@
-//! The lowest layer: the settings, the values that every part passes around, and the places that events are reported to.
+//! The settings, the values that every part passes around, and the places that events are reported to.
 
 pub(crate) mod caller;
 pub(crate) mod close;

@@ -1,4 +1,4 @@
-//! What rmqtt and its official plugins see of the sessions: their table, and the hooks that no connection fires.
+//! What rmqtt and its official plugins see of the sessions: their table, the stores, and the hooks that no connection fires.
 
 pub(crate) mod acl_hooks;
 pub(crate) mod adapter;

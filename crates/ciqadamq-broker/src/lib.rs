@@ -1,8 +1,8 @@
-//! Runs MQTT and AMQP client connections on top of the session log.
+//! Runs MQTT and AMQP client connections on top of the session log. Its API is internal.
 //!
-//! Each connection is one task ([`mqtt`], [`amqp`]). It joins a byte stream from the gate, the protocol state machine,
-//! rmqtt's hooks and this node's [`replica`] of the sessions. The log decides who has a Client Identifier, and holds
-//! everything that outlives a connection. An offline session exists only there.
+//! Each connection is one task ([`front`]). It joins a byte stream from the gate, the protocol state machine, rmqtt's
+//! hooks and this node's [`replica`] of the sessions. The log decides who has a Client Identifier, and holds everything
+//! that outlives a connection. An offline session exists only there.
 //!
 //! Every message enters through [`publish`], and reaches its recipients in up to two ways ([`delivery`]):
 //!
@@ -12,9 +12,11 @@
 //!
 //! Other plugins see the sessions through [`engine`], which has the only implementation of rmqtt's `Shared` on the node.
 //!
-//! The crate is built in two steps. [`Start::register`] builds [`sessions`], which needs no other plugin.
-//! [`Start::restore`] builds the parts of the [`broker`], which need the router, the cluster and the admission.
-//! No part has a field that is set later.
+//! The modules are layers, and each imports only those before it: [`base`], [`replica`], [`sessions`], [`delivery`],
+//! [`publish`], [`front`], [`engine`], [`admin`] and [`start`]. `cargo xtask lint` checks that.
+//!
+//! [`Start::register`] builds the sessions, which need no other plugin. [`Start::restore`] builds the parts that need
+//! the router, the cluster and the admission.
 
 mod admin;
 mod base;

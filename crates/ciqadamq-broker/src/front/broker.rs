@@ -1,7 +1,6 @@
 //! The parts that serve clients, put together once the other plugins are registered.
 //!
-//! [`Broker`] has no logic of its own. Each part is built from the parts above it in [`Broker::new`], and imports no
-//! later one.
+//! [`Broker`] has no logic of its own. [`Broker::new`] builds each part from the ones before it.
 
 use std::sync::{Arc, OnceLock};
 
