@@ -14,6 +14,7 @@ use rmqtt::types::{Id, ListenerId, NodeId};
 use tracing::warn;
 
 use crate::base::failure::Failure;
+use crate::base::limits::faults::Faults;
 use crate::base::mailbox::memory::Memory;
 use crate::base::message::Message;
 use crate::base::metrics::Metrics;
@@ -33,11 +34,12 @@ pub(crate) struct Env {
     settings: ArcSwap<Settings>,
     metrics: Arc<Metrics>,
     recorder: Recorder,
+    faults: Faults,
     memory: Memory,
     log_budget: LineBudgets,
 }
 
-impl_send_sync!(Env: scx, settings, metrics, recorder, memory, log_budget);
+impl_send_sync!(Env: scx, settings, metrics, recorder, faults, memory, log_budget);
 
 impl Env {
     pub(crate) fn new(scx: ServerContext, settings: Settings, metrics: Arc<Metrics>) -> Self {
@@ -48,6 +50,7 @@ impl Env {
             memory: Memory::new(metrics.buffered_bytes.clone()),
             metrics,
             recorder,
+            faults: Faults::default(),
             log_budget: LineBudgets::default(),
         }
     }
@@ -77,6 +80,10 @@ impl Env {
 
     pub(crate) fn recorder(&self) -> &Recorder {
         &self.recorder
+    }
+
+    pub(crate) fn faults(&self) -> &Faults {
+        &self.faults
     }
 
     pub(crate) fn memory(&self) -> &Memory {

@@ -1,6 +1,7 @@
 //! Names the limit behind a refusal or a loss, and the setting that raises it.
 
 pub(crate) mod discards;
+pub(crate) mod faults;
 pub(crate) mod holder;
 pub(crate) mod incidents;
 

@@ -3,6 +3,7 @@
 //! * A [`BridgeQueue`] is a shared group with one member: a persistent, trusted session that never expires. The group is
 //!   therefore one of the backend's queues. One node at a time attaches to the session, which keeps the messages in order.
 //! * A [`BridgePublisher`] publishes messages in order, and says how many of them are durable.
+//! * A [`BridgeReporter`] puts a bridge's faults and losses on the list of problems.
 
 mod consumer;
 mod expiry;
@@ -10,6 +11,7 @@ mod headroom;
 mod leftovers;
 mod publisher;
 mod queue;
+mod reporter;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,6 +27,8 @@ pub(crate) use self::leftovers::end_if_idle;
 pub use self::publisher::{BridgePublisher, Unpublishable};
 pub use self::queue::BridgeQueue;
 use self::queue::QueueName;
+pub use self::reporter::BridgeReporter;
+use crate::base::env::Env;
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::tasks::Tasks;
 use crate::front::broker::Restored;
@@ -34,6 +38,7 @@ pub(crate) const CLIENT_ID_PREFIX: &str = "$bridge/";
 
 /// The bridges of this node.
 pub struct Bridges {
+    env: Arc<Env>,
     restored: Restored,
     /// Each queue and publisher has a receiver, so the channel closes when the last one is dropped.
     phase: watch::Sender<Phase>,
@@ -55,8 +60,8 @@ enum Phase {
 }
 
 impl Bridges {
-    pub(crate) fn new(restored: Restored, tasks: Tasks) -> Self {
-        Self { restored, phase: watch::Sender::new(Phase::Starting), declared: Arc::default(), tasks }
+    pub(crate) fn new(env: Arc<Env>, restored: Restored, tasks: Tasks) -> Self {
+        Self { env, restored, phase: watch::Sender::new(Phase::Starting), declared: Arc::default(), tasks }
     }
 
     /// Declares the queue of the messages that match a valid Topic Filter. Its first consumer creates it.
@@ -73,6 +78,11 @@ impl Bridges {
     /// rmqtt-message-storage.
     pub fn publisher(&self, stored_expiry: Duration) -> BridgePublisher {
         BridgePublisher::new(stored_expiry, self.restored.clone(), self.phase.subscribe())
+    }
+
+    /// Creates a reporter for one worker of the bridge that the operator knows by `title`, such as `Kafka egress archive`.
+    pub fn reporter(&self, title: &str) -> BridgeReporter {
+        BridgeReporter::new(self.env.clone(), title)
     }
 
     /// Waits until the declared queues exist, and then lets the publishers begin. Call it once, after

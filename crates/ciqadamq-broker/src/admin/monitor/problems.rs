@@ -2,12 +2,16 @@
 
 mod findings;
 
+use std::collections::HashSet;
+
 use ciqadamq_core::{OperationError, Problems, excerpt};
 use ciqadamq_session_state::{DiscardCause, HolderKind, Limits, State};
+use futures::future::join;
 
 use self::findings::{Finding, Kind};
 use crate::admin::connections::Connections;
 use crate::admin::monitor::backlogs::{QueueSample, Sample};
+use crate::base::limits::faults::Fault;
 use crate::base::limits::holder::Holder;
 use crate::base::limits::incidents::{Incident, Severity};
 use crate::base::limits::{Limit, NEAR_LIMIT, count_messages, longest_backend_queue, setting_of, text_of};
@@ -29,8 +33,16 @@ const CHECK_SENDER: &str = "A quota holds back only its own user, until the cons
 const SERVE_LARGEST: &str = "Serve the largest queues. Purging one makes room too, but deletes its messages.";
 
 /// The most urgent kinds come first.
-const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 7] =
-    [unserved_queues, incidents, old_backlogs, filling_store, filling_queues, filling_quotas, many_objects];
+const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 8] = [
+    bridge_faults,
+    unserved_queues,
+    incidents,
+    old_backlogs,
+    filling_store,
+    filling_queues,
+    filling_quotas,
+    many_objects,
+];
 
 struct Facts<'a> {
     state: &'a State,
@@ -40,20 +52,39 @@ struct Facts<'a> {
     sender_names: &'a [Option<String>],
     /// The incidents of all nodes.
     incidents: &'a [Incident],
+    /// The faults of all nodes.
+    faults: &'a [Fault],
 }
 
 pub(crate) async fn list(connections: &Connections) -> Result<Problems, OperationError> {
     let broker = connections.started()?;
     let replica = broker.replica();
-    let (others, unreachable) = connections.surveys().ask_others::<Vec<Incident>>(&Call::Incidents).await;
+    let surveys = connections.surveys();
+    // A node of version 2.5.0 reports only its incidents, and is not unreachable for that.
+    let ((others, unreachable), (other_faults, _)) =
+        join(surveys.ask_others::<Vec<Incident>>(&Call::Incidents), surveys.ask_others::<Vec<Fault>>(&Call::Faults))
+            .await;
+    let faults = [connections.env().faults().current(), other_faults.concat()].concat();
     let incidents = merge(broker.metrics().discards.incidents.recent(), others.into_iter().flatten());
     let sample = connections.backlogs.sample(replica).await;
     let sender_names: Vec<_> = sample.senders.iter().map(|sender| username(broker.owners(), &sender.userid)).collect();
-    let found = replica.read(|state| {
+    let mut found: Vec<_> = replica.read(|state| {
         let limits = &replica.log.config().limits;
-        let facts = Facts { state, limits, sample: &sample, sender_names: &sender_names, incidents: &incidents };
+        let facts = Facts {
+            state,
+            limits,
+            sample: &sample,
+            sender_names: &sender_names,
+            incidents: &incidents,
+            faults: &faults,
+        };
         FINDERS.iter().flat_map(|find| find(&facts)).collect()
     });
+    for Fault { bridge, share_name, .. } in &faults {
+        if let Some(share_name) = share_name {
+            found.iter_mut().for_each(|finding| finding.blame(bridge, share_name));
+        }
+    }
     let mut items = findings::into_problems(found);
     let mut problems = Problems::default();
     problems.omitted = items.len().saturating_sub(PROBLEMS_MAX);
@@ -61,6 +92,16 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
     problems.items = items;
     problems.unreachable = unreachable;
     Ok(problems)
+}
+
+fn bridge_faults(facts: &Facts<'_>) -> Vec<Finding> {
+    let mut seen = HashSet::new();
+    let distinct = facts.faults.iter().filter(|fault| seen.insert((&fault.bridge, &fault.fact)));
+    distinct
+        .map(|Fault { bridge, fact, remedy, .. }| {
+            Finding::new(Kind::Bridge, bridge, format!("The {} {fact}.", bridge.name), remedy)
+        })
+        .collect()
 }
 
 fn unserved_queues(facts: &Facts<'_>) -> Vec<Finding> {

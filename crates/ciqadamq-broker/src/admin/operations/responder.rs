@@ -87,6 +87,7 @@ impl InternalService for Responder {
             Call::ReadQueue(client_id, query) => postcard::to_stdvec(&read_direct(&self.sessions, &client_id, query)),
             Call::PurgeQueue(client_id) => postcard::to_stdvec(&purge_direct(&self.sessions, &client_id)),
             Call::Incidents => postcard::to_stdvec(&self.env.metrics().discards.incidents.recent()),
+            Call::Faults => postcard::to_stdvec(&self.env.faults().current()),
             Call::Subscribed(template, userids) => {
                 postcard::to_stdvec(&self.surveys.subscribed(&template, userids).await)
             }

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 /// The prefixes of the userids of imported and service users. Those userids are hashes of the user names.
 const HASHED_USERID_PREFIXES: [&str; 2] = ["rmq-", "ext-"];
 
-/// A queue, a group, a user or the store. The order of the fields is the wire format.
+/// A queue, a group, a user, a bridge or the store. The order of the fields is the wire format.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Holder {
-    /// `store`, or one of [`HolderKind::as_str`].
+    /// `store`, `bridge`, or one of [`HolderKind::as_str`].
     pub(crate) kind: String,
     /// As in [`ciqadamq_core::Problem::name`].
     pub(crate) name: String,
@@ -22,6 +22,10 @@ impl Holder {
 
     pub(crate) fn store() -> Self {
         Self { kind: "store".into(), name: String::new() }
+    }
+
+    pub(crate) fn bridge(title: &str) -> Self {
+        Self { kind: "bridge".into(), name: title.into() }
     }
 
     pub(crate) fn of(holder: QueueHolder<'_>) -> Self {
@@ -39,6 +43,11 @@ impl Holder {
 
     pub(crate) fn is(&self, kind: HolderKind) -> bool {
         self.kind == kind.as_str()
+    }
+
+    /// `None` unless it is a group.
+    pub(crate) fn share_name(&self) -> Option<&str> {
+        self.name.split_once('/').filter(|_| self.is(HolderKind::Group)).map(|(share_name, _)| share_name)
     }
 
     /// The name that the operator knows. For a userid that is a hash, that is the user name of one of its sessions.

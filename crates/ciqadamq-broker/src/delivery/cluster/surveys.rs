@@ -29,6 +29,7 @@ pub(crate) enum Call {
     Incidents,
     /// Asks which of these userids have subscribed to their topic. The string is the topic of a message with a list.
     Subscribed(String, BTreeSet<String>),
+    Faults,
 }
 
 /// Asks the other nodes.

@@ -12,6 +12,7 @@ const FACTS_MAX: usize = 5;
 /// The kinds that explain the others come first. The first finding of a problem gives it its kind and its remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
+    Bridge,
     NoConsumer,
     OldBacklog,
     Discarded,
@@ -26,7 +27,7 @@ pub(super) struct Finding {
     own_cause: String,
     fact: String,
     /// What to do first.
-    step: &'static str,
+    step: String,
     /// A sentence that names a setting.
     hint: Option<String>,
 }
@@ -34,6 +35,7 @@ pub(super) struct Finding {
 impl Kind {
     fn as_str(self) -> &'static str {
         match self {
+            Self::Bridge => "bridge",
             Self::NoConsumer => "no_consumer",
             Self::OldBacklog => "old_backlog",
             Self::Discarded => "discarded",
@@ -44,13 +46,20 @@ impl Kind {
 }
 
 impl Finding {
-    pub(super) fn new(kind: Kind, holder: &Holder, fact: String, step: &'static str) -> Self {
-        Self { kind, holder: holder.clone(), own_cause: String::new(), fact, step, hint: None }
+    pub(super) fn new(kind: Kind, holder: &Holder, fact: String, step: &str) -> Self {
+        Self { kind, holder: holder.clone(), own_cause: String::new(), fact, step: step.into(), hint: None }
     }
 
     /// Keeps this finding apart from the holder's others.
     pub(super) fn with_own_cause(self, cause: &str) -> Self {
         Self { own_cause: cause.into(), ..self }
+    }
+
+    /// Makes this finding part of the bridge's problem if it is about a group with this Share Name.
+    pub(super) fn blame(&mut self, bridge: &Holder, share_name: &str) {
+        if self.holder.share_name() == Some(share_name) {
+            self.holder = bridge.clone();
+        }
     }
 
     pub(super) fn raised_by(self, setting: Option<&str>) -> Self {
@@ -90,7 +99,7 @@ fn join(mut findings: Vec<Finding>) -> Option<Problem> {
         problem.cause += &format!(" Further effects are not shown ({}).", findings.len() - FACTS_MAX);
     }
 
-    let mut remedy = vec![first.step];
+    let mut remedy = vec![first.step.as_str()];
     for finding in &findings {
         let kind = finding.kind.as_str();
         if kind != problem.kind && !problem.other_kinds.contains(&kind) {
