@@ -18,6 +18,9 @@ pub const UNRELEASED_ID: u16 = 77;
 /// The backup file in the archive `backup`.
 pub const BACKUP: &str = "broker.backup";
 
+/// The file of recorded responses of the REST API.
+pub const RESPONSES: &str = "responses.json";
+
 /// The number of sessions that read the stream.
 pub const STREAM_READERS: usize = 3;
 

@@ -9,10 +9,10 @@ use ciqadamq_config::Overrides;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 pub use self::files::{UserFormat, UsersExportArgs, UsersImportArgs};
-use crate::remote::{DelayedCommand, PresenceArgs, PublishArgs, QueuesCommand, SessionsCommand, StoreArgs, TraceArgs};
+use crate::remote::{RemoteCommand, StoreArgs};
 use crate::store::StoreCommand;
 
-const EXIT_CODES: &str = "Exit codes: 0 success; 1 refused, not found or invalid configuration; 2 usage error; 3 node unreachable; 4 a \
+pub const EXIT_CODES: &str = "Exit codes: 0 success; 1 refused, not found or invalid configuration; 2 usage error; 3 node unreachable; 4 a \
  required secret is unavailable";
 
 /// An MQTT broker for backends that talk to every device of every user
@@ -68,111 +68,8 @@ pub enum Command {
         #[arg(long)]
         print: bool,
     },
-    /// List the cluster's current problems with their remedies; exits with 1 if there are any
-    #[command(after_help = EXIT_CODES)]
-    Status {
-        #[command(flatten)]
-        api: ApiArgs,
-    },
-    /// Manage users on a running node
-    #[command(after_help = EXIT_CODES)]
-    Users {
-        #[command(flatten)]
-        api: ApiArgs,
-        #[command(subcommand)]
-        command: UsersCommand,
-    },
-    /// Import the users and queues of another broker into a running node
-    #[command(after_help = EXIT_CODES)]
-    Import {
-        #[command(flatten)]
-        api: ApiArgs,
-        #[command(subcommand)]
-        command: ImportCommand,
-    },
-    /// List, diagnose and kick the sessions of all nodes, and inspect their queues
-    #[command(after_help = EXIT_CODES)]
-    Sessions {
-        #[command(flatten)]
-        api: ApiArgs,
-        #[command(subcommand)]
-        command: SessionsCommand,
-    },
-    /// List, purge and delete the queues of AMQP clients
-    #[command(after_help = EXIT_CODES)]
-    Queues {
-        #[command(flatten)]
-        api: ApiArgs,
-        #[command(subcommand)]
-        command: QueuesCommand,
-    },
-    /// List and cancel delayed messages
-    #[command(after_help = EXIT_CODES)]
-    Delayed {
-        #[command(flatten)]
-        api: ApiArgs,
-        #[command(subcommand)]
-        command: DelayedCommand,
-    },
-    /// Show which users are online
-    #[command(after_help = EXIT_CODES)]
-    Presence {
-        #[command(flatten)]
-        presence: PresenceArgs,
-        #[command(flatten)]
-        api: ApiArgs,
-    },
-    /// Publish a message; the ACL does not apply
-    #[command(after_help = EXIT_CODES)]
-    Publish {
-        #[command(flatten)]
-        message: PublishArgs,
-        #[command(flatten)]
-        api: ApiArgs,
-    },
-    /// Follow the packets and ACL decisions of a client or user, without passwords or payloads
-    #[command(after_help = EXIT_CODES)]
-    Trace {
-        #[command(flatten)]
-        trace: TraceArgs,
-        #[command(flatten)]
-        api: ApiArgs,
-    },
-    /// Query the ACL of a running node
-    #[command(after_help = EXIT_CODES)]
-    Acl {
-        #[command(flatten)]
-        api: ApiArgs,
-        #[command(subcommand)]
-        command: AclCommand,
-    },
-    /// Show the cluster status, or add and remove nodes
-    #[command(after_help = EXIT_CODES)]
-    Cluster {
-        #[command(flatten)]
-        api: ApiArgs,
-        #[command(subcommand)]
-        command: ClusterCommand,
-    },
-    /// Save the users, sessions and retained messages of a running broker; takes the replication token
-    #[command(after_help = EXIT_CODES)]
-    Backup {
-        /// The file to write, with mode 0600, or - for standard output. It contains password hashes and messages
-        file: PathBuf,
-        #[command(flatten)]
-        api: ApiArgs,
-    },
-    /// Load a backup into a running, empty broker; takes the replication token. Run it again to resume
-    #[command(after_help = EXIT_CODES)]
-    Restore {
-        /// A file that `ciqadamq backup` wrote, or - for standard input
-        file: PathBuf,
-        /// Only verify the file and print its contents; needs no node
-        #[arg(long, visible_alias = "dry-run")]
-        check: bool,
-        #[command(flatten)]
-        api: ApiArgs,
-    },
+    #[command(flatten)]
+    Remote(RemoteCommand),
     /// Show the session store, or check and repair that of a stopped node as the node's user, with its configuration
     #[command(after_help = EXIT_CODES)]
     Store {
@@ -396,12 +293,11 @@ pub enum Action {
     Subscribe,
 }
 
-impl Action {
-    /// The action's name in the API.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Publish => "publish",
-            Self::Subscribe => "subscribe",
+impl From<Action> for ciqadamq_api::Action {
+    fn from(action: Action) -> Self {
+        match action {
+            Action::Publish => Self::Publish,
+            Action::Subscribe => Self::Subscribe,
         }
     }
 }

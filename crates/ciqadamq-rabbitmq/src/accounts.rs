@@ -169,7 +169,7 @@ impl Accounts {
         let mut profile = old.clone();
         let value = edit(&mut profile);
         let stored = before.as_ref().map(|user| &user.password);
-        let verifier = self.verifier(stored, password.unwrap_or(&Password::Keep), &mut profile).await?;
+        let verifier = self.verifier(stored, password.unwrap_or(&Password::KEEP), &mut profile).await?;
         let hash = PasswordHash::with_profile(&verifier, &profile);
         // Leave room for the userid, which `Command::amend` encodes together with the profile.
         if hash.profile_bytes() + 2 * UserId::MAX > PROFILE_BYTES_MAX {
@@ -237,20 +237,20 @@ impl Accounts {
     ) -> Result<String, ChangeError> {
         let current = stored.map_or(PasswordHash::LOCKED, PasswordHash::verifier);
         let (verifier, digest) = match password {
-            Password::Keep => return Ok(current.into()),
-            Password::Unusable(_) => (PasswordHash::LOCKED.into(), None),
-            Password::Hash(hash) => {
+            Password::Keep(_) => return Ok(current.into()),
+            Password::Unusable { .. } => (PasswordHash::LOCKED.into(), None),
+            Password::Hash { hash } => {
                 // The digest recognises a repeated import after a login has replaced the imported hash. The 32-bit salt
                 // is discarded with that hash, so testing one password against the digest takes 2^32 tries.
                 let digest = Some(format!("{:.32x}", Sha256::digest(hash)));
                 (if digest == profile.hash_digest { current.into() } else { hash.clone() }, digest)
             }
-            Password::Plain(text) if text.len() > LOGIN_PASSWORD_BYTES_MAX => {
+            Password::Plain { plain: text } if text.len() > LOGIN_PASSWORD_BYTES_MAX => {
                 return Err(ChangeError::Invalid(format!(
                     "the password is longer than {LOGIN_PASSWORD_BYTES_MAX} bytes"
                 )));
             }
-            Password::Plain(text) => {
+            Password::Plain { plain: text } => {
                 let (secret, _permit) = (Secret::new(text.as_str()), self.hashing.acquire().await);
                 if let Some(stored) = stored
                     && self.logins.matches(stored, &secret).await?

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use crate::fields::{Fields, Input};
-use crate::password::{MD5, Password, SHA256};
+use crate::password::{MD5, Password, SHA256, read_password};
 
 /// All that a document says about one user.
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub(crate) fn by_user<'a>(document: &'a Value, vhost: &str) -> Input<BTreeMap<&'
         _ => Ok(()),
     };
     for row in top.rows("users")? {
-        let earlier = users.entry(row.text("name")?).or_default().user.replace((row, Password::read(row, algorithm)?));
+        let earlier = users.entry(row.text("name")?).or_default().user.replace((row, read_password(row, algorithm)?));
         agrees(row, earlier.map(|(row, _)| row), "name")?;
     }
     for row in top.rows("permissions")? {

@@ -9,7 +9,10 @@ mod queues;
 mod report;
 mod service;
 
-use ciqadamq_core::{Profile, mqtt_exchange};
+use ciqadamq_api::import::{
+    BindingsStep, ExchangeStep, PolicyStep, QueueStep, StatusStep, Step, UserEntry as Entry, UsersStep,
+};
+use ciqadamq_core::mqtt_exchange;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -21,9 +24,7 @@ use self::queues::QueueOutcome;
 use self::report::Kind;
 pub use self::report::Report;
 use crate::accounts::{CONCURRENT_CHANGES, Effect};
-use crate::exchanges::{BindingEntry, ExchangeEntry};
 use crate::password::Password;
-use crate::policies::PolicyEntry;
 use crate::queues::{CONCURRENT_BINDINGS, Merged, QueueEntry};
 
 /// A batch ends at this size, well below the API's limit.
@@ -42,30 +43,7 @@ pub enum ImportError<E> {
     Response(#[from] serde_json::Error),
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Step {
-    /// Returns a [`Status`].
-    Status { after: Option<String>, mqtt_exchange: Option<String> },
-    /// Returns an [`Outcome`] for each user.
-    Apply { dry_run: bool, vhost: String, userid_pattern: Option<String>, users: Vec<Entry> },
-    /// Returns a [`QueueOutcome`].
-    Queue { dry_run: bool, vhost: String, queue: QueueEntry },
-    /// Returns a [`QueueOutcome`].
-    Exchange { dry_run: bool, vhost: String, exchange: ExchangeEntry },
-    /// Returns a [`QueueOutcome`] for each binding.
-    Bindings { dry_run: bool, vhost: String, bindings: Vec<BindingEntry> },
-    /// Returns a [`PolicyOutcome`].
-    Policy { dry_run: bool, vhost: String, policy: PolicyEntry },
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-struct Entry {
-    name: String,
-    password: Password,
-    profile: Profile,
-}
-
+/// The response to [`Step::Status`].
 #[derive(Serialize, Deserialize)]
 struct Status {
     compatible: bool,
@@ -80,6 +58,7 @@ struct Status {
     users: Vec<String>,
 }
 
+/// A node's result for one user.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Outcome {
@@ -109,7 +88,7 @@ impl Plan {
         while done < entries.len() {
             let batch = next_batch(&entries[done..])?;
             let Options { dry_run, vhost, userid_pattern, .. } = options.clone();
-            let step = Step::Apply { dry_run, vhost, userid_pattern, users: batch.to_vec() };
+            let step = Step::Apply(UsersStep { dry_run, vhost, userid_pattern, users: batch.to_vec() });
             let outcomes: Vec<Outcome> = call(&post, &step).await?;
             batch.iter().zip(outcomes).for_each(|(entry, outcome)| report.count(&entry.name, outcome));
             done += batch.len();
@@ -117,15 +96,19 @@ impl Plan {
         }
         for exchange in exchanges {
             let name = exchange.name.clone();
-            let step = Step::Exchange { dry_run: options.dry_run, vhost: options.vhost.clone(), exchange };
+            let step =
+                Step::Exchange(ExchangeStep { dry_run: options.dry_run, vhost: options.vhost.clone(), exchange });
             report.exchanges.count(&name, call(&post, &step).await?);
         }
         for queue in &queues {
             report.queues.count(&queue.name, import_queue(&post, &options, queue).await?);
         }
         for batch in bindings.chunks(CONCURRENT_BINDINGS) {
-            let step =
-                Step::Bindings { dry_run: options.dry_run, vhost: options.vhost.clone(), bindings: batch.to_vec() };
+            let step = Step::Bindings(BindingsStep {
+                dry_run: options.dry_run,
+                vhost: options.vhost.clone(),
+                bindings: batch.to_vec(),
+            });
             let outcomes: Vec<QueueOutcome> = call(&post, &step).await?;
             batch.iter().zip(outcomes).for_each(|(binding, outcome)| report.count_binding(binding, outcome));
         }
@@ -133,7 +116,7 @@ impl Plan {
         // exist.
         for policy in policies {
             let name = policy.name.clone();
-            let step = Step::Policy { dry_run: options.dry_run, vhost: options.vhost.clone(), policy };
+            let step = Step::Policy(PolicyStep { dry_run: options.dry_run, vhost: options.vhost.clone(), policy });
             report.count_policy(&name, call(&post, &step).await?);
         }
         Ok(report)
@@ -144,7 +127,7 @@ impl Plan {
         &mut self,
         post: &impl AsyncFn(&Value) -> Result<Value, E>,
     ) -> Result<(), ImportError<E>> {
-        let page = |after| Step::Status { after, mqtt_exchange: Some(mqtt_exchange().into()) };
+        let page = |after| Step::Status(StatusStep { after, mqtt_exchange: Some(mqtt_exchange().into()) });
         let mut status: Status = call(post, &page(None)).await?;
         self.report.notes.extend(notes::on_settings(&status, &self.options.vhost));
         self.report.notes.extend(status.service_note.take());
@@ -182,7 +165,7 @@ async fn import_queue<E>(
             options: entry.options,
             bindings,
         };
-        let step = Step::Queue { dry_run: options.dry_run, vhost: options.vhost.clone(), queue };
+        let step = Step::Queue(QueueStep { dry_run: options.dry_run, vhost: options.vhost.clone(), queue });
         let part = match call(post, &step).await? {
             QueueOutcome::Done(part) => part,
             refusal => return Ok(refusal),
@@ -211,7 +194,7 @@ fn next_batch(entries: &[Entry]) -> serde_json::Result<&[Entry]> {
             return Ok(&entries[..count]);
         }
         bytes += serde_json::to_vec(entry)?.len();
-        bytes += if matches!(entry.password, Password::Plain(_)) { PLAIN_PASSWORD_WEIGHT } else { 0 };
+        bytes += if matches!(entry.password, Password::Plain { .. }) { PLAIN_PASSWORD_WEIGHT } else { 0 };
     }
     Ok(entries)
 }

@@ -1,8 +1,8 @@
 //! A user's password as RabbitMQ states it.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+pub(crate) use ciqadamq_api::import::Password;
 use ciqadamq_core::PasswordHash;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::fields::{Fields, Input};
@@ -20,49 +20,40 @@ pub(crate) const SHA256: &str = "rabbit_password_hashing_sha256";
 pub(crate) const MD5: &str = "rabbit_password_hashing_md5";
 const SHA512: &str = "rabbit_password_hashing_sha512";
 
-/// The password that a request or a file gives a user. The type has no `Debug`, so that it cannot be logged.
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Password {
-    /// Keeps the stored password. A new user gets none.
-    Keep,
-    /// No password works, for this reason.
-    Unusable(String),
-    Plain(String),
-    /// A verifier that starts with [`PasswordHash::RABBITMQ_PREFIX`].
-    Hash(String),
+/// Reads `password`, or `password_hash` and `hashing_algorithm`.
+pub(crate) fn read_password(user: Fields<'_>, default_algorithm: &str) -> Input<Password> {
+    let algorithm = user.value.get("hashing_algorithm").map_or(Some(default_algorithm), Value::as_str);
+    let hash = match (user.optional_text("password")?, user.optional_text("password_hash")?) {
+        // A tool has read the user and set a new password.
+        (Some(password), Some(WITHHELD_HASH)) if !password.is_empty() => {
+            return Ok(Password::Plain { plain: password.into() });
+        }
+        (Some(_), Some(_)) => return Err(user.error("password", "cannot be given together with password_hash")),
+        (None, Some(WITHHELD_HASH)) => return Ok(Password::KEEP),
+        (None, None | Some("")) if algorithm == Some(WITHHELD) => return Ok(Password::KEEP),
+        (None | Some(""), None | Some("")) => return Ok(unusable("has no password")),
+        (Some(password), None) => return Ok(Password::Plain { plain: password.into() }),
+        (None, Some(hash)) => hash,
+    };
+    // The `base64` program wraps a SHA-512 hash, and Erlang ignores the line break.
+    let hash: String = hash.split_ascii_whitespace().collect();
+    let bytes = BASE64_STANDARD.decode(&hash).map_err(|_| user.error("password_hash", "is not base64"))?;
+    // A tool may send a new hash with the algorithm that it has read, or with none.
+    let is_unstated = user.value.get("hashing_algorithm").is_none_or(|stated| stated == WITHHELD);
+    let name = match (algorithm, bytes.len()) {
+        (Some(WITHHELD), 36) => "sha256",
+        (_, 68) if is_unstated => "sha512",
+        (Some(SHA256), 36) => "sha256",
+        (Some(SHA512), 68) => "sha512",
+        (Some(MD5), 20) => "md5",
+        (Some(SHA256 | SHA512 | MD5), _) => {
+            return Ok(unusable("has a password hash whose length does not fit its algorithm"));
+        }
+        _ => return Ok(unusable("has an unknown hashing algorithm")),
+    };
+    Ok(Password::Hash { hash: format!("{}{name}${hash}", PasswordHash::RABBITMQ_PREFIX) })
 }
 
-impl Password {
-    /// Reads `password`, or `password_hash` and `hashing_algorithm`.
-    pub(crate) fn read(user: Fields<'_>, default_algorithm: &str) -> Input<Self> {
-        let algorithm = user.value.get("hashing_algorithm").map_or(Some(default_algorithm), Value::as_str);
-        let hash = match (user.optional_text("password")?, user.optional_text("password_hash")?) {
-            // A tool has read the user and set a new password.
-            (Some(password), Some(WITHHELD_HASH)) if !password.is_empty() => return Ok(Self::Plain(password.into())),
-            (Some(_), Some(_)) => return Err(user.error("password", "cannot be given together with password_hash")),
-            (None, Some(WITHHELD_HASH)) => return Ok(Self::Keep),
-            (None, None | Some("")) if algorithm == Some(WITHHELD) => return Ok(Self::Keep),
-            (None | Some(""), None | Some("")) => return Ok(Self::Unusable("has no password".into())),
-            (Some(password), None) => return Ok(Self::Plain(password.into())),
-            (None, Some(hash)) => hash,
-        };
-        // The `base64` program wraps a SHA-512 hash, and Erlang ignores the line break.
-        let hash: String = hash.split_ascii_whitespace().collect();
-        let bytes = BASE64_STANDARD.decode(&hash).map_err(|_| user.error("password_hash", "is not base64"))?;
-        // A tool may send a new hash with the algorithm that it has read, or with none.
-        let is_unstated = user.value.get("hashing_algorithm").is_none_or(|stated| stated == WITHHELD);
-        let name = match (algorithm, bytes.len()) {
-            (Some(WITHHELD), 36) => "sha256",
-            (_, 68) if is_unstated => "sha512",
-            (Some(SHA256), 36) => "sha256",
-            (Some(SHA512), 68) => "sha512",
-            (Some(MD5), 20) => "md5",
-            (Some(SHA256 | SHA512 | MD5), _) => {
-                return Ok(Self::Unusable("has a password hash whose length does not fit its algorithm".into()));
-            }
-            _ => return Ok(Self::Unusable("has an unknown hashing algorithm".into())),
-        };
-        Ok(Self::Hash(format!("{}{name}${hash}", PasswordHash::RABBITMQ_PREFIX)))
-    }
+fn unusable(reason: &str) -> Password {
+    Password::Unusable { unusable: reason.into() }
 }

@@ -5,10 +5,8 @@ mod settings;
 
 use std::collections::BTreeSet;
 
-use ciqadamq_core::{
-    AUDIT, DeadLettering, QueueArgument, QueueDeclaration, QueueError, QueueOptions, QueueRequest, QueueSettings,
-    QueueStatus, Queues, SessionControl,
-};
+pub(crate) use ciqadamq_api::import::QueueEntry;
+use ciqadamq_core::{AUDIT, QueueError, QueueRequest, QueueStatus, Queues, SessionControl};
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use tracing::info;
@@ -22,54 +20,6 @@ use crate::plugin::App;
 pub(crate) const CONCURRENT_BINDINGS: usize = 64;
 /// How many queues are read each time the replica is locked.
 const PAGE: usize = 1000;
-
-/// What a definitions document says about one queue.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct QueueEntry {
-    pub(crate) name: String,
-    /// `None` if only bindings name the queue.
-    pub(crate) settings: Option<QueueSettings>,
-    pub(crate) dead_letter_exchange: Option<String>,
-    pub(crate) dead_letter_key: Option<String>,
-    #[serde(default)]
-    pub(crate) options: QueueOptions,
-    /// The keys of its plain bindings to the MQTT exchange.
-    pub(crate) bindings: BTreeSet<String>,
-}
-
-impl QueueEntry {
-    fn named(name: &str) -> Self {
-        Self {
-            name: name.into(),
-            settings: None,
-            dead_letter_exchange: None,
-            dead_letter_key: None,
-            options: QueueOptions::default(),
-            bindings: BTreeSet::new(),
-        }
-    }
-
-    fn set_declaration(&mut self, declaration: QueueDeclaration) {
-        self.settings = Some(declaration.settings);
-        self.options = declaration.options;
-        if let Some(DeadLettering { exchange, key }) = declaration.dead_lettering {
-            self.dead_letter_exchange = Some(exchange.as_str().into());
-            self.dead_letter_key = key.map(Into::into);
-        }
-    }
-
-    fn declaration(&self) -> Result<Option<QueueDeclaration>, QueueError> {
-        let Some(settings) = &self.settings else { return Ok(None) };
-        let texts = [
-            ("x-dead-letter-exchange", &self.dead_letter_exchange),
-            ("x-dead-letter-routing-key", &self.dead_letter_key),
-        ];
-        let arguments =
-            texts.into_iter().filter_map(|(name, text)| Some((name, QueueArgument::Text(text.as_deref()?))));
-        let target = QueueDeclaration::from_arguments(arguments)?.dead_lettering;
-        Ok(Some(QueueDeclaration::new(settings.clone(), target).with_options(self.options)))
-    }
-}
 
 /// What merging a queue or an exchange did.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -18,9 +18,9 @@ use sha2::{Digest, Sha256};
 
 use crate::app::Call;
 use crate::error::ApiError;
-use crate::read_only;
 use crate::reply::{Answer, Reply};
-use crate::routes::{Guard, ROUTES};
+use crate::route::Guard;
+use crate::routes::ROUTES;
 
 const MANAGEMENT: &str = "management_token";
 const READ_ONLY: &str = "read_only_token";
@@ -53,7 +53,7 @@ pub(crate) fn openapi(router: &Router, version: &str) -> serde_json::Result<Stri
         .add_security_scheme(REPLICATION, scheme("the replication token if there is one, else the management token"))
         .add_security_scheme(READ_ONLY, scheme("the read-only token, `api.read_token`"))
         .merge_router(router);
-    for route in ROUTES {
+    for route in ROUTES.iter() {
         let security = match route.guard {
             Guard::Open => continue,
             Guard::Replication => REPLICATION,
@@ -62,11 +62,12 @@ pub(crate) fn openapi(router: &Router, version: &str) -> serde_json::Result<Stri
         if let Some(item) = document.paths.get_mut(route.path) {
             for (method, operation) in item.operations.iter_mut() {
                 operation.securities = std::iter::once(SecurityRequirement::new(security, [] as [&str; 0])).collect();
-                let is_readable = match method {
-                    PathItemType::Get => read_only::allows(&Method::GET, route.path),
-                    PathItemType::Post => read_only::allows(&Method::POST, route.path),
-                    _ => false,
+                let method = match method {
+                    PathItemType::Get => Some(Method::GET),
+                    PathItemType::Post => Some(Method::POST),
+                    _ => None,
                 };
+                let is_readable = method.and_then(|method| route.operation(&method)).is_some_and(|one| one.is_readable);
                 operation.securities.extend(is_readable.then(|| SecurityRequirement::new(READ_ONLY, [] as [&str; 0])));
                 if matches!(route.guard, Guard::Metrics | Guard::Docs) {
                     // An empty requirement marks the token as optional, because the configuration can open this route.

@@ -1,31 +1,17 @@
 //! The format of every error response: `{"error": "...", "field"?: "..."}`.
 
-use std::borrow::Cow;
-
+use ciqadamq_api::ErrorBody;
 use ciqadamq_core::{DirectoryError, ExecuteError, HashError, OperationError, Rejection};
 use salvo::http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use salvo::http::{Request, Response, StatusCode};
 use salvo::oapi::{Components, Content, EndpointOutRegister, Operation, ToSchema};
 use salvo::{Depot, Writer, async_trait};
-use serde::Serialize;
 
 /// Seconds after which a client may try again when this node is busy.
 const RETRY_AFTER_SECS: u64 = 1;
 
 const REFUSED: &str = "Refused: 400 or 415 for a bad request, 401 without a token, 403, 404, 405, 408, 409, 413, 429 after \
                        many wrong tokens, 503 with Retry-After.";
-
-/// What is said instead of the answer that was asked for.
-#[derive(Debug, Serialize, ToSchema)]
-#[salvo(schema(name = ErrorBody))]
-pub(crate) struct ErrorBody {
-    /// what is wrong and what helps, for people
-    pub(crate) error: Cow<'static, str>,
-    /// the field of the body or the query that is wrong
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[salvo(schema(value_type = String, required = false))]
-    pub(crate) field: Option<String>,
-}
 
 /// The header that goes with a refusal.
 #[derive(Debug)]
@@ -46,16 +32,16 @@ pub(crate) struct ApiError {
 }
 
 impl ApiError {
-    pub(crate) fn new(status: StatusCode, error: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn new(status: StatusCode, error: impl Into<String>) -> Self {
         Self { status, body: ErrorBody { error: error.into(), field: None }, hint: Hint::None, close: false }
     }
 
-    pub(crate) fn bad_request(error: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn bad_request(error: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, error)
     }
 
     /// 400 that names the field.
-    pub(crate) fn field(field: impl Into<String>, error: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn field(field: impl Into<String>, error: impl Into<String>) -> Self {
         let mut refusal = Self::bad_request(error);
         refusal.body.field = Some(field.into());
         refusal
@@ -75,7 +61,7 @@ impl ApiError {
     }
 
     /// 503 with Retry-After.
-    pub(crate) fn unavailable(error: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn unavailable(error: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, error).retry_after(RETRY_AFTER_SECS)
     }
 

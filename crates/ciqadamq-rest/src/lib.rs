@@ -6,7 +6,7 @@
 //!
 //! **The path of a request.** The listener of `ciqadamq-http` limits its connection. `service` finds its route in
 //! `routes` and checks the token. Only then may a handler read the body, through `body` and `json`. The handler returns
-//! a `reply` or an `error`, whose types also generate the OpenAPI document.
+//! a `reply` or an `error`. The types of their bodies are in `ciqadamq-api`, and also generate the OpenAPI document.
 //!
 //! **Limits.** There are at most `max_connections`, each with one request at a time. A head has at most 64 KiB and 100
 //! headers, and a body `body_bytes_max`. The head, the body, the handler and a client that does not read each have a
@@ -23,53 +23,26 @@
 //! [`Health`]: ciqadamq_core::Health
 //! [`Peers`]: ciqadamq_core::Peers
 
-mod acl;
-mod amqp_exchanges;
-mod amqp_queues;
 mod app;
 mod body;
 mod brake;
-mod cluster;
 mod config;
 mod console;
-mod delayed;
-mod diagnosis;
 mod docs;
 mod error;
-mod failed_logins;
-mod groups;
-mod history;
-mod import;
-mod internal;
 mod json;
-mod listing;
-mod members;
 mod metrics;
-mod node;
-mod permissions;
 mod plugin;
-mod presence;
-mod problems;
-mod publish;
 mod query;
-mod queue_details;
-mod queues;
-mod read_only;
 mod reply;
-mod retained;
+mod route;
 mod routes;
 mod server;
 mod service;
-mod services;
-mod sessions;
 mod state;
-mod stats;
-mod store;
 mod token_file;
 mod tokens;
-mod trace;
 mod upgrade;
-mod users;
 mod waiting;
 
 pub use app::RestDeps;

@@ -22,9 +22,9 @@ use salvo::{Depot, FlowCtrl, Handler, async_trait};
 use crate::app::{App, Call};
 use crate::error::ApiError;
 use crate::query::Query;
-use crate::read_only;
-use crate::routes::{self, Guard, Route};
-use crate::tokens::{Credential, check_token};
+use crate::route::{Guard, Route};
+use crate::routes;
+use crate::tokens::{Credential, READ_ONLY, check_token};
 
 /// Route label of requests to no known path.
 const UNMATCHED: &str = "unmatched";
@@ -110,24 +110,26 @@ impl Pipeline {
         let by = match self.credential(guard) {
             None => "nobody",
             Some(_) if bearer(req).is_some_and(|token| tokens.is_read_only(token)) => {
-                if !found.is_some_and(|(route, _)| read_only::allows(req.method(), route.path)) {
+                if !found.is_some_and(|(route, _)| {
+                    route.operation(req.method()).is_some_and(|operation| operation.is_readable)
+                }) {
                     return Err(ApiError::new(
                         StatusCode::FORBIDDEN,
                         "the read-only token does not allow this request",
                     ));
                 }
-                read_only::NAME
+                READ_ONLY
             }
             Some(credential) => self.check_token(req, credential, peer).await.map(|()| tokens.name(credential))?,
         };
         let Some((route, parameter)) = found else {
             return Err(ApiError::new(StatusCode::NOT_FOUND, "no such path; GET /api/v1/openapi.json lists them"));
         };
-        if !route.allows(req.method()) {
+        let Some(operation) = route.operation(req.method()) else {
             return Err(ApiError::method_not_allowed(route.path, route.allow_header()));
-        }
-        if let Some(known) = route.parameters(req.method()) {
-            Query::of(req)?.only(known)?;
+        };
+        if !route.guard.ignores_query() {
+            Query::of(req)?.only(operation.query)?;
         }
         let parameter = percent_encoding::percent_decode_str(parameter.unwrap_or_default())
             .decode_utf8()

@@ -13,6 +13,9 @@ pub const TOKEN_BYTES_MAX: usize = 4096;
 /// The shortest token in a file, in bytes. The configuration checks its own tokens.
 pub(crate) const TOKEN_BYTES_MIN: usize = 16;
 
+/// The read-only token's name in logs and responses.
+pub(crate) const READ_ONLY: &str = "read_only";
+
 /// Which of the two credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Credential {

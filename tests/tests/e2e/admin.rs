@@ -7,6 +7,7 @@ mod errors;
 mod input;
 mod metrics;
 pub mod operations;
+mod other_versions;
 mod pipes;
 mod rest;
 mod rest_misuse;

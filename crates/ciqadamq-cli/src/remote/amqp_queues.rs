@@ -2,35 +2,24 @@
 
 use std::num::NonZeroUsize;
 
+use ciqadamq_api::{Purged, Queue, QueueDetails, QueueList, QueueUse, QueuedMessageList};
 use clap::Subcommand;
-use reqwest::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::api::{Api, encode};
+use super::api::{Api, encode, read};
+use super::pages::{Listing, sent_items};
 use super::queues::{group_path, message_table};
-use super::sessions::{cell, items, messages, read_pages};
 use super::table::align;
+use super::text::{ABSENT, cell, messages, optional};
 use super::{Done, Failure};
 
+/// The names of [`counts`].
 const COLUMNS: [&str; 6] = ["name", "ready", "ready_bytes", "unacknowledged", "consumers", "bindings"];
-const SETTINGS: [&str; 14] = [
-    "kind",
-    "durable",
-    "exclusive",
-    "auto_delete",
-    "message_ttl_millis",
-    "messages_max",
-    "bytes_max",
-    "rejects_publish",
-    "expires_millis",
-    "delivery_limit",
-    "dead_letter_exchange",
-    "dead_letter_key",
-    "policy",
-    "operator_policy",
-];
 /// The waiting messages that `show` lists.
 const FIRST_MESSAGES: usize = 5;
+
+/// A label and a value.
+type Row = (&'static str, String);
 
 #[derive(Debug, Subcommand)]
 pub enum QueuesCommand {
@@ -64,32 +53,34 @@ pub enum QueuesCommand {
 }
 
 pub async fn run(api: &Api, command: &QueuesCommand, as_json: bool) -> Result<Done, Failure> {
-    let discarded = |body: &Value| messages(body["purged"].as_u64().unwrap_or(0));
+    let discarded = |body: &Value| read(body).map(|Purged { purged }| messages(purged as u64));
     let (text, body) = match command {
         QueuesCommand::List { after, limit } => {
-            let body = read_pages(api, "/api/v1/queues", &[], "queues", after.clone(), *limit).await?;
-            (list_text(&body), body)
+            let listing = Listing::read(api, "/api/v1/queues", &[], after.clone(), *limit).await?;
+            (list_text(&listing), listing.into_json())
         }
-        QueuesCommand::Show { name, group } => {
-            let path = if *group { group_path(name)? } else { queue_path(name)? };
-            let mut body = api.call(Method::GET, &path, None).await?;
-            let mut page = api.call(Method::GET, &format!("{path}/messages?limit={FIRST_MESSAGES}"), None).await?;
-            let facts = if *group { group_text(name, &body, &page) } else { queue_text(&body) };
-            body["first_messages"] = page["messages"].take();
-            let first = items(&body["first_messages"]);
-            let lines = if first.is_empty() { Vec::new() } else { message_table(first, false) };
-            (format!("{facts}\n\n{}", lines.join("\n")).trim_end().to_owned(), body)
-        }
+        QueuesCommand::Show { name, group } => show(api, name, *group).await?,
         QueuesCommand::Purge { name } => {
-            let body = api.call(Method::DELETE, &format!("{}/messages", queue_path(name)?), None).await?;
-            (format!("discarded {} of {name}; its bindings stay", discarded(&body)), body)
+            let body = api.delete(&format!("{}/messages", queue_path(name)?)).await?;
+            (format!("discarded {} of {name}; its bindings stay", discarded(&body)?), body)
         }
         QueuesCommand::Delete { name } => {
-            let body = api.call(Method::DELETE, &queue_path(name)?, None).await?;
-            (format!("deleted {name}, and discarded {}", discarded(&body)), body)
+            let body = api.delete(&queue_path(name)?).await?;
+            (format!("deleted {name}, and discarded {}", discarded(&body)?), body)
         }
     };
     Ok(if as_json { format!("{body:#}") } else { text }.into())
+}
+
+async fn show(api: &Api, name: &str, is_group: bool) -> Result<(String, Value), Failure> {
+    let path = if is_group { group_path(name)? } else { queue_path(name)? };
+    let mut body = api.get(&path).await?;
+    let page = api.get(&format!("{path}/messages?limit={FIRST_MESSAGES}")).await?;
+    let QueuedMessageList { messages, total, .. } = read(&page)?;
+    let facts = if is_group { group_text(name, &read(&body)?, total) } else { queue_text(&read(&body)?) };
+    body["first_messages"] = sent_items::<QueuedMessageList>(&page).into();
+    let lines = if messages.is_empty() { Vec::new() } else { message_table(&messages, false) };
+    Ok((format!("{facts}\n\n{}", lines.join("\n")).trim_end().to_owned(), body))
 }
 
 fn queue_path(name: &str) -> Result<String, Failure> {
@@ -99,44 +90,77 @@ fn queue_path(name: &str) -> Result<String, Failure> {
     Ok(format!("/api/v1/queues/{}", encode(name)))
 }
 
-fn list_text(body: &Value) -> String {
-    if items(&body["queues"]).is_empty() {
+fn list_text(listing: &Listing<QueueList>) -> String {
+    if listing.items.is_empty() {
         return "no queues".into();
     }
-    let rows = items(&body["queues"]).iter().map(|queue| COLUMNS.map(|key| cell(&queue[key])));
-    let mut lines = align([COLUMNS.map(str::to_uppercase)].into_iter().chain(rows));
-    lines.extend(body.get("next").map(|next| format!("more queues follow; use --after with the name {}", cell(next))));
+    let mut lines = align([COLUMNS.map(str::to_uppercase)].into_iter().chain(listing.items.iter().map(counts)));
+    let more = |next| format!("more queues follow; use --after with the name {}", cell(next));
+    lines.extend(listing.next.as_ref().map(more));
     lines.join("\n")
 }
 
-fn queue_text(body: &Value) -> String {
-    let facts = COLUMNS.iter().chain(&SETTINGS).map(|key| [(*key).to_owned(), cell(&body["queue"][*key])]);
-    let keys = items(&body["binding_keys"]).iter().map(|key| ["binding_key".to_owned(), cell(key)]);
-    let others = items(&body["other_bindings"]).iter().map(|binding| {
-        let text = format!("{} {} {}", cell(&binding["source"]), cell(&binding["key"]), binding["arguments"]);
-        ["binding".to_owned(), text]
-    });
-    let details = &body["details"];
-    let doubt = if details["lacks_trusted_creator"] == true { " (untrusted, disabled or deleted)" } else { "" };
-    let creator = ["creator".to_owned(), format!("{}{doubt}", cell(&details["creator"]))];
-    align(facts.chain([creator]).chain(use_rows(details, "consumer")).chain(keys).chain(others)).join("\n")
+fn counts(queue: &Queue) -> [String; 6] {
+    let Queue { name, ready, ready_bytes, unacknowledged, consumers, bindings, .. } = queue;
+    [cell(name), cell(ready), cell(ready_bytes), cell(unacknowledged), cell(consumers), cell(bindings)]
 }
 
-fn group_text(name: &str, details: &Value, page: &Value) -> String {
-    let facts = [["name".to_owned(), cell(&name.into())], ["backlog".to_owned(), cell(&page["total"])]];
-    align(facts.into_iter().chain(use_rows(details, "member"))).join("\n")
+fn settings(queue: &Queue) -> Vec<Row> {
+    vec![
+        ("kind", cell(&queue.kind)),
+        ("durable", cell(queue.durable)),
+        ("exclusive", cell(queue.exclusive)),
+        ("auto_delete", cell(queue.auto_delete)),
+        ("message_ttl_millis", optional(&queue.message_ttl_millis)),
+        ("messages_max", optional(&queue.messages_max)),
+        ("bytes_max", optional(&queue.bytes_max)),
+        ("rejects_publish", cell(queue.rejects_publish)),
+        ("expires_millis", optional(&queue.expires_millis)),
+        ("delivery_limit", optional(&queue.delivery_limit)),
+        ("dead_letter_exchange", optional(&queue.dead_letter_exchange)),
+        ("dead_letter_key", optional(&queue.dead_letter_key)),
+        ("policy", optional(&queue.policy)),
+        ("operator_policy", optional(&queue.operator_policy)),
+    ]
+}
+
+fn queue_text(QueueDetails { queue, details, binding_keys, other_bindings }: &QueueDetails) -> String {
+    let mut rows: Vec<_> = COLUMNS.into_iter().zip(counts(queue)).chain(settings(queue)).collect();
+    match details {
+        Some(details) => {
+            let doubt = if details.lacks_trusted_creator { " (untrusted, disabled or deleted)" } else { "" };
+            rows.push(("creator", format!("{}{doubt}", optional(&details.creator))));
+            rows.extend(use_rows(details, "consumer"));
+        }
+        None => rows.extend([("creator", ABSENT.into()), ("backend", ABSENT.into())]),
+    }
+    rows.extend(binding_keys.iter().map(|key| ("binding_key", cell(key))));
+    rows.extend(other_bindings.iter().map(|binding| {
+        ("binding", format!("{} {} {}", cell(&binding.source), cell(&binding.key), json!(binding.arguments)))
+    }));
+    rows_text(rows)
+}
+
+fn group_text(name: &str, details: &QueueUse, backlog: usize) -> String {
+    let mut rows = vec![("name", cell(name)), ("backlog", cell(backlog))];
+    rows.extend(use_rows(details, "member"));
+    rows_text(rows)
 }
 
 /// The rows that queues and groups have in common. `role` is the word for a consumer.
-fn use_rows(details: &Value, role: &str) -> Vec<[String; 2]> {
-    let mut rows = vec![["backend".to_owned(), cell(&details["backend"])]];
-    if details["losses"].as_array().is_some_and(Vec::is_empty) {
-        rows.push(["can_drop".to_owned(), "no".to_owned()]);
+fn use_rows(details: &QueueUse, role: &'static str) -> Vec<Row> {
+    let mut rows = vec![("backend", cell(details.backend))];
+    if details.losses.is_empty() {
+        rows.push(("can_drop", "no".into()));
     }
-    rows.extend(items(&details["losses"]).iter().map(|loss| ["can_drop".to_owned(), cell(loss)]));
-    rows.extend(items(&details["consumers"]).iter().map(|consumer| {
-        let place = consumer["node"].as_u64().map_or_else(|| "offline".into(), |node| format!("on node {node}"));
-        [role.to_owned(), format!("{} of {}, {place}", cell(&consumer["clientid"]), cell(&consumer["username"]))]
+    rows.extend(details.losses.iter().map(|loss| ("can_drop", cell(loss))));
+    rows.extend(details.consumers.iter().map(|consumer| {
+        let place = consumer.node.map_or_else(|| "offline".into(), |node| format!("on node {node}"));
+        (role, format!("{} of {}, {place}", cell(&consumer.clientid), cell(&consumer.username)))
     }));
     rows
+}
+
+fn rows_text(rows: Vec<Row>) -> String {
+    align(rows.into_iter().map(|(label, value)| [label.into(), value])).join("\n")
 }

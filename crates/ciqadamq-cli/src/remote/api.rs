@@ -12,6 +12,8 @@ use ciqadamq_core::{Secret, SecretName, file_text};
 use ciqadamq_secrets::Found;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{ClientBuilder, Method, StatusCode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use self::errors::refusal;
@@ -104,8 +106,25 @@ impl Api {
         }
     }
 
+    /// Like the other methods, this returns the JSON as the node sent it, for `--json`. [`read`] gives its typed form.
+    pub async fn get(&self, path: &str) -> Result<Value, Failure> {
+        self.call(Method::GET, path, None::<&()>).await
+    }
+
+    pub async fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
+        self.call(Method::POST, path, Some(body)).await
+    }
+
+    pub async fn patch(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
+        self.call(Method::PATCH, path, Some(body)).await
+    }
+
+    pub async fn delete(&self, path: &str) -> Result<Value, Failure> {
+        self.call(Method::DELETE, path, None::<&()>).await
+    }
+
     /// Sends a request. Returns the body of a successful response, or `Null` if it is empty.
-    pub async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Failure> {
+    async fn call(&self, method: Method, path: &str, body: Option<&impl Serialize>) -> Result<Value, Failure> {
         let mut request = self.client.request(method, format!("{}{path}", self.base));
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
@@ -126,6 +145,18 @@ impl Api {
         serde_json::from_str(&text)
             .map_err(|_| Failure::Refused(format!("{} did not respond like a ciqadamq node; check --api", self.base)))
     }
+}
+
+/// Reads a response as its type in `ciqadamq-api`.
+pub fn read<T: DeserializeOwned>(json: &Value) -> Result<T, Failure> {
+    T::deserialize(json).map_err(|error| {
+        Failure::Refused(format!("unexpected response: {error}; check --api, and use the node's version of ciqadamq"))
+    })
+}
+
+/// Like [`read`], with an error of the form "the response `fault`".
+pub fn read_or<T: DeserializeOwned>(json: &Value, fault: &str) -> Result<T, Failure> {
+    T::deserialize(json).map_err(|_| Failure::Refused(format!("the response {fault}; check --api")))
 }
 
 /// The local configuration.

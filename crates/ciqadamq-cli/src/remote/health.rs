@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use ciqadamq_api::Readiness;
 use ciqadamq_config::{Config, Problems};
-use reqwest::Method;
 
-use super::api::read_bounded;
+use super::api::{read, read_bounded};
 use super::{Api, Done, Failure, local_url};
 use crate::args::Global;
 
@@ -65,13 +65,13 @@ fn may_concern_api(problems: &Problems) -> bool {
 /// Calls `/health` or `/ready`. The output also lists the reasons that the node reports.
 async fn ask(api: &Api, ready: bool) -> Result<Done, Failure> {
     let (path, yes) = if ready { ("/ready", "ready") } else { ("/health", "alive") };
-    let answer = tokio::time::timeout(TIMEOUT, api.call(Method::GET, path, None)).await;
+    let answer = tokio::time::timeout(TIMEOUT, api.get(path)).await;
     let answer = answer.map_err(|_| {
         Failure::Unreachable(format!(
             "no response within {TIMEOUT:?}; the node is overloaded or paused, or --api is wrong"
         ))
     })??;
-    let reasons = answer["reasons"].as_object().into_iter().flatten();
-    let lines = reasons.map(|(name, reason)| format!("{name}: {}", reason.as_str().unwrap_or_default()));
+    let reasons = if ready { read::<Readiness>(&answer)?.reasons } else { Default::default() };
+    let lines = reasons.iter().map(|(name, reason)| format!("{name}: {reason}"));
     Ok(std::iter::once(yes.to_owned()).chain(lines).collect::<Vec<_>>().join("\n").into())
 }

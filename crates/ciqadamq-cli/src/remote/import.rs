@@ -1,7 +1,6 @@
 //! `ciqadamq import rabbitmq`.
 
 use ciqadamq_rabbitmq::import::{ImportError, Options, Plan};
-use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::api::Api;
@@ -27,7 +26,7 @@ pub(super) async fn run(api: &Api, command: &ImportCommand, as_json: bool) -> Re
     let plan = plan.map_err(|error| bad_file(&error))?;
 
     let mut bar = ProgressBar::default();
-    let post = async |body: &Value| api.call(Method::POST, "/api/v1/import/rabbitmq", Some(body)).await;
+    let post = async |body: &Value| api.post("/api/v1/import/rabbitmq", body).await;
     let report = plan.run(post, |done, total| bar.show(done, total, "users")).await.map_err(|error| {
         if bar.done > 0 {
             eprintln!("\nStopped after {} users. Run the same command again to resume.", bar.done);

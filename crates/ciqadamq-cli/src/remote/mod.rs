@@ -9,6 +9,7 @@ mod health;
 mod import;
 mod input;
 mod output;
+mod pages;
 mod password;
 mod presence;
 mod problems;
@@ -19,22 +20,168 @@ mod sessions;
 mod status;
 mod store;
 mod table;
+mod text;
 mod trace;
 mod user_files;
 mod users;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::args::{AclCommand, ApiArgs, ClusterCommand, Global, ImportCommand, UsersCommand};
+use clap::Subcommand;
 
-pub use amqp_queues::QueuesCommand;
-pub use api::{Api, local_url};
-pub use backup::{backup, restore};
-pub use presence::PresenceArgs;
-pub use publish::PublishArgs;
-pub use sessions::SessionsCommand;
-pub use store::{DelayedCommand, StoreArgs};
-pub use trace::TraceArgs;
+use self::amqp_queues::QueuesCommand;
+use self::api::Api;
+pub use self::api::local_url;
+use self::presence::PresenceArgs;
+use self::publish::PublishArgs;
+use self::sessions::SessionsCommand;
+use self::store::DelayedCommand;
+pub use self::store::StoreArgs;
+use self::trace::TraceArgs;
+use crate::args::{AclCommand, ApiArgs, ClusterCommand, EXIT_CODES, Global, ImportCommand, UsersCommand};
+
+#[derive(Debug, Subcommand)]
+pub enum RemoteCommand {
+    /// List the cluster's current problems with their remedies; exits with 1 if there are any
+    #[command(after_help = EXIT_CODES)]
+    Status {
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Manage users on a running node
+    #[command(after_help = EXIT_CODES)]
+    Users {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: UsersCommand,
+    },
+    /// Import the users and queues of another broker into a running node
+    #[command(after_help = EXIT_CODES)]
+    Import {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: ImportCommand,
+    },
+    /// List, diagnose and kick the sessions of all nodes, and inspect their queues
+    #[command(after_help = EXIT_CODES)]
+    Sessions {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: SessionsCommand,
+    },
+    /// List, purge and delete the queues of AMQP clients
+    #[command(after_help = EXIT_CODES)]
+    Queues {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: QueuesCommand,
+    },
+    /// List and cancel delayed messages
+    #[command(after_help = EXIT_CODES)]
+    Delayed {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: DelayedCommand,
+    },
+    /// Show which users are online
+    #[command(after_help = EXIT_CODES)]
+    Presence {
+        #[command(flatten)]
+        presence: PresenceArgs,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Publish a message; the ACL does not apply
+    #[command(after_help = EXIT_CODES)]
+    Publish {
+        #[command(flatten)]
+        message: PublishArgs,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Follow the packets and ACL decisions of a client or user, without passwords or payloads
+    #[command(after_help = EXIT_CODES)]
+    Trace {
+        #[command(flatten)]
+        trace: TraceArgs,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Query the ACL of a running node
+    #[command(after_help = EXIT_CODES)]
+    Acl {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: AclCommand,
+    },
+    /// Show the cluster status, or add and remove nodes
+    #[command(after_help = EXIT_CODES)]
+    Cluster {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: ClusterCommand,
+    },
+    /// Save the users, sessions and retained messages of a running broker; takes the replication token
+    #[command(after_help = EXIT_CODES)]
+    Backup {
+        /// The file to write, with mode 0600, or - for standard output. It contains password hashes and messages
+        file: PathBuf,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Load a backup into a running, empty broker; takes the replication token. Run it again to resume
+    #[command(after_help = EXIT_CODES)]
+    Restore {
+        /// A file that `ciqadamq backup` wrote, or - for standard input
+        file: PathBuf,
+        /// Only verify the file and print its contents; needs no node
+        #[arg(long, visible_alias = "dry-run")]
+        check: bool,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+}
+
+impl RemoteCommand {
+    /// Runs the command and prints its result.
+    pub fn run(&self, global: &Global) -> ExitCode {
+        match self {
+            Self::Status { api } => run(global, api, async |node| problems::run(&node, api.json).await),
+            Self::Users { api, command } => users(global, api, command),
+            Self::Import { api, command } => run(global, api, async |node| import::run(&node, command, api.json).await),
+            Self::Sessions { api, command } => {
+                run(global, api, async |node| sessions::run(&node, command, api.json).await)
+            }
+            Self::Queues { api, command } => {
+                run(global, api, async |node| amqp_queues::run(&node, command, api.json).await)
+            }
+            Self::Delayed { api, command } => {
+                run(global, api, async |node| store::delayed(&node, command, api.json).await)
+            }
+            Self::Presence { api, presence } => {
+                run(global, api, async |node| presence::run(&node, presence, api.json).await)
+            }
+            Self::Publish { api, message } => {
+                run(global, api, async |node| publish::run(&node, message, api.json).await)
+            }
+            Self::Trace { api, trace } => run(global, api, async |node| trace::run(&node, trace, api.json).await),
+            Self::Acl { api, command } => run(global, api, async |node| acl::run(&node, command, api.json).await),
+            Self::Cluster { api, command } => {
+                run(global, api, async |node| cluster::run(&node, command, api.json).await)
+            }
+            Self::Backup { file, api } => backup::backup(global, api, file),
+            Self::Restore { file, check, api } => backup::restore(global, api, file, *check),
+        }
+    }
+}
 
 /// Why a command failed. The variant decides the exit code.
 #[derive(Debug)]
@@ -65,7 +212,7 @@ impl std::fmt::Display for Failure {
 }
 
 /// `ciqadamq users ...`
-pub fn users(global: &Global, args: &ApiArgs, command: &UsersCommand) -> ExitCode {
+fn users(global: &Global, args: &ApiArgs, command: &UsersCommand) -> ExitCode {
     let api = match command {
         UsersCommand::Import(_) => Api::open_internal(global, args),
         UsersCommand::Export(export) if export.with_hashes => Api::open_internal(global, args),
@@ -74,59 +221,9 @@ pub fn users(global: &Global, args: &ApiArgs, command: &UsersCommand) -> ExitCod
     run_with(api, async |api| users::run(&api, command, args.json).await)
 }
 
-/// `ciqadamq acl ...`
-pub fn acl(global: &Global, args: &ApiArgs, command: &AclCommand) -> ExitCode {
-    run(global, args, async |api| acl::run(&api, command, args.json).await)
-}
-
-/// `ciqadamq sessions ...`
-pub fn sessions(global: &Global, args: &ApiArgs, command: &SessionsCommand) -> ExitCode {
-    run(global, args, async |api| sessions::run(&api, command, args.json).await)
-}
-
-/// `ciqadamq status`
-pub fn status(global: &Global, args: &ApiArgs) -> ExitCode {
-    run(global, args, async |api| problems::run(&api, args.json).await)
-}
-
 /// `ciqadamq store status`
 pub fn store(global: &Global, args: &ApiArgs, store: &StoreArgs) -> ExitCode {
     run(global, args, async |api| store::show(&api, store, args.json).await)
-}
-
-/// `ciqadamq delayed ...`
-pub fn delayed(global: &Global, args: &ApiArgs, command: &DelayedCommand) -> ExitCode {
-    run(global, args, async |api| store::delayed(&api, command, args.json).await)
-}
-
-/// `ciqadamq queues ...`
-pub fn queues(global: &Global, args: &ApiArgs, command: &QueuesCommand) -> ExitCode {
-    run(global, args, async |api| amqp_queues::run(&api, command, args.json).await)
-}
-
-/// `ciqadamq presence`
-pub fn presence(global: &Global, args: &ApiArgs, users: &PresenceArgs) -> ExitCode {
-    run(global, args, async |api| presence::run(&api, users, args.json).await)
-}
-
-/// `ciqadamq publish`
-pub fn publish(global: &Global, args: &ApiArgs, message: &PublishArgs) -> ExitCode {
-    run(global, args, async |api| publish::run(&api, message, args.json).await)
-}
-
-/// `ciqadamq trace`
-pub fn trace(global: &Global, args: &ApiArgs, target: &TraceArgs) -> ExitCode {
-    run(global, args, async |api| trace::run(&api, target, args.json).await)
-}
-
-/// `ciqadamq cluster ...`
-pub fn cluster(global: &Global, args: &ApiArgs, command: &ClusterCommand) -> ExitCode {
-    run(global, args, async |api| cluster::run(&api, command, args.json).await)
-}
-
-/// `ciqadamq import ...`
-pub fn import(global: &Global, args: &ApiArgs, command: &ImportCommand) -> ExitCode {
-    run(global, args, async |api| import::run(&api, command, args.json).await)
 }
 
 /// `ciqadamq health`

@@ -1,12 +1,14 @@
 //! `ciqadamq presence`
 
-use clap::Args;
-use reqwest::Method;
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
-use super::api::Api;
-use super::sessions::{cell, time};
+use ciqadamq_api::{PresenceList, PresenceQuery};
+use clap::Args;
+use serde_json::{Map, json};
+
+use super::api::{Api, read_or};
 use super::table::align;
+use super::text::{optional, time};
 use super::{Done, Failure};
 
 /// The most userids in one request.
@@ -20,21 +22,22 @@ pub struct PresenceArgs {
 }
 
 pub async fn run(api: &Api, args: &PresenceArgs, as_json: bool) -> Result<Done, Failure> {
-    let mut found = Map::new();
+    let mut found = BTreeMap::new();
+    // The entries as the node sent them, for `--json`.
+    let mut sent = Map::new();
     for batch in args.userids.chunks(BATCH) {
-        let mut body = api.call(Method::POST, "/api/v1/presence", Some(&json!({"userids": batch}))).await?;
-        let Some(presence) = body.get_mut("presence").and_then(Value::as_object_mut) else {
-            return Err(Failure::Refused("the response holds no presence; check --api".into()));
-        };
-        found.append(presence);
+        let json = api.post("/api/v1/presence", &PresenceQuery { userids: batch.to_vec() }).await?;
+        found.append(&mut read_or::<PresenceList>(&json, "holds no presence")?.presence);
+        sent.extend(json["presence"].as_object().cloned().unwrap_or_default());
     }
-    let found = Value::Object(found);
     if as_json {
-        return Ok(format!("{:#}", json!({"presence": found})).into());
+        return Ok(format!("{:#}", json!({"presence": sent})).into());
     }
     let rows = args.userids.iter().map(|userid| {
-        let user = &found[userid];
-        [userid.clone(), cell(&user["online"]), cell(&user["devices"]), time(&user["last_seen"])]
+        let user = found.get(userid);
+        let online = optional(&user.map(|user| user.online));
+        let devices = optional(&user.map(|user| user.devices));
+        [userid.clone(), online, devices, time(user.and_then(|user| user.last_seen))]
     });
     let head = ["USERID", "ONLINE", "DEVICES", "LAST SEEN"].map(String::from);
     Ok(align([head].into_iter().chain(rows)).join("\n").into())

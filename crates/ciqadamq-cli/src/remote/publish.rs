@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use ciqadamq_api::{Encoding, NewMessage, Published};
 use clap::Args;
-use reqwest::Method;
-use serde_json::json;
 
-use super::api::Api;
+use super::api::{Api, read};
 use super::output::bad_file;
 use super::{Done, Failure, input};
 
@@ -42,27 +41,27 @@ pub async fn run(api: &Api, args: &PublishArgs, as_json: bool) -> Result<Done, F
         Some(file) => read_payload(file).map_err(|error| bad_file(file, error))?,
         None => args.payload.clone().unwrap_or_default().into_bytes(),
     };
-    let mut message = json!({
-        "topic": args.topic,
-        "payload": STANDARD.encode(&payload),
-        "encoding": "base64",
-        "qos": args.qos,
-        "retain": args.retain,
-    });
-    if !args.to.is_empty() {
-        message["userids"] = args.to.iter().map(|userid| userid.trim()).filter(|userid| !userid.is_empty()).collect();
-    }
-    let body = api.call(Method::POST, "/api/v1/publish", Some(&message)).await?;
+    let userids = args.to.iter().map(|userid| userid.trim().to_owned()).filter(|userid| !userid.is_empty());
+    let message = NewMessage {
+        topic: args.topic.clone(),
+        payload: STANDARD.encode(&payload),
+        encoding: Encoding::Base64,
+        qos: args.qos,
+        retain: args.retain,
+        userids: (!args.to.is_empty()).then(|| userids.collect()),
+        properties: None,
+    };
+    let json = api.post("/api/v1/publish", &message).await?;
     if as_json {
-        return Ok(format!("{body:#}").into());
+        return Ok(format!("{json:#}").into());
     }
-    if message["userids"] == json!([]) {
+    if message.userids.is_some_and(|userids| userids.is_empty()) {
         return Ok("the list names no user, so nothing was published".to_owned().into());
     }
-    let remark = if body["unmatched"] == json!([]) { "" } else { ", but no subscription matches this topic" };
+    let Published { unmatched, no_session, .. } = read(&json)?;
+    let remark = if unmatched.is_empty() { "" } else { ", but no subscription matches this topic" };
     let mut text = format!("published {} bytes to {}{remark}", payload.len(), args.topic);
-    let users = body["no_session"].as_array().into_iter().flatten();
-    let userids: Vec<_> = users.filter_map(|user| user["userid"].as_str()).collect();
+    let userids: Vec<_> = no_session.into_iter().flatten().map(|user| user.userid).collect();
     if !userids.is_empty() {
         text += &format!("\nno session has subscribed for: {}", userids.join(", "));
     }

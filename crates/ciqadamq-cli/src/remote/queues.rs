@@ -2,14 +2,16 @@
 
 use std::num::NonZeroUsize;
 
+use ciqadamq_api::{Group, GroupList, Purged, QueuedMessage, QueuedMessageList};
 use clap::Args;
-use reqwest::Method;
 use serde_json::Value;
 
 use super::Failure;
-use super::api::{Api, encode};
-use super::sessions::{cell, items, messages, read_pages, session_path, time};
+use super::api::{Api, encode, read};
+use super::pages::Listing;
+use super::sessions::session_path;
 use super::table::align;
+use super::text::{cell, messages, optional, time};
 
 #[derive(Debug, Args)]
 pub struct MessagesArgs {
@@ -34,47 +36,50 @@ pub(super) async fn list(api: &Api, args: &MessagesArgs) -> Result<(String, Valu
     let path = messages_path(&args.clientid, args.group)?;
     let options = [("payloads", &args.payloads.then(|| "true".into()))];
     let after = args.after.map(|count| count.to_string());
-    let body = read_pages(api, &path, &options, "messages", after, args.limit).await?;
-    if items(&body["messages"]).is_empty() {
-        return Ok(("no messages".into(), body));
+    let listing = Listing::<QueuedMessageList>::read(api, &path, &options, after, args.limit).await?;
+    if listing.items.is_empty() {
+        return Ok(("no messages".into(), listing.into_json()));
     }
-    let mut lines = message_table(items(&body["messages"]), args.payloads);
-    lines.extend(body.get("next").map(|next| format!("more messages follow; use --after {}", cell(next))));
-    Ok((lines.join("\n"), body))
+    let mut lines = message_table(&listing.items, args.payloads);
+    lines.extend(listing.next.as_ref().map(|next| format!("more messages follow; use --after {}", cell(next))));
+    Ok((lines.join("\n"), listing.into_json()))
 }
 
-pub(super) fn message_table(messages: &[Value], with_payloads: bool) -> Vec<String> {
+pub(super) fn message_table(messages: &[QueuedMessage], with_payloads: bool) -> Vec<String> {
     let head = ["PUBLISHED", "EXPIRES", "QOS", "BYTES", "TOPIC", if with_payloads { "PAYLOAD" } else { "" }];
     let rows = messages.iter().map(|message| {
-        let payload = match message["encoding"].as_str() {
+        let payload = match message.encoding.as_deref() {
             None => String::new(),
-            Some("utf8") => cell(&message["payload"]),
-            Some(encoding) => format!("({encoding}) {}", cell(&message["payload"])),
+            Some("utf8") => optional(&message.payload),
+            Some(encoding) => format!("({encoding}) {}", optional(&message.payload)),
         };
-        let [mut qos, bytes, topic] = ["qos", "bytes", "topic"].map(|key| cell(&message[key]));
-        if message["in_flight"] == true {
-            qos.push_str(" (unacknowledged)");
-        }
-        [time(&message["published_at"]), time(&message["expires_at"]), qos, bytes, topic, payload]
+        let qos = format!("{}{}", message.qos, if message.in_flight { " (unacknowledged)" } else { "" });
+        [time(message.published_at), time(message.expires_at), qos, cell(message.bytes), cell(&message.topic), payload]
     });
     align([head.map(String::from)].into_iter().chain(rows))
 }
 
 pub(super) async fn purge(api: &Api, name: &str, is_group: bool) -> Result<(String, Value), Failure> {
-    let body = api.call(Method::DELETE, &messages_path(name, is_group)?, None).await?;
-    let purged = messages(body["purged"].as_u64().unwrap_or(0));
+    let body = api.delete(&messages_path(name, is_group)?).await?;
+    let purged = messages(read::<Purged>(&body)?.purged as u64);
     let kept = if is_group { "its members stay" } else { "its session and subscriptions stay" };
     Ok((format!("discarded {purged} of {name}; {kept}"), body))
 }
 
 pub(super) async fn groups(api: &Api) -> Result<(String, Value), Failure> {
-    const COLUMNS: [&str; 5] = ["name", "filter", "members", "online", "backlog"];
-    let body = read_pages(api, "/api/v1/groups", &[], "groups", None, None).await?;
-    if items(&body["groups"]).is_empty() {
-        return Ok(("no shared groups".into(), body));
+    let listing = read_groups(api).await?;
+    if listing.items.is_empty() {
+        return Ok(("no shared groups".into(), listing.into_json()));
     }
-    let rows = items(&body["groups"]).iter().map(|group| COLUMNS.map(|key| cell(&group[key])));
-    Ok((align([COLUMNS.map(str::to_uppercase)].into_iter().chain(rows)).join("\n"), body))
+    let head = ["NAME", "FILTER", "MEMBERS", "ONLINE", "BACKLOG"].map(String::from);
+    let rows = listing.items.iter().map(|Group { name, filter, members, online, backlog }| {
+        [cell(name), cell(filter), cell(members), cell(online), cell(backlog)]
+    });
+    Ok((align([head].into_iter().chain(rows)).join("\n"), listing.into_json()))
+}
+
+pub(super) async fn read_groups(api: &Api) -> Result<Listing<GroupList>, Failure> {
+    Listing::read(api, "/api/v1/groups", &[], None, None).await
 }
 
 fn messages_path(name: &str, is_group: bool) -> Result<String, Failure> {

@@ -1,44 +1,45 @@
 //! The cluster as text: what `ciqadamq cluster status` prints.
 
-use serde_json::Value;
+use std::fmt::Display;
+
+use ciqadamq_api::{ClusterNode, ClusterView, NodeState, RaftState};
 
 use super::table::align;
+use super::text::optional;
 
-/// The entry of the responding node in the cluster view that it has returned.
-pub(super) fn this_node(view: &Value) -> &Value {
-    let nodes = view["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-    nodes.iter().find(|node| node["id"] == view["node"]).unwrap_or(&Value::Null)
+/// The state of the responding node in the cluster view that it has returned.
+pub(super) fn this_state(view: &ClusterView) -> Option<&NodeState> {
+    view.nodes.iter().find(|node| node.id == view.node)?.state.as_ref()
 }
 
 /// Formats a table of the nodes, followed by the state of each raft.
-pub(super) fn shown(view: &Value) -> String {
-    let nodes = view["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-    let mut lines = table(view, nodes);
-    for (name, raft) in this_node(view)["rafts"].as_object().into_iter().flatten() {
+pub(super) fn shown(view: &ClusterView) -> String {
+    let mut lines = table(view);
+    for (name, raft) in this_state(view).into_iter().flat_map(|this| &this.rafts) {
         lines.push(String::new());
-        lines.extend(raft_lines(name, raft, nodes));
+        lines.extend(raft_lines(name, raft, &view.nodes));
     }
     lines.join("\n")
 }
 
 /// One line per node, followed by the nodes' problems.
-fn table(view: &Value, nodes: &[Value]) -> Vec<String> {
-    let rows = nodes.iter().map(|node| {
-        let mark = if node["id"] == view["node"] { " (asked)" } else { "" };
-        let up = node["uptime_secs"].as_u64().map(uptime);
+fn table(view: &ClusterView) -> Vec<String> {
+    let rows = view.nodes.iter().map(|node| {
+        let mark = if node.id == view.node { " (asked)" } else { "" };
+        let state = node.state.as_ref();
         [
-            format!("{}{mark}", node["id"]),
-            known(&node["role"]),
+            format!("{}{mark}", node.id),
+            optional(&state.map(|state| &state.role)),
             if is_member(view, node) { verdict(node) } else { "not a member" }.to_owned(),
-            known(&node["users"]["count"]),
-            known(&node["users"]["revision"]),
-            up.unwrap_or_else(|| "-".into()),
-            known(&node["version"]),
+            optional(&state.map(|state| state.users.count)),
+            optional(&state.map(|state| state.users.revision)),
+            optional(&state.map(|state| uptime(state.uptime_secs))),
+            optional(&state.map(|state| &state.version)),
         ]
     });
     let head = ["NODE", "ROLE", "STATE", "USERS", "CHANGE", "UP", "VERSION"].map(str::to_owned);
     let mut lines = align(std::iter::once(head).chain(rows));
-    for (line, node) in lines.split_off(1).into_iter().zip(nodes) {
+    for (line, node) in lines.split_off(1).into_iter().zip(&view.nodes) {
         lines.push(line);
         lines.extend(troubles(node).into_iter().map(|trouble| format!("  {trouble}")));
     }
@@ -47,15 +48,15 @@ fn table(view: &Value, nodes: &[Value]) -> Vec<String> {
 
 /// Whether a listed node is a member. A node stays in the configuration for a while after its removal, and is there
 /// before it is added.
-fn is_member(view: &Value, node: &Value) -> bool {
-    let users = &this_node(view)["rafts"]["users"];
-    let members: Vec<_> = ["voters", "learners"].iter().filter_map(|kind| users[kind].as_array()).flatten().collect();
-    members.is_empty() || members.contains(&&node["id"])
+fn is_member(view: &ClusterView, node: &ClusterNode) -> bool {
+    let Some(users) = this_state(view).and_then(|this| this.rafts.get("users")) else { return true };
+    let members: Vec<_> = users.voters.iter().chain(&users.learners).collect();
+    members.is_empty() || members.contains(&&node.id)
 }
 
-fn verdict(node: &Value) -> &'static str {
-    match (node["reachable"].as_bool(), node["ready"].as_bool()) {
-        (Some(false), _) => "NOT REACHABLE",
+fn verdict(node: &ClusterNode) -> &'static str {
+    match (node.reachable, node.state.as_ref().map(|state| state.ready)) {
+        (false, _) => "NOT REACHABLE",
         (_, Some(true)) => "ready",
         (_, Some(false)) => "NOT READY",
         (_, None) => "UNKNOWN",
@@ -63,20 +64,16 @@ fn verdict(node: &Value) -> &'static str {
 }
 
 /// The problems of a node that may need an operator's attention.
-fn troubles(node: &Value) -> Vec<String> {
-    let mut found: Vec<String> = node["error"].as_str().map(str::to_owned).into_iter().collect();
-    let conditions = node["conditions"].as_object().into_iter().flatten();
-    found.extend(
-        conditions.filter(|(_, state)| **state != "met").map(|(name, state)| format!("{name}: {}", plain(state))),
-    );
-    if let Some(reason) = node["users"]["read_only"].as_str() {
+fn troubles(node: &ClusterNode) -> Vec<String> {
+    let mut found: Vec<_> = node.error.iter().cloned().collect();
+    let Some(state) = &node.state else { return found };
+    let unmet = state.conditions.iter().filter(|(_, condition)| *condition != "met");
+    found.extend(unmet.map(|(name, condition)| format!("{name}: {condition}")));
+    if let Some(reason) = &state.users.read_only {
         found.push(format!("refuses user changes: {reason}"));
     }
-    let plugins = node["plugins"].as_array().into_iter().flatten();
-    let stopped: Vec<String> = plugins
-        .filter(|plugin| plugin["active"] == false && plugin["version"].is_string())
-        .map(|plugin| plain(&plugin["name"]))
-        .collect();
+    let stopped = state.plugins.iter().flatten().filter(|plugin| !plugin.active && plugin.version.is_some());
+    let stopped: Vec<_> = stopped.map(|plugin| plugin.name.as_str()).collect();
     if !stopped.is_empty() {
         found.push(format!("stopped: {}", stopped.join(", ")));
     }
@@ -85,59 +82,54 @@ fn troubles(node: &Value) -> Vec<String> {
 
 /// Describes one Raft group. The leader and the voters come from the node that was asked, and each node reports its own
 /// progress.
-fn raft_lines(name: &str, raft: &Value, nodes: &[Value]) -> Vec<String> {
-    let leader = match &raft["leader"] {
-        Value::Null => "no leader".to_owned(),
-        id if nodes.iter().any(|node| node["id"] == *id && node["reachable"] == false) => {
+fn raft_lines(name: &str, raft: &RaftState, nodes: &[ClusterNode]) -> Vec<String> {
+    let leader = match raft.leader {
+        None => "no leader".to_owned(),
+        Some(id) if nodes.iter().any(|node| node.id == id && !node.reachable) => {
             format!("last leader {id} is unreachable")
         }
-        node => format!("node {node} leads"),
+        Some(id) => format!("node {id} leads"),
     };
     let mut lines = vec![format!(
         "{name}: {leader}{}, voters {}, learners {}",
-        said(", term ", &raft["term"]),
-        list(&raft["voters"]),
-        list(&raft["learners"])
+        said(", term ", raft.term),
+        list(&raft.voters),
+        list(&raft.learners)
     )];
-    lines.extend(raft["problem"].as_str().map(|problem| format!("  {problem}")));
+    lines.extend(raft.problem.as_ref().map(|problem| format!("  {problem}")));
     lines.extend(version_line(raft));
-    let newest = nodes.iter().filter_map(|node| node["rafts"][name]["applied_index"].as_u64()).max().unwrap_or(0);
-    for node in nodes {
-        let own = &node["rafts"][name];
-        if own.is_null() {
-            continue;
-        }
-        let mut text = format!("  node {}: {}", node["id"], plain(&own["role"]));
-        text += &said(", log ", &own["last_log_index"]);
-        text += &said(", applied ", &own["applied_index"]);
-        if let Some(bytes) = own["bytes"].as_u64() {
-            let lag = newest.saturating_sub(own["applied_index"].as_u64().unwrap_or(0));
+    let reports = nodes.iter().filter_map(|node| Some((node.id, node.state.as_ref()?.rafts.get(name)?)));
+    let newest = reports.clone().filter_map(|(_, own)| own.applied_index).max().unwrap_or(0);
+    for (id, own) in reports {
+        let mut text = format!("  node {id}: {}", own.role);
+        text += &said(", log ", own.last_log_index);
+        text += &said(", applied ", own.applied_index);
+        if let Some(bytes) = own.bytes {
+            let lag = newest.saturating_sub(own.applied_index.unwrap_or(0));
             text += &format!(", lag {lag}, size {:.1} MiB", bytes as f64 / f64::from(1 << 20));
         }
-        if own["leader"] != raft["leader"] {
-            text += &format!(", follows {}", own["leader"].as_u64().map_or("nobody".into(), |id| format!("node {id}")));
-            text += &said(" in term ", &own["term"]);
+        if own.leader != raft.leader {
+            text += &format!(", follows {}", own.leader.map_or("nobody".into(), |id| format!("node {id}")));
+            text += &said(" in term ", own.term);
         }
         lines.push(text);
     }
-    for peer in raft["peers"].as_array().into_iter().flatten() {
+    for peer in &raft.peers {
         // A new leader does not know the position of a node that has not responded yet.
-        let lag = peer["lag"].as_u64().filter(|lag| *lag > 0 && peer["matched_index"].is_u64());
+        let lag = peer.lag.filter(|lag| *lag > 0 && peer.matched_index.is_some());
         let lag = lag.map(|lag| format!("{lag} {} behind", if lag == 1 { "entry" } else { "entries" }));
-        let silent = (peer["reachable"] == false).then(|| "did not respond to the last call".to_owned());
+        let silent = (peer.reachable == Some(false)).then(|| "did not respond to the last call".to_owned());
         let parts: Vec<String> = lag.into_iter().chain(silent).collect();
         if !parts.is_empty() {
-            lines.push(format!("  node {}: {}", peer["id"], parts.join(", ")));
+            lines.push(format!("  node {}: {}", peer.id, parts.join(", ")));
         }
     }
     lines
 }
 
-fn version_line(raft: &Value) -> Option<String> {
-    let mut line = format!("  cluster version {}", raft["cluster_version"].as_u64()?);
-    let waiting: Vec<u64> =
-        raft["upgrade_waits_for"].as_array().into_iter().flatten().filter_map(Value::as_u64).collect();
-    if !waiting.is_empty() {
+fn version_line(raft: &RaftState) -> Option<String> {
+    let mut line = format!("  cluster version {}", raft.cluster_version?);
+    if let Some(waiting) = raft.upgrade_waits_for.as_ref().filter(|waiting| !waiting.is_empty()) {
         line += &format!(", waiting for nodes {waiting:?} to accept the next one");
     }
     Some(line)
@@ -152,34 +144,25 @@ fn uptime(secs: u64) -> String {
     }
 }
 
-/// A cell of the table.
-fn known(value: &Value) -> String {
-    if value.is_null() { "-".into() } else { plain(value) }
-}
-
 /// A part of a line, left out if the value is not known.
-fn said(before: &str, value: &Value) -> String {
-    if value.is_null() { String::new() } else { format!("{before}{}", plain(value)) }
+fn said(before: &str, value: Option<impl Display>) -> String {
+    value.map(|value| format!("{before}{value}")).unwrap_or_default()
 }
 
-fn plain(value: &Value) -> String {
-    match value {
-        Value::Null => "none".into(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
-}
-
-fn list(ids: &Value) -> String {
-    let ids: Vec<String> = ids.as_array().into_iter().flatten().map(ToString::to_string).collect();
+fn list(ids: &[u64]) -> String {
+    let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
     if ids.is_empty() { "none".into() } else { ids.join(", ") }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn text_of(view: Value) -> String {
+        shown(&serde_json::from_value(view).unwrap())
+    }
 
     fn node(id: u64, role: &str, ready: bool, index: u64) -> Value {
         json!({
@@ -187,7 +170,7 @@ mod tests {
             "version": "2.0.0", "uptime_secs": 300, "ready": ready,
             "conditions": {"listeners": "met", "users": if ready { "met" } else { "catching up" }},
             "plugins": [{"name": "on", "version": "1", "active": true}, {"name": "never started", "version": null, "active": false}],
-            "users": {"count": 3, "revision": index, "read_only": null},
+            "users": {"count": 3, "revision": index, "bytes": 0, "read_only": null},
             "rafts": {"users": {
                 "role": role, "leader": 1, "term": 2, "last_log_index": index, "applied_index": index, "problem": null,
                 "voters": [1, 2, 3], "learners": [], "peers": [],
@@ -197,9 +180,15 @@ mod tests {
 
     #[test]
     fn the_session_log_shows_its_lag_and_size() {
-        let raft = |applied: u64| json!({"role": "follower", "applied_index": applied, "bytes": 3 << 19});
-        let nodes = [(1, 12), (2, 9)].map(|(id, applied)| json!({"id": id, "rafts": {"sessions": raft(applied)}}));
-        assert_eq!(raft_lines("sessions", &raft(12), &nodes)[2], "  node 2: follower, applied 9, lag 3, size 1.5 MiB");
+        let nodes = [(1, 12), (2, 9)].map(|(id, applied)| {
+            let mut node = node(id, "follower", true, 1);
+            node["rafts"] = json!({"sessions": {
+                "role": "follower", "applied_index": applied, "bytes": 3 << 19, "voters": [], "learners": [], "peers": [],
+            }});
+            node
+        });
+        let text = text_of(json!({"node": 1, "nodes": nodes}));
+        assert_eq!(text.lines().last(), Some("  node 2: follower, applied 9, lag 3, size 1.5 MiB"));
     }
 
     #[test]
@@ -207,7 +196,7 @@ mod tests {
         let mut asked = node(2, "follower", true, 9);
         asked["rafts"]["users"]["peers"] = json!([{"id": 1, "lag": 9, "matched_index": null}]);
         let dead = |id: u64| json!({"id": id, "reachable": false});
-        let text = shown(&json!({"node": 2, "nodes": [dead(1), asked, dead(4)]}));
+        let text = text_of(json!({"node": 2, "nodes": [dead(1), asked, dead(4)]}));
         let row = |id: char| text.lines().find(|line| line.starts_with(id)).unwrap_or_default();
         assert!(row('1').contains("NOT REACHABLE") && row('4').contains("not a member"), "{text}");
         assert!(text.contains("users: last leader 1 is unreachable") && !text.contains("behind"), "{text}");
@@ -225,7 +214,7 @@ mod tests {
         behind["plugins"][0]["active"] = json!(false);
         let dead = json!({"id": 3, "url": "http://n3:8090", "reachable": false, "error": "not reachable: refused"});
         let view = json!({"node": 1, "nodes": [asked, behind, dead]});
-        let text = shown(&view);
+        let text = text_of(view);
         let wanted = "\
 NODE       ROLE      STATE          USERS  CHANGE  UP  VERSION
 1 (asked)  leader    ready          3      12      5m  2.0.0

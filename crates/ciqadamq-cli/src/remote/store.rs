@@ -2,14 +2,15 @@
 
 use std::num::NonZeroUsize;
 
+use ciqadamq_api::{DelayedList, DelayedMessage, Store, StoredQueue};
 use ciqadamq_config::thresholds;
 use clap::{Args, Subcommand};
-use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::api::{Api, encode};
-use super::sessions::{cell, items, messages, read_pages, time};
+use super::api::{Api, encode, read};
+use super::pages::Listing;
 use super::table::align;
+use super::text::{cell, messages, optional, time};
 use super::{Done, Failure};
 
 #[derive(Debug, Args)]
@@ -46,99 +47,98 @@ pub enum DelayedCommand {
 pub async fn show(api: &Api, args: &StoreArgs, as_json: bool) -> Result<Done, Failure> {
     let mut path = format!("/api/v1/store?limit={}", args.limit);
     path.extend(args.userid.iter().map(|userid| format!("&userid={}", encode(userid))));
-    let body = api.call(Method::GET, &path, None).await?;
-    Ok(if as_json { format!("{body:#}") } else { store_text(&body) }.into())
+    let body = api.get(&path).await?;
+    Ok(if as_json { format!("{body:#}") } else { store_text(&read(&body)?) }.into())
 }
 
 pub async fn delayed(api: &Api, command: &DelayedCommand, as_json: bool) -> Result<Done, Failure> {
     let (text, body) = match command {
         DelayedCommand::List { user, after, limit } => {
             let filters = [("username", user)];
-            let body = read_pages(api, "/api/v1/delayed", &filters, "delayed", after.clone(), *limit).await?;
-            (delayed_text(&body), body)
+            let listing = Listing::read(api, "/api/v1/delayed", &filters, after.clone(), *limit).await?;
+            (delayed_text(&listing), listing.into_json())
         }
         DelayedCommand::Cancel { id } if ciqadamq_core::DelayedId::parse(id).is_none() => {
             return Err(Failure::Usage(format!("`{id}` is not an id; find it with `ciqadamq delayed list`")));
         }
         DelayedCommand::Cancel { id } => {
-            api.call(Method::DELETE, &format!("/api/v1/delayed/{}", encode(id)), None).await?;
+            api.delete(&format!("/api/v1/delayed/{}", encode(id))).await?;
             (format!("cancelled {id}"), json!({ "cancelled": id }))
         }
     };
     Ok(if as_json { format!("{body:#}") } else { text }.into())
 }
 
-fn store_text(body: &Value) -> String {
-    let number = |key: &str| body[key].as_u64().unwrap_or(0);
-    let part = |key: &str| match number(&format!("{key}_max")) {
-        0 => format!("{} (no limit)", number(key)),
-        max => format!("{} of {max} ({} %)", number(key), u128::from(number(key)) * 100 / u128::from(max)),
+fn store_text(store: &Store) -> String {
+    let part = |used: u64, max: u64| match max {
+        0 => format!("{used} (no limit)"),
+        max => format!("{used} of {max} ({} %)", u128::from(used) * 100 / u128::from(max)),
     };
     let facts = [
-        ("messages", part("messages")),
-        ("bytes", part("bytes")),
-        ("when full", cell(&body["overflow"])),
-        ("dropped to make room", messages(number("evicted"))),
-        ("delayed", messages(number("delayed"))),
+        ("messages", part(store.messages, store.messages_max)),
+        ("bytes", part(store.bytes, store.bytes_max)),
+        ("when full", cell(&store.overflow)),
+        ("dropped to make room", messages(store.evicted)),
+        ("delayed", messages(store.delayed)),
     ];
     let mut lines = align(facts.map(|(name, value)| [name.to_owned(), value]).into_iter());
-    for list in ["largest", "oldest"].into_iter().filter(|list| !items(&body[*list]).is_empty()) {
-        lines.push(format!("\n{list} queues:"));
-        lines.extend(queue_table(items(&body[list])));
+    for (list, queues) in [("largest", &store.largest), ("oldest", &store.oldest)] {
+        if !queues.is_empty() {
+            lines.push(format!("\n{list} queues:"));
+            lines.extend(queue_table(queues));
+        }
     }
-    if !items(&body["accounts"]).is_empty() {
+    if !store.accounts.is_empty() {
         lines.push("\naccounts:".into());
-        lines.extend(account_table(body));
+        lines.extend(account_table(store));
     }
-    let store = ["messages_max", "bytes_max"].map(number);
-    let quota = ["input_messages_max", "input_bytes_max"].map(number);
-    lines.extend(thresholds::describe(store, quota).map(|text| format!("\n{text}")));
+    let limits = [store.messages_max, store.bytes_max];
+    let quota = [store.input_messages_max, store.input_bytes_max];
+    lines.extend(thresholds::describe(limits, quota).map(|text| format!("\n{text}")));
     lines.join("\n")
 }
 
-fn account_table(body: &Value) -> Vec<String> {
+fn account_table(store: &Store) -> Vec<String> {
     let head = ["MEMORY", "FOR BACKEND", "BYTES", "QUEUED", "BYTES", "USERID"].map(String::from);
-    let rows = items(&body["accounts"]).iter().map(|account| {
-        let part = |key: &str, limit: &str| match body[limit].as_u64().unwrap_or(0) {
-            0 => cell(&account[key]),
-            max => format!("{} of {max}", cell(&account[key])),
-        };
+    let part = |used: u64, max: u64| if max == 0 { cell(used) } else { format!("{used} of {max}") };
+    let rows = store.accounts.iter().map(|account| {
         [
-            part("memory_bytes", "account_bytes_max"),
-            part("input_messages", "input_messages_max"),
-            part("input_bytes", "input_bytes_max"),
-            cell(&account["queued_messages"]),
-            cell(&account["queued_bytes"]),
-            cell(&account["userid"]),
+            part(account.memory_bytes, store.account_bytes_max),
+            part(account.input_messages, store.input_messages_max),
+            part(account.input_bytes, store.input_bytes_max),
+            cell(account.queued_messages),
+            cell(account.queued_bytes),
+            cell(&account.userid),
         ]
     });
     align([head].into_iter().chain(rows))
 }
 
-fn queue_table(queues: &[Value]) -> Vec<String> {
+fn queue_table(queues: &[StoredQueue]) -> Vec<String> {
     let head = ["KIND", "MESSAGES", "BYTES", "OLDEST", "STATE", "USER", "NAME"].map(String::from);
     let rows = queues.iter().map(|queue| {
-        let [mut kind, count, bytes, user, name] =
-            ["kind", "messages", "bytes", "username", "name"].map(|key| cell(&queue[key]));
-        if queue["backend"] == true {
-            kind.push_str(" (backend)");
-        }
-        let state = if queue["online"] == true { "online" } else { "offline" };
-        [kind, count, bytes, time(&queue["oldest_at"]), state.into(), user, name]
+        [
+            cell(&queue.kind) + if queue.backend { " (backend)" } else { "" },
+            cell(queue.messages),
+            cell(queue.bytes),
+            time(queue.oldest_at),
+            if queue.online { "online" } else { "offline" }.into(),
+            optional(&queue.username),
+            cell(&queue.name),
+        ]
     });
     align([head].into_iter().chain(rows))
 }
 
-fn delayed_text(body: &Value) -> String {
-    if items(&body["delayed"]).is_empty() {
+fn delayed_text(listing: &Listing<DelayedList>) -> String {
+    if listing.items.is_empty() {
         return "no delayed messages".into();
     }
     let head = ["ID", "DUE", "BYTES", "OWNER", "TOPIC"].map(String::from);
-    let rows = items(&body["delayed"]).iter().map(|message| {
-        let [id, bytes, owner, topic] = ["id", "bytes", "owner", "topic"].map(|key| cell(&message[key]));
-        [id, time(&message["due_at"]), bytes, owner, topic]
+    let rows = listing.items.iter().map(|DelayedMessage { id, topic, due_at, bytes, owner }| {
+        [cell(id), time(*due_at), cell(bytes), optional(owner), cell(topic)]
     });
     let mut lines = align([head].into_iter().chain(rows));
-    lines.extend(body.get("next").map(|next| format!("more messages follow; use --after {}", cell(next))));
+    lines.extend(listing.next.as_ref().map(|next| format!("more messages follow; use --after {}", cell(next))));
     lines.join("\n")
 }

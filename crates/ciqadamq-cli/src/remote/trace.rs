@@ -3,11 +3,12 @@
 use std::io::{ErrorKind, Write as _, stdout};
 use std::time::Duration;
 
+use ciqadamq_api::TraceLine;
 use clap::{ArgGroup, Args, value_parser};
 use serde_json::Value;
 
-use super::api::{Api, query};
-use super::sessions::{cell, time};
+use super::api::{Api, query, read_or};
+use super::text::{cell, optional, time};
 use super::{Done, Failure};
 
 #[derive(Debug, Args)]
@@ -32,10 +33,12 @@ pub async fn run(api: &Api, args: &TraceArgs, as_json: bool) -> Result<Done, Fai
     while let Ok(Some(chunk)) = response.chunk().await {
         buffer.extend_from_slice(&chunk);
         let complete = buffer.iter().rposition(|byte| *byte == b'\n').unwrap_or(0);
-        for event in serde_json::Deserializer::from_slice(buffer.drain(..complete).as_slice()).into_iter::<Value>() {
-            let event = event.map_err(|_| Failure::Refused("the response is not a trace; check --api".into()))?;
-            let line = if as_json { event.to_string() } else { text(&event) };
-            if event["kind"] == "ended" {
+        for json in serde_json::Deserializer::from_slice(buffer.drain(..complete).as_slice()).into_iter::<Value>() {
+            // Text that is not JSON is no line of a trace either.
+            let json = json.unwrap_or_default();
+            let event = read_or(&json, "is not a trace")?;
+            let line = if as_json { json.to_string() } else { text(&event) };
+            if event.kind == "ended" {
                 return Ok(line.into());
             }
             match writeln!(stdout(), "{line}") {
@@ -48,7 +51,6 @@ pub async fn run(api: &Api, args: &TraceArgs, as_json: bool) -> Result<Done, Fai
     Err(Failure::Unreachable("the connection to the node was lost during the trace".into()))
 }
 
-fn text(event: &Value) -> String {
-    let [node, clientid, kind, detail] = ["node", "clientid", "kind", "detail"].map(|key| cell(&event[key]));
-    format!("{}  node {node}  {kind:7}  {clientid}  {detail}", time(&event["at"]))
+fn text(TraceLine { at, node, clientid, kind, detail }: &TraceLine) -> String {
+    format!("{}  node {node}  {:7}  {}  {}", time(*at), cell(kind), optional(clientid), cell(detail))
 }

@@ -4,14 +4,16 @@ mod origin;
 
 use std::path::Path;
 
+use ciqadamq_api::UserList;
 use ciqadamq_backup::protocol::{Call, Mode, Outcome, ROWS_MAX};
 use ciqadamq_backup::user_file::{self, Options, Row, UserFile};
 use clap::ValueEnum as _;
-use reqwest::Method;
 use serde_json::json;
 
+use super::api::read_or;
 use super::input::{is_standard_stream, read_text};
 use super::output::{Output, bad_file};
+use super::pages::sent_items;
 use super::progress::ProgressBar;
 use super::{Api, Done, Failure};
 use crate::args::{UserFormat, UsersExportArgs, UsersImportArgs};
@@ -87,10 +89,10 @@ pub(super) async fn export(api: &Api, args: &UsersExportArgs, as_json: bool) -> 
     }
     let output = file.map(Output::create).transpose()?;
     let path = if args.with_hashes { "/internal/users-full" } else { "/api/v1/users" };
-    let response = api.call(Method::GET, path, None).await?;
-    let users = response["users"]
-        .as_array()
-        .ok_or_else(|| Failure::Refused("the response is not a list of users; check --api".into()))?;
+    let response = api.get(path).await?;
+    // A list with hashes has every field of this type too.
+    read_or::<UserList>(&response, "is not a list of users")?;
+    let users = sent_items::<UserList>(&response);
     let by_extension = || UserFormat::from_str(file?.extension()?.to_str()?, true).ok();
     let bytes =
         match args.format.or_else(by_extension).unwrap_or(if as_json { UserFormat::Json } else { UserFormat::Csv }) {

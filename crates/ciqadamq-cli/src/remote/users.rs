@@ -1,40 +1,44 @@
 //! `ciqadamq users`.
 
-use ciqadamq_core::Username;
-use reqwest::Method;
-use serde_json::{Map, Value, json};
+use ciqadamq_api::{ChangeUser, CreateUser, UserList, UserView};
+use ciqadamq_core::{Secret, Username};
+use serde_json::Value;
 
 use super::api::{Api, encode};
+use super::pages::Listing;
 use super::table::align;
 use super::{Done, Failure, password, user_files};
 use crate::args::{SetArgs, UsersCommand};
 
-/// The number of users per response.
-const PAGE: usize = 1000;
-
 pub(super) async fn run(api: &Api, command: &UsersCommand, as_json: bool) -> Result<Done, Failure> {
     match command {
         UsersCommand::Add { username, userid, superuser, admin, password } => {
-            let password = password::read(password)?;
-            let body = json!({
-                "username": username, "userid": userid, "password": password, "superuser": superuser, "admin": admin,
-            });
-            let answer = api.call(Method::POST, "/api/v1/users", Some(&body)).await?;
+            let user = CreateUser {
+                username: username.clone(),
+                userid: userid.clone(),
+                password: Secret::new(password::read(password)?),
+                superuser: *superuser,
+                admin: *admin,
+            };
+            let answer = api.post("/api/v1/users", &user).await?;
             Ok(shown(as_json, &answer, || format!("created {username} (userid {userid})")))
         }
-        UsersCommand::List { userid } => list(api, userid.as_deref(), as_json).await,
+        UsersCommand::List { userid } => {
+            let listing = Listing::<UserList>::read(api, "/api/v1/users", &[("userid", userid)], None, None).await?;
+            Ok(if as_json { listing.into_json().to_string() } else { table(&listing.items) }.into())
+        }
         UsersCommand::Import(args) => user_files::import(api, args, as_json).await,
         UsersCommand::Export(args) => user_files::export(api, args, as_json).await,
         UsersCommand::Show { username } => {
-            let user = api.call(Method::GET, &path(username)?, None).await?;
+            let user = api.get(&path(username)?).await?;
             Ok(shown(as_json, &user, || fields(&user)))
         }
         UsersCommand::Set(args) => {
-            let answer = api.call(Method::PATCH, &path(&args.username)?, Some(&patch(args)?)).await?;
+            let answer = api.patch(&path(&args.username)?, &change(args)?).await?;
             Ok(shown(as_json, &answer, || format!("changed {}", args.username)))
         }
         UsersCommand::Delete { username } => {
-            let answer = api.call(Method::DELETE, &path(username)?, None).await?;
+            let answer = api.delete(&path(username)?).await?;
             Ok(shown(as_json, &answer, || format!("deleted {username}")))
         }
     }
@@ -47,60 +51,30 @@ fn path(username: &str) -> Result<String, Failure> {
     Ok(format!("/api/v1/users/{}", encode(name.as_str())))
 }
 
-fn patch(args: &SetArgs) -> Result<Value, Failure> {
-    let mut patch = Map::new();
-    if args.password || args.source.is_given() {
-        patch.insert("password".into(), password::read(&args.source)?.into());
+fn change(args: &SetArgs) -> Result<ChangeUser, Failure> {
+    let has_password = args.password || args.source.is_given();
+    if args.keep_sessions && !has_password {
+        return Err(Failure::Usage("--keep-sessions needs a new password; add --password".into()));
     }
-    if args.keep_sessions {
-        if patch.is_empty() {
-            return Err(Failure::Usage("--keep-sessions needs a new password; add --password".into()));
-        }
-        patch.insert("keep_sessions".into(), true.into());
-    }
-    if let Some(userid) = &args.userid {
-        patch.insert("userid".into(), userid.as_str().into());
-    }
-    for (field, value) in [("superuser", args.superuser), ("admin", args.admin), ("disabled", args.disabled)] {
-        if let Some(value) = value {
-            patch.insert(field.into(), value.into());
-        }
-    }
-    if patch.is_empty() {
+    let has_flag = [args.superuser, args.admin, args.disabled].iter().any(Option::is_some);
+    if !has_password && !has_flag && args.userid.is_none() {
         return Err(Failure::Usage("nothing to change; see `ciqadamq users set --help`".into()));
     }
-    Ok(patch.into())
-}
-
-/// Reads the users page by page, so that no response has to hold all of them.
-async fn list(api: &Api, userid: Option<&str>, as_json: bool) -> Result<Done, Failure> {
-    let mut users: Vec<Value> = Vec::new();
-    let mut after: Option<String> = None;
-    loop {
-        let mut query = format!("/api/v1/users?limit={PAGE}");
-        for (name, value) in [("userid", userid), ("after", after.as_deref())] {
-            if let Some(value) = value {
-                query.push_str(&format!("&{name}={}", encode(value)));
-            }
-        }
-        let mut page = api.call(Method::GET, &query, None).await?;
-        let Some(found) = page["users"].as_array_mut() else {
-            return Err(Failure::Refused("the response is not a list of users; check --api".into()));
-        };
-        users.append(found);
-        match page["next"].as_str() {
-            // Stop if the cursor does not advance, which would otherwise loop forever.
-            Some(next) if after.as_deref() != Some(next) => after = Some(next.to_owned()),
-            _ => break,
-        }
-    }
-    Ok(shown(as_json, &json!({ "users": users }), || table(&users)))
+    Ok(ChangeUser {
+        password: has_password.then(|| password::read(&args.source)).transpose()?.map(Secret::new),
+        userid: args.userid.clone(),
+        superuser: args.superuser,
+        admin: args.admin,
+        disabled: args.disabled,
+        keep_sessions: args.keep_sessions,
+    })
 }
 
 fn shown(as_json: bool, answer: &Value, human: impl FnOnce() -> String) -> Done {
     if as_json { answer.to_string().into() } else { human().into() }
 }
 
+/// Lists every field, also those that this version does not know.
 fn fields(user: &Value) -> String {
     let Some(fields) = user.as_object() else { return user.to_string() };
     let rows = fields.iter().flat_map(|(name, value)| match value.as_object() {
@@ -110,14 +84,12 @@ fn fields(user: &Value) -> String {
     align(rows).join("\n")
 }
 
-fn table(users: &[Value]) -> String {
-    let rows: Vec<[String; 3]> = users
-        .iter()
-        .map(|user| {
-            let flags = ["superuser", "admin", "disabled"].into_iter().filter(|flag| user[flag] == true);
-            [plain(&user["username"]), plain(&user["userid"]), flags.collect::<Vec<_>>().join(", ")]
-        })
-        .collect();
+fn table(users: &[UserView]) -> String {
+    let rows = users.iter().map(|user| {
+        let flags = [("superuser", user.superuser), ("admin", user.admin), ("disabled", user.disabled)];
+        let flags: Vec<_> = flags.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect();
+        [user.username.clone(), user.userid.clone(), flags.join(", ")]
+    });
     let head = ["USERNAME", "USERID", "FLAGS"].map(str::to_owned);
     align(std::iter::once(head).chain(rows)).join("\n")
 }
@@ -142,10 +114,14 @@ mod tests {
 
     #[test]
     fn users_are_shown_as_a_table_with_their_flags() {
-        let users = [
-            json!({ "username": "a-long-name", "userid": "u", "superuser": true, "admin": true, "disabled": false }),
-            json!({ "username": "b", "userid": "u2", "superuser": false, "admin": false }),
-        ];
+        let user = |username: &str, userid: &str, is_set: bool| UserView {
+            username: username.into(),
+            userid: userid.into(),
+            superuser: is_set,
+            admin: is_set,
+            disabled: false,
+        };
+        let users = [user("a-long-name", "u", true), user("b", "u2", false)];
         let wanted = "USERNAME     USERID  FLAGS\na-long-name  u       superuser, admin\nb            u2";
         assert_eq!(table(&users), wanted);
     }

@@ -135,9 +135,11 @@ impl Plan {
         let set_password =
             "Set one with `ciqadamq users set USER --password`. A client certificate alone is not a login.";
         match password {
-            Password::Unusable(reason) => add(Kind::Narrowed, &format!("{reason}, so it cannot log in"), set_password),
-            Password::Keep => add(Kind::Notice, "has a withheld hash, so a new user gets no password", set_password),
-            Password::Plain(_) | Password::Hash(_) => {}
+            Password::Unusable { unusable: reason } => {
+                add(Kind::Narrowed, &format!("{reason}, so it cannot log in"), set_password)
+            }
+            Password::Keep(_) => add(Kind::Notice, "has a withheld hash, so a new user gets no password", set_password),
+            Password::Plain { .. } | Password::Hash { .. } => {}
         }
         for vhost in &rows.other_vhosts {
             add(

@@ -1,6 +1,7 @@
 //! The node's side of an import.
 
 use async_trait::async_trait;
+use ciqadamq_api::import::{BindingsStep, ExchangeStep, PolicyStep, QueueStep, StatusStep, UsersStep};
 use ciqadamq_core::{InternalService, Pattern, Profile, QueueError, ServiceError, mqtt_exchange};
 use futures::future::try_join_all;
 
@@ -22,14 +23,14 @@ impl InternalService for App {
         let step = serde_json::from_slice(&body).map_err(invalid)?;
         self.deps.directory.up_to_date().await.map_err(unavailable)?;
         let response = match step {
-            Step::Status { mqtt_exchange: Some(name), .. } if name != mqtt_exchange() => {
+            Step::Status(StatusStep { mqtt_exchange: Some(name), .. }) if name != mqtt_exchange() => {
                 let own = mqtt_exchange();
                 let reason =
                     format!("the node has rabbitmq.mqtt_exchange = {own:?}; give that name to --mqtt-exchange");
                 return Err(ServiceError::BadRequest(reason));
             }
-            Step::Status { after, .. } => serde_json::to_vec(&self.status(after).await?),
-            Step::Apply { dry_run, vhost, userid_pattern, users } => {
+            Step::Status(StatusStep { after, .. }) => serde_json::to_vec(&self.status(after).await?),
+            Step::Apply(UsersStep { dry_run, vhost, userid_pattern, users }) => {
                 self.check_batch(&vhost, &users).await?;
                 let pattern = userid_pattern.as_deref().map(Pattern::with_one_group).transpose();
                 let pattern = pattern.map_err(ServiceError::BadRequest)?;
@@ -37,17 +38,17 @@ impl InternalService for App {
                     Order { by: "import", peer: None, vhost: &vhost, userid_pattern: pattern.as_ref(), dry_run };
                 serde_json::to_vec(&try_join_all(users.iter().map(|entry| self.import(order, entry))).await?)
             }
-            Step::Queue { dry_run, vhost, queue } => {
+            Step::Queue(QueueStep { dry_run, vhost, queue }) => {
                 self.check_batch(&vhost, &[]).await?;
                 let order = Order { by: "import", peer: None, vhost: &vhost, userid_pattern: None, dry_run };
                 serde_json::to_vec(&self.import_queue(order, &queue).await?)
             }
-            Step::Exchange { dry_run, vhost, exchange } => {
+            Step::Exchange(ExchangeStep { dry_run, vhost, exchange }) => {
                 self.check_batch(&vhost, &[]).await?;
                 let order = Order { by: "import", peer: None, vhost: &vhost, userid_pattern: None, dry_run };
                 serde_json::to_vec(&outcome(self.merge_exchange(order, &exchange).await)?)
             }
-            Step::Policy { dry_run, vhost, policy } => {
+            Step::Policy(PolicyStep { dry_run, vhost, policy }) => {
                 self.check_batch(&vhost, &[]).await?;
                 let order = Order { by: "import", peer: None, vhost: &vhost, userid_pattern: None, dry_run };
                 serde_json::to_vec(&match self.merge_policy(order, &policy).await {
@@ -56,7 +57,7 @@ impl InternalService for App {
                     Err(error) => PolicyOutcome::Refused(error.to_string()),
                 })
             }
-            Step::Bindings { dry_run, vhost, bindings } => {
+            Step::Bindings(BindingsStep { dry_run, vhost, bindings }) => {
                 self.check_batch(&vhost, &[]).await?;
                 check_binding_count(bindings.len())?;
                 let order = Order { by: "import", peer: None, vhost: &vhost, userid_pattern: None, dry_run };

@@ -8,7 +8,7 @@ use super::Call;
 use super::reply::{Reply, Response};
 use crate::accounts::{CONCURRENT_CHANGES, Effect};
 use crate::fields::Fields;
-use crate::password::{Password, SHA256, WITHHELD, WITHHELD_HASH};
+use crate::password::{SHA256, WITHHELD, WITHHELD_HASH, read_password};
 
 /// As in RabbitMQ, `password_hash` is empty for a user without a password.
 pub(super) fn describe(user: &User) -> Value {
@@ -34,7 +34,7 @@ impl Call {
     pub(super) async fn put_user(&self, name: &str) -> Response {
         let body = self.json()?;
         let user = Fields::new(&body);
-        let (tags, limits, password) = (required_tags(user)?, user.limits()?, Password::read(user, SHA256)?);
+        let (tags, limits, password) = (required_tags(user)?, user.limits()?, read_password(user, SHA256)?);
         let is_new = self.app.deps.directory.get(name)?.is_none();
         let resources = if is_new { self.inline_permissions(&body["permissions"])? } else { None };
         let edit = |profile: &mut Profile| {

@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) use ciqadamq_api::import::PolicyEntry;
 use ciqadamq_core::{
     ALTERNATE_EXCHANGE, Pattern, PolicyDefinition, PolicyName, PolicyScope, PolicyValue, QUEUE_NAME_BYTES_MAX,
     QueueArgument, QueuePolicy, excerpt, mqtt_exchange,
 };
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::adaptation::{adapt, adapt_to_version_3};
@@ -35,15 +35,6 @@ const SESSION_KEYS: [(&str, &str, u64); 3] = [
     ("expires", "session_expiry_secs", 1000),
     ("max-length", "max_mqueue_len", 1),
 ];
-
-/// What a definitions document says about one policy.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct PolicyEntry {
-    pub(crate) name: String,
-    pub(crate) is_operator: bool,
-    /// The policy, in the form of a PUT request's body.
-    pub(crate) body: Value,
-}
 
 /// A checked policy.
 pub(crate) struct Reading {

@@ -2,8 +2,8 @@
 
 use std::error::Error;
 
+use ciqadamq_api::ErrorBody;
 use reqwest::{StatusCode, Url};
-use serde_json::Value;
 
 use crate::remote::Failure;
 
@@ -64,12 +64,11 @@ pub(super) fn refusal(status: StatusCode, text: &str) -> Failure {
     if status == StatusCode::UNAUTHORIZED {
         return Failure::Refused("the node rejected the token; use --token-file to specify a valid one".into());
     }
-    let body: Value = serde_json::from_str(text).unwrap_or_default();
-    let Some(error) = body["error"].as_str() else {
+    let Ok(ErrorBody { error, .. }) = serde_json::from_str(text) else {
         return Failure::Refused(format!("the node responded with {status}; check --api"));
     };
     Failure::Refused(match REMEDIES.iter().find(|(problem, _)| error.starts_with(problem)) {
         Some((problem, remedy)) => format!("{problem}; {remedy}"),
-        None => error.to_owned(),
+        None => error,
     })
 }

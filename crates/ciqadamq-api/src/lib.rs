@@ -1,0 +1,43 @@
+//! The bodies of the REST API's requests and responses, with their conversions from the types of `ciqadamq-core`.
+//!
+//! The command line must read the responses of older and newer nodes, which gives these rules:
+//!
+//! - A new field of a released response is an `Option`, or has `#[serde(default)]`.
+//! - A response refuses no unknown field. It holds one of several words as a `String`, because an enum would refuse a
+//!   new word.
+//! - A request omits a new field unless it is needed, because an older node refuses unknown fields.
+//!
+//! A doc comment on a type or field is its description in the OpenAPI document. salvo takes every `Option` and every
+//! field with a default for optional, so `#[salvo(schema(required))]` marks those that the node always sends.
+//!
+//! The node parses a request with its strict parser, so only the types of [`import`] can deserialise one.
+#![allow(missing_docs, reason = "a field whose name explains it has no description in the OpenAPI document")]
+
+mod acl;
+mod amqp;
+mod cluster;
+mod groups;
+pub mod import;
+mod messages;
+mod node;
+mod presence;
+mod problems;
+mod queues;
+mod sessions;
+mod stats;
+mod store;
+mod users;
+
+pub use acl::*;
+pub use amqp::*;
+pub use cluster::*;
+pub use groups::*;
+pub use messages::*;
+pub use node::*;
+pub use presence::*;
+pub use problems::*;
+pub use queues::*;
+pub use sessions::*;
+pub use stats::*;
+pub use store::*;
+pub use users::*;

@@ -1,0 +1,117 @@
+//! One row of the table of routes: a path, its guard and its handlers.
+
+use std::fmt;
+use std::sync::Arc;
+
+use salvo::http::{Method, Request};
+use salvo::routing::filters::MethodFilter;
+use salvo::routing::{Filter, PathState};
+use salvo::{Handler, Router, async_trait};
+
+/// Who may call a route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Guard {
+    /// No token is needed.
+    Open,
+    /// The management token, or the read-only token for an operation that is [readable](Operation::readable).
+    Management,
+    /// The replication token.
+    Replication,
+    /// [`Guard::Open`] or [`Guard::Management`], as `metrics_open` says
+    Metrics,
+    /// [`Guard::Open`] or [`Guard::Management`], as `docs_open` says
+    Docs,
+}
+
+/// A path and its methods.
+pub(crate) struct Route {
+    pub(crate) path: &'static str,
+    pub(crate) guard: Guard,
+    operations: Vec<Operation>,
+}
+
+/// One method of a route. `GET` includes `HEAD`.
+pub(crate) struct Operation {
+    method: Method,
+    handler: Arc<dyn Handler>,
+    /// The query parameters that a request may have.
+    pub(crate) query: &'static [&'static str],
+    /// Whether the read-only token may call it.
+    pub(crate) is_readable: bool,
+}
+
+impl Guard {
+    /// Whether a request may have any query, because load balancers and scrapers add their own parameters.
+    pub(crate) fn ignores_query(self) -> bool {
+        matches!(self, Self::Open | Self::Metrics | Self::Docs)
+    }
+}
+
+impl Route {
+    /// A route for the management token. Its path has at most one parameter.
+    pub(crate) fn new(path: &'static str, operations: impl Into<Vec<Operation>>) -> Self {
+        Self { path, guard: Guard::Management, operations: operations.into() }
+    }
+
+    pub(crate) fn guarded(self, guard: Guard) -> Self {
+        Self { guard, ..self }
+    }
+
+    pub(crate) fn operation(&self, method: &Method) -> Option<&Operation> {
+        let method = if method == Method::HEAD { &Method::GET } else { method };
+        self.operations.iter().find(|operation| operation.method == method)
+    }
+
+    /// The value of an `Allow` header.
+    pub(crate) fn allow_header(&self) -> String {
+        let methods = self.operations.iter().map(|operation| operation.method.as_str());
+        let head = self.operation(&Method::HEAD).map(|_| "HEAD");
+        methods.chain(head).collect::<Vec<_>>().join(", ")
+    }
+
+    pub(crate) fn router(&self) -> Router {
+        self.operations.iter().map(Operation::router).fold(Router::with_path(self.path), Router::push)
+    }
+}
+
+impl Operation {
+    /// An operation that takes no query, and is closed to the read-only token.
+    pub(crate) fn new(method: Method, handler: impl Handler) -> Self {
+        Self { method, handler: Arc::new(handler), query: &[], is_readable: false }
+    }
+
+    pub(crate) fn query(self, query: &'static [&'static str]) -> Self {
+        Self { query, ..self }
+    }
+
+    /// Opens it to the read-only token. It must change nothing, and reveal no payload, hash or backup to that token.
+    pub(crate) fn readable(self) -> Self {
+        Self { is_readable: true, ..self }
+    }
+
+    fn router(&self) -> Router {
+        let mut router = match self.method {
+            Method::GET => Router::with_filter(GetOrHead),
+            _ => Router::with_filter(MethodFilter(self.method.clone())),
+        };
+        router.goal = Some(self.handler.clone());
+        router
+    }
+}
+
+/// GET, and HEAD with it, which salvo's own `get` leaves out.
+struct GetOrHead;
+
+#[async_trait]
+impl Filter for GetOrHead {
+    async fn filter(&self, req: &mut Request, _path: &mut PathState) -> bool {
+        req.method() == Method::GET || req.method() == Method::HEAD
+    }
+}
+
+impl fmt::Debug for GetOrHead {
+    /// This text is how salvo's OpenAPI generator learns the method.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("method:GET")
+    }
+}

@@ -1,0 +1,44 @@
+//! `GET /api/v1/sessions/{clientid}`: why a client gets no messages.
+
+use ciqadamq_api as api;
+use ciqadamq_core::{ClientHistory, Diagnosis, Inspection, Subject};
+use salvo::Depot;
+use salvo::oapi::endpoint;
+
+use super::permissions::permitted;
+use crate::app::Call;
+use crate::error::ApiError;
+use crate::reply::{Answer, Reply};
+
+/// Diagnose a client
+///
+/// Each node remembers recent drops, denials and disconnects in memory, also after the session has ended. 404 if there is
+/// neither a session nor such a record.
+#[endpoint(
+    operation_id = "read_session", tags("sessions"),
+    parameters(("clientid" = String, Path, description = "percent-encoded, `/` as `%2F`")),
+    responses((status_code = 200, description = "the diagnosis", body = api::Diagnosis))
+)]
+pub(crate) async fn read_session(depot: &mut Depot) -> Answer {
+    let call = Call::of(depot)?;
+    let Inspection { diagnosis, session, disconnect_code, username, .. } =
+        call.operations()?.inspect(&call.parameter).await;
+    let Diagnosis { filters, history, unreachable, .. } = diagnosis;
+    if session.is_none() && history == ClientHistory::default() {
+        return Err(ApiError::no_such_session());
+    }
+    // The rest of the diagnosis is useful while the directory is unavailable.
+    let user = username.and_then(|username| call.app.deps.directory.get(&username).ok().flatten());
+    let permitted = user.map(|user| permitted(&call.app, &user, &Subject::of(&user, &call.parameter)));
+    let code = disconnect_code.unwrap_or_else(|| "unknown".into());
+    Reply::json(&api::Diagnosis {
+        clientid: call.parameter.clone(),
+        session: session.map(Into::into),
+        filters: filters.into_iter().map(|(filter, qos)| api::Subscription { filter, qos }).collect(),
+        dropped: history.dropped,
+        denials: history.denials.into_iter().map(Into::into).collect(),
+        permitted,
+        last_disconnect: history.last_disconnect.map(|(at, reason)| api::Disconnect { at, code, reason }),
+        unreachable_nodes: unreachable,
+    })
+}

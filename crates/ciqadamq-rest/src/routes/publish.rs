@@ -1,0 +1,141 @@
+//! `POST /api/v1/publish`: one message or a batch.
+
+mod properties;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ciqadamq_api::{self as api, Encoding};
+use ciqadamq_core::{ApplicationMessage, ListFault, OperationError, PublishRequest, USERIDS_PROPERTY, UserList};
+use salvo::Depot;
+use salvo::http::Request;
+use salvo::oapi::endpoint;
+
+use self::properties::read_properties;
+use crate::app::Call;
+use crate::body::read_object;
+use crate::error::ApiError;
+use crate::json::Object;
+use crate::reply::{Answer, Reply};
+
+const BODY_BYTES_MAX: usize = 4 << 20;
+const BATCH_MAX: usize = 1000;
+
+/// Publish messages
+///
+/// As durable as an MQTT publish at the same QoS. The ACL does not apply. After 400 nothing was published. After 503 some
+/// messages may be delivered, so a retry can duplicate them. The body may have 4 MiB.
+#[endpoint(
+    operation_id = "publish", tags("messages"),
+    request_body = api::PublishRequest,
+    responses((status_code = 200, description = "published", body = api::Published))
+)]
+pub(crate) async fn publish_messages(req: &mut Request, depot: &mut Depot) -> Answer {
+    let call = Call::of(depot)?.clone();
+    let (messages, is_batch) = read_body(read_object(req, BODY_BYTES_MAX, call.app.config.request_timeout).await?)?;
+    let has_list = messages.iter().any(has_list);
+    let refuse = move |error| match error {
+        OperationError::Invalid { index, field, reason } if is_batch => {
+            ApiError::invalid(format!("messages[{index}].{field}"), &reason)
+        }
+        other => other.into(),
+    };
+    let busy = |_| ApiError::unavailable("too many changes are in progress; nothing was published");
+    let permit = call.app.changes.clone().try_acquire_owned().map_err(busy)?;
+    // If the caller hangs up, a committed message must still reach the clean sessions.
+    let task = tokio::spawn(async move {
+        let _permit = permit;
+        call.operations()?.publish_requests(messages).await.map_err(refuse)
+    });
+    let results = task.await.map_err(|_| ApiError::internal("a publish was interrupted"))??;
+    Reply::json(&api::Published::new(&results, has_list))
+}
+
+/// Also returns whether it is a batch.
+fn read_body(mut object: Object) -> Result<(Vec<PublishRequest>, bool), ApiError> {
+    let Some(messages) = object.objects("messages", BATCH_MAX)? else {
+        return Ok((vec![read_message(object)?], false));
+    };
+    object.finish()?;
+    Ok((messages.into_iter().map(read_message).collect::<Result<_, _>>()?, true))
+}
+
+fn read_message(mut object: Object) -> Result<PublishRequest, ApiError> {
+    let topic = object.required_string("topic")?;
+    let payload = object.required_string("payload")?;
+    let mut request = PublishRequest::from(ApplicationMessage {
+        topic,
+        payload: decode(&read_encoding(&mut object, "encoding")?, payload, object.path_of("payload"))?,
+        qos: object.number("qos", 0, 2)?.unwrap_or(0) as u8,
+        retain: object.boolean("retain")?.unwrap_or(false),
+    });
+    if let Some(userids) = object.strings("userids")? {
+        let list = UserList::new(userids.iter().map(String::as_str));
+        request.list = Some(list.map_err(|fault| refuse_list(object.path_of("userids"), fault))?);
+    }
+    if let Some(properties) = object.object("properties")? {
+        request.properties = read_properties(properties)?;
+    }
+    object.finish().map(|()| request)
+}
+
+fn read_encoding(object: &mut Object, key: &str) -> Result<Encoding, ApiError> {
+    match object.string(key)?.as_deref() {
+        None | Some("utf8") => Ok(Encoding::Utf8),
+        Some("base64") => Ok(Encoding::Base64),
+        Some(_) => Err(ApiError::invalid(object.path_of(key), "must be `utf8` or `base64`")),
+    }
+}
+
+/// `path` names the field that holds `text`.
+fn decode(encoding: &Encoding, text: String, path: String) -> Result<Vec<u8>, ApiError> {
+    match encoding {
+        Encoding::Utf8 => Ok(text.into_bytes()),
+        // The `base64` command wraps its lines.
+        Encoding::Base64 => {
+            STANDARD.decode(text.replace(['\r', '\n'], "")).map_err(|_| ApiError::invalid(path, "is not valid base64"))
+        }
+    }
+}
+
+/// The User Property names a list too, as it does in MQTT.
+fn has_list(request: &PublishRequest) -> bool {
+    request.list.is_some() || request.properties.user_properties.iter().any(|(name, _)| name == USERIDS_PROPERTY)
+}
+
+fn refuse_list(path: String, fault: ListFault) -> ApiError {
+    let path = if let ListFault::InvalidUserid(position) = fault { format!("{path}[{position}]") } else { path };
+    ApiError::invalid(path, &format!("is refused: {fault}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::json::parse_object;
+
+    #[test]
+    fn every_field_of_the_shared_request_is_read() {
+        let properties = api::Properties {
+            utf8_payload: Some(true),
+            message_expiry_secs: Some(1),
+            content_type: Some("text/plain".into()),
+            response_topic: Some("replies".into()),
+            correlation_data: Some("aWQ=".into()),
+            correlation_data_encoding: Some(Encoding::Base64),
+            user_properties: Some(vec![vec!["name".into(), "value".into()]]),
+        };
+        let message = api::NewMessage {
+            topic: "chat/{userid}".into(),
+            payload: "aGk=".into(),
+            encoding: Encoding::Base64,
+            qos: 1,
+            retain: false,
+            userids: Some(vec!["u1".into()]),
+            properties: Some(properties),
+        };
+        let body = serde_json::to_vec(&api::PublishRequest::Batch { messages: vec![message] }).unwrap();
+        let (requests, is_batch) = read_body(parse_object(&body).unwrap()).unwrap();
+        assert!(is_batch && requests[0].list.is_some());
+        assert_eq!(requests[0].message.payload, b"hi");
+        assert_eq!(requests[0].properties.correlation_data.as_deref(), Some(&b"id"[..]));
+    }
+}
