@@ -53,19 +53,21 @@ fn clippy() -> anyhow::Result<()> {
     execute(own.args(perf::package()?).args(["--", "-D", "warnings"]))
 }
 
-/// The types, lints and formatting of the console, the API reference page and the chat example.
+/// The lints and formatting of the console, the API reference page and the chat example, and the types of the last two.
+///
+/// A test checks the console's types, because they come from the OpenAPI document of a running broker.
 fn console() -> anyhow::Result<()> {
     if locate("npm").is_none() {
         eprintln!("console: skipped: npm is not installed");
         return Ok(());
     }
     let bin = tools::CONSOLE_LINTERS.provide()?;
-    let check = |source: &Path| {
-        let typed = execute(Command::new(bin.join("tsc")).current_dir(source));
-        typed.and(execute(Command::new(bin.join("biome")).args(["ci", "--error-on-warnings"]).current_dir(source)))
+    let style = |source: &Path| {
+        execute(Command::new(bin.join("biome")).args(["ci", "--error-on-warnings"]).current_dir(source))
     };
+    let check = |source: &Path| execute(Command::new(bin.join("tsc")).current_dir(source)).and(style(source));
     let rest = root().join("crates/ciqadamq-rest");
-    check(&rest.join("console")).and(check(&rest.join("src/docs"))).and(check(&chat::install()?))
+    style(&rest.join("console")).and(check(&rest.join("src/docs"))).and(check(&chat::install()?))
 }
 
 /// The lints and formatting of the programs in `tests/clients/amqp` and `tests/clients/frameworks`, and the types of the former.

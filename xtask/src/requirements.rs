@@ -76,6 +76,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Programs(&["openssl"]), &["tls_files::", "devices::tls::", "amqp::listener::tls_"]),
     (Requirement::Programs(&["chromium"]), &["console::chromium_", "example::chromium_"]),
     (Requirement::Tool(tools::BROWSER_MODULES), &["console::chromium_", "example::chromium_"]),
+    (Requirement::Tool(tools::CONSOLE_TYPES), &["console::typescript_"]),
     (Requirement::Tool(tools::GENERATOR_PYTHON), &["a_generated_client_"]),
     (Requirement::Tool(tools::SCHEMATHESIS), &["console::schemathesis_"]),
     (Requirement::Programs(&["dpkg-deb", "dpkg-shlibdeps", "git", "xz"]), &["both_packages_"]),

@@ -15,8 +15,10 @@ export function acl(params) {
   return [heading("ACL check"), card("Request", form(fields, "Check", check))];
 }
 
-/** @param {Values} body */
-async function check(body) {
+/** @param {Values} values */
+async function check({ username = "", action, topic = "", clientid }) {
+  /** @type {Schemas["AccessQuestion"]} */
+  const body = { username, action: action === "publish" ? "publish" : "subscribe", topic, clientid };
   const { allowed, reason, rule, permitted } = await call("POST acl/check", { body });
   return box(
     "stack",
@@ -25,7 +27,7 @@ async function check(body) {
   );
 }
 
-/** @param {Permitted} permitted */
+/** @param {Schemas["Permitted"]} permitted */
 export function allowedTopics({ syntax, publish, subscribe }) {
   const list = (/** @type {string[]} */ entries) =>
     entries.length ? box("actions topics", ...entries.map(code)) : "nothing";

@@ -58,13 +58,13 @@ export const amqpQueue = ({ name = "", after }, signal) => [
   ),
 ];
 
-/** @param {AmqpQueue} queue */
+/** @param {Schemas["Queue"]} queue */
 function consumers({ consumers, ready }) {
   if (consumers) return badge(number(consumers), "good");
   return badge("none", ready ? "bad" : "");
 }
 
-/** @param {AmqpQueue} queue */
+/** @param {Schemas["Queue"]} queue */
 const summary = (queue) =>
   card(
     "Messages",
@@ -77,7 +77,7 @@ const summary = (queue) =>
     canWrite() && actions(queue),
   );
 
-/** @param {AmqpQueue} queue */
+/** @param {Schemas["Queue"]} queue */
 function actions({ name }) {
   const remove = () => call("DELETE queues/{}", { name }).then(() => go("queues"));
   return box(
@@ -91,15 +91,15 @@ function actions({ name }) {
   );
 }
 
-/** @param {QueueUse} use */
+/** @param {Schemas["QueueUse"]} use */
 function creator({ creator, lacks_trusted_creator }) {
   if (creator === null) return "an import, or not known";
   return lacks_trusted_creator ? `${creator} (untrusted, disabled or deleted)` : creator;
 }
 
 /**
- * @param {AmqpQueue} queue
- * @param {QueueUse | null} details
+ * @param {Schemas["Queue"]} queue
+ * @param {Schemas["QueueUse"] | null} details
  */
 function settings(queue, details) {
   /** @type {(value: number | null, show: (value: number) => string) => string} */

@@ -4,7 +4,7 @@ const TIMEOUT_MS = 30_000;
 /** These requests change nothing. */
 const QUERIES = /^(GET |POST presence$|POST acl\/check$)/;
 
-/** @typedef {{ name?: string, query?: Values, body?: object, signal?: AbortSignal, token?: string }} Options */
+/** @typedef {{ name?: string, query?: Values, body?: unknown, signal?: AbortSignal, token?: string }} Options */
 
 export const isSignedIn = () => sessionStorage.getItem("token") !== null;
 
@@ -30,22 +30,22 @@ export function queryString(values) {
 }
 
 /**
- * @template {keyof Responses} Route
+ * @template {keyof Operations} Route
  * @param {Route} route
- * @param {Options} options
- * @returns {Promise<Responses[Route]>}
+ * @param {RequestOf<Route>} [options]
+ * @returns {Promise<ResponseOf<Route>>}
  */
-export async function call(route, options = {}) {
+export async function call(route, options) {
   const response = await send(route, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS) });
   if (!QUERIES.test(route)) dispatchEvent(new Event("brokerchange"));
-  return response.status === 204 ? /** @type {Responses[Route]} */ (undefined) : response.json();
+  return response.status === 204 ? /** @type {ResponseOf<Route>} */ (undefined) : response.json();
 }
 
 /**
  * Yields the lines of a trace in batches, as they arrive.
  * @param {Values} query
  * @param {AbortSignal} signal
- * @returns {AsyncGenerator<TraceLine[]>}
+ * @returns {AsyncGenerator<Schemas["TraceLine"][]>}
  */
 export async function* trace(query, signal) {
   const reader = (await send("GET trace", { query, signal })).body?.pipeThrough(new TextDecoderStream()).getReader();

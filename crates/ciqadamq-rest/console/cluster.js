@@ -14,7 +14,7 @@ export const cluster = (_params, signal) => [
   ),
 ];
 
-/** @param {ClusterNode[]} nodes */
+/** @param {Schemas["ClusterNode"][]} nodes */
 export function nodeTable(nodes) {
   return card(
     "Nodes",
@@ -35,7 +35,7 @@ export function nodeTable(nodes) {
   );
 }
 
-/** @param {ClusterNode[]} nodes */
+/** @param {Schemas["ClusterNode"][]} nodes */
 function replication(nodes) {
   const names = new Set(nodes.flatMap((node) => Object.keys(node.rafts ?? {})));
   const columns = byNode(nodes, (node, name) => {
@@ -48,7 +48,7 @@ function replication(nodes) {
   return card("Replication", table([...names], "This node replicates nothing.", { Group: String, ...columns }));
 }
 
-/** @param {ClusterNode[]} nodes */
+/** @param {Schemas["ClusterNode"][]} nodes */
 function plugins(nodes) {
   const all = nodes.flatMap((node) => node.plugins ?? []).sort((a, b) => Number(b.active) - Number(a.active));
   const columns = byNode(nodes, (node, name) => {
@@ -61,6 +61,6 @@ function plugins(nodes) {
   );
 }
 
-/** @type {(nodes: ClusterNode[], cell: (node: ClusterNode, name: string) => Child) => Record<string, (name: string) => Child>} */
+/** @type {(nodes: Schemas["ClusterNode"][], cell: (node: Schemas["ClusterNode"], name: string) => Child) => Record<string, (name: string) => Child>} */
 const byNode = (nodes, cell) =>
   Object.fromEntries(nodes.map((node) => [`Node ${node.id}`, (name) => cell(node, name) ?? "unknown"]));

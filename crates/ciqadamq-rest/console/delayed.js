@@ -28,7 +28,7 @@ export const delayed = (params, signal) => [
   ),
 ];
 
-/** @param {DelayedMessage} message */
+/** @param {Schemas["DelayedMessage"]} message */
 const cancel = ({ id, topic }) =>
   confirmed("Discard", `Discard the delayed message for ${topic}?`, "It will not be published.", () =>
     call("DELETE delayed/{}", { name: id }),

@@ -12,8 +12,8 @@ export const exchangeLink = (name) => link(name, "exchanges/show", { name });
 
 /** The columns that every table of bindings has. */
 export const bindingColumns = {
-  Key: (/** @type {AmqpBinding} */ { key }) => (key ? code(key) : "(empty)"),
-  Arguments: (/** @type {AmqpBinding} */ binding) =>
+  Key: (/** @type {Schemas["Binding"]} */ { key }) => (key ? code(key) : "(empty)"),
+  Arguments: (/** @type {Schemas["Binding"]} */ binding) =>
     Object.keys(binding.arguments).length ? code(JSON.stringify(binding.arguments)) : "none",
 };
 
@@ -63,18 +63,18 @@ export const amqpExchange = ({ name = "" }, signal) => [
   ),
 ];
 
-/** @param {AmqpExchange} exchange */
+/** @param {Schemas["Exchange"]} exchange */
 function origin({ mqtt, built_in }) {
   if (mqtt) return badge("MQTT", "good");
   return badge(built_in ? "built-in" : "declared");
 }
 
-/** @param {AmqpBinding} binding */
+/** @param {Schemas["Binding"]} binding */
 function destination({ destination: name, destination_kind }) {
   return destination_kind === "queue" ? link(name, "queues/show", { name }) : exchangeLink(name);
 }
 
-/** @param {AmqpExchange} exchange */
+/** @param {Schemas["Exchange"]} exchange */
 function settings(exchange) {
   const { name, alternate_exchange } = exchange;
   const remove = () => call("DELETE exchanges/{}", { name }).then(() => go("exchanges"));

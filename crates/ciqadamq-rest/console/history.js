@@ -8,7 +8,7 @@ const MISSED_MAX = 2;
 
 /** Returns a function that loads the whole hour. After its first call, it requests only new samples. */
 export function follow() {
-  /** @type {Map<number, Sample[]>} */
+  /** @type {Map<number, Schemas["Sample"][]>} */
   const known = new Map();
   return async () => {
     const ends = [...known.values()].map((samples) => samples.at(-1)?.at ?? 0);
@@ -30,7 +30,7 @@ export function follow() {
 
 /**
  * The cluster's values at each time. Nodes sample a moment apart, so a node's latest sample stands in for a missing one.
- * @param {StatsHistory} history
+ * @param {Schemas["History"]} history
  */
 export function totals({ nodes, interval_secs }) {
   const byTime = nodes.map(({ samples }) => new Map(withRates(samples).map((sample) => [sample.at, sample])));
@@ -38,11 +38,14 @@ export function totals({ nodes, interval_secs }) {
   const delays = Array.from({ length: MISSED_MAX + 1 }, (_, missed) => missed * interval_secs * 1000);
   return times.map((at) => {
     const current = byTime.flatMap((samples) => delays.map((delay) => samples.get(at - delay)).find(Boolean) ?? []);
-    const sum = (/** @type {keyof Sample} */ key) => current.reduce((total, sample) => total + (sample[key] ?? 0), 0);
+    const sum = (/** @type {keyof Schemas["Sample"]} */ key) =>
+      current.reduce((total, sample) => total + (sample[key] ?? 0), 0);
     // Every node reports these for the whole cluster.
-    const shared = (/** @type {keyof Sample} */ key) => current.find((sample) => sample.at === at)?.[key] ?? 0;
+    const shared = (/** @type {keyof Schemas["Sample"]} */ key) =>
+      current.find((sample) => sample.at === at)?.[key] ?? 0;
     const free = current.flatMap((sample) => sample.disk_free_bytes ?? []);
-    const largest = (/** @type {keyof Sample} */ key) => Math.max(...current.map((sample) => sample[key] ?? 0));
+    const largest = (/** @type {keyof Schemas["Sample"]} */ key) =>
+      Math.max(...current.map((sample) => sample[key] ?? 0));
     return {
       at,
       connections: sum("connections"),
@@ -62,7 +65,7 @@ export function totals({ nodes, interval_secs }) {
 
 /**
  * Turns one node's counters into rates per second. A restart, which resets them, causes no spike.
- * @param {Sample[]} samples
+ * @param {Schemas["Sample"][]} samples
  */
 function withRates(samples) {
   return samples.map((sample, index) => {

@@ -37,8 +37,8 @@ export function overview(_params, signal) {
 const remarked = (value, remark) => h("span", {}, value, h("small", {}, remark));
 
 /**
- * @param {Stats} stats
- * @param {ClusterNode[]} nodes
+ * @param {Schemas["Stats"]} stats
+ * @param {Schemas["ClusterNode"][]} nodes
  */
 const counts = (stats, nodes) => ({
   "Nodes ready": `${nodes.filter((node) => node.ready).length} of ${nodes.length}`,
@@ -51,7 +51,7 @@ const counts = (stats, nodes) => ({
 });
 
 /**
- * @param {StatsHistory} history
+ * @param {Schemas["History"]} history
  * @param {Totals[number] | undefined} now
  * @returns {Record<string, Child>}
  */
@@ -70,13 +70,13 @@ function resources(history, now) {
 }
 
 /**
- * @param {StatsHistory} history
+ * @param {Schemas["History"]} history
  * @param {Totals} samples
  */
 function charts(history, samples) {
   /** @type {(key: Exclude<keyof Totals[number], "diskFreeBytes">) => Point[]} */
   const line = (key) => samples.map((sample) => [sample.at, sample[key]]);
-  /** @type {(key: keyof Sample) => Record<string, Point[]>} */
+  /** @type {(key: keyof Schemas["Sample"]) => Record<string, Point[]>} */
   const perNode = (key) =>
     Object.fromEntries(
       history.nodes.map(({ id, samples }) => [`node ${id}`, samples.map((sample) => [sample.at, sample[key] ?? 0])]),

@@ -2,7 +2,7 @@
 
 import { card, hint, link, table } from "./dom.js";
 
-/** @param {Problems} list */
+/** @param {Schemas["ProblemList"]} list */
 export const problems = ({ problems, omitted, unreachable_nodes }) =>
   card(
     "Problems",
@@ -11,7 +11,7 @@ export const problems = ({ problems, omitted, unreachable_nodes }) =>
     ...unreachable_nodes.map((id) => hint(`Node ${id} did not report its recent refusals.`)),
   );
 
-/** @param {Problem} problem */
+/** @param {Schemas["Problem"]} problem */
 function place({ holder, name }) {
   if (holder === "group") return link(name, "groups/show", { group: name });
   if (holder === "queue") return link(name, "queues/show", { name });

@@ -24,8 +24,10 @@ async function send(values) {
   if (values.retain && !values.payload) {
     throw new Error("An empty payload would delete the retained message. Use the Retained page for that.");
   }
+  const { topic = "", payload = "" } = values;
+  const encoding = values.encoding === "base64" ? "base64" : "utf8";
   const { unmatched } = await call("POST publish", {
-    body: { ...values, qos: Number(values.qos), retain: "retain" in values },
+    body: { topic, payload, encoding, qos: Number(values.qos), retain: "retain" in values },
   });
   return unmatched.length
     ? notice("Published, but no subscription matches this topic.", "warning")

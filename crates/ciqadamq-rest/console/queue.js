@@ -49,7 +49,7 @@ export const AMQP_QUEUE = {
 
 /**
  * @param {string} title
- * @param {QueueUse} use
+ * @param {Schemas["QueueUse"]} use
  */
 export const consumerList = (title, { consumers }) =>
   card(
@@ -61,7 +61,7 @@ export const consumerList = (title, { consumers }) =>
     }),
   );
 
-/** @param {QueueUse} use */
+/** @param {Schemas["QueueUse"]} use */
 export const lossList = ({ losses }) =>
   card(
     "Can it drop messages?",
@@ -79,7 +79,7 @@ export const loadQueue = (name, after, owner = SESSION) =>
 /**
  * @param {string} name
  * @param {string | undefined} after
- * @param {Queue | string} page
+ * @param {Schemas["QueuedMessageList"] | string} page
  */
 export function queue(name, after, page, owner = SESSION) {
   if (typeof page === "string") return card("Queued messages", failure(page));

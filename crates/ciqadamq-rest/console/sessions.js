@@ -69,10 +69,10 @@ export const session = ({ clientid = "", after }, signal) => [
 export const sessionList = (page, params, signal) =>
   live(
     signal,
-    () =>
-      call("GET sessions", {
-        query: { ...params, state: "", online: IS_ONLINE[params.state ?? ""], limit: PAGE_SIZE },
-      }),
+    () => {
+      const { state = "", ...filters } = params;
+      return call("GET sessions", { query: { ...filters, online: IS_ONLINE[state], limit: PAGE_SIZE } });
+    },
     ({ sessions, next }) => [
       table(sessions, next ? "No sessions found so far. The next page continues the search." : "No sessions found.", {
         "Client id": ({ clientid }) => link(clientid, "sessions/show", { clientid }),
@@ -88,16 +88,16 @@ export const sessionList = (page, params, signal) =>
     ],
   );
 
-/** @param {Diagnosis} diagnosis */
+/** @param {Schemas["Diagnosis"]} diagnosis */
 const isAmqp = ({ session }) => session?.protocol === AMQP;
 
-/** @param {Session} session */
+/** @param {Schemas["SessionView"]} session */
 const state = (session) => (session.online ? badge("online", "good") : badge("offline"));
 
-/** @param {Session} session */
+/** @param {Schemas["SessionView"]} session */
 const owner = ({ username, userid }) => (userid ? link(username, "users/show", { username }) : username);
 
-/** @param {Diagnosis} diagnosis */
+/** @param {Schemas["Diagnosis"]} diagnosis */
 function summary({ session, last_disconnect: last }) {
   const disconnect = facts({
     "Last disconnect": last ? `${time(last.at)}: ${last.reason} (${last.code})` : "none recorded",
@@ -126,13 +126,13 @@ function summary({ session, last_disconnect: last }) {
   return card("Session", details, disconnect, canWrite() && actions(session));
 }
 
-/** @param {Session} session */
+/** @param {Schemas["SessionView"]} session */
 function expiry({ session_expiry_secs: secs }) {
   if (!secs) return "at disconnect";
   return secs === NEVER_SECS ? "never" : duration(secs);
 }
 
-/** @param {Session} session */
+/** @param {Schemas["SessionView"]} session */
 function actions({ clientid: name, online }) {
   const kick = () => call("DELETE sessions/{}", { name, query: { keep_session: "true" } });
   const remove = () => call("DELETE sessions/{}", { name }).then(() => go("sessions"));
@@ -154,14 +154,14 @@ function actions({ clientid: name, online }) {
   );
 }
 
-/** @param {Session} session */
+/** @param {Schemas["SessionView"]} session */
 function closeAction({ clientid: name }) {
   const close = () => call("DELETE sessions/{}", { name }).then(() => go("sessions"));
   const consequence = "Its unacknowledged messages return to their queues, and its exclusive queues are deleted.";
   return box("actions", confirmed("Kick", `Disconnect ${name}?`, consequence, close));
 }
 
-/** @param {Diagnosis} diagnosis */
+/** @param {Schemas["Diagnosis"]} diagnosis */
 function subscriptions({ filters }) {
   const example = (/** @type {string} */ filter) => filter.replace(/^\$share\/[^/]*\//, "").replace(/[+#]/g, "test");
   return card(
@@ -174,7 +174,7 @@ function subscriptions({ filters }) {
   );
 }
 
-/** @param {Diagnosis} diagnosis */
+/** @param {Schemas["Diagnosis"]} diagnosis */
 function drops({ dropped }) {
   return card(
     "Dropped messages",
@@ -185,7 +185,7 @@ function drops({ dropped }) {
   );
 }
 
-/** @param {Diagnosis} diagnosis */
+/** @param {Schemas["Diagnosis"]} diagnosis */
 function denials({ denials, clientid, session, permitted }) {
   return card(
     "Recent denials",

@@ -30,7 +30,7 @@ export const store = (_params, signal) => [
 /** @type {(value: number, max: number, show: (value: number) => string) => string} */
 const part = (value, max, show) => (max ? `${show(value)} of ${show(max)}` : show(value));
 
-/** @param {Store} status */
+/** @param {Schemas["Store"]} status */
 export const accounts = (status) =>
   table(status.accounts, "No user holds anything.", {
     "User id": ({ userid }) => link(userid, "users", { userid }),
@@ -40,7 +40,7 @@ export const accounts = (status) =>
     "Queued for it": (account) => `${number(account.queued_messages)} (${bytes(account.queued_bytes)})`,
   });
 
-/** @param {Store} status */
+/** @param {Schemas["Store"]} status */
 function usage({ messages, messages_max, bytes: used, bytes_max, overflow, evicted, delayed }) {
   const ratio = Math.max(messages_max && messages / messages_max, bytes_max && used / bytes_max);
   const whenFull = overflow === "drop_oldest" ? "drops the oldest messages" : "refuses new messages";
@@ -57,7 +57,7 @@ function usage({ messages, messages_max, bytes: used, bytes_max, overflow, evict
   );
 }
 
-/** @param {StoredQueue[]} rows */
+/** @param {Schemas["StoredQueue"][]} rows */
 const queues = (rows) =>
   table(rows, "No queue holds a message.", {
     Queue: name,
@@ -69,7 +69,7 @@ const queues = (rows) =>
     Oldest: ({ oldest_at }) => (oldest_at ? time(oldest_at) : "–"),
   });
 
-/** @param {StoredQueue} queue */
+/** @param {Schemas["StoredQueue"]} queue */
 function name({ kind, name }) {
   if (kind === "session") return link(name, "sessions/show", { clientid: name });
   if (kind === "group") return link(name, "groups/show", { group: name });

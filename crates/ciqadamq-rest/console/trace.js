@@ -21,7 +21,7 @@ export function tracer(target, signal) {
     running = new AbortController();
     toggle.textContent = "Stop trace";
     fill(problem, []);
-    /** @type {TraceLine[]} */
+    /** @type {Schemas["TraceLine"][]} */
     let lines = [];
     try {
       for await (const batch of trace({ ...target, seconds: "300" }, running.signal)) {
@@ -39,7 +39,7 @@ export function tracer(target, signal) {
   return card("Trace", box("actions", toggle, about), problem, output);
 }
 
-/** @param {TraceLine[]} lines */
+/** @param {Schemas["TraceLine"][]} lines */
 const render = (lines) =>
   table(lines, "", {
     Time: ({ at }) => new Date(at).toLocaleTimeString(),

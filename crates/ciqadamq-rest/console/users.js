@@ -86,13 +86,13 @@ async function loadAccount(username) {
   return call("GET store", { query: { userid } });
 }
 
-/** @param {User} user */
+/** @param {Schemas["UserView"]} user */
 const role = (user) => (user.superuser ? "superuser" : user.admin ? "admin" : "user");
 
-/** @param {User} user */
+/** @param {Schemas["UserView"]} user */
 const state = (user) => (user.disabled ? badge("disabled", "bad") : badge("enabled", "good"));
 
-/** @param {ImportedPermissions} imported */
+/** @param {Schemas["ImportedPermissions"]} imported */
 function permissions({ vhost, configure, write, read, topic_write, topic_read, unrestricted }) {
   const regex = (/** @type {string | null} */ text) => (text ? code(text) : "nothing");
   const topics = (/** @type {string | null} */ text) => (text === null && unrestricted ? "everything" : regex(text));
@@ -116,7 +116,7 @@ async function loadPresence(name) {
   return (await call("POST presence", { body: { userids: [userid] } })).presence[userid];
 }
 
-/** @param {Presence | undefined} user */
+/** @param {Schemas["Presence"] | undefined} user */
 const presence = (user) => [
   user &&
     facts({
@@ -126,7 +126,7 @@ const presence = (user) => [
     }),
 ];
 
-/** @param {Responses["GET users/{}/failed-logins"]} response */
+/** @param {Schemas["FailedLoginList"]} response */
 const failedLogins = ({ failed_logins, unreachable_nodes }) => [
   ...missingNodes(unreachable_nodes),
   table(failed_logins, "None recorded.", {
@@ -138,7 +138,7 @@ const failedLogins = ({ failed_logins, unreachable_nodes }) => [
   }),
 ];
 
-/** @param {User} user */
+/** @param {Schemas["UserView"]} user */
 function actions(user) {
   const name = user.username;
   const loss = "Its devices are disconnected, and their sessions and queued messages are deleted.";
@@ -155,7 +155,7 @@ function actions(user) {
   );
 }
 
-/** @param {User} [user] */
+/** @param {Schemas["UserView"]} [user] */
 const fields = (user) => [
   input("User id", "userid", user?.userid, { required: true }),
   input(user ? "New password (optional)" : "Password", "password", "", {
@@ -169,7 +169,7 @@ const fields = (user) => [
 
 /** @param {Values} values */
 const record = (values) => ({
-  ...values,
+  userid: values.userid ?? "",
   password: values.password || undefined,
   admin: "admin" in values,
   superuser: "superuser" in values,
@@ -177,12 +177,13 @@ const record = (values) => ({
 
 function create() {
   dialog("New user", [input("Username", "username", "", { required: true }), ...fields()], "Create", async (values) => {
-    const { username } = await call("POST users", { body: record(values) });
+    const { username = "", password = "" } = values;
+    await call("POST users", { body: { ...record(values), username, password } });
     go("users/show", { username });
   });
 }
 
-/** @param {User} user */
+/** @param {Schemas["UserView"]} user */
 function edit(user) {
   const warning = hint("Changing the password or user id, or removing a role, deletes the user's sessions.");
   const keep = checkbox("Keep the sessions and queues when only the password changes", "keep");
@@ -195,8 +196,8 @@ function edit(user) {
 }
 
 /**
- * @param {User} user
- * @param {object} body
+ * @param {Schemas["UserView"]} user
+ * @param {Schemas["ChangeUser"]} body
  */
 async function change(user, body) {
   await call("PATCH users/{}", { name: user.username, body });

@@ -1,5 +1,6 @@
 //! The console in a browser, and the API under generated requests.
 
+use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
@@ -8,6 +9,9 @@ use ciqadamq_tests::{Broker, BrokerOptions, Cluster, free_addresses, random_toke
 use serde_json::json;
 
 use super::amqp_queues::{declare_exchange, declare_queue};
+use crate::vaults::secrets::text;
+
+const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/ciqadamq-rest/console");
 
 #[test]
 fn every_file_of_the_console_is_embedded() {
@@ -16,10 +20,33 @@ fn every_file_of_the_console_is_embedded() {
     let page = broker.rest.get("/console/");
     let policy = page.header("content-security-policy").unwrap();
     assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
-    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/ciqadamq-rest/console")).unwrap() {
+    for file in fs::read_dir(SOURCE).unwrap() {
         let name = file.unwrap().file_name().into_string().unwrap();
         let expected = if name.ends_with(".json") || name.ends_with(".ts") { 404 } else { 200 };
         assert_eq!(broker.rest.get(&format!("/console/{name}")).status, expected, "{name}");
+    }
+}
+
+#[test]
+fn typescript_accepts_the_console_with_the_types_of_the_openapi_document() {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("console-types");
+    fs::create_dir_all(&dir).unwrap();
+    fs::write(dir.join("openapi.json"), Broker::start_default().rest.get("/api/v1/openapi.json").body).unwrap();
+    // TypeScript finds no files in a path with `..`.
+    let source = fs::canonicalize(SOURCE).unwrap();
+    // The console's own file finds the types only in the default target directory.
+    let config = json!({
+        "extends": source.join("tsconfig.json"),
+        "include": [source],
+        "compilerOptions": {"paths": {"openapi": ["./openapi.d.ts"]}},
+    });
+    fs::write(dir.join("tsconfig.json"), config.to_string()).unwrap();
+
+    let bin = env::var_os("CIQADAMQ_CONSOLE_TYPES");
+    for (program, args) in [("openapi-typescript", &["openapi.json", "--output", "openapi.d.ts"][..]), ("tsc", &[])] {
+        let mut command = bin.as_ref().map_or_else(|| find(program), |bin| Command::new(Path::new(bin).join(program)));
+        let output = command.args(args).current_dir(&dir).output().unwrap();
+        assert!(output.status.success(), "{program}:\n{}", text(&output));
     }
 }
 
