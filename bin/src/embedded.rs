@@ -9,7 +9,7 @@ use ciqadamq_gate::Handler;
 use tokio::runtime::{Handle, Runtime};
 
 use crate::drain::Running;
-use crate::{logging, runtime, start};
+use crate::{init_logging, runtime, start};
 
 /// A node with the runtime and the plugins of `ciqadamq serve`. It handles no signals.
 pub struct EmbeddedNode {
@@ -24,7 +24,7 @@ impl EmbeddedNode {
     /// This installs the logger, so it succeeds only once in a process.
     pub fn start(settings: &str) -> anyhow::Result<Self> {
         let config = ciqadamq_config::from_text(settings).map_err(|problems| anyhow!("{problems}"))?;
-        logging::init(&config.log, LogFormat::Human)?;
+        init_logging(&config.log, LogFormat::Human)?;
         let runtime: &'static Runtime = Box::leak(Box::new(runtime()?));
         let running = runtime.block_on(Box::pin(start::start(&config)))?;
         Ok(Self { runtime, running })

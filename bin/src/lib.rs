@@ -9,7 +9,6 @@ mod drain;
 mod embedded;
 mod engine;
 mod limits;
-mod logging;
 mod lost;
 mod reload;
 mod restart;
@@ -19,7 +18,9 @@ mod start;
 
 use std::process::ExitCode;
 
-use ciqadamq_cli::{Global, NO_SECRET, Request, failed};
+use ciqadamq_cli::{Global, LogFormat, NO_SECRET, Request, failed, is_journal};
+use ciqadamq_config::LogFilter;
+use ciqadamq_logging::Format;
 use ciqadamq_secrets::StartError;
 
 pub use crate::embedded::EmbeddedNode;
@@ -39,7 +40,7 @@ fn serve(global: &Global) -> ExitCode {
         Ok(loaded) => loaded,
         Err(problems) => return failed(&problems),
     };
-    if let Err(error) = logging::init(&loaded.config.log, global.log_format) {
+    if let Err(error) = init_logging(&loaded.config.log, global.log_format) {
         return failed(&error);
     }
     limits::raise_open_files();
@@ -70,6 +71,14 @@ fn serve(global: &Global) -> ExitCode {
             if error.is::<StartError>() { ExitCode::from(NO_SECRET) } else { ExitCode::FAILURE }
         }
     }
+}
+
+fn init_logging(filter: &LogFilter, format: LogFormat) -> anyhow::Result<()> {
+    let format = match format {
+        LogFormat::Human => Format::Human,
+        LogFormat::Json => Format::Json,
+    };
+    ciqadamq_logging::init(&filter.0, format, is_journal(std::io::stdout()))
 }
 
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {

@@ -11,7 +11,6 @@ use tokio::task::spawn_blocking;
 use tracing::{error, info, warn};
 
 use crate::drain::Running;
-use crate::logging;
 
 /// Registers the gauge that shows whether the last reload failed.
 pub fn failure_gauge(registry: &Registry) -> prometheus::Result<IntGauge> {
@@ -36,7 +35,7 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
         spawn_blocking(move || load(&global.overrides())).await?.map_err(|problems| anyhow!("{problems}"))?.config;
     let rules = settings::access_rules(&config)?;
     let with_quotas = quotas::reloaded(started, &config)?;
-    logging::set_filter(&config.log)?;
+    ciqadamq_logging::set_filter(&config.log.0)?;
     let mut changed = changed_keys(started, &config);
     let fanout_prefixes = settings::policy(&config).fanout_prefixes;
     let certificates = running.certificates.clone();

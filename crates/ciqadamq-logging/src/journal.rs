@@ -4,7 +4,6 @@
 
 use std::io::{self, Write};
 
-use ciqadamq_cli::is_journal;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -20,8 +19,8 @@ pub(super) struct Line {
 }
 
 impl<W> Output<W> {
-    pub(super) fn new(wrap: fn(Line) -> W) -> Self {
-        Self { is_journal: is_journal(io::stdout()), wrap }
+    pub(super) fn new(is_journal: bool, wrap: fn(Line) -> W) -> Self {
+        Self { is_journal, wrap }
     }
 }
 
