@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ciqadamq_auth::Authenticator;
 use ciqadamq_broker::{Bridges, Connections, ResourceMonitor};
+use ciqadamq_certificates::Certificates;
 use ciqadamq_cluster::Cluster;
 use ciqadamq_core::{AccessRules, Condition, Health};
 use ciqadamq_gate::GateHandle;
@@ -15,8 +16,6 @@ use ciqadamq_session_log::SessionLog;
 use ciqadamq_user_store::ReplicatedUsers;
 use prometheus::IntGauge;
 use tracing::{info, warn};
-
-use crate::certificates::Certificates;
 
 /// How long clients may take to disconnect.
 const CLIENTS: Duration = Duration::from_secs(5);

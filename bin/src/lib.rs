@@ -4,7 +4,6 @@
 //! This is a library so that a benchmark can start the same node. Its API is internal.
 
 mod banner;
-mod certificates;
 mod drain;
 mod embedded;
 mod engine;

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashPool};
 use ciqadamq_broker::ResourceMonitor;
+use ciqadamq_certificates::Certificates;
 use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::Config;
 use ciqadamq_config::settings::has_acl;
@@ -30,7 +31,6 @@ use ciqadamq_user_store::ReplicatedUsers;
 use prometheus::Registry;
 use rmqtt::context::ServerContext;
 
-use crate::certificates::Certificates;
 use crate::drain::Running;
 use crate::lost::{lost, unless};
 

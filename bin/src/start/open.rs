@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_auth::HashPool;
+use ciqadamq_certificates::Certificates;
 use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::{Config, settings};
 use ciqadamq_core::{ClusterPart as _, ClusterParts, Condition, Health, InternalServices, NodeId, Principals};
@@ -16,7 +17,6 @@ use ciqadamq_user_store::{ReplicatedUsers, StoreConfig, UserStore};
 use prometheus::Registry;
 
 use super::{LISTENERS, Node, secrets};
-use crate::certificates::Certificates;
 use crate::engine;
 
 impl<'a> Node<'a> {

@@ -7,6 +7,10 @@ use tracing_subscriber::EnvFilter;
 const CHATTY: &[&str] =
     &["rmqtt", "sled", "salvo", "ntex", "h2", "hyper", "reqwest", "rustify", "vaultrs", "backoff", "openraft"];
 
+/// The targets whose code has moved since a release. A filter may still use the earlier name.
+const MOVED: &[(&str, &str)] =
+    &[("ciqadamq_connection", "ciqadamq_broker"), ("ciqadamq::certificates", "ciqadamq_certificates")];
+
 pub(crate) fn parse(filter: &str) -> anyhow::Result<EnvFilter> {
     EnvFilter::builder()
         .with_default_directive(LevelFilter::INFO.into())
@@ -16,8 +20,7 @@ pub(crate) fn parse(filter: &str) -> anyhow::Result<EnvFilter> {
 
 /// The operator's filter with the chatty libraries turned down.
 pub(crate) fn directives(operator: &str) -> String {
-    // A filter may name the connection plugin by the crate that had its code.
-    let operator = operator.replace("ciqadamq_connection", "ciqadamq_broker");
+    let operator = MOVED.iter().fold(operator.to_owned(), |filter, (earlier, now)| filter.replace(earlier, now));
     let named = |library: &str| operator.split(',').any(|directive| directive.trim().starts_with(library));
     let quiet = CHATTY.iter().filter(|library| !named(library)).map(|library| format!(",{library}=warn"));
     quiet.fold(operator.clone(), |all, one| all + &one)

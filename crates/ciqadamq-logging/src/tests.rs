@@ -40,10 +40,19 @@ fn debug_records_are_disabled_by_the_global_maximum_level() {
 #[test]
 fn the_engine_is_quiet_unless_the_operator_names_it() {
     assert!(directives("info").contains("rmqtt=warn"));
-    assert!(directives("ciqadamq_connection=debug").starts_with("ciqadamq_broker=debug,"));
     assert!(!directives("info,rmqtt=debug").contains("rmqtt=warn"));
     assert!(!directives("rmqtt_http_api=info").contains("rmqtt=warn"));
     assert!(EnvFilter::builder().parse(directives("warn,ciqadamq=debug")).is_ok());
+}
+
+#[test]
+fn a_filter_may_use_the_earlier_name_of_a_target() {
+    for (earlier, now) in [
+        ("ciqadamq_connection=debug", "ciqadamq_broker=debug,"),
+        ("warn,ciqadamq::certificates::expiry=off", "warn,ciqadamq_certificates::expiry=off,"),
+    ] {
+        assert!(directives(earlier).starts_with(now), "{}", directives(earlier));
+    }
 }
 
 #[test]
