@@ -12,6 +12,8 @@ mod values;
 mod cluster_config;
 #[path = "../../crates/ciqadamq-config/src/settings/cluster.rs"]
 mod cluster_settings;
+#[path = "../../crates/ciqadamq-cluster/src/raft_plugin/settings.rs"]
+mod raft_settings;
 extern crate self as ciqadamq_cluster;
 pub use cluster_config::{ClusterConfig, RaftSettings};
 

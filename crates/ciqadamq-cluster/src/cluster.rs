@@ -14,19 +14,21 @@ use rmqtt::router::DefaultRouter;
 use tokio::sync::OnceCell;
 
 use crate::config::ClusterConfig;
-use crate::formation::{self, Promise, Role};
 use crate::forwarder::Forwarder;
-use crate::leader_search::LeaderSearch;
 use crate::link::Links;
-use crate::loopback::{LoopbackPorts, Reservation};
 use crate::member::{CONDITION, ClusterDeps, Member};
 use crate::metrics::ClusterMetrics;
-use crate::raft_guard::RaftGuard;
-use crate::routes::{LocalFilters, Table};
-use crate::voters::RoutesRaft;
-use crate::watch::RoutingHealth;
+use crate::raft_plugin::formation::{self, Promise, Role};
+use crate::raft_plugin::introduction;
+use crate::raft_plugin::leader_search::LeaderSearch;
+use crate::raft_plugin::loopback::{LoopbackPorts, Reservation};
+use crate::raft_plugin::raft_guard::RaftGuard;
+use crate::raft_plugin::table::Table;
+use crate::raft_plugin::voters::RoutesRaft;
+use crate::raft_plugin::watch::RoutingHealth;
+use crate::routes::LocalFilters;
 use crate::wire::{Answer, Ask, Phase};
-use crate::{introduction, port, tunnel};
+use crate::{port, tunnel};
 
 /// The most sessions in one response.
 const LIST_MAX: usize = 10_000;

@@ -12,7 +12,9 @@ use tracing::warn;
 
 use crate::link::Links;
 use crate::member::Member;
-use crate::routes::{LocalFilters, Match, Reconciler, RemoteFilters, Table, feed};
+use crate::raft_plugin::reconcile::Reconciler;
+use crate::raft_plugin::table::Table;
+use crate::routes::{LocalFilters, Match, RemoteFilters, feed};
 
 /// How long a starting node waits for its links.
 const START_LIMIT: Duration = Duration::from_secs(5);

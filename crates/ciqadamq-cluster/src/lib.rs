@@ -1,48 +1,33 @@
 //! Forms and supervises the routing cluster, and forwards messages between nodes.
 //!
-//! The official plugin `rmqtt-cluster-raft` replicates the routing table in memory. This crate runs around it:
-//!
 //! - [`liveness`] probes the other nodes through the internal service in [`wire`].
-//! - [`formation`] decides when the plugin may start, [`watch`] whether it works, and [`voters`] removes former members.
-//! - [`leader_search`] keeps the plugin's start from waiting for the names of nodes that are down.
-//! - [`fallback`] keeps the node serving while the plugin does not work.
-//! - [`routes`] keeps this node's Topic Filters in the table, and announces them until they are replicated.
+//! - [`routes`] announces this node's Topic Filters to the others, and keeps theirs.
 //! - [`link`] carries frames in order, over the [`port`] shared with rmqtt's gRPC. [`reach`] reports blocked links.
-//! - [`tunnel`] authenticates rmqtt's gRPC, and [`raft_guard`] closes the raft's port to other hosts.
+//! - [`tunnel`] authenticates rmqtt's gRPC.
 //! - [`forwarder`] combines routes and links into [`ciqadamq_core::Forwarding`].
+//! - [`raft_plugin`] has the code that exists only for the official plugin `rmqtt-cluster-raft`, which replicates the
+//!   routing table in memory.
 
 mod cluster;
 #[cfg(feature = "compat")]
 mod compat;
 mod config;
-#[cfg(target_os = "linux")]
-mod dead_connections;
-mod fallback;
-mod formation;
 mod forwarder;
-mod introduction;
-mod leader_search;
 mod link;
 mod liveness;
-mod loopback;
 mod member;
 mod metrics;
-mod nodelay;
 mod part;
 mod plugin;
 mod port;
-mod raft_guard;
-mod raft_port;
+mod raft_plugin;
 mod reach;
 mod routes;
 #[cfg(feature = "compat")]
 mod sessions;
-mod sources;
 #[cfg(test)]
 mod tests;
 mod tunnel;
-mod voters;
-mod watch;
 mod wire;
 
 pub use cluster::Cluster;
@@ -50,11 +35,11 @@ pub use cluster::Cluster;
 #[allow(deprecated)]
 pub use compat::{GiveStray, in_order};
 pub use config::{ClusterConfig, RaftSettings};
-pub use loopback::LoopbackPorts;
 pub use member::ClusterDeps;
 pub use metrics::ClusterMetrics;
 pub use part::{PART, RoutesPart};
 pub use plugin::register;
+pub use raft_plugin::loopback::LoopbackPorts;
 #[cfg(feature = "compat")]
 #[allow(deprecated)]
 pub use sessions::AllSessions;

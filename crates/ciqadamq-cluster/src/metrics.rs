@@ -6,7 +6,7 @@ use ciqadamq_core::NodeId;
 use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
 
 use crate::liveness::View;
-use crate::watch::RoutingHealth;
+use crate::raft_plugin::watch::RoutingHealth;
 
 /// The cluster's Prometheus metrics.
 pub struct ClusterMetrics {

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use ciqadamq_core::{ClusterPart, MembersError, NodeId, RaftPeer, RaftRole, RaftView};
 
 use crate::cluster::Cluster;
-use crate::voters::RoutesRaft;
-use crate::watch::RoutingHealth;
+use crate::raft_plugin::voters::RoutesRaft;
+use crate::raft_plugin::watch::RoutingHealth;
 use crate::wire::Phase;
 
 /// The name among the replicated parts.

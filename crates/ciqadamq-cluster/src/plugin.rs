@@ -11,7 +11,7 @@ use serde_json::json;
 use tracing::{info, warn};
 
 use crate::cluster::Cluster;
-use crate::nodelay::send_at_once;
+use crate::raft_plugin;
 use crate::wire::Phase;
 
 const NAME: &str = env!("CARGO_PKG_NAME");
@@ -36,15 +36,8 @@ struct ClusterPlugin {
 #[async_trait]
 impl Plugin for ClusterPlugin {
     async fn start(&mut self) -> Result<()> {
-        let member = &self.cluster.member;
-        member.liveness.set_phase(Phase::Running);
-        self.cluster.leader_search.close();
-        // All run as long as the process: the plugin cannot be stopped.
-        tokio::spawn(member.clone().supervise());
-        tokio::spawn(member.clone().keep_voters(self.cluster.raft.clone()));
-        tokio::spawn(send_at_once(member.plugin_raft_addr()));
-        #[cfg(target_os = "linux")]
-        tokio::spawn(crate::dead_connections::watch(member.clone()));
+        self.cluster.member.liveness.set_phase(Phase::Running);
+        raft_plugin::supervise(&self.cluster);
         info!(plugin = NAME, "started");
         Ok(())
     }

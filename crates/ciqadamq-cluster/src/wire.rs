@@ -23,7 +23,7 @@ pub enum Ask {
     Sessions(SessionQuery),
     /// Ends a session if the node has it.
     End { client_id: String },
-    /// See [`crate::introduction`]. Since version 2.4.
+    /// See [`crate::raft_plugin::introduction`]. Since version 2.4.
     Introduce { to: NodeId },
 }
 
@@ -103,7 +103,7 @@ pub enum Participation {
     OldVersion,
     /// It takes part, or will.
     Attached,
-    /// It has left its raft until its next start. See [`crate::fallback`].
+    /// It has left its raft until its next start. See [`crate::raft_plugin::fallback`].
     Detached,
 }
 

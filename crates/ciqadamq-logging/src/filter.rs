@@ -8,8 +8,18 @@ const CHATTY: &[&str] =
     &["rmqtt", "sled", "salvo", "ntex", "h2", "hyper", "reqwest", "rustify", "vaultrs", "backoff", "openraft"];
 
 /// The targets whose code has moved since a release. A filter may still use the earlier name.
-const MOVED: &[(&str, &str)] =
-    &[("ciqadamq_connection", "ciqadamq_broker"), ("ciqadamq::certificates", "ciqadamq_certificates")];
+const MOVED: &[(&str, &str)] = &[
+    ("ciqadamq_connection", "ciqadamq_broker"),
+    ("ciqadamq::certificates", "ciqadamq_certificates"),
+    ("ciqadamq_cluster::formation", "ciqadamq_cluster::raft_plugin::formation"),
+    ("ciqadamq_cluster::introduction", "ciqadamq_cluster::raft_plugin::introduction"),
+    ("ciqadamq_cluster::leader_search", "ciqadamq_cluster::raft_plugin::leader_search"),
+    ("ciqadamq_cluster::member", "ciqadamq_cluster::raft_plugin::supervision"),
+    ("ciqadamq_cluster::nodelay", "ciqadamq_cluster::raft_plugin::nodelay"),
+    ("ciqadamq_cluster::raft_guard", "ciqadamq_cluster::raft_plugin::raft_guard"),
+    ("ciqadamq_cluster::routes::reconcile", "ciqadamq_cluster::raft_plugin::reconcile"),
+    ("ciqadamq_cluster::voters", "ciqadamq_cluster::raft_plugin::voters"),
+];
 
 pub(crate) fn parse(filter: &str) -> anyhow::Result<EnvFilter> {
     EnvFilter::builder()

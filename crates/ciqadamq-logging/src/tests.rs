@@ -50,6 +50,7 @@ fn a_filter_may_use_the_earlier_name_of_a_target() {
     for (earlier, now) in [
         ("ciqadamq_connection=debug", "ciqadamq_broker=debug,"),
         ("warn,ciqadamq::certificates::expiry=off", "warn,ciqadamq_certificates::expiry=off,"),
+        ("ciqadamq_cluster::voters=debug", "ciqadamq_cluster::raft_plugin::voters=debug,"),
     ] {
         assert!(directives(earlier).starts_with(now), "{}", directives(earlier));
     }

@@ -76,8 +76,16 @@ pub(crate) async fn plain(member: &Member, node: NodeId) -> anyhow::Result<TcpSt
     let socket = TcpStream::connect(address(member, node)?).await?;
     socket.set_nodelay(true)?;
     #[cfg(target_os = "linux")]
-    crate::dead_connections::limit_silence(&socket, SILENCE_MAX);
+    limit_silence(&socket, SILENCE_MAX);
     Ok(socket)
+}
+
+/// Makes a connection fail when its data stays unacknowledged for this long. That includes data that is already sent.
+#[cfg(target_os = "linux")]
+pub(crate) fn limit_silence(socket: impl std::os::fd::AsFd, limit: Duration) {
+    if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(socket, limit.as_millis() as u32) {
+        tracing::debug!(%error, "cannot set TCP_USER_TIMEOUT on a connection to another node");
+    }
 }
 
 fn address(member: &Member, node: NodeId) -> anyhow::Result<&str> {

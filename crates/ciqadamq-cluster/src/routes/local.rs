@@ -118,17 +118,17 @@ impl LocalFilters {
     }
 
     /// All filters, with their generations.
-    pub(super) fn wanted(&self) -> Vec<(u64, Arc<str>)> {
+    pub fn wanted(&self) -> Vec<(u64, Arc<str>)> {
         self.state.lock().filters.iter().map(|(filter, entry)| (entry.generation, filter.clone())).collect()
     }
 
     /// The generation of a filter that has subscribers.
-    pub(super) fn in_use(&self, filter: &str) -> Option<u64> {
+    pub fn in_use(&self, filter: &str) -> Option<u64> {
         self.state.lock().filters.get(filter).filter(|entry| entry.subscribers > 0).map(|entry| entry.generation)
     }
 
     /// Announces a filter under a new generation, after its route was lost.
-    pub(super) fn renew(&self, filter: &Arc<str>) {
+    pub fn renew(&self, filter: &Arc<str>) {
         let mut state = self.state.lock();
         if let Some(subscribers) = state.filters.get(filter).map(|entry| entry.subscribers) {
             state.announce(filter.clone(), subscribers);

@@ -1,15 +1,18 @@
 //! Finds the nodes that have subscribers for a topic.
 //!
-//! The replicated [`table`] has one route per filter and node, and [`reconcile`] updates it in the background. Until a
-//! route is replicated, the [`feed`] announces it from the subscriber's node ([`local`]) to the others ([`remote`]).
+//! The [`feed`] announces a filter from the subscriber's node ([`local`]) to the others ([`remote`]). They keep it until
+//! the replicated [`table`](crate::raft_plugin::table) has its route.
 
 pub(crate) mod feed;
 mod local;
-mod reconcile;
 mod remote;
-mod table;
+
+use std::borrow::Cow;
 
 pub(crate) use local::LocalFilters;
-pub(crate) use reconcile::Reconciler;
 pub(crate) use remote::{Match, RemoteFilters};
-pub(crate) use table::Table;
+
+/// MQTT allows `$` at the start of any level, but rmqtt only in the first. No valid topic contains the substitute.
+pub(crate) fn escape(topic: &str) -> Cow<'_, str> {
+    if topic.contains("/$") { topic.replace("/$", "/\0").into() } else { topic.into() }
+}

@@ -10,8 +10,9 @@ use rmqtt::trie::TopicTree;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::escape;
 use super::local::{LEASE, Update};
-use super::table::{RouteId, Table, escape};
+use crate::raft_plugin::table::{RouteId, Table};
 
 /// How long the list at the start of a connection is kept even if the table has its routes. Their removal may have been
 /// proposed while the node was down. The plugin retries that for a minute, and the owner needs time to notice.

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::fakes::{Broker, Inbox, Services};
-use crate::watch::RoutingHealth;
+use crate::raft_plugin::watch::RoutingHealth;
 use crate::{Cluster, ClusterConfig, ClusterDeps, ClusterMetrics, LoopbackPorts};
 
 pub const OPEN: u64 = u64::MAX;

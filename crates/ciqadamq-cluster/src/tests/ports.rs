@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 
 use super::network::{Network, eventually};
 use crate::link::handshake::{self, Ends, GRPC};
-use crate::raft_guard::RaftGuard;
-use crate::sources::{REMEMBERED_MAX, Sources};
+use crate::raft_plugin::raft_guard::RaftGuard;
+use crate::raft_plugin::sources::{REMEMBERED_MAX, Sources};
 use crate::wire::{Ask, NodeState};
 use crate::{Cluster, LoopbackPorts};
 

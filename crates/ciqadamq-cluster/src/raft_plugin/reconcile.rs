@@ -12,10 +12,10 @@ use futures::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
-use super::local::LocalFilters;
 use super::table::{RouteId, StoredRoute, Table};
 use crate::liveness::View;
 use crate::member::Member;
+use crate::routes::LocalFilters;
 use crate::wire::NodeState;
 
 /// The pause between passes grows with the table, to limit the cost of scanning it.

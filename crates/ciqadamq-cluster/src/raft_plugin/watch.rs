@@ -2,7 +2,7 @@
 //!
 //! `rmqtt-cluster-raft` cannot be restarted inside a process, and a restarted voter cannot rejoin a cluster that has no
 //! leader. When a quorum is **permanently** lost, each remaining node therefore gives up its raft: it detaches (see
-//! [`crate::fallback`]) or restarts. The nodes then form a new one (see [`crate::formation`]). A waiting node shows
+//! [`super::fallback`]) or restarts. The nodes then form a new one (see [`super::formation`]). A waiting node shows
 //! that the loss is permanent, because it has restarted and lost its raft state. A quorum that is only unreachable is
 //! waited for.
 
@@ -30,7 +30,7 @@ pub enum RoutingHealth {
         /// The leader's id.
         leader: NodeId,
     },
-    /// It does not work, and the node serves from direct announcements. Only [`crate::fallback`] gives this verdict.
+    /// It does not work, and the node serves from direct announcements. Only [`super::fallback`] gives this verdict.
     Degraded(String),
     /// It does not work, but may recover by itself.
     Waits(String),

@@ -4,20 +4,20 @@
 //! setting for that, so its sockets are found among those of the process and given `TCP_USER_TIMEOUT`.
 
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::net::{getpeername, sockopt};
+use rustix::net::getpeername;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
-use tracing::debug;
 
+use crate::link::dial::limit_silence;
 use crate::liveness::View;
 use crate::member::Member;
 use crate::wire::Phase;
 
-/// Short enough for the raft to recover before [`crate::watch`] gives it up.
+/// Short enough for the raft to recover before [`super::watch`] gives it up.
 const RAFT_SILENCE: Duration = Duration::from_millis(1500);
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A search takes time for each client, so a pause of this multiple of its time follows it.
@@ -33,13 +33,6 @@ pub(crate) async fn watch(member: Arc<Member>) {
             let search = spawn_blocking(move || limit_connections_to(&addrs));
             sleep(search.await.unwrap_or_default() * SEARCH_COST_RATIO).await;
         }
-    }
-}
-
-/// Makes a connection fail when its data stays unacknowledged for this long. That includes data that is already sent.
-pub(crate) fn limit_silence(socket: impl AsFd, limit: Duration) {
-    if let Err(error) = sockopt::set_tcp_user_timeout(socket, limit.as_millis() as u32) {
-        debug!(%error, "cannot set TCP_USER_TIMEOUT on a connection to another node");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Listens on `cluster.raft_laddr` in place of the plugin, and forwards only the nodes' connections to it.
 //!
 //! The raft replicates its members' addresses, so they cannot point to a [`crate::tunnel`] on each node. The source
-//! address is all that can be checked, see [`crate::sources`].
+//! address is all that can be checked, see [`super::sources`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
 
+use super::loopback::Reservation;
+use super::sources::Sources;
 use crate::config::RaftSettings;
-use crate::loopback::Reservation;
 use crate::port;
-use crate::sources::Sources;
 
 /// How long resolved addresses are used. This limits the lookups that strangers can cause.
 const RESOLVED_FOR: Duration = Duration::from_secs(1);
 /// The time limit for one lookup.
 const LOOKUP: Duration = Duration::from_secs(2);
-/// How long a connection from an unknown address waits for an [introduction](crate::introduction).
+/// How long a connection from an unknown address waits for an [introduction](super::introduction).
 const INTRODUCTION_WAIT: Duration = Duration::from_secs(3);
 /// The connections that may wait for that. Further ones are refused at once.
 const WAITING_MAX: usize = 16;

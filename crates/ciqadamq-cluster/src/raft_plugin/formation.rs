@@ -13,7 +13,7 @@
 //! Majorities also count those members. They are agreed and stored on disk, whereas the nodes' configurations differ
 //! during a rolling change.
 //!
-//! A running node that has permanently lost its leader detects that itself. See [`crate::watch`].
+//! A running node that has permanently lost its leader detects that itself. See [`super::watch`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

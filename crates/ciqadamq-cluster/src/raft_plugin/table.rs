@@ -1,10 +1,10 @@
 //! The router of `rmqtt-cluster-raft`, used as a table of routes to nodes.
 
-use std::borrow::Cow;
-
 use ciqadamq_core::{NodeId, filter_matches};
 use rmqtt::router::Router;
 use rmqtt::types::{Id, SubscriptionOptions, TopicFilter};
+
+use crate::routes::escape;
 
 /// Identifies a route. No id is used again after its removal, so a late proposal cannot affect a newer route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -93,9 +93,4 @@ impl Table {
     pub async fn remove(&self, route: &StoredRoute) -> anyhow::Result<()> {
         self.router.remove(&route.filter, route.stored.clone()).await.map(drop)
     }
-}
-
-/// MQTT allows `$` at the start of any level, but rmqtt only in the first. No valid topic contains the substitute.
-pub(super) fn escape(topic: &str) -> Cow<'_, str> {
-    if topic.contains("/$") { topic.replace("/$", "/\0").into() } else { topic.into() }
 }

@@ -1,7 +1,7 @@
 //! Removes former members from the voters of the routing raft.
 //!
 //! `rmqtt-cluster-raft` adds every node that starts it, and never removes one. Only members of the user directory start
-//! it (see [`crate::formation`]). A node that was removed from the directory must also leave this raft, or it would
+//! it (see [`super::formation`]). A node that was removed from the directory must also leave this raft, or it would
 //! count as an unresponsive voter forever. The leader of the users' raft removes it, because that node is unique and
 //! knows the members.
 //!

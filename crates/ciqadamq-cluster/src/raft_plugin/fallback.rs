@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use ciqadamq_core::NodeId;
 
+use super::watch::RoutingHealth;
 use crate::liveness::{View, majority};
-use crate::watch::RoutingHealth;
 use crate::wire::{NodeState, Participation};
 
 /// How long a starting node waits for the routing cluster before it serves without it.
@@ -19,7 +19,7 @@ const START_GRACE: Duration = Duration::from_secs(5);
 const OLD_NODE_GRACE: Duration = Duration::from_secs(5);
 const DETACHED: &str = "this node has left the routing raft, and rejoins it at its next start";
 
-/// Revises the verdicts of [`crate::watch`] on a node that forwards by itself.
+/// Revises the verdicts of [`super::watch`] on a node that forwards by itself.
 #[derive(Debug, Default)]
 pub struct Fallback {
     first_look: Option<Instant>,

@@ -3,7 +3,7 @@
 //! Before it leads, the plugin asks all other nodes for a leader three times. Each round lasts until one node responds or
 //! all have failed, and a lookup of a name has no time limit. The name of a stopped container can take 10 s to fail.
 //!
-//! The plugin's list of nodes is fixed before [`crate::formation`] decides, and a joining node needs the real addresses
+//! The plugin's list of nodes is fixed before [`super::formation`] decides, and a joining node needs the real addresses
 //! because the raft passes them on. The list therefore has one more entry, a loopback port. That port refuses connections
 //! if this node joins. If a majority has agreed that this node starts the raft, the port responds that no node leads.
 

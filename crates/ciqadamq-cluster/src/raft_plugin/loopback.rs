@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use ciqadamq_core::NodeId;
 use tokio::net::TcpSocket;
 
+use super::leader_search::NO_NODE;
 use crate::config::{ClusterConfig, RaftSettings};
-use crate::leader_search::NO_NODE;
 
 /// Reserved loopback ports: one for the plugin's raft, one for its search for a leader, and one for its gRPC calls to
 /// each other node.
