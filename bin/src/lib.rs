@@ -8,7 +8,6 @@ mod drain;
 mod embedded;
 mod engine;
 mod limits;
-mod lost;
 mod reload;
 mod restart;
 mod serve;

@@ -4,7 +4,7 @@ use ciqadamq_cli::Global;
 use ciqadamq_config::Config;
 use tracing::info;
 
-use crate::lost::{Lost, lost};
+use crate::restart::lost::{Lost, lost};
 use crate::{reload, signals, start};
 
 /// Why the broker ended.

@@ -8,8 +8,8 @@ use ciqadamq_cluster::{Cluster, ClusterDeps, ClusterMetrics, RoutesPart};
 use ciqadamq_config::{official, settings};
 
 use super::Node;
-use crate::lost::Lost;
 use crate::restart;
+use crate::restart::lost::Lost;
 
 impl Node<'_> {
     /// Offers the cluster's service to the other nodes, or returns `None` outside a cluster. Nothing runs yet.

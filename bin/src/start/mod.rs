@@ -32,7 +32,7 @@ use prometheus::Registry;
 use rmqtt::context::ServerContext;
 
 use crate::drain::Running;
-use crate::lost::{lost, unless};
+use crate::restart::lost::{lost, unless};
 
 /// The condition of readiness that stands for the MQTT listeners.
 const LISTENERS: &str = "listeners";

@@ -7,6 +7,8 @@
 //!
 //! A shutdown request takes precedence until the `exec`: [`off`] is final, and interrupts the pause before a restart.
 
+pub mod lost;
+
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
