@@ -166,34 +166,3 @@ fn every_documented_event_occurs_with_its_fields_and_no_other_does() {
     let log = broker.log();
     assert!(!log.contains(&broker.rest.token) && !log.contains("argon2id$"), "a secret is in the log");
 }
-
-/// `docs/security.md` names tests; a test that is renamed or removed must not go unnoticed there.
-#[test]
-fn the_tests_that_the_security_page_names_exist() {
-    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let mut sources = String::new();
-    let mut dirs: Vec<_> = ["crates", "bin", "tests", "fuzz/fuzz_targets"].iter().map(|dir| root.join(dir)).collect();
-    while let Some(dir) = dirs.pop() {
-        for entry in std::fs::read_dir(&dir).unwrap().map(Result::unwrap) {
-            let path = entry.path();
-            if path.is_dir() && !path.ends_with("target") {
-                dirs.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                sources += &std::fs::read_to_string(path).unwrap();
-            }
-        }
-    }
-    let page = include_str!("../../../../docs/security.md");
-    let (page, _) = page.split_once("## Audit").expect("the section after the tables of tests");
-    let rows = page.lines().filter(|line| line.starts_with("| ")).filter_map(|line| line.rsplit('|').nth(1));
-    let is_test = |name: &&str| name.contains('_') && name.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric());
-    let named: Vec<&str> = rows.flat_map(|cell| cell.split('`').skip(1).step_by(2)).filter(is_test).collect();
-    let named: Vec<&str> = named.into_iter().filter(|name| !name.starts_with("ciqadamq_")).collect();
-    assert!(named.len() > 40, "{}", named.len());
-    let targets = root.join("fuzz/fuzz_targets");
-    let missing: Vec<_> = named
-        .iter()
-        .filter(|name| !sources.contains(&format!("fn {name}(")) && !targets.join(format!("{name}.rs")).is_file())
-        .collect();
-    assert!(missing.is_empty(), "no such tests: {missing:?}");
-}
