@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::sync::{Arc, Mutex};
 
+use tracing_subscriber::layer::Layered;
+
 use super::*;
 use crate::filter::directives;
 use crate::one_line::LINE_MAX;
@@ -19,6 +21,11 @@ impl Write for Lines {
     fn flush(&mut self) -> std::io::Result<()> {
         Ok(())
     }
+}
+
+/// The maximum level is that of all subscribers in the process, so none may exceed the one that another test expects.
+fn registry() -> Layered<LevelFilter, Registry> {
+    tracing_subscriber::registry().with(LevelFilter::INFO)
 }
 
 #[test]
@@ -61,7 +68,7 @@ fn records_with_a_configuration_or_a_token_are_suppressed_and_others_are_not() {
     let lines = Lines::default();
     let writer = lines.clone();
     let layer = tracing_subscriber::fmt::layer().with_writer(move || writer.clone()).with_filter(Fit::default());
-    let subscriber = tracing_subscriber::registry().with(layer);
+    let subscriber = registry().with(layer);
     tracing::subscriber::with_default(subscriber, || {
         tracing::info!(target: "rmqtt_http_api", "rmqtt-http-api HttpApiPlugin cfg: {:?}", "hunter2");
         tracing::warn!(target: "rmqtt_auth_jwt", "c1 token:hunter2, error: expired");
@@ -78,7 +85,7 @@ fn a_client_can_neither_forge_a_line_nor_flood_the_log() {
     let lines = Lines::default();
     let writer = lines.clone();
     let layer = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(move || OneLine(writer.clone()));
-    let subscriber = tracing_subscriber::registry().with(layer.with_filter(Fit::default()));
+    let subscriber = registry().with(layer.with_filter(Fit::default()));
     let since = std::time::Instant::now();
     tracing::subscriber::with_default(subscriber, || {
         for n in 0..1000 {
