@@ -1,6 +1,7 @@
 //! The collections that the tables are made of.
 
 mod exact;
+mod interned;
 mod owned;
 mod paged;
 mod sparse;
@@ -12,10 +13,11 @@ use std::collections::BTreeMap;
 use std::ops::SubAssign;
 
 pub(crate) use self::exact::Exact;
+pub(crate) use self::interned::Interned;
 pub(crate) use self::owned::{Owned, owner};
 pub(crate) use self::paged::PagedMap;
 pub(crate) use self::sparse::{Empty, Sparse, impl_empty};
-pub(crate) use self::table::{Set, Table};
+pub(crate) use self::table::Table;
 pub(crate) use self::tracked::{Counted, Difference, Tracked};
 
 /// Subtracts from the sum under a key, and removes a sum that has reached zero. Returns whether there was a sum.

@@ -45,7 +45,8 @@ pub use store::{Account, QueueHolder, QueueSummary, RoutingHeaders, SavedCreatio
 pub use streams::{Broadcast, StreamNotice};
 pub use transfer::{
     Addressee, BackupId, EncodingError, FORMAT_VERSION, Import, ImportPhase, ImportedDelivery, ImportedSession, Letter,
-    PreparedEntry, Receipt, Restore, RestoreProgress, Saved, SavedExtra, SavedItems, SavedSession, Snapshot, Stage,
+    PreparedEntry, Receipt, Restore, RestoreProgress, Saved, SavedExtra, SavedExtras, SavedItems, SavedSession,
+    Snapshot, Stage,
 };
 pub use types::{
     Blob, ConnectionId, Epoch, Handle, Millis, NodeId, Options, Owner, PayloadId, Process, QoS, RaftGroupId,

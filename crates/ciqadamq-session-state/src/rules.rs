@@ -187,6 +187,22 @@ rules! {
         holds_letters_for_groups: 6..,
         /// The messages that end with one of the backend's groups have a cause of their own.
         traces_ended_groups: 7..,
+        /// A full store ranks a queue by the fan-out message that it would drop, and not by an older private one.
+        ranks_by_dropped_message: 7..,
+        /// The payload of a list counts once in each of the backend's queues, however many copies that holds.
+        counts_list_payloads_once: 7..,
+        /// A full store with `DropOldest` takes outlived events first only at the backend's share.
+        keeps_events_within_share: 7..,
+        /// A full store drops only the waiting copies of a QoS 0 list.
+        serves_online_members: 7..,
+        /// The copies of a list keep their order in a queue with priorities, and in a restore.
+        keeps_list_order: 7..,
+        /// The expiry of a session's messages spends the budget by their number, and not by the queue's length.
+        weighs_expired_messages: 7..,
+        /// Held letters are tried less often while none of them passes.
+        slows_letter_retries: 7..,
+        /// A backup divides the messages of a group among several items.
+        saves_groups_in_parts: 7..,
     }
 }
 

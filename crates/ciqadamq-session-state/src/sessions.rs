@@ -35,7 +35,7 @@ pub(crate) use self::groups::{
     with_affinity_to,
 };
 pub(crate) use self::index::{index_sessions, recount_sessions};
-pub(crate) use self::lifecycle::{check_deadlines, cost_of, detach, end, forget_revocation, revoke, suspend};
+pub(crate) use self::lifecycle::{check_deadlines, cost_of_deadline, detach, end, forget_revocation, revoke, suspend};
 pub(crate) use self::marks::{add_inbound, release_inbound, set_cursor, set_has_lost};
 pub(crate) use self::named::{
     add_named, offer_first, pop_shared, remove_named, renew_queue, restore_queued, set_consuming,

@@ -2,6 +2,7 @@
 
 mod backup;
 mod encoding;
+mod extras;
 mod import;
 mod io;
 mod merge;
@@ -12,6 +13,7 @@ mod snapshot;
 
 pub use self::backup::{BackupId, Restore, RestoreProgress, Saved, SavedExtra, SavedItems, SavedSession};
 pub use self::encoding::{EncodingError, FORMAT_VERSION, PreparedEntry, Snapshot};
+pub use self::extras::SavedExtras;
 pub(crate) use self::import::Migration;
 pub use self::import::{Addressee, Import, ImportPhase, ImportedDelivery, ImportedSession, Letter, Receipt, Stage};
 pub(crate) use self::migration::import;

@@ -58,14 +58,10 @@ impl Backup {
     ) -> anyhow::Result<Self> {
         let mut summary = Summary { created_at, users: users.len(), ..Summary::default() };
         summary.queued = state.queued_in_streams() as usize + state.delayed_count();
-        let (items, mut extras) = state.into_backup(created_at);
-        let is_queue = |extra: &SavedExtra| matches!(extra, SavedExtra::Queue(..) | SavedExtra::DeclaredGroup(..));
-        let queues = extras.iter_mut().filter(|extra| is_queue(extra));
-        summary.queued += queues.map(|queue| queue.deliveries_mut().len()).sum::<usize>();
+        // The items are read twice, because a copy of all of them would take many times the node's memory.
+        let (items, extras) = state.into_packed_backup(created_at);
         let owners = Owners::new(&users);
-        extras.retain_mut(|extra| extra.owner_mut().is_none_or(|owner| owners.exists(owner)));
-        let mut cluster_version = extras.iter().map(SavedExtra::version).max().unwrap_or(1);
-        // The items are read twice, because a copy of all of them would double the node's memory.
+        let mut cluster_version = 1;
         let mut is_kept = Vec::new();
         let kept = items.iter().filter_map(|mut item| {
             let keeps = match &mut item {
@@ -90,8 +86,19 @@ impl Backup {
             cluster_version = deliveries.iter().map(|delivery| delivery.version()).fold(cluster_version, u16::max);
             sizes.extend(deliveries.into_iter().map(|delivery| (delivery.payload, delivery.size)));
         }
-        let in_extras = extras.iter_mut().flat_map(SavedExtra::deliveries_mut);
-        sizes.extend(in_extras.map(|delivery| (delivery.payload, delivery.size)));
+        let mut is_extra_kept = Vec::new();
+        for mut extra in extras.iter() {
+            let keeps = extra.owner_mut().is_none_or(|owner| owners.exists(owner));
+            is_extra_kept.push(keeps);
+            if !keeps {
+                continue;
+            }
+            cluster_version = cluster_version.max(extra.version());
+            if matches!(extra, SavedExtra::Queue(..) | SavedExtra::DeclaredGroup(..)) {
+                summary.queued += extra.deliveries_mut().len();
+            }
+            sizes.extend(extra.deliveries_mut().into_iter().map(|delivery| (delivery.payload, delivery.size)));
+        }
         summary.retained = logs_retained.then_some(retained);
 
         let mut encoder = Encoder::new(cluster_version);
@@ -106,7 +113,8 @@ impl Backup {
             anyhow::Ok(Record::Item(Saved::Content(id, size, content)))
         });
         let items = items.iter().zip(is_kept).filter_map(|(item, is_kept)| is_kept.then_some(Record::Item(item)));
-        let items = items.chain(extras.into_iter().map(Record::Extra));
+        let extras = extras.iter().zip(is_extra_kept).filter_map(|(extra, is_kept)| is_kept.then_some(extra));
+        let items = items.chain(extras.map(Record::Extra));
         let records = users.chain(contents).chain(items.map(Ok));
         Ok(Self { encoder, records: Some(Box::new(records)) })
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ciqadamq_core::{Address, Death, DeathReason};
 
-use super::held_letters::{hold, is_blocked};
+use super::held_letters::{hold, is_blocked, note_passed_letter};
 use super::legacy::give_up_within_change;
 use super::letters::DeadLetter;
 use super::messages::enqueue_named;
@@ -135,7 +135,11 @@ pub(super) fn route_dead_letter(cx: &mut Apply<'_>, letter: DeadLetter, permit: 
     let sender = letter.giver.payer.clone().map(|payer| store::as_sender(cx, payer));
     let previous = std::mem::replace(&mut cx.sender, sender);
     let mut work = 1;
+    let queue = letter.queue;
     let still_waits = try_route(cx, letter, permit, &mut work);
+    if !still_waits {
+        note_passed_letter(cx, queue);
+    }
     // The next admission must see that the letter's own reference is gone.
     cx.settle();
     cx.sender = previous;

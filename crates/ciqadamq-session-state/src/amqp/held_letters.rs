@@ -1,4 +1,4 @@
-//! `at-least-once`: a queue keeps a dead letter until all its targets take it, and tries again every second.
+//! `at-least-once`: a queue keeps a dead letter until all its targets take it, and tries again after some seconds.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,14 @@ use super::letters::{DeadLetter, Held, Letters};
 use super::queue::NamedQueue;
 use super::route::Via;
 use crate::apply::Apply;
+use crate::rules::Rules;
 use crate::sessions::Share;
 use crate::store::{Cost, Demand, Quota};
 use crate::{DiscardCause, Millis, PayloadId, ShareId, publish, sessions, store};
 
 const RETRY_MILLIS: Millis = 1000;
+/// The time between retries doubles this often while no letter passes.
+const RETRY_DOUBLINGS_MAX: u8 = 4;
 /// One retry ends when this many letters have been held or referred again. They go to the back, so the next retry tries
 /// others.
 const MISSES_MAX: usize = 256;
@@ -44,11 +47,12 @@ pub(crate) fn holds_too_much(cx: &Apply<'_>, share: &Share) -> bool {
 }
 
 pub(super) fn hold(cx: &mut Apply<'_>, DeadLetter { queue: id, giver, delivery }: DeadLetter) {
+    let rules = cx.data.rules;
     let Some(queue) = cx.data.queue_mut(id) else { return cx.out.unused.push(delivery.payload) };
     let held = &mut queue.extension.held;
     if held.letters.items().is_empty() {
         held.payer = giver.payer;
-        held.retry_at = cx.now.saturating_add(RETRY_MILLIS);
+        held.retry_at = next_retry(held, cx.now, rules);
     }
     cx.index.accounts.add(held.payer.as_ref(), &Cost::of_waiting_dead_letter(&delivery));
     held.letters.insert(usize::MAX, delivery);
@@ -60,6 +64,11 @@ pub(super) fn retry_held(cx: &mut Apply<'_>, id: ShareId) {
     let Some(held) = held.filter(|held| held.deadline() <= cx.now) else { return };
     let mut untried = held.letters.items().len();
     let mut misses = 0;
+    let rules = cx.data.rules;
+    if let Some(queue) = cx.data.queue_mut(id).filter(|_| rules.slows_letter_retries) {
+        // `note_passed_letter` takes this back.
+        queue.extension.held.failed_retries = queue.extension.held.failed_retries.saturating_add(1);
+    }
     while untried > 0
         && misses < MISSES_MAX
         && cx.budget > 0
@@ -71,8 +80,26 @@ pub(super) fn retry_held(cx: &mut Apply<'_>, id: ShareId) {
         untried -= 1;
     }
     if let Some(queue) = cx.data.queue_mut(id).filter(|_| misses > 0) {
-        queue.extension.held.retry_at = cx.now.saturating_add(RETRY_MILLIS);
+        queue.extension.held.retry_at = next_retry(&queue.extension.held, cx.now, rules);
     }
+}
+
+/// The queue's targets take letters again, so its next retry need not wait long.
+pub(super) fn note_passed_letter(cx: &mut Apply<'_>, id: ShareId) {
+    let rules = cx.data.rules;
+    if cx.data.queue(id).is_some_and(|queue| queue.extension.held.failed_retries > 0)
+        && let Some(held) = cx.data.queue_mut(id).map(|queue| &mut queue.extension.held)
+    {
+        held.failed_retries = 0;
+        held.retry_at = held.retry_at.min(next_retry(held, cx.now, rules));
+    }
+}
+
+/// The retries of all queues fall on the same few times, and so share their log entries.
+fn next_retry(held: &Held, now: Millis, rules: Rules) -> Millis {
+    let interval = RETRY_MILLIS << held.failed_retries.min(RETRY_DOUBLINGS_MAX);
+    let start = if rules.slows_letter_retries { now - now.rem_euclid(interval) } else { now };
+    start.saturating_add(interval)
 }
 
 /// Whether an unused queue must stay, because its end could lose dead letters.

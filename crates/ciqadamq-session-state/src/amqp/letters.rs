@@ -54,6 +54,9 @@ pub(crate) struct Held {
     /// Each letter holds a reference to its payload.
     pub(crate) letters: Backlog,
     pub(crate) retry_at: Millis,
+    /// The retries since a letter last passed. Version 7 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) failed_retries: u8,
 }
 
 /// Some of the dead letters of one queue, in a backup.

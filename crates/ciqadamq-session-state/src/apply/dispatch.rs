@@ -134,7 +134,7 @@ impl Apply<'_> {
             if self.budget == 0 && self.data.rules.budgets_deadlines {
                 break;
             }
-            self.spend(if let Timer::Session(id) = timer { sessions::cost_of(self, id) } else { 1 });
+            self.spend(if let Timer::Session(id) = timer { sessions::cost_of_deadline(self, id) } else { 1 });
             match &timer {
                 Timer::Stream(filter) => streams::expire_stream(self, filter),
                 Timer::Absence(userid) => events::check_absence(self, userid),

@@ -125,6 +125,7 @@ impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
             Some(at) => later.insert(at, (key, value)),
             None => entries.insert(at, (key, value)),
         }
+        trim(entries);
         self.bounds.insert(page, later[0].0.clone());
         self.pages.insert(page + 1, Arc::new(later));
     }
@@ -134,7 +135,9 @@ impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
         K: Borrow<Q>,
     {
         let (page, Ok(at)) = self.find(key) else { return None };
-        let (_, value) = Arc::make_mut(&mut self.pages[page]).remove(at);
+        let entries = Arc::make_mut(&mut self.pages[page]);
+        let (_, value) = entries.remove(at);
+        trim(entries);
         self.len -= 1;
         if self.len == 0 {
             *self = Self::default();
@@ -158,6 +161,13 @@ impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
         let next = self.pages.remove(page + 1);
         Arc::make_mut(&mut self.pages[page]).extend(Arc::unwrap_or_clone(next));
         true
+    }
+}
+
+/// Frees the unused part of a page that is about half empty.
+fn trim<T>(entries: &mut Vec<T>) {
+    if entries.capacity() > (PAGE_LEN / 4).max(entries.len() * 7 / 4) {
+        entries.shrink_to(entries.len() * 5 / 4);
     }
 }
 

@@ -4,10 +4,8 @@ use std::borrow::Borrow;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdSet;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
-use super::exact::Exact;
 use super::paged::PagedMap;
 
 /// Copies share each value until one of them changes it. The encoding is that of a `BTreeMap`.
@@ -98,21 +96,5 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
 
     pub(crate) fn into_entries(self) -> impl Iterator<Item = (K, V)> {
         self.0.into_entries().map(|(key, value)| (key, Arc::unwrap_or_clone(value)))
-    }
-}
-
-/// A set of small values, whose copies share their unchanged parts too. The encoding is that of a sequence.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Set<T: Ord>(pub(crate) OrdSet<T>);
-
-impl<T: Ord + Serialize> Serialize for Set<T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(Exact::new(self.0.iter(), self.0.len()))
-    }
-}
-
-impl<'de, T: Ord + Clone + Deserialize<'de>> Deserialize<'de> for Set<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Vec::<T>::deserialize(deserializer).map(|all| Self(all.into_iter().collect()))
     }
 }

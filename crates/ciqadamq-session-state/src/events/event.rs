@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::collections::{Set, Table};
-use crate::{Delivery, EVENT_PREFIX, Millis, PayloadId, SessionId};
+use super::receipts::Receipts;
+use super::watch::Watch;
+use crate::collections::{PagedMap, Table};
+use crate::{EVENT_PREFIX, Millis, PayloadId, SessionId};
 
 /// An event about one message. It refers to the message's content, and has none of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,18 +88,6 @@ pub(crate) struct Loss {
 /// A message, and a user key or the number of a session.
 pub(crate) type WatchKey = (PayloadId, u64);
 
-/// A message that causes a push event unless one of some connections acknowledges it. It holds no reference.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Watch {
-    pub(crate) delivery: Delivery,
-    /// The publisher chose the message's expiry, which therefore applies in named queues too.
-    pub(crate) has_own_expiry: bool,
-    pub(crate) userid: Box<str>,
-    pub(crate) client_id: Option<Box<str>>,
-    pub(crate) connected: Vec<SessionId>,
-    pub(crate) due_at: Millis,
-}
-
 impl MessageEvent {
     /// Its Topic Name.
     pub fn topic(&self) -> String {
@@ -155,9 +145,9 @@ impl EventTopic {
 pub(crate) struct Reports {
     /// For some online users: the earliest time that their absence can begin at.
     pub(crate) seen: Table<Box<str>, Millis>,
-    pub(crate) watches: Table<WatchKey, Watch>,
+    pub(crate) watches: PagedMap<WatchKey, Watch>,
     /// The messages whose first acknowledgement by a user causes a receipt. They hold no reference.
-    pub(crate) receipts: Set<WatchKey>,
+    pub(crate) receipts: Receipts,
     pub(crate) losses: Table<SessionId, Loss>,
     /// The store had no room for the events of `losses`. Each log entry tries them again.
     pub(crate) are_losses_blocked: bool,

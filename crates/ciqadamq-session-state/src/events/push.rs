@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::Bound::Included;
 
 use super::devices::{Device, Devices, devices_of, group_of_one_user};
-use super::event::{EventTopic, Watch, WatchKey};
+use super::event::{EventTopic, WatchKey};
 use super::publication::{is_reported, report};
+use super::watch::{Push, Watch};
 use crate::apply::Apply;
 use crate::state::{Data, Index};
 use crate::timers::Timer;
@@ -16,7 +17,7 @@ use crate::{
 };
 
 pub(crate) fn awaits_acknowledgements(cx: &Apply<'_>) -> bool {
-    !cx.data.reports.watches.is_empty() || !cx.data.reports.receipts.0.is_empty()
+    cx.data.reports.watches.len() > 0 || !cx.data.reports.receipts.is_empty()
 }
 
 /// Publishes the push events of a new message for offline users, and notes which acknowledgements matter.
@@ -36,13 +37,13 @@ pub(crate) fn await_acknowledgements(
         return;
     }
     let mut receipts = Vec::new();
-    let mut watches = Vec::new();
+    let mut pushes = Vec::new();
     for (user, devices) in devices_of(cx, message, matches) {
         if has_receipts && devices.can_acknowledge && cx.index.has_match(&EventTopic::Delivered.of(devices.userid)) {
             receipts.push((delivery.payload, user));
         }
         if has_pushes && cx.index.has_match(&EventTopic::Offline.of(devices.userid)) {
-            watches.extend(watches_for(cx, message, delivery, user, &devices));
+            pushes.extend(pushes_for(cx, message, delivery, user, &devices));
         }
     }
     if let Some(stub) = stub.filter(|_| !receipts.is_empty() && !cx.data.stubs.contains_key(&delivery.payload)) {
@@ -50,12 +51,15 @@ pub(crate) fn await_acknowledgements(
         let stored = store::store(cx, stub, size);
         cx.data.stubs.edit().insert(delivery.payload, (stored, size));
     }
-    cx.data.reports.edit().receipts.0.extend(receipts);
-    for (key, watch) in watches {
-        if watch.connected.is_empty() {
-            push(cx, watch, PushReason::Offline);
-        } else if !cx.data.reports.watches.contains_key(&key) {
+    cx.data.reports.edit().receipts.extend(receipts);
+    let wait_secs = cx.data.delivery_policy.push_wait_secs;
+    let due_at = if wait_secs == 0 { Millis::MAX } else { after(cx.now, wait_secs) };
+    for (key, pending, connected) in pushes {
+        if connected.is_empty() {
+            push(cx, pending, PushReason::Offline);
+        } else if cx.data.reports.watches.get(&key).is_none() {
             // A wildcard subscriber gets a copy for each user of a list, and one watch for all of them.
+            let watch = Watch::new(pending, connected, due_at);
             index_watch(cx.index, key, &watch);
             cx.data.reports.edit().watches.insert(key, watch);
         }
@@ -89,7 +93,7 @@ pub(crate) fn note_acknowledgement(cx: &mut Apply<'_>, id: SessionId, position: 
     };
     let of_user = (delivery.payload, session.user_key);
     let of_device = (delivery.payload, device);
-    if cx.data.reports.edit().receipts.0.remove(&of_user).is_some() {
+    if cx.data.reports.edit().receipts.remove(of_user) {
         let event = event(cx, MessageEventKind::Delivered, delivery, userid.clone(), Some(session.client_id.clone()));
         let (payload, size) =
             cx.data.stubs.get(&delivery.payload).copied().unwrap_or((delivery.payload, delivery.size));
@@ -107,7 +111,7 @@ pub(crate) fn push_unacknowledged(cx: &mut Apply<'_>, id: SessionId) {
     // A login that has taken the session over gets the messages at once.
     if cx.data.sessions.get(&id).is_none_or(|session| session.link.is_none()) {
         for watch in leave_watches(cx, id) {
-            push(cx, watch, PushReason::Disconnected);
+            push(cx, watch.push(), PushReason::Disconnected);
         }
     }
 }
@@ -117,14 +121,14 @@ pub(crate) fn push_discarded(cx: &mut Apply<'_>, id: SessionId, payload: Payload
     let Some(user) = cx.data.sessions.get(&id).map(|session| session.user_key) else { return };
     for key in [(payload, user), (payload, id.0)] {
         if let Some(watch) = leave_watch(cx, id, key) {
-            push(cx, watch, PushReason::Offline);
+            push(cx, watch.push(), PushReason::Offline);
         }
     }
 }
 
 pub(crate) fn push_overdue(cx: &mut Apply<'_>, key: WatchKey) {
     if let Some(watch) = take_watch(cx, key) {
-        push(cx, watch, PushReason::Timeout);
+        push(cx, watch.push(), PushReason::Timeout);
     }
 }
 
@@ -138,7 +142,7 @@ pub(crate) fn leave_watches(cx: &mut Apply<'_>, id: SessionId) -> Vec<Watch> {
 fn leave_watch(cx: &mut Apply<'_>, id: SessionId, key: WatchKey) -> Option<Watch> {
     cx.index.watched.edit().take(&(id, key))?;
     let watch = cx.data.reports.edit().watches.get_mut(&key)?;
-    watch.connected.retain(|session| *session != id);
+    watch.connected = watch.connected.iter().copied().filter(|session| *session != id).collect();
     if watch.connected.is_empty() { take_watch(cx, key) } else { None }
 }
 
@@ -149,52 +153,46 @@ pub(crate) fn forget_acknowledgements(cx: &mut Apply<'_>, payload: PayloadId) {
     for key in watches.take_while(|key| key.0 == payload).collect::<Vec<_>>() {
         take_watch(cx, key);
     }
-    let receipts = &mut cx.data.reports.edit().receipts.0;
-    for key in receipts.range(first..=(payload, u64::MAX)).copied().collect::<Vec<_>>() {
-        receipts.remove(&key);
-    }
+    cx.data.reports.edit().receipts.remove_message(payload);
     release_unneeded_stub(cx, payload);
 }
 
 fn release_unneeded_stub(cx: &mut Apply<'_>, payload: PayloadId) {
-    let mut receipts = cx.data.reports.receipts.0.range((payload, 0)..=(payload, u64::MAX));
-    if cx.data.stubs.contains_key(&payload) && receipts.next().is_none() {
+    if cx.data.stubs.contains_key(&payload) && !cx.data.reports.receipts.has_message(payload) {
         cx.out.unused.extend(cx.data.stubs.edit().remove(&payload).map(|(stub, _)| stub));
     }
 }
 
-/// Makes one watch for the user, or one for each device if the policy asks for that.
-fn watches_for(
+/// One push event for the user, or one for each device if the policy asks for that. Each comes with the connections that
+/// can prevent it.
+fn pushes_for(
     cx: &Apply<'_>,
     message: &Message,
     delivery: &Delivery,
     user: u64,
     devices: &Devices<'_>,
-) -> Vec<(WatchKey, Watch)> {
-    let policy = &cx.data.delivery_policy;
-    let watch = |client_id: Option<&str>, connected: Vec<SessionId>| Watch {
+) -> Vec<(WatchKey, Push, Box<[SessionId]>)> {
+    let push = |client_id: Option<&str>| Push {
         delivery: delivery.clone(),
         has_own_expiry: publish::has_own_expiry(cx, message),
         userid: devices.userid.into(),
         client_id: client_id.map(Into::into),
-        connected,
-        due_at: if policy.push_wait_secs == 0 { Millis::MAX } else { after(cx.now, policy.push_wait_secs) },
     };
-    if policy.push_per_device {
+    if cx.data.delivery_policy.push_per_device {
         let of_device = |(number, device): (&u64, &Device<'_>)| {
-            ((delivery.payload, *number), watch(Some(device.client_id), device.connected.clone()))
+            ((delivery.payload, *number), push(Some(device.client_id)), device.connected.as_slice().into())
         };
         return devices.all.iter().map(of_device).collect();
     }
     let connected: BTreeSet<_> = devices.all.values().flat_map(|device| &device.connected).copied().collect();
-    vec![((delivery.payload, user), watch(None, connected.into_iter().collect()))]
+    vec![((delivery.payload, user), push(None), connected.into_iter().collect())]
 }
 
-fn push(cx: &mut Apply<'_>, watch: Watch, reason: PushReason) {
+fn push(cx: &mut Apply<'_>, Push { delivery, has_own_expiry, userid, client_id }: Push, reason: PushReason) {
     let is_muted = cx.index.are_events_muted && !cx.data.rules.saves_push_events;
-    if watch.delivery.expires_at > cx.now && !is_muted {
-        let event = event(cx, MessageEventKind::Push(reason), &watch.delivery, watch.userid, watch.client_id);
-        report(cx, &watch.delivery, event, watch.has_own_expiry);
+    if delivery.expires_at > cx.now && !is_muted {
+        let event = event(cx, MessageEventKind::Push(reason), &delivery, userid, client_id);
+        report(cx, &delivery, event, has_own_expiry);
     }
 }
 
@@ -230,12 +228,11 @@ pub(crate) fn index_reports(data: &Data, index: &mut Index) {
 }
 
 pub(crate) fn restore_receipts(cx: &mut Apply<'_>, receipts: Vec<WatchKey>) {
-    cx.data.reports.edit().receipts.0.extend(receipts);
+    cx.data.reports.edit().receipts.extend(receipts);
 }
 
 pub(crate) fn restore_stub(cx: &mut Apply<'_>, message: PayloadId, stub: &Delivery) {
-    let has_receipt = cx.data.reports.receipts.0.range((message, 0)..=(message, u64::MAX)).next().is_some();
-    if has_receipt && !cx.data.stubs.contains_key(&message) {
+    if cx.data.reports.receipts.has_message(message) && !cx.data.stubs.contains_key(&message) {
         cx.index.payloads.hold(stub.payload, stub.size);
         cx.data.stubs.edit().insert(message, (stub.payload, stub.size));
     }

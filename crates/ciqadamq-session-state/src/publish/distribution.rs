@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::list::WaitingCopies;
 use super::obstacles::{Missed, abandoned_queues, check_recipients, set_sender};
 use super::recipients::are_all_online;
 use super::{fan_out, has_own_expiry, session_expiry_secs, store_message};
@@ -24,13 +25,23 @@ pub(super) struct Leg<'a> {
     pub(super) userid: Option<Arc<str>>,
     /// Whether that user gets a push event, because none of its devices gets the message.
     pub(super) is_unreached: bool,
+    /// See [`crate::ListedUser::is_reached_directly`].
+    pub(super) is_reached_directly: bool,
     /// The abandoned queues that were taken out of `matches`.
     pub(super) missed: Missed,
 }
 
 impl<'a> Leg<'a> {
     pub(super) fn new(message: &'a Message, matches: Matches, entering: Entering<'a>) -> Self {
-        Self { message, matches, entering, userid: None, is_unreached: false, missed: Missed::new() }
+        Self {
+            message,
+            matches,
+            entering,
+            userid: None,
+            is_unreached: false,
+            is_reached_directly: false,
+            missed: Missed::new(),
+        }
     }
 
     fn miss(&mut self, queues: Missed) {
@@ -61,7 +72,12 @@ pub(super) fn distribute(cx: &mut Apply<'_>, quota: Quota, stub: Option<&Blob>, 
     let stub_usage = stub.map(|stub| Usage::of(stub.0.len() as u32)).unwrap_or_default();
     let copied_usage =
         Usage { messages: absent_users.len() as u64, bytes: absent_users.len() as u64 * u64::from(message.size.get()) };
-    admit_legs(cx, quota, stub_usage + copied_usage, legs)?;
+    let further = stub_usage + copied_usage;
+    if let Err(refusal) = admit_legs(cx, quota, further, legs) {
+        let waiting = WaitingCopies::take(cx, legs).ok_or(refusal)?;
+        store::admit(cx, &demand(cx, quota, further, legs))?;
+        waiting.trace(cx);
+    }
 
     // The queues must decide as the checks above did, or an accepted message would be dropped.
     let admitted = cx.data.rules.fixes_room_at_admission.then(|| store::room(cx, quota));

@@ -7,18 +7,38 @@ use ciqadamq_core::{
 };
 
 use super::distribution::{Leg, distribute};
-use super::recipients::private_recipients;
+use super::recipients::{is_online, is_served, keeps_up, private_recipients};
 use super::{detach_stub, from_mqtt};
 use crate::amqp::{Entering, ExchangeRoute, Reach};
 use crate::apply::{Apply, Outcome};
 use crate::state::{Data, Index};
 use crate::store::Quota;
-use crate::{Audience, FromAmqp, ListedUser, Matches, Message, Publication, Refusal, Retain, State, events};
+use crate::{
+    Audience, DiscardCause, FromAmqp, ListedUser, Matches, Message, Publication, QoS, Refusal, Retain, SessionId,
+    ShareId, State, events, sessions,
+};
 
 impl State {
     /// Whether a session of this user has a subscription in the log that matches a topic.
     pub fn has_subscriber_of(&self, userid: &str, topic: &str) -> bool {
         has_subscriber(&self.data, &self.index, userid, topic)
+    }
+
+    /// Whether an ordinary user of any userid has a subscription in the log that matches a listed user's topic, and
+    /// names that user instead of a wildcard. `template` is the topic of the message.
+    ///
+    /// The userid of an imported user can differ from the name in its topics.
+    pub fn has_device_for(&self, template: &str, userid: &str) -> bool {
+        let topic = &topic_of_user(template, userid).unwrap_or_default();
+        let route = self.matches(topic, "").route;
+        let members =
+            route.shares.iter().filter_map(|id| self.data.shares.get(id)).flat_map(|group| group.users.keys());
+        let ids = route.recipients.iter().map(|recipient| &recipient.session).chain(members);
+        let devices =
+            ids.filter_map(|id| self.data.sessions.get(id)).filter(|session| session.limited_user().is_some());
+        let mut filters =
+            devices.flat_map(|session| &session.subscriptions).map(|subscription| &subscription.key.filter);
+        filters.any(|filter| filter_matches(filter, topic) && !filter_matches(filter, template))
     }
 }
 
@@ -47,9 +67,48 @@ pub(super) fn publish_to_users(cx: &mut Apply<'_>, publication: &Publication, qu
             && !includes_user(cx.data, &matches, &user.userid)
             && events::wants_push(cx, message, &user.userid)
             && !has_subscriber(cx.data, cx.index, &user.userid, &message.topic);
-        legs.push(Leg { userid: Some((*user.userid).into()), is_unreached, ..Leg::new(message, matches, entering) });
+        legs.push(Leg {
+            userid: Some((*user.userid).into()),
+            is_unreached,
+            is_reached_directly: user.is_reached_directly,
+            ..Leg::new(message, matches, entering)
+        });
     }
     distribute(cx, quota, stub.as_ref(), &mut legs)
+}
+
+/// The recipients that miss a QoS 0 list, because a full store has room only for the copies that do not wait.
+#[derive(Default)]
+pub(super) struct WaitingCopies {
+    sessions: Vec<SessionId>,
+    queues: Vec<ShareId>,
+}
+
+impl WaitingCopies {
+    /// Takes them out of the legs. `None` if the message must be refused as a whole, or would reach nobody.
+    pub(super) fn take(cx: &Apply<'_>, legs: &mut [Leg<'_>]) -> Option<Self> {
+        legs.first().filter(|leg| leg.userid.is_some() && leg.message.qos == QoS::AtMostOnce)?;
+        if !cx.data.rules.serves_online_members {
+            return None;
+        }
+        let mut waiting = Self::default();
+        for leg in legs.iter_mut() {
+            let Matches { route, queues, .. } = &mut leg.matches;
+            let offline = route.recipients.extract_if(.., |recipient| !is_online(cx, recipient));
+            waiting.sessions.extend(offline.map(|recipient| recipient.session));
+            // The backend's queues take every message whose publisher learns of a refusal.
+            if !leg.entering.is_refusable {
+                waiting.queues.extend(route.shares.extract_if(.., |id| !is_served(cx, *id)));
+                waiting.queues.extend(queues.extract_if(.., |id| !keeps_up(cx, *id)));
+            }
+        }
+        legs.iter().any(|leg| leg.is_reached_directly || leg.matches.count() > 0).then_some(waiting)
+    }
+
+    pub(super) fn trace(self, cx: &mut Apply<'_>) {
+        self.sessions.into_iter().for_each(|id| sessions::trace_session(cx, id, DiscardCause::StoreFull, 1));
+        self.queues.into_iter().for_each(|id| sessions::trace_shared(cx, id, DiscardCause::StoreFull, 1));
+    }
 }
 
 /// The message as if it had been published to one user's topic.

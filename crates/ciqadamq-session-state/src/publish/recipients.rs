@@ -5,7 +5,7 @@ use ciqadamq_core::topic_name_fault;
 use crate::apply::Apply;
 use crate::sessions::Share;
 use crate::store::FAIR_SHARE;
-use crate::{Audience, Matches, Message, QoS, Recipient, Refusal, Retain, Route, streams};
+use crate::{Audience, Matches, Message, QoS, Recipient, Refusal, Retain, Route, ShareId, streams};
 
 pub(super) fn recipients(cx: &Apply<'_>, message: &Message) -> Matches {
     if let Audience::Direct(session, ids) = &message.audience {
@@ -53,20 +53,29 @@ pub(crate) fn private_recipients(cx: &Apply<'_>, topic: &str, publisher: &str) -
 
 /// Whether a message will leave its queues soon.
 pub(crate) fn are_all_online(cx: &Apply<'_>, Matches { route, streams, queues, .. }: &Matches, qos: QoS) -> bool {
-    let is_online =
-        |recipient: &Recipient| cx.data.sessions.get(&recipient.session).is_some_and(|to| to.link.is_some());
     // A lane limits its QoS 0 messages by itself, and the driver sends them directly once the store is full.
     let is_brief =
         |filter| qos == QoS::AtMostOnce || cx.index.readers.get(filter).is_none_or(|all| all.offline.is_empty());
-    // The backend's queues do not share the budget, so one with a slow consumer could fill the reserve.
-    let is_served = |group: &Share| !group.online.is_empty() && !is_large(cx, group);
-    let keeps_up = |queue: &Share| !queue.online.is_empty() && queue.backlog.items().is_empty();
-    route.recipients.iter().all(is_online)
-        && route.shares.iter().all(|id| cx.data.shares.get(id).is_some_and(is_served))
+    route.recipients.iter().all(|recipient| is_online(cx, recipient))
+        && route.shares.iter().all(|id| is_served(cx, *id))
         && streams.iter().all(is_brief)
-        && queues.iter().filter_map(|id| cx.data.shares.get(id)).all(keeps_up)
+        && queues.iter().all(|id| keeps_up(cx, *id))
+}
+
+pub(super) fn is_online(cx: &Apply<'_>, recipient: &Recipient) -> bool {
+    cx.data.sessions.get(&recipient.session).is_some_and(|to| to.link.is_some())
+}
+
+/// The backend's queues do not share the budget, so a group with a slow member could fill the reserve.
+pub(super) fn is_served(cx: &Apply<'_>, group: ShareId) -> bool {
+    cx.data.shares.get(&group).is_some_and(|group| !group.online.is_empty() && !is_large(cx, group))
+}
+
+pub(super) fn keeps_up(cx: &Apply<'_>, queue: ShareId) -> bool {
+    cx.data.shares.get(&queue).is_none_or(|queue| !queue.online.is_empty() && queue.backlog.items().is_empty())
 }
 
 fn is_large(cx: &Apply<'_>, group: &Share) -> bool {
-    cx.data.rules.limits_online_groups && group.backlog.load().share(&cx.limits) >= FAIR_SHARE
+    let load = group.backlog.load() - group.backlog.repeats(cx.data.rules).all;
+    cx.data.rules.limits_online_groups && load.share(&cx.limits) >= FAIR_SHARE
 }

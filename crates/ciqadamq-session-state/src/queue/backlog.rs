@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::delivery::Class;
-use super::packed::Packed;
+use super::packed::{Packed, Repeats};
 use crate::collections::{Empty, Sparse, impl_empty};
+use crate::rules::Rules;
 use crate::{Delivery, Millis, Usage};
 
 /// The least time between two searches of one backlog for expired messages.
@@ -13,6 +14,8 @@ pub(crate) const SWEEP_INTERVAL: Millis = 1000;
 const SWEEP_INTERVAL_MAX: Millis = 60_000;
 /// Bytes that each message adds to a queue's size, apart from its content.
 pub(crate) const MESSAGE_OVERHEAD: u64 = 320;
+/// Removing one message from the middle of a backlog takes about as long as copying this many.
+const MESSAGES_PER_REPACK: usize = 32;
 /// In the order of dropping.
 const CLASSES: [Class; 3] = [Class::AtMostOnce, Class::Fanout, Class::Private];
 
@@ -48,6 +51,11 @@ impl Backlog {
 
     pub(crate) fn load(&self) -> Usage {
         Usage { messages: self.items().len() as u64, bytes: self.bytes() }
+    }
+
+    /// The part of [`Self::load`] that does not count against the backend's share.
+    pub(crate) fn repeats(&self, rules: Rules) -> Repeats {
+        if rules.counts_list_payloads_once { self.items().sums().repeats } else { Repeats::default() }
     }
 
     /// Removes the oldest message of the lowest class, unless that class is above `class_max`.
@@ -94,6 +102,15 @@ impl Backlog {
         self.insert(self.items().position_for(delivery.order()), delivery);
     }
 
+    /// Like [`Self::insert_in_order`], but behind the other copies of a list.
+    pub(crate) fn append_in_order(&mut self, delivery: Delivery, rules: Rules) {
+        if rules.keeps_list_order {
+            self.insert(self.items().position_behind(delivery.order()), delivery);
+        } else {
+            self.insert_in_order(delivery);
+        }
+    }
+
     pub(crate) fn pop(&mut self) -> Option<Delivery> {
         self.remove(0)
     }
@@ -111,6 +128,12 @@ impl Backlog {
     /// Removes the oldest messages until `len` are left.
     pub(crate) fn truncate(&mut self, len: usize) -> Vec<Delivery> {
         (len..self.items().len()).filter_map(|_| self.pop()).collect()
+    }
+
+    /// Unpacks at most `len_max` messages at a time. An empty backlog has one empty part.
+    pub(crate) fn into_parts(mut self, len_max: usize) -> impl Iterator<Item = Vec<Delivery>> {
+        let parts = self.items().len().div_ceil(len_max).max(1);
+        (0..parts).map(move |_| self.truncate(self.items().len().saturating_sub(len_max)))
     }
 
     /// Removes the messages that meet a condition, oldest first.
@@ -134,9 +157,28 @@ impl Backlog {
         if self.deadline() > now {
             return Vec::new();
         }
-        let expired = self.extract(|delivery| delivery.expires_at <= now);
+        let expired = self.remove_expired(now);
         if let Some(waiting) = self.0.allocated() {
-            waiting.sweep_at = waiting.sweep_at.map(|at| at.max(now.saturating_add(SWEEP_INTERVAL)));
+            waiting.sweep_at = waiting.items.earliest_expiry().map(|at| at.max(now.saturating_add(SWEEP_INTERVAL)));
+        }
+        expired
+    }
+
+    /// Removes the expired messages one by one, until rebuilding the queue would be less work.
+    fn remove_expired(&mut self, now: Millis) -> Vec<Delivery> {
+        let mut expired = Vec::new();
+        let mut repacks_left = self.items().len() / MESSAGES_PER_REPACK;
+        let mut start = 0;
+        while let Some(at) = self.items().next_expired(start, now) {
+            if at > 0 {
+                let Some(left) = repacks_left.checked_sub(1) else {
+                    expired.extend(self.extract(|delivery| delivery.expires_at <= now));
+                    break;
+                };
+                repacks_left = left;
+            }
+            expired.extend(self.remove(at));
+            start = at;
         }
         expired
     }

@@ -32,8 +32,8 @@ pub(crate) struct Extra {
     ids: Box<[u32]>,
     source: Option<Source>,
     affinity: Option<u32>,
-    event: Option<Arc<MessageEvent>>,
-    trail: Option<Arc<Trail>>,
+    pub(super) event: Option<Arc<MessageEvent>>,
+    pub(super) trail: Option<Arc<Trail>>,
     userid: Option<Arc<str>>,
 }
 
@@ -51,6 +51,16 @@ pub(crate) enum Class {
     AtMostOnce,
     Fanout,
     Private,
+}
+
+impl Class {
+    pub(super) fn of(qos: QoS, is_fanout: bool) -> Self {
+        match qos {
+            QoS::AtMostOnce => Self::AtMostOnce,
+            _ if is_fanout => Self::Fanout,
+            _ => Self::Private,
+        }
+    }
 }
 
 impl Delivery {
@@ -103,11 +113,7 @@ impl Delivery {
     }
 
     pub(crate) fn class(&self) -> Class {
-        match self.qos {
-            QoS::AtMostOnce => Class::AtMostOnce,
-            _ if self.is_fanout => Class::Fanout,
-            _ => Class::Private,
-        }
+        Class::of(self.qos, self.is_fanout)
     }
 
     pub(crate) fn source(&self) -> Option<Source> {
@@ -188,19 +194,13 @@ impl Delivery {
 }
 
 impl Extra {
-    pub(super) fn of(ids: Box<[u32]>, userid: Option<Arc<str>>) -> Self {
+    fn of(ids: Box<[u32]>, userid: Option<Arc<str>>) -> Self {
         Self { ids, userid, ..Self::default() }
-    }
-
-    /// The Subscription Identifiers and the userid, if it holds nothing else.
-    pub(super) fn packable(&self) -> Option<(&[u32], Option<&str>)> {
-        let Self { ids, source: None, affinity: None, event: None, trail: None, userid } = self else { return None };
-        Some((ids, userid.as_deref()))
     }
 
     /// `None` if every field is empty.
     fn boxed(self) -> Option<Box<Self>> {
-        (self.packable() != Some((&[], None))).then(|| Box::new(self))
+        (self != Self::default()).then(|| Box::new(self))
     }
 }
 

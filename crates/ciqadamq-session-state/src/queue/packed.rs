@@ -3,63 +3,53 @@
 //! Replicas divide equal sequences into different chunks, so no result may depend on that division.
 
 mod chunk;
+mod chunks;
+mod row;
+mod sums;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
 
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use self::chunk::{CHUNK_LEN, Chunk};
+use self::chunk::Chunk;
+use self::chunks::Chunks;
+use self::row::Numbers;
+pub(crate) use self::sums::Repeats;
+use self::sums::{Neighbours, Sums};
 use super::delivery::Class;
 use crate::amqp::Order;
 use crate::collections::Exact;
-use crate::{Delivery, PayloadId, Usage};
+use crate::{Delivery, Millis, PayloadId};
 
 /// The encoding is that of a `Vec`.
 #[derive(Clone, Default)]
 pub(crate) struct Packed {
     /// The first message. It is not packed, because most decisions need only this one.
     front: Option<Delivery>,
-    /// The other messages. A snapshot shares the chunks that have not changed since it was taken. No chunk is empty.
-    chunks: VecDeque<Arc<Chunk>>,
+    rest: Chunks,
     by_class: [u32; 3],
     /// An upper limit for the order of the messages.
     newest: Order,
+    /// The payload of the first message of [`Class::Fanout`], if there is one.
+    first_fanout: PayloadId,
     /// `None` until a message that contributes to the sums has been inserted.
     sums: Option<Box<Sums>>,
 }
 
-/// Sums to which only events and the messages of named queues contribute.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Sums {
-    /// See [`Delivery::envelope_bytes`].
-    pub(crate) envelope_bytes: u64,
-    /// See [`Delivery::history_bytes`].
-    pub(crate) history_bytes: u64,
-    /// The push events and receipts.
-    pub(crate) events: Usage,
-}
-
-impl Sums {
-    /// `None` for an ordinary message.
-    fn of(delivery: &Delivery) -> Option<Self> {
-        let is_event = delivery.event().is_some();
-        (is_event || delivery.trail().is_some()).then(|| Self {
-            envelope_bytes: delivery.envelope_bytes(),
-            history_bytes: delivery.history_bytes(),
-            events: if is_event { Usage::of(delivery.size) } else { Usage::default() },
-        })
-    }
-}
-
 impl Packed {
     pub(crate) const fn new() -> Self {
-        Self { front: None, chunks: VecDeque::new(), by_class: [0; 3], newest: Order::FIRST, sums: None }
+        Self {
+            front: None,
+            rest: Chunks::new(),
+            by_class: [0; 3],
+            newest: Order::FIRST,
+            first_fanout: PayloadId(0),
+            sums: None,
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -75,11 +65,15 @@ impl Packed {
     }
 
     pub(crate) fn back(&self) -> Option<Delivery> {
-        self.chunks.back().map_or_else(|| self.front.clone(), |last| last.iter().last())
+        self.rest.back().or_else(|| self.front.clone())
     }
 
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = Delivery> + use<'_> {
-        Exact::new(self.front.iter().cloned().chain(self.chunks.iter().flat_map(|chunk| chunk.iter())), self.len())
+        Exact::new(self.iter_from(0), self.len())
+    }
+
+    pub(crate) fn iter_from(&self, at: usize) -> impl Iterator<Item = Delivery> + use<'_> {
+        self.front.iter().take(usize::from(at == 0)).cloned().chain(self.rest.iter_from(at.saturating_sub(1)))
     }
 
     pub(crate) fn sums(&self) -> Sums {
@@ -88,151 +82,131 @@ impl Packed {
 
     /// The position and the payload of the first push event or receipt.
     pub(crate) fn first_event(&self) -> Option<(usize, PayloadId)> {
-        let at = self.position(|chunk| chunk.has_had_event, |delivery| delivery.event().is_some())?;
-        Some((at, self.iter_from(at).next()?.payload))
+        self.find(0, |chunk| chunk.has_had_event, Numbers::is_event).map(|(at, event)| (at, event.payload()))
     }
 
     /// The positions of the events about a message, if they stand at that message's place in the order.
     pub(crate) fn events_about(&self, payload: PayloadId) -> Range<usize> {
         let start = self.position_for(Order::new(0, (payload, 0)));
-        let events = self.iter_from(start).take_while(|queued| queued.payload == payload && queued.event().is_some());
-        start..start + events.count()
+        let end = self.find(start, |_| true, |queued| queued.payload() != payload || !queued.is_event());
+        start..end.map_or(self.len(), |(at, _)| at)
     }
 
     /// The position of the first message of a class.
     pub(crate) fn first_of(&self, class: Class) -> Option<usize> {
-        if self.by_class[class as usize] == 0 {
-            return None;
-        }
-        self.position(|chunk| chunk.may_have(class), |delivery| delivery.class() == class)
+        self.find_class(class).map(|(at, _)| at)
+    }
+
+    /// The payload of the first message of [`Class::Fanout`]. This needs no search.
+    pub(crate) fn first_fanout(&self) -> Option<PayloadId> {
+        (self.by_class[Class::Fanout as usize] > 0).then_some(self.first_fanout)
     }
 
     /// The position of the first message that does not come before this place, or the end.
     pub(crate) fn position_for(&self, place: Order) -> usize {
-        if place > self.newest {
-            return self.len();
-        }
-        self.position(|chunk| chunk.newest >= place, |delivery| delivery.order() >= place).unwrap_or(self.len())
+        self.position_by_order(|order| order >= place)
+    }
+
+    /// The position of the first message that comes after this place, or the end.
+    pub(crate) fn position_behind(&self, place: Order) -> usize {
+        self.position_by_order(|order| order > place)
+    }
+
+    /// `None` for an empty queue.
+    pub(crate) fn earliest_expiry(&self) -> Option<Millis> {
+        Some(self.front.as_ref()?.expires_at.min(self.rest.earliest_expiry()))
     }
 
     /// A position beyond the end appends.
     pub(crate) fn insert(&mut self, at: usize, delivery: Delivery) {
         let is_last = at >= self.len();
-        self.by_class[delivery.class() as usize] += 1;
+        let neighbours = if is_last { [self.last(), None] } else { self.neighbours(at) };
+        self.change_sums(Sums::of(&delivery, neighbours), Sums::of_neighbours(neighbours));
+        let class = delivery.class();
+        let may_lead_fanout = class == Class::Fanout && (!is_last || self.first_fanout().is_none());
+        self.by_class[class as usize] += 1;
         self.newest = self.newest.max(delivery.order());
-        if let Some(added) = Sums::of(&delivery) {
-            let sums = self.sums.get_or_insert_default();
-            sums.envelope_bytes += added.envelope_bytes;
-            sums.history_bytes += added.history_bytes;
-            sums.events += added.events;
-        }
         match (&mut self.front, at.checked_sub(1)) {
             (None, _) => self.front = Some(delivery),
-            _ if is_last => self.append(delivery),
-            (Some(front), None) => {
-                let second = std::mem::replace(front, delivery);
-                self.insert_packed(0, second);
-            }
-            (Some(_), Some(at)) => self.insert_packed(at, delivery),
+            _ if is_last => self.rest.push(delivery),
+            (Some(front), None) => self.rest.insert(0, std::mem::replace(front, delivery)),
+            (Some(_), Some(at)) => self.rest.insert(at, delivery),
+        }
+        if may_lead_fanout {
+            self.find_first_fanout();
         }
     }
 
     pub(crate) fn remove(&mut self, at: usize) -> Option<Delivery> {
         let removed = match at.checked_sub(1) {
-            None => {
-                let second = self.pop_packed();
-                std::mem::replace(&mut self.front, second)?
-            }
-            Some(at) => {
-                let (chunk, at) = self.locate(at)?;
-                self.repack(chunk, |all| all.remove(at))
-            }
+            None => std::mem::replace(&mut self.front, self.rest.pop())?,
+            Some(at) => self.rest.remove(at)?,
         };
         self.by_class[removed.class() as usize] -= 1;
-        if let Some((sums, removed)) = self.sums.as_mut().zip(Sums::of(&removed)) {
-            sums.envelope_bytes -= removed.envelope_bytes;
-            sums.history_bytes -= removed.history_bytes;
-            sums.events -= removed.events;
+        if self.sums.is_some() || at > 0 {
+            let neighbours = self.neighbours(at);
+            self.change_sums(Sums::of_neighbours(neighbours), Sums::of(&removed, neighbours));
+        }
+        if removed.class() == Class::Fanout && removed.payload == self.first_fanout {
+            self.find_first_fanout();
         }
         Some(removed)
     }
 
-    pub(crate) fn iter_from(&self, at: usize) -> impl Iterator<Item = Delivery> + use<'_> {
-        let front = self.front.clone().filter(|_| at == 0);
-        let end = (self.chunks.len(), 0);
-        let (chunk, skipped) = if at < self.len() { self.locate(at.saturating_sub(1)).unwrap_or(end) } else { end };
-        front.into_iter().chain(self.chunks.range(chunk..).flat_map(|chunk| chunk.iter()).skip(skipped))
+    /// The position of the first expired message from `start` on. The search reads only the chunks that have had one.
+    pub(crate) fn next_expired(&self, start: usize, now: Millis) -> Option<usize> {
+        Some(self.find(start, |chunk| chunk.earliest_expiry <= now, |queued| queued.expires_at() <= now)?.0)
     }
 
-    fn append(&mut self, delivery: Delivery) {
-        match self.chunks.back_mut().filter(|last| last.has_room()) {
-            Some(last) => Arc::make_mut(last).push(delivery),
-            None => {
-                if self.chunks.is_empty() {
-                    self.chunks.reserve_exact(1);
-                }
-                self.chunks.push_back(Arc::new(Chunk::of([delivery])));
-            }
-        }
+    fn last(&self) -> Option<Numbers> {
+        self.rest.last().or_else(|| self.front.as_ref().map(Numbers::of))
     }
 
-    fn insert_packed(&mut self, at: usize, delivery: Delivery) {
-        match self.locate(at) {
-            Some((chunk, at)) => self.repack(chunk, |all| all.insert(at, delivery)),
-            None => self.append(delivery),
+    /// The messages between which a new one at this position would stand.
+    fn neighbours(&self, at: usize) -> Neighbours {
+        let get = |at: usize| Some(self.find(at, |_| true, |_| true)?.1);
+        [at.checked_sub(1).and_then(get), get(at)]
+    }
+
+    fn change_sums(&mut self, added: Sums, removed: Sums) {
+        if added != removed {
+            let sums = self.sums.get_or_insert_default();
+            sums.add(&added);
+            sums.subtract(&removed);
         }
     }
 
-    fn pop_packed(&mut self) -> Option<Delivery> {
-        let first = Arc::make_mut(self.chunks.front_mut()?);
-        let delivery = first.pop();
-        if first.len() == 0 {
-            self.chunks.pop_front();
-        }
-        delivery
+    fn find_first_fanout(&mut self) {
+        self.first_fanout = self.find_class(Class::Fanout).map(|(_, first)| first.payload()).unwrap_or_default();
     }
 
-    /// The chunk of a position among the packed messages, and the position within it.
-    fn locate(&self, mut at: usize) -> Option<(usize, usize)> {
-        for (number, chunk) in self.chunks.iter().enumerate() {
-            if at < chunk.len() {
-                return Some((number, at));
-            }
-            at -= chunk.len();
+    fn find_class(&self, class: Class) -> Option<(usize, Numbers)> {
+        if self.by_class[class as usize] == 0 {
+            return None;
         }
-        None
+        self.find(0, |chunk| chunk.may_have(class), |queued| queued.class() == class)
     }
 
-    /// Adds one message to a chunk, or removes one.
-    fn repack<T>(&mut self, number: usize, change: impl FnOnce(&mut Vec<Delivery>) -> T) -> T {
-        let mut all: Vec<_> = self.chunks[number].iter().collect();
-        let result = change(&mut all);
-        if all.len() > CHUNK_LEN {
-            self.chunks.insert(number + 1, Arc::new(Chunk::of(all.split_off(CHUNK_LEN / 2))));
+    /// `is_late` must accept every order above one that it accepts.
+    fn position_by_order(&self, is_late: impl Fn(Order) -> bool) -> usize {
+        if !is_late(self.newest) {
+            return self.len();
         }
-        if all.is_empty() {
-            self.chunks.remove(number);
-        } else {
-            self.chunks[number] = Arc::new(Chunk::of(all));
-        }
-        result
+        self.find(0, |chunk| is_late(chunk.newest), |queued| is_late(queued.order())).map_or(self.len(), |(at, _)| at)
     }
 
-    /// `may_have` must accept every chunk that has a match.
-    fn position(&self, may_have: impl Fn(&Chunk) -> bool, is_match: impl Fn(&Delivery) -> bool) -> Option<usize> {
-        if is_match(self.front.as_ref()?) {
-            return Some(0);
+    /// The first match from the position `start` on. `may_have` must accept every chunk that has a match.
+    fn find(
+        &self,
+        start: usize,
+        may_have: impl Fn(&Chunk) -> bool,
+        is_match: impl Fn(&Numbers) -> bool,
+    ) -> Option<(usize, Numbers)> {
+        let front = Numbers::of(self.front.as_ref()?);
+        if start == 0 && is_match(&front) {
+            return Some((0, front));
         }
-        let mut before = 1;
-        for chunk in &self.chunks {
-            if may_have(chunk)
-                && let Some(at) = chunk.iter().position(|delivery| is_match(&delivery))
-            {
-                return Some(before + at);
-            }
-            before += chunk.len();
-        }
-        None
+        self.rest.find(start.saturating_sub(1), may_have, is_match).map(|(at, found)| (at + 1, found))
     }
 }
 

@@ -22,6 +22,10 @@ use crate::{
 const SUCCESSOR_WAIT_SECS: u32 = 5;
 /// How long a revocation refuses logins that a lagging user directory has accepted.
 const REVOCATION_SECS: u32 = 3600;
+/// The work of visiting a session without subscriptions and messages.
+const SESSION_COST: usize = 4;
+/// A search for expired messages passes this many for one unit of work.
+const MESSAGES_PER_EXPIRY_STEP: usize = 1024;
 
 pub(crate) fn detach(cx: &mut Apply<'_>, id: SessionId, leave: Leave) {
     let detach = leave.detach;
@@ -171,7 +175,11 @@ pub(crate) fn check_deadlines(cx: &mut Apply<'_>, id: SessionId) {
     if session.expires_at() <= cx.now {
         return end(cx, id, EndReason::Expired, true);
     }
-    cx.out.discard(Some(&session.client_id), session.backlog.expire(cx.now), DropReason::Expired);
+    let expired = session.backlog.expire(cx.now);
+    if cx.data.rules.weighs_expired_messages {
+        cx.budget = cx.budget.saturating_sub(expired.len());
+    }
+    cx.out.discard(Some(&session.client_id), expired, DropReason::Expired);
     if session.will_at() <= cx.now {
         make_will_due(cx, id);
     }
@@ -196,9 +204,17 @@ pub(crate) fn suspend(cx: &mut Apply<'_>, id: SessionId, is_suspended: bool) {
     }
 }
 
+/// The work of [`check_deadlines`], apart from the messages that expire.
+pub(crate) fn cost_of_deadline(cx: &Apply<'_>, id: SessionId) -> usize {
+    let lasting = cx.data.sessions.get(&id).filter(|session| session.expires_at() > cx.now);
+    match lasting.filter(|_| cx.data.rules.weighs_expired_messages) {
+        Some(session) => SESSION_COST + session.queued() / MESSAGES_PER_EXPIRY_STEP,
+        None => cost_of(cx, id),
+    }
+}
+
 /// The work of taking a session offline, or of ending it.
 pub(crate) fn cost_of(cx: &Apply<'_>, id: SessionId) -> usize {
-    const SESSION_COST: usize = 4;
     let parts = |session: &Session| session.subscriptions.len() + session.queued() + session.in_flight().len();
     SESSION_COST + cx.data.sessions.get(&id).map_or(0, parts)
 }

@@ -61,7 +61,7 @@ pub(crate) fn restore_queued(cx: &mut Apply<'_>, id: ShareId, messages: Vec<Deli
             let (anchor, offset) = last.map(|last| last.place()).unwrap_or_default();
             delivery = delivery.with_changed_trail(|trail| trail.place = Some((anchor, offset + 1)));
         }
-        share.backlog.insert_in_order(delivery);
+        share.backlog.append_in_order(delivery, cx.data.rules);
     }
     cx.changed_shares.insert(id);
 }

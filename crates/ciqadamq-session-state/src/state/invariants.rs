@@ -65,10 +65,11 @@ impl State {
             }
         }
         let reports = &self.data.reports;
-        let awaited = reports.watches.keys().chain(&reports.receipts.0).map(|(payload, _)| payload);
+        let awaited = reports.watches.iter().map(|(key, _)| *key).chain(reports.receipts.iter());
         let annotated = self.data.stubs.keys().chain(self.data.routing_headers.keys());
-        let mut all = awaited.chain(annotated).chain(self.data.deferred_senders.keys());
-        all.find(|payload| !self.has_payload(**payload)).map_or(Ok(()), |id| Err(Violation::Dangling(*id)))
+        let mut all =
+            awaited.map(|(payload, _)| payload).chain(annotated.chain(self.data.deferred_senders.keys()).copied());
+        all.find(|payload| !self.has_payload(*payload)).map_or(Ok(()), |id| Err(Violation::Dangling(id)))
     }
 
     /// Decoding a snapshot derives every index and counter from the queues.

@@ -107,13 +107,11 @@ pub(crate) fn room(cx: &Apply<'_>, quota: Quota) -> Room {
     if !cx.data.rules.budgets_backlogs {
         return Room::Legacy(LegacyRoom::new(cx.limits, budget));
     }
-    let keeps_backend_input = cx.data.rules.keeps_backend_input;
     // Under `DropOldest`, a full store drops from the backend's queues in version 4, so they need not refuse earlier.
-    let may_close = keeps_backend_input || cx.data.policy.overflow == Overflow::Refuse;
+    let may_close = cx.data.rules.keeps_backend_input || cx.data.policy.overflow == Overflow::Refuse;
     let is_accepted = matches!(quota, Quota::Delayed { .. } | Quota::Stored);
     let closed = if may_close && !is_accepted { closed_queues(cx, usage) } else { Closed::None };
-    let keeps_rejecting_queues = cx.data.rules.keeps_rejecting_queues;
-    Room::Limited { limits: cx.limits, budget, closed, keeps_backend_input, keeps_rejecting_queues }
+    Room::Limited { limits: cx.limits, budget, closed, rules: cx.data.rules }
 }
 
 fn closed_queues(cx: &Apply<'_>, usage: Usage) -> Closed {

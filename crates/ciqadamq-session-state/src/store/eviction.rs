@@ -33,7 +33,7 @@ fn evict_one(cx: &mut Apply<'_>) -> bool {
     let oldest = ranking.by_age.first();
     // An event that is older than every waiting message is all that still holds its payload.
     let event = if too_large.is_none() { oldest_event(cx) } else { None };
-    let event = event.filter(|event| oldest.is_none_or(|(age, _)| event.payload < *age));
+    let event = event.filter(|event| ranking.oldest_message().is_none_or(|age| event.payload < age));
     let mut has_dropped = true;
     match (event, too_large.or_else(|| oldest.map(|(_, id)| id.clone()))) {
         (Some(event), _) => sessions::drop_events(cx, event.queue, event.position, 1, DiscardCause::StoreFull),

@@ -7,12 +7,12 @@ use super::eviction::{DROPS_MAX, MESSAGES_PER_SEARCH_STEP};
 use super::payloads::WHOLE;
 use super::room::FAIR_SHARE;
 use crate::apply::Apply;
-use crate::{Delivery, DiscardCause, MessageEventKind, Service, ShareId, sessions};
+use crate::{Delivery, DiscardCause, MessageEventKind, Overflow, Service, ShareId, Usage, sessions};
 
 /// One search looks at this many messages of a queue.
 const SEARCH_LEN: usize = 64;
 
-/// Drops such events while the backend is over its share, or while the store has no room for a demand.
+/// Drops such events while the backend is over its share, or while a demand would otherwise be refused.
 pub(super) fn drop_outlived_events(cx: &mut Apply<'_>, demand: &Demand) {
     if !cx.data.rules.drops_outlived_events {
         return;
@@ -38,10 +38,15 @@ fn must_give_way(cx: &Apply<'_>, demand: &Demand) -> bool {
     if ranking.event_load.messages == 0 || ranking.event_load.share(&cx.limits) < FAIR_SHARE {
         return false;
     }
-    let backend = ranking.backend_load + ranking.outlived_events(cx.index.payloads.usage());
     // The backend's sum counts a message once for each queue, so the use of the store must confirm it.
-    let is_over_share = backend.share(&cx.limits).min(cx.index.charged(cx.data).share(&cx.limits)) > WHOLE / 2;
-    is_over_share || !fits(cx, demand, 0) && could_fit(cx, demand)
+    let used = cx.index.charged(cx.data).share(&cx.limits);
+    let is_over_share = |events: Usage| (ranking.backend_load + events).share(&cx.limits).min(used) > WHOLE / 2;
+    // A store that can drop old messages keeps the events of a worker that is only restarting. All events count here,
+    // because the estimate of the outlived ones is too low where several devices hold the same messages.
+    let drops_by_age = cx.data.rules.keeps_events_within_share && cx.data.policy.overflow == Overflow::DropOldest;
+    let is_spared = drops_by_age && !is_over_share(ranking.event_load);
+    is_over_share(ranking.outlived_events(cx.index.payloads.usage()))
+        || !is_spared && !fits(cx, demand, 0) && could_fit(cx, demand)
 }
 
 /// The queue with the most events. One whose consumer keeps up loses none.
@@ -50,7 +55,8 @@ fn fullest_queue(cx: &mut Apply<'_>, searched: &BTreeSet<ShareId>) -> Option<Sha
     cx.budgets.event_searches = cx.budgets.event_searches.saturating_sub(queues.len() / SEARCH_LEN);
     let loads = queues.difference(searched).filter_map(|id| {
         let share = cx.data.shares.get(id)?;
-        let events = share.backlog.items().sums().events.share(&cx.limits);
+        let repeats = share.backlog.repeats(cx.data.rules);
+        let events = (share.backlog.items().sums().events - repeats.events).share(&cx.limits);
         (events >= FAIR_SHARE || sessions::service_of(cx, share) == Service::Abandoned).then_some((events, *id))
     });
     loads.max().map(|(_, id)| id)

@@ -1,6 +1,7 @@
 //! The use of the store, and the queues that hold the most of it.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use super::payloads::COPY_BYTES;
 use super::ranking::QueueId;
@@ -43,7 +44,8 @@ pub enum QueueHolder<'a> {
 
 impl State {
     /// The messages that the backend's queues hold. A message counts once for each queue. Push events and receipts
-    /// count from version 6 on, and only once they have outlived their messages.
+    /// count from version 6 on, and only once they have outlived their messages. From version 7 on, the further copies
+    /// of a list count as the store charges them.
     pub fn backend_load(&self) -> Usage {
         let ranking = &self.index.counts.ranking;
         let events = self.data.rules.drops_outlived_events.then(|| ranking.outlived_events(self.usage()));
@@ -111,9 +113,11 @@ impl State {
     /// At most `limit` queues with waiting messages, the one that has waited longest first.
     pub fn oldest_queues(&self, limit: usize) -> impl Iterator<Item = QueueSummary<'_>> {
         let ranking = &self.index.counts.ranking;
-        let mut oldest: Vec<_> =
-            ranking.by_age.iter().take(limit).chain(ranking.backend_by_age.iter().take(limit)).collect();
+        let rankings = [&ranking.by_age, &ranking.by_kept_age, &ranking.backend_by_age];
+        let mut oldest: Vec<_> = rankings.into_iter().flat_map(|queues| queues.iter().take(limit)).collect();
         oldest.sort_unstable();
+        let mut listed = BTreeSet::new();
+        oldest.retain(|(_, id)| listed.insert(id));
         oldest.into_iter().take(limit).filter_map(|(_, id)| self.summarize(id))
     }
 

@@ -7,10 +7,11 @@ use ahash::RandomState;
 
 use super::payloads::WHOLE;
 use super::room::FAIR_SHARE;
+use crate::queue::{Backlog, Class, Repeats};
 use crate::rules::Rules;
 use crate::sessions::Share;
 use crate::streams::Lane;
-use crate::{Limits, PayloadId, Session, SessionId, ShareId, Usage};
+use crate::{Delivery, Limits, PayloadId, Session, SessionId, ShareId, Usage};
 
 /// A connection's window counts against its user from this part of the store. Smaller ones change too often.
 const NOTABLE_WINDOW: u64 = WHOLE / 4096;
@@ -33,6 +34,8 @@ pub(crate) struct Holding {
     load: Usage,
     /// The age of those messages. One counter numbers payloads and logins, so a lower number is older.
     age: PayloadId,
+    /// The age of the fan-out message that the queue would drop before its oldest, or else `age`.
+    dropped_age: PayloadId,
     /// A connection's window. Only the end of the connection frees it.
     sent: Usage,
     /// The age of the session's oldest message, including those in its window.
@@ -48,8 +51,9 @@ pub(crate) struct Holding {
     offline_weight: u64,
     /// The push events and receipts among the messages of a group or a named queue.
     events: Usage,
-    /// See [`crate::Delivery::history_bytes`].
+    /// See [`Delivery::history_bytes`].
     history_bytes: u64,
+    repeats: Repeats,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -60,11 +64,17 @@ pub(crate) struct Ranking {
     keeps_backend_input: bool,
     /// See `Rules::keeps_rejecting_queues`.
     keeps_rejecting_queues: bool,
+    /// See `Rules::ranks_by_dropped_message`.
+    ranks_by_dropped_message: bool,
+    /// See `Rules::counts_list_payloads_once`.
+    counts_list_payloads_once: bool,
     /// All queues that hold messages, by [`size_class`]. Only listings read it.
     pub(super) by_size: BTreeSet<(u64, QueueId)>,
-    /// The queues of devices and streams by age, and their sum.
+    /// The queues of devices and streams by the age of what they would drop, and their sum.
     pub(super) by_age: BTreeSet<(PayloadId, QueueId)>,
     device_load: Usage,
+    /// The queues in `by_age` that have an older message than that, by its age.
+    pub(super) by_kept_age: BTreeSet<(PayloadId, QueueId)>,
     /// The queues in `by_age` that are over a limit, by their share of the store.
     backlogs: BTreeSet<(u64, QueueId)>,
     /// The backend's queues by their share, by age, and their sum. Other queues that drop nothing are listed by age too.
@@ -92,6 +102,7 @@ pub(crate) struct Ranking {
 struct Places {
     by_size: Option<u64>,
     by_age: Option<PayloadId>,
+    by_kept_age: Option<PayloadId>,
     device_load: Usage,
     backlogs: Option<u64>,
     backend: Option<u64>,
@@ -110,6 +121,7 @@ impl Holding {
         let waiting = session.backlog.items().front().map(|first| first.payload);
         let sent = session.window.oldest_message().map(|slot| slot.delivery.payload);
         let oldest = sent.or(waiting)?;
+        let mut first = session.backlog.items().front();
         if session.link.is_some() {
             // A device that has come back is catching up, however old its messages are.
             let login = PayloadId(session.attach_epoch.0);
@@ -121,10 +133,13 @@ impl Holding {
             if sent.is_some() && session.may_drop_sent() {
                 holding.load += session.window.load();
                 holding.age = oldest;
+                first = session.window.oldest_message().map(|slot| &slot.delivery);
             } else {
                 holding.age = waiting?;
             }
         }
+        holding.dropped_age = dropped_age(&session.backlog, first, holding.age);
+        holding.repeats = session.backlog.items().sums().repeats;
         holding.is_backend = session.holds_backend_input();
         holding.user = session.limited_user();
         Some(holding)
@@ -138,11 +153,13 @@ impl Holding {
         Some(Self {
             load: share.load(),
             age,
+            dropped_age: dropped_age(&share.backlog, share.backlog.items().front(), age),
             lengths,
             is_backend: kind.is_backend,
             is_rejecting: kind.is_rejecting,
             user: share.creator().or_else(|| share.users.values().next().copied().flatten()),
             events: sums.events,
+            repeats: sums.repeats,
             history_bytes: if share.creator().is_some() { sums.history_bytes } else { 0 },
             ..Self::default()
         })
@@ -150,20 +167,33 @@ impl Holding {
 
     pub(crate) fn of_lane(lane: &Lane) -> Option<Self> {
         let age = lane.after(PayloadId(0)).next()?.delivery.payload;
-        Some(Self { load: lane.load(), age, lengths: 1, user: Some(STREAMS_USER), ..Self::default() })
+        Some(Self { load: lane.load(), age, dropped_age: age, lengths: 1, user: Some(STREAMS_USER), ..Self::default() })
     }
 
-    /// Whether two holdings of one queue differ in more than a setting that version 5 does not look at.
+    /// Whether two holdings of one queue differ in more than the fields that version 5 does not look at.
     pub(super) fn has_moved(before: Option<Option<Self>>, after: Option<Option<Self>>) -> bool {
-        let plain = |holding: Option<Self>| holding.map(|holding| Self { is_rejecting: false, ..holding });
+        let plain = |holding: Option<Self>| {
+            Some(Self { is_rejecting: false, dropped_age: PayloadId(0), repeats: Repeats::default(), ..holding? })
+        };
         before.map(plain) != after.map(plain)
     }
 }
 
 impl Ranking {
     pub(crate) fn new(limits: Option<Limits>, rules: Rules) -> Self {
-        let Rules { keeps_backend_input, keeps_rejecting_queues, .. } = rules;
-        Self { limits, keeps_backend_input, keeps_rejecting_queues, ..Self::default() }
+        Self {
+            limits,
+            keeps_backend_input: rules.keeps_backend_input,
+            keeps_rejecting_queues: rules.keeps_rejecting_queues,
+            ranks_by_dropped_message: rules.ranks_by_dropped_message,
+            counts_list_payloads_once: rules.counts_list_payloads_once,
+            ..Self::default()
+        }
+    }
+
+    /// The age of the oldest message of any device or stream.
+    pub(super) fn oldest_message(&self) -> Option<PayloadId> {
+        self.by_age.first().into_iter().chain(self.by_kept_age.first()).map(|(age, _)| *age).min()
     }
 
     /// The messages that a user's sessions, groups and queues hold. A message counts once for each of them.
@@ -195,6 +225,7 @@ impl Ranking {
         let after = after.map_or_else(Places::default, |holding| self.places(&holding));
         relocate(&mut self.by_size, before.by_size, after.by_size, |size| (size, id.clone()));
         relocate(&mut self.by_age, before.by_age, after.by_age, |age| (age, id.clone()));
+        relocate(&mut self.by_kept_age, before.by_kept_age, after.by_kept_age, |age| (age, id.clone()));
         relocate(&mut self.backlogs, before.backlogs, after.backlogs, |share| (share, id.clone()));
         relocate(&mut self.backend, before.backend, after.backend, |share| (share, id.clone()));
         relocate(&mut self.backend_by_age, before.backend_by_age, after.backend_by_age, |age| (age, id.clone()));
@@ -271,9 +302,11 @@ impl Ranking {
         let has_messages = load.messages > 0;
         let is_rejecting = holding.is_rejecting && self.keeps_rejecting_queues;
         let may_drop = !is_backend && !is_rejecting;
+        let dropped_age = if self.ranks_by_dropped_message { holding.dropped_age } else { age };
         let mut places = Places {
             by_size: has_messages.then(|| size_class(load.weight())),
-            by_age: (has_messages && may_drop).then_some(age),
+            by_age: (has_messages && may_drop).then_some(dropped_age),
+            by_kept_age: (has_messages && may_drop && age < dropped_age).then_some(age),
             backend_by_age: (has_messages && !may_drop).then_some(age),
             ..Places::default()
         };
@@ -282,10 +315,11 @@ impl Ranking {
             return places;
         };
         if is_backend {
-            places.backend_load = load;
+            let repeats = if self.counts_list_payloads_once { holding.repeats } else { Repeats::default() };
+            places.backend_load = load - repeats.all;
             if self.keeps_backend_input && !is_rejecting {
-                places.backend_load -= holding.events;
-                places.events = holding.events;
+                places.events = holding.events - repeats.events;
+                places.backend_load -= places.events;
             }
             places.backend = has_messages.then_some(places.backend_load.share(limits));
             return places;
@@ -296,7 +330,7 @@ impl Ranking {
         let length = u64::from(limits.queue_messages.max(1)) * u64::from(holding.lengths.max(1));
         let is_backlog = load.messages > length || load.weight() > limits.queue_bytes || share >= FAIR_SHARE;
         places.backlogs = (is_backlog && has_messages && may_drop).then_some(share);
-        let oldest = if has_messages { age } else { holding.sent_age };
+        let oldest = if has_messages { dropped_age } else { holding.sent_age };
         places.by_user = holding.user.filter(|_| may_drop).map(|user| (user, oldest));
         places.user_load = holding.user.map(|user| (user, load + holding.sent));
         places
@@ -332,6 +366,12 @@ impl Ranking {
             entry.remove();
         }
     }
+}
+
+/// See [`Holding::dropped_age`]. QoS 0 messages do not count: a trickle of them would keep every old message.
+fn dropped_age(backlog: &Backlog, oldest: Option<&Delivery>, age: PayloadId) -> PayloadId {
+    let is_private = oldest.is_some_and(|oldest| oldest.class() == Class::Private);
+    backlog.items().first_fanout().filter(|_| is_private).map_or(age, |fanout| fanout.max(age))
 }
 
 /// Rounds a weight down to its three highest bits, so that a growing queue seldom moves.

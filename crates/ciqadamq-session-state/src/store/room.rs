@@ -3,6 +3,7 @@
 use super::legacy::LegacyRoom;
 use super::payloads::WHOLE;
 use crate::queue::Backlog;
+use crate::rules::Rules;
 use crate::sessions::Share;
 use crate::{Delivery, Limits, QoS, Usage};
 
@@ -14,15 +15,7 @@ pub(crate) const FAIR_SHARE: u64 = WHOLE / 16;
 pub(crate) enum Room {
     Unlimited,
     Legacy(LegacyRoom),
-    Limited {
-        limits: Limits,
-        budget: Budget,
-        closed: Closed,
-        /// See `Rules::keeps_backend_input`.
-        keeps_backend_input: bool,
-        /// See `Rules::keeps_rejecting_queues`.
-        keeps_rejecting_queues: bool,
-    },
+    Limited { limits: Limits, budget: Budget, closed: Closed, rules: Rules },
 }
 
 /// Which of the backend's queues take no more messages.
@@ -98,13 +91,14 @@ impl Room {
 
     /// Whether a group or a named queue refuses new messages, so that it does not take the rest of the store.
     pub(crate) fn is_closed(&self, share: &Share) -> bool {
-        let Self::Limited { limits, closed, keeps_backend_input, .. } = self else { return false };
+        let Self::Limited { limits, closed, rules, .. } = self else { return false };
         if *closed == Closed::None || !share.kind().is_backend {
             return false;
         }
-        let mut load = share.load();
-        if *keeps_backend_input && !self.keeps_rejecting(share.kind()) {
-            load -= share.backlog.items().sums().events;
+        let repeats = share.backlog.repeats(*rules);
+        let mut load = share.load() - repeats.all;
+        if rules.keeps_backend_input && !self.keeps_rejecting(share.kind()) {
+            load -= share.backlog.items().sums().events - repeats.events;
         }
         let would_wait = load.messages > 0 || share.online.is_empty();
         load.share(limits) >= FAIR_SHARE || *closed == Closed::Waiting && would_wait
@@ -112,12 +106,13 @@ impl Room {
 
     /// Whether a queue drops nothing for lack of room.
     pub(crate) fn keeps_all(&self, kind: QueueKind) -> bool {
-        kind.is_backend && matches!(self, Self::Limited { keeps_backend_input: true, .. }) || self.keeps_rejecting(kind)
+        kind.is_backend && matches!(self, Self::Limited { rules, .. } if rules.keeps_backend_input)
+            || self.keeps_rejecting(kind)
     }
 
     /// Whether a queue drops nothing, not even events, because it has asked to refuse messages instead.
     pub(crate) fn keeps_rejecting(&self, kind: QueueKind) -> bool {
-        kind.is_rejecting && matches!(self, Self::Limited { keeps_rejecting_queues: true, .. })
+        kind.is_rejecting && matches!(self, Self::Limited { rules, .. } if rules.keeps_rejecting_queues)
     }
 
     /// Whether all queues of a user together have stopped growing, as one backlog would.
@@ -153,10 +148,10 @@ impl Room {
             };
             dropped.push(older);
         }
-        if delivery.level() > 0 {
-            backlog.insert_in_order(delivery);
-        } else {
-            backlog.insert(backlog.items().len(), delivery);
+        match self {
+            _ if delivery.level() == 0 => backlog.insert(backlog.items().len(), delivery),
+            Self::Limited { rules, .. } => backlog.append_in_order(delivery, *rules),
+            _ => backlog.insert_in_order(delivery),
         }
         dropped
     }

@@ -11,9 +11,10 @@ use ciqadamq_core::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::extras::{SavedExtras, Section};
 use crate::amqp::NamedQueue;
 use crate::collections::{PagedMap, Table};
-use crate::sessions::{Role, Share};
+use crate::sessions::Role;
 use crate::state::Data;
 use crate::streams::next_in;
 use crate::{
@@ -44,7 +45,7 @@ pub enum Saved {
     Content(PayloadId, u32, Blob),
     /// A persistent session, without its Will.
     Session(Box<SavedSession>),
-    /// The messages that wait in an undeclared group.
+    /// Some of the messages that wait in an undeclared group.
     Group(SubscriptionKey, Vec<Delivery>),
     /// The Retained Message of a topic.
     Retained(Box<str>, Retained),
@@ -95,9 +96,9 @@ pub enum SavedExtra {
 }
 
 /// The most messages or cursors in one [`SavedExtra`].
-const EXTRA_LEN_MAX: usize = 1000;
+pub(super) const EXTRA_LEN_MAX: usize = 1000;
 /// The most bindings or messages with a trail in one [`SavedExtra`]. They are larger.
-const LARGE_EXTRA_LEN_MAX: usize = 50;
+pub(super) const LARGE_EXTRA_LEN_MAX: usize = 50;
 
 /// An offline session. The fields are those of [`Session`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,7 +164,13 @@ impl State {
     }
 
     /// Everything that would remain if all nodes failed now, without the [`Saved::Content`] that it refers to.
-    pub fn into_backup(mut self, now: Millis) -> (SavedItems, Vec<SavedExtra>) {
+    pub fn into_backup(self, now: Millis) -> (SavedItems, Vec<SavedExtra>) {
+        let (items, extras) = self.into_packed_backup(now);
+        (items, extras.iter().collect())
+    }
+
+    /// Like [`Self::into_backup`], but the long queues stay packed until they are read.
+    pub fn into_packed_backup(mut self, now: Millis) -> (SavedItems, SavedExtras) {
         self.fail_all_nodes(now);
         let data = &self.data;
         let mut extras = Vec::new();
@@ -197,20 +204,24 @@ impl State {
             // The queues' messages may expire during the restore, and must then follow these dead letters.
             extras.extend(&mut letters);
         }
-        extras.extend(self.data.shares.values().flat_map(save_queue));
-        extras.extend(self.data.shares.values().flat_map(save_declared_group));
+        let mut sections: Vec<_> = extras.drain(..).map(Section::Item).collect();
+        let queues = data.shares.values().filter(|share| share.queue.is_some());
+        sections.extend(queues.map(|queue| Section::Queue(Box::new(queue.clone()))));
+        let groups = data.shares.values().filter(|share| share.declaration.is_some());
+        sections.extend(groups.map(|group| Section::DeclaredGroup(Box::new(group.clone()))));
         let members =
             self.sessions().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
         let members = members.map(|session| session.client_id.clone());
-        extras.extend(in_parts(members, EXTRA_LEN_MAX).map(SavedExtra::OrdinaryMembers));
-        extras.extend(in_parts(data.reports.receipts.0.iter().copied(), EXTRA_LEN_MAX).map(SavedExtra::Receipts));
+        sections.extend(in_parts(members, EXTRA_LEN_MAX).map(SavedExtra::OrdinaryMembers).map(Section::Item));
+        sections.push(Section::Receipts(data.reports.receipts.clone()));
         let stubs =
             data.stubs.iter().map(|(id, &(payload, size))| (*id, Delivery { payload, size, ..Delivery::default() }));
         extras.extend(in_parts(stubs, EXTRA_LEN_MAX).map(SavedExtra::Stubs));
         let creations = data.creations.iter().map(|(resource, by)| SavedCreation(resource.clone(), by.clone()));
         extras.extend(in_parts(creations, LARGE_EXTRA_LEN_MAX).map(SavedExtra::Creations));
         extras.extend(letters);
-        (SavedItems(self.data), extras)
+        sections.extend(extras.into_iter().map(Section::Item));
+        (SavedItems(self.data), SavedExtras(sections.into()))
     }
 
     fn fail_all_nodes(&mut self, now: Millis) {
@@ -243,7 +254,10 @@ impl SavedItems {
         let shares = Table::clone(shares);
         let groups = shares.into_entries().map(|(_, share)| share);
         let groups = groups.filter(|share| !share.members.is_empty() && share.declaration.is_none());
-        let groups = groups.map(|mut share| Saved::Group(share.key, share.backlog.truncate(0)));
+        let len_max = if self.0.rules.saves_groups_in_parts { EXTRA_LEN_MAX } else { usize::MAX };
+        let groups = groups.flat_map(move |group| {
+            group.backlog.into_parts(len_max).map(move |messages| Saved::Group(group.key.clone(), messages))
+        });
         let retained = Table::clone(retained).into_entries().filter(|(topic, _)| !is_system(topic));
         sessions.chain(groups).chain(retained.map(|(topic, retained)| Saved::Retained(topic, retained)))
     }
@@ -364,33 +378,8 @@ fn save_topology(data: &Data) -> Vec<SavedExtra> {
 }
 
 /// Divides items into lists of at most `len_max`.
-fn in_parts<T>(mut all: impl Iterator<Item = T>, len_max: usize) -> impl Iterator<Item = Vec<T>> {
+pub(super) fn in_parts<T>(mut all: impl Iterator<Item = T>, len_max: usize) -> impl Iterator<Item = Vec<T>> {
     std::iter::repeat_with(move || Vec::from_iter(all.by_ref().take(len_max))).take_while(|part| !part.is_empty())
-}
-
-fn save_queue(share: &Share) -> Vec<SavedExtra> {
-    let Some(queue) = &*share.queue else { return Vec::new() };
-    let mut keys = queue.bindings.iter().cloned();
-    let mut messages = share.backlog.items().iter();
-    let has_addresses =
-        queue.dead_lettering.is_some() || share.backlog.items().iter().any(|queued| queued.is_dead_letter());
-    let messages_max = if has_addresses { LARGE_EXTRA_LEN_MAX } else { EXTRA_LEN_MAX };
-    let parts = keys.len().div_ceil(EXTRA_LEN_MAX).max(messages.len().div_ceil(messages_max)).max(1);
-    let part = |_| {
-        let keys = keys.by_ref().take(EXTRA_LEN_MAX).collect();
-        let messages = messages.by_ref().take(messages_max).collect();
-        SavedExtra::Queue(share.key.filter.clone(), queue.declaration().settings, keys, messages)
-    };
-    (0..parts).map(part).collect()
-}
-
-fn save_declared_group(group: &Share) -> Vec<SavedExtra> {
-    let Some(declaration) = group.declaration else { return Vec::new() };
-    let item = |messages| SavedExtra::DeclaredGroup(group.key.clone(), declaration, messages);
-    if group.backlog.items().is_empty() {
-        return vec![item(Vec::new())];
-    }
-    in_parts(group.backlog.items().iter(), EXTRA_LEN_MAX).map(item).collect()
 }
 
 fn save(session: Session) -> SavedSession {

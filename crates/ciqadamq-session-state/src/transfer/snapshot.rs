@@ -217,7 +217,9 @@ fn read_version_6(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 
 fn version_7(data: &Data) -> impl Serialize {
     let marked = data.shares.iter().filter(|(_, share)| share.declaration.is_some() || share.is_left_by_backend);
-    marked.map(|(id, group)| (id, group.declaration, group.is_left_by_backend)).collect::<Vec<_>>()
+    let groups: Vec<_> = marked.map(|(id, group)| (id, group.declaration, group.is_left_by_backend)).collect();
+    let retries: Vec<_> = data.queues().map(|(id, queue)| (id, queue.extension.held.failed_retries)).collect();
+    (groups, retries)
 }
 
 fn read_version_7(reader: &mut Decoder<'_>, parts: &mut Parts) -> Result<(), EncodingError> {
@@ -225,6 +227,9 @@ fn read_version_7(reader: &mut Decoder<'_>, parts: &mut Parts) -> Result<(), Enc
         let group = parts.shares.uncounted().get_mut(&id).ok_or(DISAGREEMENT)?;
         group.declaration = declaration;
         group.is_left_by_backend = is_left_by_backend;
+    }
+    for (id, failed_retries) in reader.next::<Vec<(ShareId, _)>>()? {
+        parts.queues.get_mut(&id).ok_or(DISAGREEMENT)?.extension.held.failed_retries = failed_retries;
     }
     Ok(())
 }

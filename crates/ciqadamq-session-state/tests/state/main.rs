@@ -6,6 +6,7 @@ mod greed;
 mod model;
 mod month;
 mod rig;
+mod rooms;
 mod simulation;
 mod stories;
 mod values;

@@ -284,6 +284,7 @@ impl Rig {
         }
         rig.violation.clone_from(&self.violation);
         rig.now = self.now;
+        rig.checks_entries = self.checks_entries;
         let steps = (0..).zip(items).map(|(number, item)| Restore::Item(number, Some(item)));
         for step in [Restore::Begin].into_iter().chain(steps) {
             rig.node.propose(Command::Restore(Box::new(([1; 32], step)))).unwrap();
@@ -295,6 +296,7 @@ impl Rig {
         meanwhile(&mut rig);
         rig.node.propose(Command::Restore(Box::new(([1; 32], Restore::End(counts.1))))).unwrap();
         assert_eq!(rig.reply(), Ok(Reply::Done));
+        rig.check();
         rig.overflows = self.overflows;
         rig
     }

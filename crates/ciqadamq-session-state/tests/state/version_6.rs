@@ -22,20 +22,20 @@ use crate::version_5::held_letters::REJECTING;
 const HOUR: Millis = 3_600_000;
 const NONE: [&str; 0] = [];
 
-fn listed(userids: &[&str]) -> Vec<ListedUser> {
+pub fn listed(userids: &[&str]) -> Vec<ListedUser> {
     let user = |userid: &&str| ListedUser { userid: (*userid).into(), is_reached_directly: false, members: Vec::new() };
     userids.iter().map(user).collect()
 }
 
 impl Rig {
     /// Publishes as the backend does over MQTT.
-    fn publish_fully(&mut self, publication: Publication) -> Result<Reply, Refusal> {
+    pub fn publish_fully(&mut self, publication: Publication) -> Result<Reply, Refusal> {
         let id = self.amqp();
         self.node.publish(id, publication, None).unwrap();
         self.reply()
     }
 
-    fn publish_to(&mut self, userids: &[&str], message: Message) -> Result<Reply, Refusal> {
+    pub fn publish_to(&mut self, userids: &[&str], message: Message) -> Result<Reply, Refusal> {
         let mut publication = Publication::new(message);
         publication.users = listed(userids);
         self.publish_fully(publication)

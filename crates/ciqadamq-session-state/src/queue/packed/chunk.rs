@@ -1,66 +1,57 @@
 //! A few deliveries as bytes. This form is never stored.
 //!
-//! Each delivery is a byte of flags, then variable-length numbers: its size, and how its payload and its expiry differ
-//! from those of the previous one. Subscription Identifiers and a userid follow.
+//! Each delivery is a mask of the [`Numbers`] that differ from those of the previous one, and then each difference. The
+//! first delivery differs from zeros. The mask and the differences are variable-length numbers.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::row::{Numbers, Row, TEMPLATE};
 use crate::amqp::Order;
-use crate::collections::{Empty, Sparse, impl_empty};
-use crate::queue::delivery::{Class, Extra};
-use crate::{Delivery, PayloadId, QoS};
+use crate::collections::Interned;
+use crate::queue::delivery::Class;
+use crate::{Delivery, Millis};
 
 /// A change in the middle of a queue unpacks this many messages.
 pub(super) const CHUNK_LEN: usize = 64;
-/// The most bytes of a delivery without Subscription Identifiers.
-const PLAIN_BYTES_MAX: usize = 26;
+/// The bytes that a delivery takes at most, unless it is unusual.
+const USUAL_BYTES_MAX: usize = 24;
 
-const QOS_MASK: u8 = 0b11;
-const RETAIN: u8 = 1 << 2;
-const FANOUT: u8 = 1 << 3;
-const HAS_IDS: u8 = 1 << 4;
-const HAS_EXTRA: u8 = 1 << 5;
-const HAS_USERID: u8 = 1 << 6;
-
-impl_empty!(VecDeque<Extra> = VecDeque::new());
-
-#[derive(Clone, Default)]
+/// The fields other than the body let a search pass the chunk without reading it. Only `len` leaves out the messages
+/// that were popped.
+#[derive(Clone)]
 pub(super) struct Chunk {
-    bytes: Vec<u8>,
-    /// The bytes before this belong to removed messages.
-    start: u32,
+    body: Arc<Body>,
     len: u8,
-    /// The number of messages that were ever pushed. Like the next three fields, it includes the removed ones.
-    pushed: u8,
     /// One bit for each class.
     classes: u8,
     pub(super) has_had_event: bool,
-    /// An upper limit for the order of the messages.
+    /// The highest order of the messages.
     pub(super) newest: Order,
-    before_first: Base,
-    last: Base,
-    /// The extras that hold more than Subscription Identifiers and a userid, in order.
-    extras: Sparse<VecDeque<Extra>>,
+    pub(super) earliest_expiry: Millis,
 }
 
-/// The payload and the expiry that the next message is relative to.
-#[derive(Clone, Copy, Default)]
-struct Base([u64; 2]);
-
-impl Base {
-    fn of(delivery: &Delivery) -> Self {
-        Self([delivery.payload.0, delivery.expires_at.cast_unsigned()])
-    }
+/// A snapshot shares the bodies that have not changed since it was taken.
+#[derive(Clone, Default)]
+struct Body {
+    bytes: Vec<u8>,
+    templates: Vec<Interned>,
+    /// The numbers of the last message, while messages are being appended.
+    last: Option<Box<Numbers>>,
 }
 
 impl Chunk {
     /// Takes up to [`CHUNK_LEN`] messages.
-    pub(super) fn of(all: impl IntoIterator<Item = Delivery>) -> Self {
-        let mut all = all.into_iter().peekable();
-        let base = all.peek().map(Base::of).unwrap_or_default();
-        let mut chunk = Self { before_first: base, last: base, ..Self::default() };
-        all.for_each(|delivery| chunk.push(delivery));
+    pub(super) fn of(rows: impl IntoIterator<Item = Row>) -> Self {
+        let mut chunk = Self {
+            body: Arc::default(),
+            len: 0,
+            classes: 0,
+            has_had_event: false,
+            newest: Order::FIRST,
+            earliest_expiry: Millis::MAX,
+        };
+        rows.into_iter().for_each(|row| chunk.push(row));
+        chunk.shrink();
         chunk
     }
 
@@ -69,101 +60,119 @@ impl Chunk {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        usize::from(self.pushed) < CHUNK_LEN
+        self.len().max(self.body.templates.len()) < CHUNK_LEN
     }
 
     pub(super) fn may_have(&self, class: Class) -> bool {
         self.classes & 1 << class as u8 != 0
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = Delivery> + use<'_> {
-        let mut bytes = &self.bytes[self.start as usize..];
-        let mut base = self.before_first;
-        let mut extras = self.extras.iter();
-        std::iter::from_fn(move || read(&mut bytes, &mut base, || extras.next().cloned()))
+    pub(super) fn numbers(&self) -> impl Iterator<Item = Numbers> + use<'_> {
+        let mut bytes = self.body.bytes.as_slice();
+        let mut numbers = Numbers::default();
+        std::iter::from_fn(move || read(&mut bytes, &mut numbers).then_some(numbers))
     }
 
-    pub(super) fn push(&mut self, delivery: Delivery) {
-        if self.bytes.capacity() - self.bytes.len() < PLAIN_BYTES_MAX {
-            // Doubling would waste up to half the memory of many short queues.
-            self.bytes.reserve_exact(self.bytes.len() / 4 + PLAIN_BYTES_MAX);
-        }
+    pub(super) fn last(&self) -> Option<Numbers> {
+        self.body.last.as_deref().copied().or_else(|| self.numbers().last())
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = Row> + use<'_> {
+        self.numbers().map(|numbers| Row { template: self.template(&numbers).cloned(), numbers })
+    }
+
+    /// The numbers must be from this chunk.
+    pub(super) fn delivery(&self, numbers: Numbers) -> Delivery {
+        numbers.to_delivery(self.template(&numbers))
+    }
+
+    pub(super) fn push(&mut self, Row { mut numbers, template }: Row) {
+        let previous = self.last().unwrap_or_default();
         self.len += 1;
-        self.pushed += 1;
-        self.classes |= 1 << delivery.class() as u8;
-        self.has_had_event |= delivery.event().is_some();
-        self.newest = self.newest.max(delivery.order());
-        let base = Base::of(&delivery);
-        self.bytes.push(flags(&delivery));
-        put(&mut self.bytes, delivery.size.into());
-        for (value, previous) in base.0.into_iter().zip(self.last.0) {
-            put(&mut self.bytes, zigzag(value.wrapping_sub(previous)));
-        }
-        self.last = base;
-        if let Some((ids, userid)) = delivery.extra.as_deref().and_then(Extra::packable) {
-            put(&mut self.bytes, ids.len() as u64);
-            ids.iter().for_each(|id| put(&mut self.bytes, (*id).into()));
-            if let Some(userid) = userid {
-                put(&mut self.bytes, userid.len() as u64);
-                self.bytes.extend_from_slice(userid.as_bytes());
-            }
-        } else if let Some(extra) = delivery.extra {
-            self.extras.push_back(*extra);
-        }
+        self.classes |= 1 << numbers.class() as u8;
+        self.has_had_event |= numbers.is_event();
+        self.newest = self.newest.max(numbers.order());
+        self.earliest_expiry = self.earliest_expiry.min(numbers.expires_at());
+        let body = Arc::make_mut(&mut self.body);
+        numbers.0[TEMPLATE] = template.map_or(0, |template| body.add_template(template) as u64 + 1);
+        reserve(&mut body.bytes, USUAL_BYTES_MAX);
+        write(&mut body.bytes, &previous, &numbers);
+        **body.last.get_or_insert_default() = numbers;
         if !self.has_room() {
-            self.bytes = self.bytes.as_slice().to_vec();
+            self.shrink();
         }
     }
 
     pub(super) fn pop(&mut self) -> Option<Delivery> {
-        let mut bytes = &self.bytes[self.start as usize..];
-        let delivery = read(&mut bytes, &mut self.before_first, || self.extras.pop_front())?;
-        self.start = (self.bytes.len() - bytes.len()) as u32;
-        self.len -= 1;
-        Some(delivery)
-    }
-}
-
-fn flags(delivery: &Delivery) -> u8 {
-    let retain = if delivery.retain { RETAIN } else { 0 };
-    let fanout = if delivery.is_fanout { FANOUT } else { 0 };
-    let extra = match delivery.extra.as_deref().map(Extra::packable) {
-        None => 0,
-        Some(Some((_, None))) => HAS_IDS,
-        Some(Some(_)) => HAS_IDS | HAS_USERID,
-        Some(None) => HAS_EXTRA,
-    };
-    delivery.qos as u8 | retain | fanout | extra
-}
-
-/// `None` at the end.
-fn read(bytes: &mut &[u8], base: &mut Base, next_extra: impl FnOnce() -> Option<Extra>) -> Option<Delivery> {
-    let flags = *bytes.split_off_first()?;
-    let size = take(bytes) as u32;
-    for value in &mut base.0 {
-        *value = value.wrapping_add(unzigzag(take(bytes)));
-    }
-    let extra = match flags & (HAS_IDS | HAS_EXTRA) {
-        0 => None,
-        HAS_IDS => {
-            let ids = (0..take(bytes)).map(|_| take(bytes) as u32).collect();
-            Some(Extra::of(ids, (flags & HAS_USERID != 0).then(|| take_text(bytes))))
+        let body = Arc::make_mut(&mut self.body);
+        let mut rest = body.bytes.as_slice();
+        let mut first = Numbers::default();
+        if !read(&mut rest, &mut first) {
+            return None;
         }
-        _ => next_extra(),
-    };
-    Some(Delivery {
-        payload: PayloadId(base.0[0]),
-        size,
-        expires_at: base.0[1].cast_signed(),
-        qos: match flags & QOS_MASK {
-            0 => QoS::AtMostOnce,
-            1 => QoS::AtLeastOnce,
-            _ => QoS::ExactlyOnce,
-        },
-        retain: flags & RETAIN != 0,
-        is_fanout: flags & FANOUT != 0,
-        extra: extra.map(Box::new),
-    })
+        let mut second = first;
+        let has_second = read(&mut rest, &mut second);
+        let mut head = Vec::new();
+        if has_second {
+            head.reserve(2 * USUAL_BYTES_MAX);
+            write(&mut head, &Numbers::default(), &second);
+        } else {
+            body.last = None;
+        }
+        let head_len = body.bytes.len() - rest.len();
+        body.bytes.splice(..head_len, head);
+        self.len -= 1;
+        Some(self.delivery(first))
+    }
+
+    /// Frees the memory that only appending needs.
+    fn shrink(&mut self) {
+        let body = Arc::make_mut(&mut self.body);
+        // An allocator may keep the whole block of a vector that shrinks in place.
+        *body = Body { bytes: body.bytes.clone(), templates: body.templates.drain(..).collect(), last: None };
+    }
+
+    fn template(&self, numbers: &Numbers) -> Option<&Interned> {
+        self.body.templates.get((numbers.0[TEMPLATE] as usize).checked_sub(1)?)
+    }
+}
+
+impl Body {
+    /// Returns its position.
+    fn add_template(&mut self, template: Interned) -> usize {
+        self.templates.iter().position(|known| known.is_same(&template)).unwrap_or_else(|| {
+            reserve(&mut self.templates, 1);
+            self.templates.push(template);
+            self.templates.len() - 1
+        })
+    }
+}
+
+/// Grows a vector by a quarter. Doubling would waste up to half the memory of many short queues.
+fn reserve<T>(all: &mut Vec<T>, additional: usize) {
+    if all.capacity() - all.len() < additional {
+        all.reserve_exact(all.len() / 4 + additional);
+    }
+}
+
+fn write(bytes: &mut Vec<u8>, previous: &Numbers, next: &Numbers) {
+    let differences = || next.0.iter().zip(&previous.0).map(|(next, previous)| next.wrapping_sub(*previous));
+    put(bytes, differences().rev().fold(0, |mask, difference| mask << 1 | u64::from(difference != 0)));
+    differences().filter(|difference| *difference != 0).for_each(|difference| put(bytes, zigzag(difference)));
+}
+
+/// Changes `numbers` to those of the next delivery. Returns `false` at the end.
+fn read(bytes: &mut &[u8], numbers: &mut Numbers) -> bool {
+    if bytes.is_empty() {
+        return false;
+    }
+    let mut mask = take(bytes);
+    while mask != 0 {
+        let number = &mut numbers.0[mask.trailing_zeros() as usize];
+        *number = number.wrapping_add(unzigzag(take(bytes)));
+        mask &= mask - 1;
+    }
+    true
 }
 
 /// Appends a variable-length number: seven bits in each byte, the lowest first.
@@ -186,11 +195,6 @@ fn take(bytes: &mut &[u8]) -> u64 {
         }
     }
     value
-}
-
-fn take_text(bytes: &mut &[u8]) -> Arc<str> {
-    let len = take(bytes) as usize;
-    String::from_utf8_lossy(bytes.split_off(..len).unwrap_or_default()).into()
 }
 
 /// Moves the sign to the lowest bit, so that a small negative difference is a small number too.

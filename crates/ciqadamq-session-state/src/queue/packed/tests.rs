@@ -1,8 +1,12 @@
+use std::collections::VecDeque;
+
+use ciqadamq_core::{Address, DeadLettering, DeathReason, ExchangeName};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::*;
-use crate::{Millis, QoS};
+use crate::amqp::Trail;
+use crate::{MessageEvent, MessageEventKind, QoS};
 
 fn any_delivery(random: &mut SmallRng) -> Delivery {
     let mut pick = |values: &[u64]| values[random.random_range(0..values.len())];
@@ -15,7 +19,27 @@ fn any_delivery(random: &mut SmallRng) -> Delivery {
     };
     let qos = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce][pick(&[0, 1, 1, 1, 2]) as usize];
     let delivery = plain.with(qos, pick(&[0, 1]) == 1, &[1, u32::MAX][..pick(&[0, 0, 1, 2]) as usize]);
-    if pick(&[0, 0, 1]) == 1 { delivery.with_affinity(pick(&[3, 4, 5]) as u32) } else { delivery }
+    let userid = [None, Some("ann"), Some("bob")][pick(&[0, 0, 1, 2]) as usize];
+    let mut delivery = delivery.with_userid(userid.map(Into::into));
+    let at = pick(&[0, 1_800_000_000_000, u64::MAX]).cast_signed();
+    if pick(&[0, 0, 1]) == 1 {
+        let kind = MessageEventKind::Delivered;
+        let event = MessageEvent { kind, userid: "ann".into(), client_id: None, at, expires_at: !at, bytes_max: 9 };
+        delivery = delivery.to_event(event);
+    }
+    let address = Some(Address::new(ExchangeName::Mqtt, "chat.ann"));
+    let body_bytes = [None, Some(0), Some(100)][pick(&[0, 1, 2]) as usize];
+    let trail = Trail { address, body_bytes, ..Trail::default() };
+    match pick(&[0, 0, 0, 1, 2, 3]) {
+        0 => delivery,
+        1 => delivery.with_affinity(pick(&[3, 4, 5]) as u32),
+        2 => delivery.with_trail(trail).with_changed_trail(|trail| trail.marks.level = pick(&[0, 255]) as u8),
+        _ => {
+            let target = DeadLettering { exchange: ExchangeName::Default, key: None };
+            let letter = trail.after_death("source", &target, DeathReason::Expired, at, 9).unwrap();
+            delivery.with_trail(Trail { place: Some((PayloadId(pick(&[0, 500])), pick(&[0, 7]) as u32)), ..letter })
+        }
+    }
 }
 
 #[test]
@@ -28,7 +52,7 @@ fn a_packed_queue_behaves_as_a_plain_one_and_leaves_its_copies_unchanged() {
         for step in 0..1500 {
             let delivery = any_delivery(&mut random);
             let at = [0, plain.len(), random.random_range(0..=plain.len())][random.random_range(0..3)];
-            let place = plain.iter().position(|queued: &Delivery| queued.payload >= delivery.payload);
+            let place = plain.iter().position(|queued: &Delivery| queued.order() >= delivery.order());
             assert_eq!(packed.position_for(delivery.order()), place.unwrap_or(plain.len()));
             let class = delivery.class();
             assert_eq!(packed.first_of(class), plain.iter().position(|queued| queued.class() == class));
@@ -40,6 +64,11 @@ fn a_packed_queue_behaves_as_a_plain_one_and_leaves_its_copies_unchanged() {
             }
             assert_eq!((packed.len(), packed.front()), (plain.len(), plain.front()));
             assert_eq!(packed.back().as_ref(), plain.back());
+            assert_eq!(packed.earliest_expiry(), plain.iter().map(|queued| queued.expires_at).min());
+            let expired = plain.iter().enumerate().skip(at).find(|(_, queued)| queued.expires_at <= 0);
+            assert_eq!(packed.next_expired(at, 0), expired.map(|(at, _)| at));
+            let fanout = plain.iter().find(|queued| queued.class() == Class::Fanout);
+            assert_eq!(packed.first_fanout(), fanout.map(|first| first.payload));
             if step % 100 == 0 {
                 copies.push((packed.clone(), plain.clone()));
             }
@@ -47,7 +76,8 @@ fn a_packed_queue_behaves_as_a_plain_one_and_leaves_its_copies_unchanged() {
         for (packed, plain) in copies {
             let bytes = postcard::to_stdvec(&plain).unwrap();
             assert_eq!(postcard::to_stdvec(&packed).unwrap(), bytes, "seed {seed}");
-            assert_eq!(postcard::from_bytes::<Packed>(&bytes).unwrap(), packed);
+            let decoded = postcard::from_bytes::<Packed>(&bytes).unwrap();
+            assert!(decoded == packed && decoded.sums() == packed.sums(), "seed {seed}");
         }
     }
 }
@@ -60,6 +90,20 @@ fn a_queue_that_never_empties_frees_what_it_has_delivered() {
         if number >= 3 {
             assert_eq!(packed.remove(0).unwrap().payload, PayloadId(number - 3));
         }
-        assert!(packed.chunks.len() <= 2);
+        assert!(packed.rest.count() <= 2);
     }
+}
+
+#[test]
+fn the_messages_between_dropped_ones_move_together() {
+    let mut packed = Packed::new();
+    for number in 0..6400 {
+        let is_fanout = number % 64 != 0;
+        let delivery = Delivery { payload: PayloadId(number), qos: QoS::AtLeastOnce, is_fanout, ..Delivery::default() };
+        packed.insert(usize::MAX, delivery);
+    }
+    while let Some(at) = packed.first_of(Class::Fanout) {
+        packed.remove(at);
+    }
+    assert_eq!((packed.len(), packed.rest.count()), (100, 2));
 }

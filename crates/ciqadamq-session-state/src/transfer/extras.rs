@@ -1,0 +1,54 @@
+//! The extra items of a backup, one at a time. An unpacked queue would take twenty times its memory.
+
+use std::sync::Arc;
+
+use super::backup::{EXTRA_LEN_MAX, LARGE_EXTRA_LEN_MAX, in_parts};
+use crate::SavedExtra;
+use crate::events::Receipts;
+use crate::sessions::Share;
+
+/// The [`SavedExtra`] items of a backup.
+#[derive(Debug)]
+pub struct SavedExtras(pub(super) Arc<[Section]>);
+
+#[derive(Debug, Clone)]
+pub(super) enum Section {
+    Item(SavedExtra),
+    Queue(Box<Share>),
+    DeclaredGroup(Box<Share>),
+    Receipts(Receipts),
+}
+
+impl SavedExtras {
+    /// Copies one item at a time, in the order in which they must be restored.
+    pub fn iter(&self) -> impl Iterator<Item = SavedExtra> + Send + use<> {
+        let sections = self.0.clone();
+        (0..sections.len()).flat_map(move |at| -> Box<dyn Iterator<Item = SavedExtra> + Send> {
+            match sections[at].clone() {
+                Section::Item(item) => Box::new(std::iter::once(item)),
+                Section::Queue(share) => Box::new(save_queue(*share).into_iter().flatten()),
+                Section::DeclaredGroup(group) => Box::new(save_declared_group(*group).into_iter().flatten()),
+                Section::Receipts(all) => Box::new(in_parts(all.into_keys(), EXTRA_LEN_MAX).map(SavedExtra::Receipts)),
+            }
+        })
+    }
+}
+
+fn save_queue(share: Share) -> Option<impl Iterator<Item = SavedExtra>> {
+    let queue = share.queue.as_deref()?;
+    let settings = queue.declaration().settings;
+    let mut keys = Vec::from_iter(queue.bindings.iter().cloned()).into_iter();
+    let has_addresses = queue.dead_lettering.is_some() || share.backlog.items().sums().history_bytes > 0;
+    let mut messages = share.backlog.into_parts(if has_addresses { LARGE_EXTRA_LEN_MAX } else { EXTRA_LEN_MAX });
+    Some(std::iter::from_fn(move || {
+        let messages = messages.next().or_else(|| (keys.len() > 0).then(Vec::new))?;
+        let keys = keys.by_ref().take(EXTRA_LEN_MAX).collect();
+        Some(SavedExtra::Queue(share.key.filter.clone(), settings.clone(), keys, messages))
+    }))
+}
+
+fn save_declared_group(group: Share) -> Option<impl Iterator<Item = SavedExtra>> {
+    let declaration = group.declaration?;
+    let item = move |messages| SavedExtra::DeclaredGroup(group.key.clone(), declaration, messages);
+    Some(group.backlog.into_parts(EXTRA_LEN_MAX).map(item))
+}
