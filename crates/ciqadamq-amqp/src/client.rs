@@ -375,7 +375,7 @@ impl AmqpClient {
         let key = published.key.clone();
         let publishing = async {
             let exchanges = self.server.exchanges()?;
-            let list = if session.is_superuser() { mapping::take_list(&mut published)? } else { None };
+            let list = mapping::take_list(&mut published, &**session)?;
             let mut routing = mapping::routing(&published, exchanges)?;
             // Repeat until nothing is removed. Removing a header can change the route through a headers exchange, and
             // the route decides which headers may stay.

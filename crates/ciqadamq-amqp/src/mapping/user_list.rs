@@ -1,17 +1,31 @@
 //! The header with which the backend sends one message to a list of users.
 
 use amq_protocol::types::AMQPValue;
-use ciqadamq_core::{ExchangeName, ListFault, Publication, QueueError, USERIDS_PROPERTY, UserList};
+use ciqadamq_core::{
+    ExchangeName, ListFault, Publication, QueueConnection, QueueError, USERID_LEVEL, USERIDS_PROPERTY, UserList,
+};
 use rmqtt::types::Publish;
 
 use crate::protocol::{Property, Published, RawProperties, integer};
 
-/// Removes the list from a superuser's message for the MQTT exchange, because no recipient may see it.
+/// Removes the list from the backend's message for the MQTT exchange, because no recipient may see it.
 ///
 /// The header is a text with commas, or an array. A userid of digits may be a number.
-pub(crate) fn take_list(published: &mut Published) -> Result<Option<UserList>, QueueError> {
+pub(crate) fn take_list(
+    published: &mut Published,
+    sender: &dyn QueueConnection<Publish>,
+) -> Result<Option<UserList>, QueueError> {
     let headers = published.properties.headers().as_ref().filter(|_| published.exchange == ExchangeName::Mqtt);
     let Some(header) = headers.and_then(|all| all.inner().get(USERIDS_PROPERTY)) else { return Ok(None) };
+    if !sender.is_superuser() {
+        if !sender.is_trusted() || !published.key.contains(USERID_LEVEL) {
+            return Ok(None);
+        }
+        // The ACL judges each user's topic, which does not tell a slash in the key from a dot.
+        if published.key.contains('/') {
+            return Err(not_dotted());
+        }
+    }
     let values = match header {
         AMQPValue::FieldArray(values) => values.as_slice(),
         value => std::slice::from_ref(value),
@@ -26,7 +40,7 @@ pub(crate) fn take_list(published: &mut Published) -> Result<Option<UserList>, Q
 /// Puts the list into the User Property in which the broker finds an MQTT client's list.
 pub(crate) fn attach_list(publication: &mut Publication<Publish>, list: &UserList) -> Result<(), QueueError> {
     if !publication.reaches_mqtt {
-        return Err(QueueError::Invalid("the routing key of a message with a list must be a topic with dots".into()));
+        return Err(not_dotted());
     }
     let properties = publication.message.properties.get_or_insert_default();
     properties.user_properties.push((USERIDS_PROPERTY.into(), list.to_value().into()));
@@ -50,6 +64,10 @@ fn text(value: &AMQPValue) -> Option<String> {
         AMQPValue::ByteArray(bytes) => String::from_utf8(bytes.as_slice().into()).ok(),
         other => Some(integer(other)?.to_string()),
     }
+}
+
+fn not_dotted() -> QueueError {
+    QueueError::Invalid("the routing key of a message with a list must be a topic with dots".into())
 }
 
 fn invalid(fault: ListFault) -> QueueError {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::Principal;
+use ciqadamq_core::{Principal, USERID_LEVEL};
 use rmqtt::types::Id;
 
 use crate::base::settings::Settings;
@@ -39,6 +39,12 @@ impl Caller {
     /// Whether the login belongs to the backend. Every superuser does.
     pub(crate) fn is_trusted(&self) -> bool {
         self.trust != Trust::None
+    }
+
+    /// Whether `x-userids` in its message to this topic is a list. A trusted login that is no superuser may have used that
+    /// name for its own purposes, so its topic must ask for a list too.
+    pub(crate) fn may_send_list(&self, topic: &str) -> bool {
+        self.is_superuser() || self.is_trusted() && topic.contains(USERID_LEVEL)
     }
 
     /// rmqtt's superuser flag, which skips the ACL hooks. Built-in superusers do not have it.

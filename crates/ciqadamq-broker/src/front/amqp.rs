@@ -71,6 +71,10 @@ impl QueueConnection<Publish> for QueueClient {
         self.session.caller.is_superuser()
     }
 
+    fn is_trusted(&self) -> bool {
+        self.session.caller.is_trusted()
+    }
+
     async fn may_subscribe(&self, filter: &str) -> bool {
         let Ok(request) = Subscribe::from_v3(&filter.into(), QoS::AtLeastOnce, false, false) else { return false };
         event_topics::allows(self.broker.owners(), filter, self.is_superuser())

@@ -66,7 +66,7 @@ impl Publisher {
         if list.userids().is_empty() {
             return Ok(Staged::unrouted(message.clone(), None));
         }
-        let (without_session, reached_directly) = self.find_unsubscribed(&message.publish.topic, list).await;
+        let (without_session, reached_directly) = self.find_unsubscribed(message, list).await;
         let mut routed = Routed::to_list(message.clone(), without_session);
         let mut users = Vec::with_capacity(list.userids().len());
         for userid in list.userids().iter().map(UserId::as_str) {
@@ -90,20 +90,31 @@ impl Publisher {
         Ok(staged)
     }
 
-    /// Looks at the users that have no subscription to their topic in the log. Returns those without any subscription,
-    /// and those whose clean session has one.
+    /// Looks at the users whose userid has no subscription to their topic in the log. Returns those without any
+    /// subscription, and those that a clean session or a device with another userid has subscribed for.
     ///
     /// Only a clean session's own node knows its subscriptions. If that node does not respond, the user counts as not
     /// subscribed.
-    async fn find_unsubscribed(&self, template: &str, list: &UserList) -> (Vec<UserId>, BTreeSet<String>) {
-        let (mut unlogged, by_node) = self.replica.read(|state| {
+    async fn find_unsubscribed(&self, message: &Arc<Message>, list: &UserList) -> (Vec<UserId>, BTreeSet<String>) {
+        let template = &*message.publish.topic;
+        let (mut unlogged, mut subscribed) = self.replica.read(|state| {
             let unlogged = without_logged_subscription(state, template, list);
-            let by_node = by_node_of_clean_session(state, &unlogged);
-            (unlogged, by_node)
+            let has_device = |userid: &&str| state.has_device_for(template, userid);
+            let subscribed: BTreeSet<_> =
+                unlogged.iter().map(UserId::as_str).filter(has_device).map(String::from).collect();
+            (unlogged, subscribed)
         });
+        let mut by_node = BTreeMap::<NodeId, BTreeSet<String>>::new();
+        for userid in unlogged.iter().map(UserId::as_str).filter(|userid| !subscribed.contains(*userid)) {
+            let mut clean = Routed::nowhere(message.share_with(userid));
+            self.routing.find_clean_subscribers(&mut clean).await;
+            let own_node = (!clean.local.is_empty()).then(|| self.env.scx().node.id());
+            for node in clean.nodes.into_iter().chain(own_node) {
+                by_node.entry(node).or_default().insert(userid.to_owned());
+            }
+        }
         let ask = |(node, userids)| self.surveys.subscribed_on(node, template, userids);
-        let responses = join_all(by_node.into_iter().map(ask)).await;
-        let subscribed: BTreeSet<_> = responses.into_iter().flatten().collect();
+        subscribed.extend(join_all(by_node.into_iter().map(ask)).await.into_iter().flatten());
         unlogged.retain(|userid| !subscribed.contains(userid.as_str()));
         (unlogged, subscribed)
     }
@@ -121,15 +132,4 @@ fn without_logged_subscription(state: &State, template: &str, list: &UserList) -
     let is_subscribed =
         |userid: &str| topic_of_user(template, userid).is_some_and(|topic| state.has_subscriber_of(userid, &topic));
     list.userids().iter().filter(|userid| !is_subscribed(userid.as_str())).cloned().collect()
-}
-
-fn by_node_of_clean_session(state: &State, userids: &[UserId]) -> BTreeMap<NodeId, BTreeSet<String>> {
-    let mut by_node = BTreeMap::<_, BTreeSet<_>>::new();
-    for userid in userids.iter().map(UserId::as_str) {
-        let clean = state.sessions_with_userid(userid).filter(|session| !session.is_persistent);
-        for (process, _) in clean.filter_map(|session| session.connection()) {
-            by_node.entry(process.node).or_default().insert(userid.to_owned());
-        }
-    }
-    by_node
 }

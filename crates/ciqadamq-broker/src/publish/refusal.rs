@@ -1,5 +1,6 @@
 //! Checks a client's message, and reports every message that is refused.
 
+use ciqadamq_core::{UserList, topic_of_user};
 use ciqadamq_protocol::code;
 use rmqtt::codec::v5::PublishAckReason;
 use rmqtt::hook::Hook;
@@ -12,6 +13,7 @@ use crate::base::message::{Message, is_malformed, validate};
 use crate::sessions::access::event_topics;
 
 /// The connection behind a message.
+#[derive(Clone, Copy)]
 pub(crate) struct Sender<'a> {
     pub(crate) id: &'a Id,
     pub(crate) hooks: &'a dyn Hook,
@@ -56,8 +58,32 @@ impl Refused {
 }
 
 impl Publisher {
+    /// Checks a message with or without a list. Only a superuser's list needs no right to each user's topic.
+    pub(crate) async fn authorize(
+        &self,
+        sender: Sender<'_>,
+        publish: &Publish,
+        list: Option<&UserList>,
+    ) -> Result<(), Refused> {
+        match list.filter(|_| !sender.caller.is_superuser()) {
+            Some(list) => Box::pin(self.authorize_each(sender, publish, list)).await,
+            None => self.authorize_topic(sender, publish).await,
+        }
+    }
+
+    async fn authorize_each(&self, sender: Sender<'_>, publish: &Publish, list: &UserList) -> Result<(), Refused> {
+        let mut copy = publish.clone();
+        for userid in list.userids() {
+            copy.topic = topic_of_user(&publish.topic, userid.as_str()).unwrap_or_default().into();
+            self.authorize_topic(sender, &copy).await?;
+            // The payload is stored once, so it counts once against the publish rate.
+            copy.payload = Default::default();
+        }
+        Ok(())
+    }
+
     /// Asks the ACL hooks, and checks for the faults that are refused regardless of the ACL.
-    pub(crate) async fn authorize(&self, sender: Sender<'_>, publish: &Publish) -> Result<(), Refused> {
+    async fn authorize_topic(&self, sender: Sender<'_>, publish: &Publish) -> Result<(), Refused> {
         let Sender { id, hooks, caller } = sender;
         let check = self.shortcuts.publish_check.as_ref().zip(caller.principal());
         if caller.has_engine_flag() || !check.is_some_and(|(admits, principal)| admits(principal, publish)) {

@@ -56,6 +56,11 @@ pub trait QueueConnection<M>: Send + Sync {
     /// Whether the user is exempt from the ACL.
     fn is_superuser(&self) -> bool;
 
+    /// Whether the login belongs to the backend. Every superuser does.
+    fn is_trusted(&self) -> bool {
+        self.is_superuser()
+    }
+
     /// Whether the ACL would allow a subscription to this Topic Filter.
     async fn may_subscribe(&self, filter: &str) -> bool;
 

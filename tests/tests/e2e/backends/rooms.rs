@@ -4,6 +4,7 @@ mod amqp;
 mod cluster;
 mod forwarding;
 mod http;
+mod imported;
 mod libraries;
 mod mqtt;
 

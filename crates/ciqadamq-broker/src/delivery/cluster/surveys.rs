@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ciqadamq_core::{Lane, NodeId, Peers, QueueQuery, Trace, filter_matches, topic_of_user};
 use futures::future::join_all;
+use rmqtt::types::{ClientId, Id, Subscribe, TopicName};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tracing::debug;
@@ -89,17 +90,25 @@ impl Surveys {
         self.ask(node, call, self.subscribed(template, userids)).await.unwrap_or_default()
     }
 
-    /// Returns the userids that have a session on this node with a subscription to their topic.
+    /// Returns the userids for whose topics a clean session on this node has subscribed. The session has that userid, or
+    /// is an ordinary user's and names it in its filter. See [`ciqadamq_session_state::State::has_device_for`].
     pub(crate) async fn subscribed(&self, template: &str, userids: BTreeSet<String>) -> Vec<String> {
+        let node = self.env.scx().node.id();
+        let router = self.env.scx().extends.router().await;
         let mut subscribed = Vec::new();
         for userid in userids {
-            let topic = topic_of_user(template, &userid).unwrap_or_default();
-            let client_ids: Vec<_> = self
-                .sessions
-                .replica()
-                .read(|state| state.sessions_with_userid(&userid).map(|session| session.client_id.clone()).collect());
-            for session in client_ids.iter().filter_map(|client_id| self.sessions.table().get(client_id)) {
-                if session::list(&session.engine).await.iter().any(|own| filter_matches(&own.topic_filter, &topic)) {
+            let topic = TopicName::from(topic_of_user(template, &userid).unwrap_or_default());
+            // Routing reports the error, and the message then reaches no clean session.
+            let mut by_node = router.matches(Id::from(node, ClientId::default()), &topic).await.unwrap_or_default();
+            for (_, client_id, ..) in by_node.remove(&node).unwrap_or_default() {
+                let Some(session) = self.sessions.table().get(&client_id) else { continue };
+                let is_own = self.sessions.replica().read(|state| {
+                    state.session(&client_id).is_some_and(|session| session.owner.userid.as_deref() == Some(&userid))
+                });
+                let names_user = |own: &Subscribe| {
+                    filter_matches(&own.topic_filter, &topic) && !filter_matches(&own.topic_filter, template)
+                };
+                if is_own || session.account.is_some() && session::list(&session.engine).await.iter().any(names_user) {
                     subscribed.push(userid);
                     break;
                 }

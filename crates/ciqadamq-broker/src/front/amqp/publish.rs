@@ -3,9 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use ciqadamq_core::{
-    ExchangeName, Publication, PublishOutcome, QueueConnection as _, QueueError, Routing, ServiceRefusal,
-};
+use ciqadamq_core::{ExchangeName, Publication, PublishOutcome, QueueError, Routing, ServiceRefusal, UserList};
 use ciqadamq_protocol::code;
 use rmqtt::codec::v5::PublishAckReason;
 use rmqtt::types::{ClientId, From, Publish};
@@ -34,7 +32,8 @@ impl QueueClient {
         let from = From::from_custom(self.session.engine.id.clone());
         let addressee = message.target_clientid.clone();
         let mut publish = message.create_time(replica.log.now());
-        let may_have_list = reaches_mqtt && routing.address.exchange == ExchangeName::Mqtt && self.is_superuser();
+        let is_for_mqtt_exchange = reaches_mqtt && routing.address.exchange == ExchangeName::Mqtt;
+        let may_have_list = is_for_mqtt_exchange && self.session.caller.may_send_list(&publish.topic);
         if !may_have_list {
             disregard_list(&mut publish);
         }
@@ -51,7 +50,7 @@ impl QueueClient {
             }
         };
         if reaches_mqtt {
-            self.authorize(&message, addressee).await?;
+            self.authorize(&message, addressee, list.as_ref()).await?;
         }
         let envelope = Box::new(Envelope { reaches_mqtt, routing, priority, expiry_millis, annex, is_confirmed, list });
         let work = || {
@@ -142,14 +141,19 @@ impl QueueClient {
     ///
     /// The ACL lets only a superuser name a recipient. A message for a session's queue has its `addressee` in its
     /// topic, so the ACL checks the topic and does not see that recipient. It does see a recipient that a hook has set.
-    async fn authorize(&self, message: &Message, addressee: Option<ClientId>) -> Result<(), QueueError> {
+    async fn authorize(
+        &self,
+        message: &Message,
+        addressee: Option<ClientId>,
+        list: Option<&UserList>,
+    ) -> Result<(), QueueError> {
         let caller = &self.session.caller;
         let sender = Sender { id: &self.session.engine.id, hooks: &*self.hooks, caller };
         let mut judged = Cow::Borrowed(&message.publish);
         if addressee.is_some() && judged.target_clientid == addressee {
             judged.to_mut().target_clientid = None;
         }
-        let Err(refused) = self.broker.publisher().authorize(sender, &judged).await else { return Ok(()) };
+        let Err(refused) = self.broker.publisher().authorize(sender, &judged, list).await else { return Ok(()) };
         self.broker.publisher().refuse(message, &refused).await;
         if refused.code == code::NOT_AUTHORIZED {
             return Err(QueueError::Denied("the ACL does not allow this topic; `ciqadamq acl check` shows why".into()));

@@ -44,7 +44,8 @@ impl Client {
                 publish = delayed.parse(publish).map_err(|error| Close::new(code::TOPIC_NAME_INVALID, error.into()))?;
             }
         }
-        if !self.may_send_list() {
+        let may_send_list = self.session.caller.may_send_list(&publish.topic);
+        if !may_send_list {
             disregard_list(&mut publish);
         }
         let from = From::from_custom(self.engine.id.clone());
@@ -53,7 +54,8 @@ impl Client {
         {
             publish = rewritten;
         }
-        let (list, within_limit) = match self.take_list(&mut publish) {
+        let list = if may_send_list { self.take_list(&mut publish) } else { Ok(None) };
+        let (list, within_limit) = match list {
             Ok(None) if publish.delay_interval.is_some() => (None, Box::pin(self.limit_delay(&mut publish)).await?),
             Ok(list) => (list, Ok(())),
             Err(refused) => (None, Err(refused)),
@@ -63,13 +65,14 @@ impl Client {
         }
         let message = Arc::new(Message::new(from, publish));
         let sender = Sender { id: &self.engine.id, hooks: &*self.hooks, caller: &self.session.caller };
-        let response = match self.broker.publisher().authorize(sender, &message.publish).await.and(within_limit) {
-            Err(refused) => Box::pin(self.refuse(&message, ack, refused)).await?,
-            Ok(()) => match self.stage(&message, list.as_ref(), ack).await {
-                Ok(staged) => return self.submit(staged, ack).await,
-                Err(failure) => Box::pin(self.refuse_unstored(&message, ack, &failure)).await?,
-            },
-        };
+        let response =
+            match self.broker.publisher().authorize(sender, &message.publish, list.as_ref()).await.and(within_limit) {
+                Err(refused) => Box::pin(self.refuse(&message, ack, refused)).await?,
+                Ok(()) => match self.stage(&message, list.as_ref(), ack).await {
+                    Ok(staged) => return self.submit(staged, ack).await,
+                    Err(failure) => Box::pin(self.refuse_unstored(&message, ack, &failure)).await?,
+                },
+            };
         self.respond(None, response);
         Ok(())
     }
@@ -108,15 +111,8 @@ impl Client {
         Ok(())
     }
 
-    fn may_send_list(&self) -> bool {
-        self.session.caller.is_superuser()
-    }
-
-    /// Removes the list of userids from a superuser's message, and returns it.
+    /// Removes the list of userids from the backend's message, and returns it.
     fn take_list(&self, publish: &mut Publish) -> Result<Option<UserList>, Refused> {
-        if !self.may_send_list() {
-            return Ok(None);
-        }
         // QoS 0 has no acknowledgement, so only a DISCONNECT can tell the backend that its list is invalid.
         let disconnect = publish.qos == QoS::AtMostOnce;
         let list = self.broker.publisher().take_list(publish, None);
