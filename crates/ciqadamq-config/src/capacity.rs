@@ -6,9 +6,18 @@ use ciqadamq_session_log::{Durability, LogConfig};
 /// The memory of a stored message, and of each queue's entry for it. Both allow for messages that wait far apart.
 const MESSAGE_MEMORY: f64 = 35.0;
 const ENTRY_MEMORY: f64 = 15.0;
+/// The most memory of a message, with its pending receipt or its place in its sender's quota.
+const MESSAGE_MEMORY_MAX: f64 = 75.0;
+/// The most memory of an entry: a copy with its pending receipt, or an event. The tests of rooms in
+/// `ciqadamq-session-state` hold the state to this.
+const ENTRY_MEMORY_MAX: f64 = 24.0;
 /// The disk space of a message apart from its content, and of a queue's entry in a snapshot.
 const MESSAGE_DISK: f64 = 28.0;
 const ENTRY_DISK: f64 = 16.0;
+/// The disk space of a room's push event in a snapshot, which has its UUID twice.
+const ENTRY_DISK_MAX: f64 = 120.0;
+/// About the least that a message counts against `mqtt.msg_max_bytes` if it has a sender.
+const MESSAGE_CHARGE: f64 = 100.0;
 /// The bytes that each further queue of a message counts against `mqtt.msg_max_bytes`. Every message counts at least
 /// this much.
 const ENTRY_CHARGE: f64 = 48.0;
@@ -30,28 +39,32 @@ pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
         if messages == log.limits.store_messages as f64 { "" } else { ", which is all that mqtt.msg_max_bytes allows" };
     let mut text = format!(
         "store: up to {messages:.0} messages{cause}\n  \
-         peak memory: {} if each message waits for three devices, and up to {} with more devices\n  \
+         peak memory: {} if each message waits for three devices, and up to {} with rooms, push events and receipts\n  \
          add 100 MB for the node, 3 kB for each session, and {} kB for each connection",
-        show_bytes(store.memory(usual_entries)),
-        show_bytes(store.memory(most_entries)),
+        show_bytes(store.usual_memory()),
+        show_bytes(store.most_memory()),
         CONNECTION_BYTES / 1000,
     );
     if log.durability != Durability::Memory {
         // Files may be half garbage, and a node that catches up receives all messages beside its own.
         let copies = if log.is_clustered { 3.0 } else { 2.0 };
         // Two snapshots, a third that is being sent, and the log.
-        let snapshots = 4.0 * (usual_entries * ENTRY_DISK).max(log.checkpoint_bytes as f64);
-        let disk = show_bytes(copies * (bytes + messages * MESSAGE_DISK) + snapshots);
+        let snapshots = |bytes: f64| 4.0 * bytes.max(log.checkpoint_bytes as f64);
+        let usual = copies * (bytes + messages * MESSAGE_DISK) + snapshots(usual_entries * ENTRY_DISK);
+        let most = usual.max(snapshots(most_entries * ENTRY_DISK_MAX));
         let place = if log.is_clustered { "on each node of the cluster" } else { "on a single node" };
-        text += &format!("\n  disk: up to {disk} {place}, and 2 kB for each session");
+        text += &format!(
+            "\n  disk: {} {place}, or up to {} with rooms and UUIDs as userids, and 2 kB for each session",
+            show_bytes(usual),
+            show_bytes(most),
+        );
     }
     Some(text)
 }
 
 /// The peak memory of a full store in which each message waits for three devices. 0 if the store has no limit.
 pub(crate) fn usual_memory(log: &LogConfig) -> f64 {
-    let store = FullStore::new(log);
-    store.memory(store.usual_entries)
+    FullStore::new(log).usual_memory()
 }
 
 struct FullStore {
@@ -73,8 +86,16 @@ impl FullStore {
         Self { bytes, messages, usual_entries, most_entries, content_in_memory }
     }
 
-    fn memory(&self, entries: f64) -> f64 {
-        self.content_in_memory + PEAK * (self.messages * MESSAGE_MEMORY + entries * ENTRY_MEMORY)
+    fn usual_memory(&self) -> f64 {
+        self.content_in_memory + PEAK * (self.messages * MESSAGE_MEMORY + self.usual_entries * ENTRY_MEMORY)
+    }
+
+    /// The store holds as many small messages as it may, each with one entry, and further entries in the rest.
+    fn most_memory(&self) -> f64 {
+        let messages = self.messages.min(self.bytes / MESSAGE_CHARGE);
+        let entries = messages + (self.bytes - messages * MESSAGE_CHARGE) / ENTRY_CHARGE;
+        let most = self.content_in_memory + PEAK * (messages * MESSAGE_MEMORY_MAX + entries * ENTRY_MEMORY_MAX);
+        most.max(self.usual_memory())
     }
 }
 
@@ -95,9 +116,15 @@ mod tests {
         log.limits.store_bytes = 4_800_000_000;
         let text = describe(&log, true).unwrap();
         assert!(text.starts_with("store: up to 10000000 messages\n"), "{text}");
-        assert!(text.contains(": 1.2 GB if each message waits for three devices, and up to 2.8 GB with"), "{text}");
+        assert!(text.contains(": 1.2 GB if each message waits for three devices, and up to 4.4 GB with"), "{text}");
         assert!(text.contains("and 12 kB for each connection"), "{text}");
-        assert!(text.contains("disk: up to 12.1 GB on a single node"), "{text}");
+        assert!(text.contains("disk: 12.1 GB on a single node, or up to 48.0 GB with"), "{text}");
+
+        let mut chat = log.clone();
+        chat.limits.store_messages = 30_000_000;
+        chat.limits.store_bytes = 10 << 30;
+        let text = describe(&chat, true).unwrap();
+        assert!(text.contains("up to 10.3 GB with rooms") && text.contains("up to 107.4 GB with rooms"), "{text}");
 
         log.durability = Durability::Memory;
         let text = describe(&log, true).unwrap();
