@@ -101,7 +101,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
             cluster.works().await;
             cluster.start_forwarding(connections.frame_handler()).await;
         }
-        if !bridges.start().await {
+        if !bridges.start(ciqadamq_broker::Leftovers::Keep).await {
             tracing::warn!("the queue of a bridge does not exist yet; the bridge misses messages until it does");
         }
         anyhow::Ok(())

@@ -33,7 +33,7 @@ pub use admin::resources::ResourceMonitor;
 pub use base::settings::Settings;
 pub use front::bridges::{
     BridgeConsumer, BridgeError, BridgeMessage, BridgePublisher, BridgeQueue, BridgeReceipt, BridgeReporter, Bridges,
-    Unpublishable,
+    Leftovers, QueueLimits, Unpublishable,
 };
 pub use publish::shortcuts::{HookShortcuts, PublishCheck, UnusedHooks};
 pub use sessions::retention::RetainedBy;

@@ -50,7 +50,7 @@ impl Bridges {
     /// `kind` and `name` form its Share Name, and must have no `/`. A queue that no node declares is removed with its
     /// messages, so call this before [`Self::start`].
     pub fn queue(&self, kind: &str, name: &str, filter: &str) -> BridgeQueue {
-        BridgeQueue(self.0.queue(kind, name, filter))
+        BridgeQueue(self.0.queue(kind, name, filter, None))
     }
 
     /// Creates a publisher. `stored_expiry` is how long its messages are kept as Retained Messages and by
@@ -64,7 +64,7 @@ impl Bridges {
     ///
     /// Returns `false` if a queue is still missing after 30 s, or if the restore of a backup keeps it from being created.
     pub async fn start(&self) -> bool {
-        self.0.start().await
+        self.0.start(broker::Leftovers::Discard).await
     }
 
     /// Tells the bridges to finish, and returns whether they have dropped their queues and publishers within `limit`.
@@ -141,7 +141,7 @@ impl BridgePublisher {
     /// Checks a message, and removes the User Properties that MQTT cannot carry. Call it once [`Self::is_available`].
     pub fn prepare(&self, publish: Publish) -> Result<Publish, Unpublishable> {
         self.0.prepare(publish).map_err(|fault| match fault {
-            broker::Unpublishable::Topic => Unpublishable::Topic,
+            broker::Unpublishable::Topic | broker::Unpublishable::List(_) => Unpublishable::Topic,
             broker::Unpublishable::Size => Unpublishable::Size,
         })
     }

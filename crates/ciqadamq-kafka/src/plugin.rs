@@ -12,6 +12,7 @@ use rmqtt::plugin::{DynPlugin, DynPluginResult, PackageInfo, Plugin};
 use serde_json::{Value, json};
 
 use crate::client::{Worker, consumer, producer};
+use crate::egress::EgressRoute;
 use crate::metrics::Metrics;
 use crate::{EGRESS, INGRESS, egress, ingress};
 
@@ -57,10 +58,14 @@ impl Bridge {
     fn start_egress(&mut self) -> rmqtt::Result<()> {
         let settings: egress::Settings = self.shared.scx.plugins.read_config(self.name)?;
         self.settings = serde_json::to_value(&settings)?;
-        for route in settings.routes().map_err(|problem| anyhow!(problem))? {
+        let routes = settings.routes().map_err(|problem| anyhow!(problem))?;
+        let bridges = &self.shared.bridges;
+        let queue = |route: &EgressRoute| bridges.queue("kafka", &route.queue_name, &route.filter, Some(route.limits));
+        let queues: Vec<_> = routes.iter().map(queue).collect();
+        bridges.keep_only(&queues);
+        for (route, queue) in routes.into_iter().zip(queues) {
             let node = self.shared.scx.node.id();
             let worker = self.add_worker("egress", route.bridge(), route.index, route.client_id(node));
-            let queue = self.shared.bridges.queue("kafka", &route.queue_name, &route.filter);
             tokio::spawn(producer::run(worker, route, queue));
         }
         Ok(())

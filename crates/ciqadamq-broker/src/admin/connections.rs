@@ -99,7 +99,14 @@ impl Connections {
 
     /// Gives queues and publishers to the plugins that bridge to other systems. Call it once.
     pub fn bridges(&self) -> Bridges {
-        Bridges::new(self.env.clone(), self.restored.clone(), Tasks::new(self.health.clone()))
+        let roster = self.responder.bridge_roster().clone();
+        Bridges::new(
+            self.env.clone(),
+            self.restored.clone(),
+            self.surveys.clone(),
+            roster,
+            Tasks::new(self.health.clone()),
+        )
     }
 
     /// Closes the connections that hold the most in their queues and buffers, with DISCONNECT 0x97 in MQTT 5, and returns

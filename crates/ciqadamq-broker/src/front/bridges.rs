@@ -1,6 +1,6 @@
 //! What a plugin needs to bridge messages to and from another system without loss.
 //!
-//! * A [`BridgeQueue`] is a shared group with one member: a persistent, trusted session that never expires. The group is
+//! * A [`BridgeQueue`] is a declared group with one member: a persistent, trusted session that never expires. The group is
 //!   therefore one of the backend's queues. One node at a time attaches to the session, which keeps the messages in order.
 //! * A [`BridgePublisher`] publishes messages in order, and says how many of them are durable.
 //! * A [`BridgeReporter`] puts a bridge's faults and losses on the list of problems.
@@ -9,41 +9,49 @@ mod consumer;
 mod expiry;
 mod headroom;
 mod leftovers;
+mod name;
 mod publisher;
 mod queue;
 mod reporter;
+mod roster;
+mod upkeep;
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 pub use self::consumer::{BridgeConsumer, BridgeMessage, BridgeReceipt};
+pub use self::leftovers::Leftovers;
 pub(crate) use self::leftovers::end_if_idle;
+pub(crate) use self::name::CLIENT_ID_PREFIX;
+use self::name::QueueName;
 pub use self::publisher::{BridgePublisher, Unpublishable};
 pub use self::queue::BridgeQueue;
-use self::queue::QueueName;
 pub use self::reporter::BridgeReporter;
+pub use self::roster::QueueLimits;
+use self::roster::Roster;
+use self::upkeep::Upkeep;
 use crate::base::env::Env;
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::tasks::Tasks;
+use crate::delivery::cluster::surveys::Surveys;
 use crate::front::broker::Restored;
 
-/// The prefix of the Client Identifier of every bridge queue's session. No client may use it.
-pub(crate) const CLIENT_ID_PREFIX: &str = "$bridge/";
+/// This node's queues, once its bridges have started. The other nodes ask for them.
+pub(crate) type StartedRoster = Arc<OnceLock<Arc<Roster>>>;
 
 /// The bridges of this node.
 pub struct Bridges {
     env: Arc<Env>,
     restored: Restored,
+    surveys: Arc<Surveys>,
     /// Each queue and publisher has a receiver, so the channel closes when the last one is dropped.
     phase: watch::Sender<Phase>,
-    /// The queues that this node's configuration has.
-    declared: Arc<Mutex<BTreeSet<QueueName>>>,
+    roster: Arc<Roster>,
+    started: StartedRoster,
     tasks: Tasks,
 }
 
@@ -60,18 +68,37 @@ enum Phase {
 }
 
 impl Bridges {
-    pub(crate) fn new(env: Arc<Env>, restored: Restored, tasks: Tasks) -> Self {
-        Self { env, restored, phase: watch::Sender::new(Phase::Starting), declared: Arc::default(), tasks }
+    pub(crate) fn new(
+        env: Arc<Env>,
+        restored: Restored,
+        surveys: Arc<Surveys>,
+        started: StartedRoster,
+        tasks: Tasks,
+    ) -> Self {
+        Self {
+            env,
+            restored,
+            surveys,
+            phase: watch::Sender::new(Phase::Starting),
+            roster: Arc::default(),
+            started,
+            tasks,
+        }
     }
 
-    /// Declares the queue of the messages that match a valid Topic Filter. Its first consumer creates it.
+    /// Configures the queue of the messages that match a valid Topic Filter. Its first consumer creates it.
     ///
-    /// `kind` and `name` form its Share Name, and must have no `/`. A queue that no node declares is removed with its
-    /// messages, so call this before [`Self::start`].
-    pub fn queue(&self, kind: &str, name: &str, filter: &str) -> BridgeQueue {
+    /// `kind` and `name` form its Share Name, and must have no `/`. Without `limits`, its group is not declared. A queue that
+    /// no node has configured is retired, so call this before [`Self::start`].
+    pub fn queue(&self, kind: &str, name: &str, filter: &str, limits: Option<QueueLimits>) -> BridgeQueue {
         let name = QueueName::new(kind, name, filter);
-        self.declared.lock().insert(name.clone());
-        BridgeQueue::new(name, self.restored.clone(), self.phase.subscribe())
+        self.roster.insert(name.clone(), limits);
+        BridgeQueue::new(name, self.roster.clone(), self.restored.clone(), self.phase.subscribe())
+    }
+
+    /// Takes all other queues out of this node's configuration.
+    pub fn keep_only(&self, queues: &[BridgeQueue]) {
+        self.roster.retain(|name| queues.iter().any(|queue| queue.name == *name));
     }
 
     /// Creates a publisher. `stored_expiry` is how long its messages are kept as Retained Messages and by
@@ -85,20 +112,21 @@ impl Bridges {
         BridgeReporter::new(self.env.clone(), title)
     }
 
-    /// Waits until the declared queues exist, and then lets the publishers begin. Call it once, after
+    /// Waits until the configured queues exist, and then lets the publishers begin. Call it once, after
     /// [`crate::Start::restore`] and before the node serves clients.
     ///
     /// Returns `false` if a queue is still missing after 30 s, or if the restore of a backup keeps it from being created.
-    pub async fn start(&self) -> bool {
+    pub async fn start(&self, leftovers: Leftovers) -> bool {
         let Ok(broker) = self.restored.get() else { return false };
+        self.started.get_or_init(|| self.roster.clone());
         let replica = broker.replica();
-        let declared = self.declared.lock().clone();
-        let all_exist = || replica.read(|state| declared.iter().all(|name| name.exists(state)));
+        let entries = self.roster.entries();
+        let all_exist = || replica.read(|state| entries.iter().all(|entry| entry.name.member(state).is_some()));
         replica.until(COMMIT_WAIT, || all_exist() || replica.read(|state| state.is_restoring())).await;
-        self.tasks.spawn(
-            "the queues of removed bridges",
-            leftovers::remove_undeclared(broker.clone(), self.declared.clone()),
-        );
+        let upkeep =
+            Upkeep { broker: broker.clone(), surveys: self.surveys.clone(), roster: self.roster.clone(), leftovers };
+        upkeep.tend().await;
+        self.tasks.spawn("the queues of bridges", upkeep.run());
         self.phase.send_replace(Phase::Serving);
         all_exist()
     }

@@ -131,7 +131,11 @@ impl Reader {
             headers: fetched.headers().map(headers).unwrap_or_default(),
         };
         let message = target.message(&record, self.worker.node, &self.client_id).and_then(|(from, publish)| {
-            let skip = |reason| if reason == Unpublishable::Size { Skip::Size } else { Skip::Topic };
+            let skip = |reason| match reason {
+                Unpublishable::Topic => Skip::Topic,
+                Unpublishable::Size => Skip::Size,
+                Unpublishable::List(fault) => Skip::List(fault),
+            };
             Ok((from, self.publisher.prepare(publish).map_err(skip)?))
         });
         let header_bytes: usize = record.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -206,6 +210,7 @@ fn report_skip(worker: &Worker, Place { topic, partition, offset }: &Place, skip
     let reason = match skip {
         Skip::Topic => "its key makes no valid topic, or one under $",
         Skip::Size => "it is larger than mqtt.max_packet_size",
+        Skip::List(fault) => fault.as_str(),
     };
     if let Some(suppressed) = worker.skip_log.spend() {
         warn!(bridge = worker.bridge, topic, partition, offset, reason, suppressed, "a Kafka record is skipped");

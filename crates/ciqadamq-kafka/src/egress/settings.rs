@@ -1,5 +1,8 @@
 //! The file `rmqtt-bridge-egress-kafka.toml`. The configuration crate reports its unknown keys.
 
+use std::num::NonZeroU64;
+
+use ciqadamq_broker::QueueLimits;
 use ciqadamq_core::is_valid_filter;
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +34,9 @@ struct Bridge {
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
 struct Entry {
+    durable: bool,
+    /// 0 means no limit.
+    max_messages: u64,
     local: Local,
     remote: Remote,
 }
@@ -59,6 +65,8 @@ pub struct EgressRoute {
     pub queue_name: String,
     /// The Topic Filter.
     pub filter: String,
+    /// The limits of its queue.
+    pub limits: QueueLimits,
     /// `None` lets the key or the producer choose.
     pub partition: Option<i32>,
     pub(super) topic: String,
@@ -82,7 +90,7 @@ impl Settings {
 
 impl EgressRoute {
     fn new(bridge: &Bridge, index: usize) -> Result<Self, String> {
-        let Entry { local: Local { topic_filter: filter }, remote } = &bridge.entries[index];
+        let Entry { durable, max_messages, local: Local { topic_filter: filter }, remote } = &bridge.entries[index];
         bridge.properties.of_producer(&bridge.servers, None).check_servers()?;
         if is_valid_filter(filter).is_err() {
             return Err("local.topic_filter must be a Topic Filter".into());
@@ -98,6 +106,7 @@ impl EgressRoute {
             index,
             queue_name: if twins == 0 { name } else { format!("{name}+{}", twins + 1) },
             filter: filter.clone(),
+            limits: QueueLimits { is_durable: *durable, messages_max: NonZeroU64::new(*max_messages) },
             partition: remote.partition.filter(|partition| *partition >= 0),
             topic,
             key: remote.key.as_deref().map(KeyTemplate::parse).transpose()?,

@@ -1,5 +1,8 @@
 //! The message for a record.
 
+use std::borrow::Cow;
+
+use ciqadamq_core::{ListFault, USERIDS_PROPERTY};
 use rmqtt::types::{CodecPublish, From, Id, Publish, QoS};
 
 use super::Target;
@@ -26,6 +29,8 @@ pub enum Skip {
     Topic,
     /// It is larger than `mqtt.max_packet_size`.
     Size,
+    /// Its list of userids is invalid.
+    List(ListFault),
 }
 
 impl Target {
@@ -35,7 +40,12 @@ impl Target {
         let (mut address, mut publisher, mut username, mut qos, mut retain) = (None, None, None, None, None);
         let mut pairs = Vec::new();
         for (name, value) in &record.headers {
-            let Ok(value) = str::from_utf8(value) else { continue };
+            let text = String::from_utf8_lossy(value);
+            // A binary list stays, so that it is refused. Without it, the record would silently reach nobody.
+            if matches!(text, Cow::Owned(_)) && *name != USERIDS_PROPERTY {
+                continue;
+            }
+            let value = &*text;
             match *name {
                 "from_ipaddress" => address = value.parse().ok(),
                 "from_clientid" => publisher = Some(value.into()),

@@ -12,6 +12,7 @@ use crate::admin::operations::queues::{purge_direct, read_direct};
 use crate::admin::operations::timeline::Timeline;
 use crate::base::env::Env;
 use crate::delivery::cluster::surveys::{Call, Surveys};
+use crate::front::bridges::StartedRoster;
 use crate::replica::view;
 use crate::sessions::{Sessions, session};
 
@@ -31,12 +32,17 @@ pub(crate) struct Responder {
     sessions: Arc<Sessions>,
     surveys: Arc<Surveys>,
     timeline: Arc<Timeline>,
+    bridge_roster: StartedRoster,
 }
 
 impl Responder {
     pub(crate) fn new(env: Arc<Env>, sessions: Arc<Sessions>, surveys: Arc<Surveys>) -> Self {
         let timeline = Arc::new(Timeline::new(env.clone(), sessions.clone()));
-        Self { env, sessions, surveys, timeline }
+        Self { env, sessions, surveys, timeline, bridge_roster: Arc::default() }
+    }
+
+    pub(crate) fn bridge_roster(&self) -> &StartedRoster {
+        &self.bridge_roster
     }
 
     pub(crate) fn timeline(&self) -> &Arc<Timeline> {
@@ -90,6 +96,10 @@ impl InternalService for Responder {
             Call::Faults => postcard::to_stdvec(&self.env.faults().current()),
             Call::Subscribed(template, userids) => {
                 postcard::to_stdvec(&self.surveys.subscribed(&template, userids).await)
+            }
+            Call::BridgeQueues => {
+                let is_starting = || ServiceError::Unavailable("the node is starting".into());
+                postcard::to_stdvec(&self.bridge_roster.get().ok_or_else(is_starting)?.names())
             }
         };
         response.map_err(|error| ServiceError::Unavailable(error.to_string()))

@@ -31,6 +31,8 @@ pub(crate) enum Call {
     /// Asks which of these userids have subscribed to their topic. The string is the topic of a message with a list.
     Subscribed(String, BTreeSet<String>),
     Faults,
+    /// Asks which bridge queues a node has configured.
+    BridgeQueues,
 }
 
 /// Asks the other nodes.

@@ -1,12 +1,13 @@
 //! Takes the messages of a bridge's queue, and acknowledges them.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::task::Poll;
 
-use ciqadamq_session_state::{ConnectionId, Detach, Outbound, QoS};
+use ciqadamq_session_state::{ConnectionId, Detach, Outbound, PayloadId, QoS, State};
 use rmqtt::types::{From, Publish};
 
 use super::BridgeError;
@@ -27,6 +28,10 @@ pub struct BridgeConsumer {
     broker: Arc<Broker>,
     mailbox: Arc<Mailbox>,
     connection: ConnectionId,
+    /// The number of groups in which the session was last seen.
+    groups: usize,
+    /// QoS 0 messages that have left the mailbox, and wait for older messages in the log. The mailbox keeps the later ones.
+    direct: VecDeque<Delivery>,
     /// The QoS 0 messages that are handed out and not acknowledged.
     unstored_messages: usize,
     unstored_bytes: u64,
@@ -69,7 +74,11 @@ impl BridgeConsumer {
     pub(super) fn new(broker: Arc<Broker>, mailbox: Arc<Mailbox>, connection: ConnectionId) -> Self {
         // A resumed session has messages already.
         mailbox.signal();
-        Self { broker, mailbox, connection, unstored_messages: 0, unstored_bytes: 0 }
+        let subscriptions =
+            broker.replica().read(|state| Some(state.session(&mailbox.id.client_id)?.subscriptions.len()));
+        // A new session is about to join its own group.
+        let groups = subscriptions.unwrap_or(0).max(1);
+        Self { broker, mailbox, connection, groups, direct: VecDeque::new(), unstored_messages: 0, unstored_bytes: 0 }
     }
 
     /// Waits until [`Self::take`] may have messages. The call may be cancelled. It does not return when the quorum is
@@ -78,7 +87,8 @@ impl BridgeConsumer {
         poll_fn(|cx| {
             self.mailbox.with(|state| {
                 state.waker = Some(cx.waker().clone());
-                let has_messages = self.has_room() && (state.is_signalled || state.queue.front().is_some());
+                let has_direct = self.direct.is_empty() && state.queue.front().is_some();
+                let has_messages = self.has_room() && (state.is_signalled || has_direct);
                 if has_messages || state.close.is_some() { Poll::Ready(()) } else { Poll::Pending }
             })
         })
@@ -100,23 +110,26 @@ impl BridgeConsumer {
         if !self.has_room() {
             return Ok(Vec::new());
         }
-        // Take the direct messages before the window, so that the window includes every stored message that precedes
-        // them.
-        let direct = self.mailbox.with(|state| {
+        // A stored message moves from its group through the session's backlog into the window. Looking at these in that
+        // order, and after the direct messages, finds every stored message that precedes those.
+        self.mailbox.with(|state| {
             state.is_signalled = false;
-            state.queue.drain()
-        });
-        let (packet_ids, stored) = self.take_window();
-        let loaded = self.broker.sessions().contents().load(&stored).await.map_err(BridgeError)?;
-        let mut messages = Vec::with_capacity(direct.len() + loaded.len());
-        let mut direct = direct.into_iter().peekable();
-        for ((packet_id, stored), delivery) in packet_ids.into_iter().zip(&stored).zip(loaded) {
-            while let Some(earlier) = direct.next_if(|direct| direct.follows < stored.delivery.payload.0) {
-                messages.push(self.hand_out(earlier, None));
+            if self.direct.is_empty() {
+                self.direct = state.queue.drain().into();
             }
+        });
+        let in_groups = self.oldest_in_groups();
+        let (packet_ids, stored, in_session) = self.take_window();
+        self.check_groups()?;
+        let oldest_waiting = in_groups.into_iter().chain(in_session).min();
+        let loaded = self.broker.sessions().contents().load(&stored).await.map_err(BridgeError)?;
+        let mut messages = Vec::with_capacity(self.direct.len() + loaded.len());
+        for ((packet_id, stored), delivery) in packet_ids.into_iter().zip(&stored).zip(loaded) {
+            let next = oldest_waiting.into_iter().chain([stored.delivery.payload]).min();
+            self.hand_out_direct(next, &mut messages);
             messages.push(self.hand_out(delivery, packet_id));
         }
-        messages.extend(direct.map(|delivery| self.hand_out(delivery, None)));
+        self.hand_out_direct(oldest_waiting, &mut messages);
         self.broker.metrics().sent.inc_by(messages.len() as u64);
         Ok(messages)
     }
@@ -136,20 +149,41 @@ impl BridgeConsumer {
                 }
             }
         });
+        if !self.direct.is_empty() {
+            // The messages that they wait for may have expired, and the log then sends no signal.
+            self.mailbox.signal();
+        }
+    }
+
+    /// Fails if the session has joined the group of a former queue. That group's messages are older than those in the window,
+    /// and the next consumer gets them first.
+    fn check_groups(&mut self) -> Result<(), BridgeError> {
+        let count = |state: &State| state.session(&self.mailbox.id.client_id).map_or(0, |one| one.subscriptions.len());
+        let groups = self.broker.replica().read(count);
+        let has_joined = groups > std::mem::replace(&mut self.groups, groups);
+        if has_joined { Err(BridgeError(Failure::other("the queue has taken over older messages"))) } else { Ok(()) }
+    }
+
+    fn oldest_in_groups(&self) -> Option<PayloadId> {
+        self.broker.replica().read(|state| {
+            let subscriptions = state.session(&self.mailbox.id.client_id)?.subscriptions.iter();
+            subscriptions.filter_map(|one| Some(state.group_backlog(&one.key)?.next()?.payload)).min()
+        })
     }
 
     fn has_room(&self) -> bool {
         self.unstored_messages < WINDOW.get().into() && self.unstored_bytes < WINDOW_BYTES
     }
 
-    /// Takes the stored messages that are ready to be sent, with their Packet Identifiers.
+    /// Takes the stored messages that are ready to be sent, with their Packet Identifiers. Also returns the oldest one that
+    /// stays in the session.
     ///
     /// A QoS 0 message has no Packet Identifier. The log has one only if it arrived while the queue had no consumer.
-    fn take_window(&self) -> (Vec<Option<NonZeroU16>>, Vec<Stored>) {
+    fn take_window(&self) -> (Vec<Option<NonZeroU16>>, Vec<Stored>, Option<PayloadId>) {
         let replica = self.broker.replica();
         let (mut packet_ids, mut stored) = (Vec::new(), Vec::new());
-        replica.with_outbox(&self.mailbox, |outbox| {
-            let Some(outbox) = outbox else { return };
+        let next = replica.with_outbox(&self.mailbox, |outbox| {
+            let outbox = outbox?;
             while let Some(next) = outbox.poll_send(true) {
                 let Outbound::Publish { delivery, packet_id, .. } = next else { continue };
                 if delivery.is_shared() {
@@ -161,8 +195,16 @@ impl BridgeConsumer {
                     outbox.settled(packet_id, delivery.qos);
                 }
             }
+            outbox.next_payload()
         });
-        (packet_ids, stored)
+        (packet_ids, stored, next)
+    }
+
+    /// Hands out the direct messages that are older than a stored one, or all.
+    fn hand_out_direct(&mut self, before: Option<PayloadId>, messages: &mut Vec<BridgeMessage>) {
+        while let Some(direct) = self.direct.pop_front_if(|direct| before.is_none_or(|next| direct.follows < next.0)) {
+            messages.push(self.hand_out(direct, None));
+        }
     }
 
     fn hand_out(&mut self, delivery: Delivery, packet_id: Option<NonZeroU16>) -> BridgeMessage {

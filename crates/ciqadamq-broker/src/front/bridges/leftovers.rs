@@ -1,43 +1,70 @@
-//! Ends the queues of bridges that are no longer configured, or that stand in the way of a restore.
+//! Retires the queues that no node has configured, and ends the sessions that stand in the way of a restore.
+//!
+//! A retired queue's group is closed and loses its session. If an edit has made another queue of it, the session of that
+//! *successor* joins the group, and so gets the messages of both in their order. The state ends a closed group once it is empty.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
-
-use ciqadamq_session_log::Availability;
-use ciqadamq_session_state::{self as state, Owner, Request, State};
+use ciqadamq_session_state::{GroupDeclaration, Request, State};
 use futures::future::try_join_all;
-use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
-use tracing::{debug, warn};
+use tracing::{info, warn};
 
-use super::CLIENT_ID_PREFIX;
+use super::name::{QueueName, bridge_sessions, is_idle};
+use super::roster::{Entry, successor};
+use super::upkeep::Step;
 use crate::base::failure::Failure;
-use crate::front::bridges::queue::QueueName;
 use crate::front::broker::Broker;
-use crate::replica::{Flush, Replica};
+use crate::replica::Replica;
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the other nodes have to claim a queue, once all are up. They may have another configuration.
-const CLAIM_WAIT: Duration = Duration::from_secs(30);
+/// What becomes of the messages in a queue that no node has configured.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Leftovers {
+    /// The queue takes no more, and keeps them until a bridge takes them or somebody deletes its group.
+    Keep,
+    /// They end with the queue, unless its group is declared.
+    Discard,
+}
 
-/// Removes the bridge queues that no node has declared. Runs on every node until it is cancelled, even in a build
-/// without bridges.
-pub(super) async fn remove_undeclared(broker: Arc<Broker>, declared: Arc<Mutex<BTreeSet<QueueName>>>) {
-    let replica = broker.replica();
-    // The epoch identifies one offline period of one session: it changes at the next connection, and is never reused.
-    let mut first_seen: BTreeMap<state::Epoch, Instant> = BTreeMap::new();
-    loop {
-        let members = replica.log.members();
-        let wait = if members.len() > 1 { CLAIM_WAIT } else { Duration::ZERO };
-        let unclaimed = unclaimed(replica, &members, &declared);
-        first_seen.retain(|epoch, _| unclaimed.iter().any(|session| session.handle.epoch == *epoch));
-        for session in unclaimed {
-            if first_seen.entry(session.handle.epoch).or_insert_with(Instant::now).elapsed() >= wait {
-                session.end(replica).await;
-            }
+/// A queue that this node has not configured, and the steps that retire it.
+pub(super) struct Leftover {
+    pub(super) name: QueueName,
+    steps: Vec<Step>,
+    messages: usize,
+    successor: Option<QueueName>,
+    policy: Leftovers,
+}
+
+impl Leftover {
+    /// `None` if a node consumes the queue, or if it is retired already.
+    pub(super) fn plan(state: &State, name: QueueName, entries: &[Entry], policy: Leftovers) -> Option<Self> {
+        let session = name.session(state);
+        if session.is_some_and(|session| session.connection().is_some()) {
+            return None;
         }
-        sleep(CHECK_INTERVAL).await;
+        let backlog = state.group_backlog(&name.group).map(|backlog| backlog.len());
+        let messages = backlog.unwrap_or(0);
+        let keeps = policy == Leftovers::Keep && backlog.is_some();
+        let successor = successor(entries, &name).filter(|_| keeps && messages > 0 && !has_successor(state, &name));
+
+        let mut steps = Vec::from_iter(closing(state, &name, successor).filter(|_| keeps));
+        steps.extend(session.map(|session| Step::ask(session, Request::End { publish_will: false })));
+        let joining = successor.and_then(|entry| entry.name.member(state));
+        steps.extend(joining.map(|session| Step::ask(session, name.subscription())));
+        let successor = successor.map(|entry| entry.name.clone());
+        (!steps.is_empty()).then_some(Self { name, steps, messages, successor, policy })
+    }
+
+    pub(super) async fn retire(self, replica: &Replica) -> Result<(), Failure> {
+        Step::take_all(self.steps, replica).await?;
+        let (queue, messages) = (self.name.as_str(), self.messages);
+        match self.successor {
+            Some(successor) => {
+                info!(queue, messages, successor = successor.as_str(), "an edited bridge takes over its former queue")
+            }
+            None if messages > 0 && self.policy == Leftovers::Keep => {
+                warn!(queue, messages, "closed the queue of a bridge that no node has configured")
+            }
+            None => info!(queue, messages, "removed the queue of a bridge that no node has configured"),
+        }
+        Ok(())
     }
 }
 
@@ -45,66 +72,26 @@ pub(super) async fn remove_undeclared(broker: Arc<Broker>, declared: Arc<Mutex<B
 /// sessions again.
 pub(crate) async fn end_if_idle(broker: &Broker) -> Result<(), Failure> {
     let client_ids: Vec<_> = broker.replica().read(|state| {
-        let is_empty = |session: &state::Session| session.queued() + session.in_flight().len() == 0;
-        let is_idle = !state.is_restoring()
+        let are_idle = !state.is_restoring()
             && state.queued_in_groups() == 0
-            && sessions(state).filter(|session| is_empty(session)).count() == state.session_count();
-        sessions(state).filter(|_| is_idle).map(|session| session.client_id.clone()).collect()
+            && bridge_sessions(state).filter(|session| is_idle(session)).count() == state.session_count();
+        bridge_sessions(state).filter(|_| are_idle).map(|session| session.client_id.clone()).collect()
     });
     let ends: Vec<_> = client_ids.iter().map(|client_id| broker.sessions().end(client_id, false, |_| true)).collect();
     try_join_all(ends).await.map(drop)
 }
 
-struct Unclaimed {
-    client_id: Box<str>,
-    handle: state::Handle,
-    identity: state::SessionIdentity,
-    messages: usize,
+fn has_successor(state: &State, name: &QueueName) -> bool {
+    let group = state.share(&name.group).and_then(|id| state.group(id));
+    group.is_some_and(|(_, mut members)| members.any(|member| member.client_id != name.client_id))
 }
 
-impl Unclaimed {
-    /// Ends the session. If a node has attached to it meanwhile, the handle is stale and the log refuses the request.
-    async fn end(&self, replica: &Replica) {
-        let request = Request::End { publish_will: false };
-        let ending =
-            async { replica.change_session((self.handle, self.identity), request, Flush::Now).await?.done().await };
-        let queue = &*self.client_id;
-        match ending.await {
-            Ok(_) => {
-                warn!(queue, messages = self.messages, "removed the queue of a bridge that no node has configured")
-            }
-            Err(reason) => debug!(queue, %reason, "the queue of a bridge was not removed"),
-        }
-    }
-}
-
-/// The offline bridge sessions that this node has not declared. The result is empty while any node is down, because
-/// that node might claim them.
-fn unclaimed(replica: &Replica, members: &[state::NodeId], declared: &Mutex<BTreeSet<QueueName>>) -> Vec<Unclaimed> {
-    if replica.log.availability() != Availability::Leased {
-        return Vec::new();
-    }
-    let declared = declared.lock().clone();
-    replica.read(|state| {
-        let is_up = |node: &state::NodeId| state.live_processes().any(|process| process.node == *node);
-        if state.is_restoring() || !members.iter().all(is_up) {
-            return Vec::new();
-        }
-        let is_declared = |session: &state::Session| declared.iter().any(|name| name.client_id == session.client_id);
-        let describe = |session: &state::Session| Unclaimed {
-            client_id: session.client_id.clone(),
-            handle: session.handle(),
-            identity: session.identity(),
-            messages: session.subscriptions.iter().filter_map(|one| Some(state.group_backlog(&one.key)?.len())).sum(),
-        };
-        sessions(state)
-            .filter(|session| session.connection().is_none() && !is_declared(session))
-            .map(describe)
-            .collect()
-    })
-}
-
-fn sessions(state: &State) -> impl Iterator<Item = &state::Session> {
-    let reserved = state.sessions_after(CLIENT_ID_PREFIX).take_while(|one| one.client_id.starts_with(CLIENT_ID_PREFIX));
-    reserved.filter(|session| session.owner == Owner::default())
+/// Closes a group. It stays as durable as it was, or becomes as durable as its successor.
+fn closing(state: &State, name: &QueueName, successor: Option<&Entry>) -> Option<Step> {
+    let is_durable = |declaration: Option<GroupDeclaration>| declaration.is_some_and(|declared| declared.is_durable);
+    let current = state.group_declaration(&name.group);
+    let mut closed = current.unwrap_or_default();
+    closed.is_closed = true;
+    closed.is_durable = is_durable(current) || is_durable(successor.and_then(|entry| entry.declaration));
+    (current != Some(closed)).then(|| Step::Declare(name.group.clone(), closed))
 }

@@ -1,12 +1,15 @@
 //! Publishes a bridge's messages in order. They share commits, as those of a connection do.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_core::{USER_PROPERTIES_MAX, has_malformed_properties};
+use ciqadamq_core::{
+    ListFault, USER_PROPERTIES_MAX, USERID_LEVEL, USERIDS_PROPERTY, UserList, has_malformed_properties, topic_of_user,
+};
 use ciqadamq_protocol::has_control_characters;
 use ciqadamq_session_log::Availability;
-use ciqadamq_session_state::Usage;
+use ciqadamq_session_state::{Feature, Usage};
 use rmqtt::types::{From, Id, Publish};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -16,7 +19,7 @@ use crate::base::failure::Failure;
 use crate::base::message::{Message, validate};
 use crate::front::bridges::headroom::{Headroom, has_nearly_full_queue};
 use crate::front::broker::{Broker, Restored};
-use crate::publish::{Entry, Origin, Outcome, Pipeline};
+use crate::publish::{Entry, Origin, Outcome, Pipeline, Refused};
 use crate::sessions::session::EngineSession;
 
 /// For this long after a failure, each message is proposed only when the previous one is committed.
@@ -41,6 +44,8 @@ pub enum Unpublishable {
     Topic,
     /// The message is larger than `mqtt.max_packet_size`.
     Size,
+    /// Its list of userids is invalid.
+    List(ListFault),
 }
 
 impl BridgePublisher {
@@ -62,6 +67,8 @@ impl BridgePublisher {
     }
 
     /// Checks a message, and removes the User Properties that MQTT cannot carry. Call it once [`Self::is_available`].
+    ///
+    /// `x-userids` is a list of users if the topic has the level `{userid}`, and is otherwise removed.
     pub fn prepare(&self, mut publish: Publish) -> Result<Publish, Unpublishable> {
         let Ok(broker) = self.restored.get() else { return Ok(publish) };
         let allows_controls = broker.settings().allow_control_characters;
@@ -69,6 +76,7 @@ impl BridgePublisher {
         if validate(&publish, allows_controls).is_err() {
             return Err(Unpublishable::Topic);
         }
+        let lists: Vec<_> = pairs.extract_if(.., |(name, _)| &**name == USERIDS_PROPERTY).collect();
         let mut probe = Message::placeholder().publish.clone();
         pairs.retain(|(name, value)| {
             [name, value].into_iter().all(|text| {
@@ -78,13 +86,20 @@ impl BridgePublisher {
             })
         });
         pairs.truncate(USER_PROPERTIES_MAX);
+        if !lists.is_empty() && publish.topic.split('/').any(|level| level == USERID_LEVEL) {
+            let list = UserList::parse(lists.iter().map(|(_, value)| &**value)).map_err(Unpublishable::List)?;
+            pairs.push((USERIDS_PROPERTY.into(), list.to_value().into()));
+        }
         let pair_bytes: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
         let bytes = publish.topic.len() + pair_bytes + publish.payload.len();
         if bytes > broker.settings().listener.max_packet_size as usize {
             return Err(Unpublishable::Size);
         }
         publish.properties = Some(pairs.into());
-        Ok(publish)
+        match broker.publisher().read_list(&publish, None) {
+            Ok(_) | Err(ListFault::OldCluster) => Ok(publish),
+            Err(fault) => Err(Unpublishable::List(fault)),
+        }
     }
 
     /// Publishes prepared messages in order, until one fails. Returns how many are durable and delivered, and why the next
@@ -115,8 +130,19 @@ impl BridgePublisher {
         let mut headroom = Headroom::default();
         let mut ahead = Usage::default();
         for (from, publish) in messages {
-            let message = run_hooks(&broker, from, publish).await;
-            if broker.publisher().could_overtake(&message.publish, false, &self.pipeline) {
+            let mut publish = run_hooks(&broker, from, publish).await;
+            let list = broker.publisher().take_list(&mut publish, None);
+            let message = without_owner(from, publish);
+            let list = match list {
+                Ok(list) => list,
+                Err(fault) => {
+                    self.complete(&broker, published).await?;
+                    refuse_list(&broker, &message, fault).await?;
+                    *published += 1;
+                    continue;
+                }
+            };
+            if broker.publisher().could_overtake(&message.publish, list.is_some(), &self.pipeline) {
                 if self.pipeline.has_overtakable_messages() {
                     self.complete(&broker, published).await?;
                 }
@@ -127,10 +153,15 @@ impl BridgePublisher {
                 headroom = if is_cautious { Headroom::default() } else { Headroom::of(broker.replica()) };
                 ahead = Usage::default();
             }
-            let may_be_refused = !headroom.spend(message.size())
-                || has_nearly_full_queue(broker.replica(), &message.publish.topic, ahead);
-            ahead += Usage { messages: 1, bytes: message.size() as u64 };
-            if let Err(failure) = self.stage(&broker, &session, &message).await {
+            let mut may_be_refused = false;
+            // A queue of the backend may get each user's copy, so each counts as a message.
+            for topic in topics(&message.publish.topic, list.as_ref()) {
+                may_be_refused = may_be_refused
+                    || !headroom.spend(message.size())
+                    || has_nearly_full_queue(broker.replica(), &topic, ahead);
+                ahead += Usage { messages: 1, bytes: message.size() as u64 };
+            }
+            if let Err(failure) = self.stage(&broker, &session, &message, list.as_ref()).await {
                 return self.complete(&broker, published).await.and(Err(failure));
             }
             if may_be_refused || self.pipeline.is_full() {
@@ -140,13 +171,19 @@ impl BridgePublisher {
         self.complete(&broker, published).await
     }
 
-    async fn stage(&mut self, broker: &Broker, session: &EngineSession, message: &Arc<Message>) -> Result<(), Failure> {
+    async fn stage(
+        &mut self,
+        broker: &Broker,
+        session: &EngineSession,
+        message: &Arc<Message>,
+        list: Option<&UserList>,
+    ) -> Result<(), Failure> {
         // Without a lease the replica may lack subscriptions.
         if broker.replica().hold().await != Availability::Leased {
             return Err(Failure::NoQuorum);
         }
         let follows_commit = self.pipeline.has_uncommitted_messages();
-        let staged = broker.publisher().stage(message, None, Origin::Api(session), follows_commit).await?;
+        let staged = broker.publisher().stage(message, list, Origin::Api(session), follows_commit).await?;
         self.pipeline.push(Entry::Message(staged), ());
         Ok(())
     }
@@ -167,10 +204,29 @@ impl BridgePublisher {
     }
 }
 
-async fn run_hooks(broker: &Broker, from: &From, publish: &Publish) -> Arc<Message> {
+async fn run_hooks(broker: &Broker, from: &From, publish: &Publish) -> Publish {
     let publish = publish.clone().create_time(broker.replica().log.now());
-    let publish =
-        broker.scx().extends.hook_mgr().message_publish(None, from.clone(), &publish).await.unwrap_or(publish);
+    broker.scx().extends.hook_mgr().message_publish(None, from.clone(), &publish).await.unwrap_or(publish)
+}
+
+/// Drops a message whose list a hook has made invalid. Fails if the message can be published later.
+async fn refuse_list(broker: &Broker, message: &Message, fault: ListFault) -> Result<(), Failure> {
+    if fault == ListFault::OldCluster {
+        return Err(Failure::OldVersion(Feature::UserLists.first_version()));
+    }
+    broker.env().report_unstored(message, &Failure::other(fault.as_str()));
+    broker.publisher().refuse(message, &Refused::list(fault)).await;
+    Ok(())
+}
+
+/// A message's own topic, or that of each of its users.
+fn topics<'a>(topic: &'a str, list: Option<&'a UserList>) -> impl Iterator<Item = Cow<'a, str>> {
+    let userids = list.into_iter().flat_map(UserList::userids);
+    let of_users = userids.filter_map(|userid| topic_of_user(topic, userid.as_str())).map(Cow::Owned);
+    list.is_none().then_some(Cow::Borrowed(topic)).into_iter().chain(of_users)
+}
+
+fn without_owner(from: &From, publish: Publish) -> Arc<Message> {
     if !publish.retain || from.username.is_none() {
         return Arc::new(Message::new(from.clone(), publish));
     }

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use ciqadamq_codec::encode_details;
 use ciqadamq_session_log::Availability;
-use ciqadamq_session_state::{
-    self as state, Attach, Claim, Client, Options, Owner, QoS, Refusal, Request, State, Subscription, SubscriptionKey,
-};
+use ciqadamq_session_state::{Attach, Claim, Client, Owner, Refusal};
 use rmqtt::codec::v5;
 use rmqtt::types::{ConnectInfo, Id};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{BridgeConsumer, BridgeError, CLIENT_ID_PREFIX, Phase};
+use super::name::QueueName;
+use super::roster::Roster;
+use super::{BridgeConsumer, BridgeError, Phase};
 use crate::base::failure::Failure;
 use crate::base::mailbox::Mailbox;
 use crate::front::broker::{Broker, Restored};
@@ -23,23 +23,17 @@ use crate::replica::{Flush, Replica};
 /// The most unacknowledged messages of a consumer. The loss of its node can repeat that many.
 pub(super) const WINDOW: NonZeroU16 = NonZeroU16::new(4096).unwrap();
 pub(super) const WINDOW_BYTES: u64 = 16 << 20;
-/// How long a node waits before it recreates a session that has been ended, so that a restore can begin. The session's
+/// How long a node waits before it recreates a session that has been ended, so that a restore can begin. An undeclared
 /// group waits two seconds for it to return.
 const RETURN_DELAY: Duration = Duration::from_secs(1);
 
 /// A durable queue that at most one node consumes at a time.
 pub struct BridgeQueue {
-    name: QueueName,
+    pub(super) name: QueueName,
+    roster: Arc<Roster>,
     restored: Restored,
     phase: watch::Receiver<Phase>,
     presence: Presence,
-}
-
-/// Names a queue's session and group.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct QueueName {
-    pub(super) client_id: Box<str>,
-    group: SubscriptionKey,
 }
 
 /// What this node has seen of the session.
@@ -50,28 +44,9 @@ enum Presence {
     MissingSince(Instant),
 }
 
-impl QueueName {
-    pub(super) fn new(kind: &str, name: &str, filter: &str) -> Self {
-        // MQTT forbids `+` in a Share Name, so no client can join the group and take its messages.
-        let share = format!("{kind}+{name}");
-        Self {
-            client_id: format!("{CLIENT_ID_PREFIX}{share}/{filter}").into(),
-            group: SubscriptionKey { filter: filter.into(), share: Some(share.into()) },
-        }
-    }
-
-    pub(super) fn exists(&self, state: &State) -> bool {
-        state.session(&self.client_id).is_some_and(|session| self.is_subscribed(session))
-    }
-
-    fn is_subscribed(&self, session: &state::Session) -> bool {
-        session.subscriptions.iter().any(|subscription| subscription.key == self.group)
-    }
-}
-
 impl BridgeQueue {
-    pub(super) fn new(name: QueueName, restored: Restored, phase: watch::Receiver<Phase>) -> Self {
-        Self { name, restored, phase, presence: Presence::Never }
+    pub(super) fn new(name: QueueName, roster: Arc<Roster>, restored: Restored, phase: watch::Receiver<Phase>) -> Self {
+        Self { name, roster, restored, phase, presence: Presence::Never }
     }
 
     /// Whether the node is shutting down. The node then waits a few seconds for this queue to be dropped.
@@ -113,9 +88,9 @@ impl BridgeQueue {
         let mut attach = self.command(&id)?;
         let mut holder = None;
         let is_taken = replica.read(|state| {
+            self.roster.look(state);
             let Some(session) = state.session(&self.name.client_id) else { return false };
-            // An earlier release may have given this Client Identifier to a client.
-            let is_ours = session.owner == attach.owner && self.name.is_subscribed(session);
+            let is_ours = self.name.member(state).is_some();
             attach.claim = Some((session.attach_epoch, if is_ours { Claim::Resume } else { Claim::Replace }));
             holder = Some(session.identity());
             session.connection().is_some()
@@ -129,10 +104,7 @@ impl BridgeQueue {
         // From here on, an early return drops the consumer, which detaches from the session.
         let consumer = BridgeConsumer::new(broker.clone(), mailbox, attached.connection);
         if !attached.is_present {
-            // At QoS 1, every unacknowledged message returns to the group when the connection ends.
-            let options = Options { qos: QoS::AtLeastOnce, is_v5: true, ..Options::default() };
-            let request = Request::Subscribe(Subscription { key: self.name.group.clone(), options });
-            replica.request(attached.connection, request, Flush::Now).await?.done().await?;
+            replica.request(attached.connection, self.name.subscription(), Flush::Now).await?.done().await?;
         }
         Ok(Some(consumer))
     }

@@ -18,12 +18,13 @@ pub(super) fn of(name: &str) -> Fields {
         local.extend([("topic", Text), ("qos", QOS), ("retain", Bool)]);
         bridge.push(("expiry_interval", Time));
     }
-    let mut file = Fields::new();
+    let (mut file, mut entry) = (Fields::new(), Fields::new());
     match name {
         "egress-mqtt" => bridge.push(("message_channel_capacity", COUNT)),
         "egress-kafka" => {
             file.push(("task_queue_capacity task_concurrency_limit", COUNT));
             bridge.push(("concurrent_client_limit", COUNT));
+            entry.extend([("durable", Bool), ("max_messages", COUNT)]);
         }
         "egress-nats" | "egress-pulsar" | "egress-reductstore" => {
             bridge.push(("producer_name_prefix", Text));
@@ -36,8 +37,8 @@ pub(super) fn of(name: &str) -> Fields {
         }
         _ => {}
     }
-    let entry = Table(vec![("local", Table(local)), ("remote", Table(remote))]);
-    bridge.extend([("enable", Bool), ("name", Text), ("entries", list(entry))]);
+    entry.extend([("local", Table(local)), ("remote", Table(remote))]);
+    bridge.extend([("enable", Bool), ("name", Text), ("entries", list(Table(entry)))]);
     file.push(("bridges", list(Table(bridge))));
     file
 }

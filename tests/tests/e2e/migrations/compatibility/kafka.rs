@@ -1,5 +1,7 @@
 //! Opens the queues of the Kafka egress that releases have stored since 2.5.0. `examples/fixtures/kafka.rs` writes them.
 
+use std::fs;
+
 use ciqadamq_tests::Broker;
 use ciqadamq_tests::fixtures::{BACKUP, KAFKA_MESSAGES, Release, kafka_options, write_kafka_egress};
 use ciqadamq_tests::kafka::{Kafka, Record};
@@ -9,11 +11,19 @@ use crate::storage::backup::run;
 
 /// A node and a new Kafka for each release that has this archive.
 fn open(name: &str) -> impl Iterator<Item = (Broker, Kafka)> {
+    open_with_entry(name, "local.topic_filter = 'records/#'")
+}
+
+/// `keys` replace the filter of the entry that the release had.
+fn open_with_entry(name: &str, keys: &str) -> impl Iterator<Item = (Broker, Kafka)> {
     Release::V2_5.and_later().map(move |release| {
         let kafka = Kafka::start_mock();
         let broker = Broker::start_with_files(kafka_options(), |dir| {
             release.unpack(name, dir);
             write_kafka_egress(dir, &kafka);
+            let file = dir.join("rmqtt-bridge-egress-kafka.toml");
+            fs::write(&file, fs::read_to_string(&file).unwrap().replace("local.topic_filter = 'records/#'", keys))
+                .unwrap();
         });
         (broker, kafka)
     })
@@ -27,6 +37,15 @@ fn node_that_was_killed() {
 #[test]
 fn node_with_a_checkpoint() {
     open("kafka-checkpointed").for_each(|(broker, kafka)| check(&broker, &kafka));
+}
+
+#[test]
+fn entry_that_becomes_durable_and_gets_another_filter() {
+    for (broker, kafka) in open_with_entry("kafka-killed", "durable = true\nlocal.topic_filter = 'records/+'") {
+        // The queue is taken over once the node has raised its cluster version.
+        kafka.read(KAFKA_MESSAGES);
+        check(&broker, &kafka);
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod egress;
 mod failover;
 mod ingress;
 mod problems;
+mod queues;
 mod security;
 mod topics;
 
@@ -19,6 +20,8 @@ const EGRESS: &str = "rmqtt-bridge-egress-kafka";
 const INGRESS: &str = "rmqtt-bridge-ingress-kafka";
 /// The session of the queue that the egress's sample has.
 const QUEUE: &str = "$bridge/kafka+to_kafka/updates";
+/// More messages than an egress takes from its queue at a time.
+const BEYOND_WINDOW: usize = 4200;
 
 /// A sample that is enabled and uses this server and its topic, after further replacements. Its group has the topic's name.
 #[track_caller]
@@ -71,6 +74,30 @@ fn config_errors(broker: &Broker, plugin: &str) -> Option<String> {
 fn wait_for_log(broker: &Broker, text: &str) {
     let is_logged = ciqadamq_tests::happens_within(WAIT, || broker.log().contains(text));
     assert!(is_logged, "`{text}` is not in the log: {}", broker.log());
+}
+
+/// The rows of the list of problems, each as JSON text.
+fn problems(broker: &Broker) -> Vec<String> {
+    let list = broker.rest.get("/api/v1/problems").json();
+    list["problems"].as_array().unwrap().iter().map(ToString::to_string).collect()
+}
+
+/// Waits until the list of problems is one row with this text, and returns that.
+#[track_caller]
+fn wait_for_problem(broker: &Broker, text: &str) -> String {
+    let mut rows = Vec::new();
+    let is_listed = ciqadamq_tests::happens_within(WAIT, || {
+        rows = problems(broker);
+        rows.len() == 1 && rows[0].contains(text)
+    });
+    assert!(is_listed, "`{text}` is not the one problem: {rows:#?}");
+    rows.remove(0)
+}
+
+#[track_caller]
+fn wait_for_problems_to_end(broker: &Broker) {
+    let have_ended = ciqadamq_tests::happens_within(WAIT, || problems(broker).is_empty());
+    assert!(have_ended, "{:#?}", problems(broker));
 }
 
 fn count(broker: &Broker, counter: &str) -> usize {

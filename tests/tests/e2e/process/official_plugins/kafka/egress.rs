@@ -4,9 +4,9 @@ use std::fs;
 use std::ops::Range;
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Client, Outcome, Version, eventually, eventually_within};
+use ciqadamq_tests::{Broker, BrokerOptions, Client, Outcome, Version, eventually};
 
-use super::{EGRESS, Kafka, WAIT, queue_session, repeats, sample, start, start_cluster, wait_for_count, wait_for_log};
+use super::{BEYOND_WINDOW, EGRESS, Kafka, queue_session, repeats, sample, start, start_cluster, wait_for_count, wait_for_log};
 use crate::process::official_plugins::backend;
 
 const MESSAGE_TOO_LARGE: u8 = 10;
@@ -14,10 +14,6 @@ const INVALID_RECORD: u8 = 87;
 
 fn publish(client: &mut Client, numbers: Range<usize>) {
     client.publish_burst(numbers.map(|number| Publish::new("updates", number.to_string(), 1)));
-}
-
-fn groups(broker: &Broker) -> usize {
-    broker.rest.get("/api/v1/groups").json()["groups"].as_array().unwrap().len()
 }
 
 #[test]
@@ -145,37 +141,16 @@ fn a_producer_with_a_small_queue_drops_only_a_record_that_never_fits() {
 }
 
 #[test]
-fn a_removed_entry_leaves_no_queue() {
+fn a_qos_0_message_waits_for_the_stored_ones_before_it() {
     let mut kafka = Kafka::start();
-    let mut broker = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
+    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
     kafka.order("down");
-    publish(&mut backend(&broker), 0..100);
-    let file = broker.dir().join(format!("plugins/{EGRESS}.toml"));
-    fs::write(&file, sample(EGRESS, &kafka, &[("\"updates\"", "'a/#/b'")])).unwrap();
-    let check = broker.run(&["--config", "ciqadamq.toml", "--enable", EGRESS, "check-config"]);
-    assert!(!check.status.success() && String::from_utf8_lossy(&check.stderr).contains("entry 1: local.topic_filter"));
-    fs::write(&file, sample(EGRESS, &kafka, &[("enable = true", "enable = false")])).unwrap();
-    broker.restart();
-    eventually("the queue is gone", || (groups(&broker) == 0).then_some(()));
-    wait_for_log(&broker, "messages=100");
-}
-
-#[test]
-#[ignore = "takes a minute"]
-fn a_cluster_keeps_a_queue_until_its_last_node_has_removed_the_entry() {
-    let kafka = Kafka::start();
-    let mut cluster = start_cluster(&BrokerOptions::new(), &[(EGRESS, sample(EGRESS, &kafka, &[]))]);
-    let root = cluster[1].superuser("root");
-    for n in cluster.ids() {
-        if n == 3 {
-            publish(&mut cluster[1].connect_when_available(&root.connect(Version::V5, "backend")).0, 0..100);
-            repeats(&kafka, 100);
-        }
-        fs::write(cluster[n].dir().join(format!("{EGRESS}.toml")), "").unwrap();
-        cluster[n].restart();
-    }
-    assert_eq!(groups(&cluster[1]), 1);
-    eventually_within(WAIT, "the queue is gone", || (groups(&cluster[1]) == 0).then_some(()));
+    let mut client = backend(&broker);
+    publish(&mut client, 0..BEYOND_WINDOW);
+    client.publish_ok("updates", &BEYOND_WINDOW.to_string(), 0);
+    publish(&mut client, BEYOND_WINDOW + 1..BEYOND_WINDOW + 10);
+    kafka.order("up");
+    repeats(&kafka, BEYOND_WINDOW + 10);
 }
 
 #[test]

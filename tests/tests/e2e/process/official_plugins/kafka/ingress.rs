@@ -60,6 +60,29 @@ fn a_record_without_a_valid_topic_is_counted_and_the_next_one_arrives() {
 }
 
 #[test]
+fn a_record_with_userids_reaches_each_user_if_its_topic_has_a_place_for_them() {
+    let kafka = Kafka::start();
+    let broker = start(BrokerOptions::new(), INGRESS, &kafka, &[("fanout/${kafka.key}", "chat/${kafka.key}/room")]);
+    let mut phones = ["ua", "ub", "uc"].map(|userid| {
+        let mut phone = broker.client(&broker.user(userid), Version::V5, userid);
+        phone.subscribe(&[&format!("chat/{userid}/#")]);
+        phone
+    });
+    kafka.wait_for_offsets(4, 0);
+    let record = |key, value, userids: &str| Record { headers: format!("x-userids={userids}"), ..Record::new(0, key, value) };
+    let too_many = Vec::from_iter((0..1001).map(|number| format!("u{number}"))).join(",");
+    let invalid = ["ua,u/b", "ua,%FF", "ua,%00", &too_many].map(|userids| record("{userid}", "invalid", userids));
+    kafka.write(invalid.into_iter().chain([record("{userid}", "room", "ua,ub"), record("uc", "private", "ua")]));
+    for (phone, (userid, payload)) in phones.iter_mut().zip([("ua", "room"), ("ub", "room"), ("uc", "private")]) {
+        let message = phone.expect(&format!("chat/{userid}/room"), payload);
+        let is_list = |(_, value): &(u8, Value)| matches!(value, Value::Pair(name, _) if name == b"x-userids");
+        assert!(!message.properties.0.iter().any(is_list));
+    }
+    wait_for_count(&broker, "skipped", 4);
+    wait_for_count(&broker, "records", 2);
+}
+
+#[test]
 fn records_of_every_compression_arrive() {
     let kafka = Kafka::start();
     let broker = start(BrokerOptions::new(), INGRESS, &kafka, &[]);

@@ -7,6 +7,17 @@ use super::{EGRESS, INGRESS, Kafka, config_errors, sample, start, write_file};
 const PROPERTIES: &str = "[bridges.properties]";
 
 #[test]
+fn check_config_names_an_invalid_entry() {
+    let kafka = Kafka::start_mock();
+    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
+    for (change, key) in [(("\"updates\"", "'a/#/b'"), "local.topic_filter"), (("durable = true", "durable = 'ever'"), "durable")] {
+        write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[change]));
+        let errors = config_errors(&broker, EGRESS).unwrap();
+        assert!(errors.contains(key), "{errors}");
+    }
+}
+
+#[test]
 fn check_config_names_each_wrong_property_without_its_value() {
     let kafka = Kafka::start_mock();
     for plugin in [EGRESS, INGRESS] {

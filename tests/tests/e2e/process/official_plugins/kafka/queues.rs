@@ -1,0 +1,184 @@
+//! How long an egress entry's queue keeps its messages, and what an edit of the file does to it.
+
+use std::env;
+use std::fs;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Version, happens_within};
+
+use super::{
+    BEYOND_WINDOW, EGRESS, Kafka, WAIT, repeats, sample, start, start_cluster, wait_for_problems_to_end, write_file,
+};
+
+const GROUP: &str = "kafka+to_kafka/updates";
+const WIDENED: (&str, &str) = ("\"updates\"", "'updates/#'");
+const SECOND_ENTRY: &str = "[[bridges.entries]]\nlocal.topic_filter = 'other'\nremote.topic = 'other'\n";
+
+fn publish(broker: &Broker, root: &Account, topic: &str, numbers: Range<usize>) {
+    let (mut client, _) = broker.connect_when_available(&root.connect(Version::V5, "backend"));
+    client.publish_burst(numbers.map(|number| Publish::new(topic, number.to_string(), 1)));
+}
+
+/// Waits until the broker has just these groups, in which so many messages wait behind those that the bridge has taken.
+#[track_caller]
+fn wait_for_groups(broker: &Broker, expected: &[(&str, usize)]) {
+    let groups = || -> Vec<_> {
+        let describe = |group: &serde_json::Value| {
+            let [name, filter] = ["name", "filter"].map(|key| group[key].as_str().unwrap().to_owned());
+            (format!("{name}/{filter}"), group["backlog"].as_u64().unwrap() as usize)
+        };
+        broker.rest.get("/api/v1/groups").json()["groups"].as_array().unwrap().iter().map(describe).collect()
+    };
+    let expected: Vec<_> = expected.iter().map(|(name, backlog)| (name.to_string(), *backlog)).collect();
+    happens_within(WAIT, || groups() == expected);
+    assert_eq!(groups(), expected);
+}
+
+#[test]
+fn only_a_durable_entry_keeps_its_messages_beyond_the_expiry() {
+    let mut kafka = Kafka::start();
+    kafka.order("down");
+    let options = BrokerOptions::new().set("mqtt.message_expiry_secs", 2);
+    let mut broker = super::super::start(options, EGRESS, &(sample(EGRESS, &kafka, &[]) + SECOND_ENTRY));
+    let root = broker.superuser("root");
+    publish(&broker, &root, "updates", 0..BEYOND_WINDOW);
+    publish(&broker, &root, "other", 0..BEYOND_WINDOW);
+    wait_for_groups(&broker, &[("kafka+to_kafka/other", 0), (GROUP, BEYOND_WINDOW - 4096)]);
+    // A misspelt key makes the entry an ordinary one, but only for later messages.
+    write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[("durable =", "durabel =")]));
+    broker.restart();
+    kafka.order("up");
+    repeats(&kafka, BEYOND_WINDOW);
+}
+
+#[test]
+fn an_entry_with_a_length_drops_its_oldest_messages_and_refuses_none() {
+    let mut kafka = Kafka::start();
+    kafka.order("down");
+    let options = BrokerOptions::new().set("mqtt.msg_max_msgs", 200);
+    let mut broker = start(options, EGRESS, &kafka, &[("#max_messages = 100000", "max_messages = 10")]);
+    let mut client = broker.client(&broker.superuser("root"), Version::V5, "backend");
+    (0..300).for_each(|number| client.publish_ok("updates", &number.to_string(), 1));
+    wait_for_groups(&broker, &[(GROUP, 10)]);
+    // The messages that the bridge has taken return to the queue, and are its oldest.
+    broker.restart();
+    kafka.order("up");
+    let numbers: Vec<usize> = kafka.read(10).iter().map(|record| record.value.parse().unwrap()).collect();
+    assert_eq!(numbers, Vec::from_iter(290..300));
+    wait_for_problems_to_end(&broker);
+}
+
+#[test]
+fn a_queue_that_loses_its_entry_keeps_its_messages_and_takes_no_more() {
+    let mut kafka = Kafka::start();
+    kafka.order("down");
+    let options = BrokerOptions::new().set("plugins.dir", "plugins").set("plugins.enable", [EGRESS]);
+    let file = sample(EGRESS, &kafka, &[]);
+    let mut broker = Broker::start_with_files(options, |dir| {
+        fs::create_dir(dir.join("plugins")).unwrap();
+        fs::write(dir.join(format!("plugins/{EGRESS}.toml")), &file).unwrap();
+    });
+    let root = broker.superuser("root");
+    let misspelt = file.replace("enable = true", "enabled = true");
+    let edits: [&dyn Fn(&mut Broker); 3] =
+        [&|broker| write_file(broker, EGRESS, ""), &|broker| write_file(broker, EGRESS, &misspelt), &|broker| {
+            broker.set("plugins.enable", [""; 0])
+        }];
+    for (round, edit) in edits.into_iter().enumerate() {
+        publish(&broker, &root, "updates", 10 * round..10 * (round + 1));
+        edit(&mut broker);
+        broker.restart();
+        publish(&broker, &root, "updates", 1000..1001);
+        wait_for_groups(&broker, &[(GROUP, 10 * (round + 1))]);
+        write_file(&broker, EGRESS, &file);
+        broker.set("plugins.enable", [EGRESS]);
+        broker.restart();
+    }
+    kafka.order("up");
+    assert_eq!(repeats(&kafka, 30), 0);
+}
+
+#[test]
+fn an_edited_entry_writes_its_waiting_messages_first_and_once() {
+    let mut kafka = Kafka::start();
+    kafka.order("down");
+    let mut broker = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
+    let root = broker.superuser("root");
+    publish(&broker, &root, "updates", 0..100);
+    write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[WIDENED]));
+    broker.restart();
+    publish(&broker, &root, "updates", 100..150);
+    publish(&broker, &root, "updates/new", 150..200);
+    broker.restart();
+    kafka.order("up");
+    assert_eq!(repeats(&kafka, 200), 0);
+    wait_for_groups(&broker, &[("kafka+to_kafka/updates/#", 0)]);
+
+    kafka.order("down");
+    publish(&broker, &root, "updates", 200..300);
+    write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[WIDENED, ("\"to_kafka\"", "'archive'")]));
+    broker.restart();
+    kafka.order("up");
+    repeats(&kafka, 300);
+    wait_for_groups(&broker, &[("kafka+archive/updates/#", 0)]);
+}
+
+#[test]
+fn version_6_leaves_the_queue_of_a_removed_entry_as_it_is() {
+    let mut kafka = Kafka::start();
+    kafka.order("down");
+    let mut broker = start(BrokerOptions::new().set("cluster.version_max", 6), EGRESS, &kafka, &[]);
+    let root = broker.superuser("root");
+    publish(&broker, &root, "updates", 0..10);
+    write_file(&broker, EGRESS, "");
+    broker.restart();
+    publish(&broker, &root, "updates", 10..20);
+    wait_for_groups(&broker, &[(GROUP, 20)]);
+    write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[]));
+    broker.restart();
+    kafka.order("up");
+    repeats(&kafka, 20);
+}
+
+#[test]
+fn nodes_that_get_an_edited_file_in_turn_lose_nothing() {
+    let mut kafka = Kafka::start();
+    kafka.order("down");
+    let cluster = start_cluster(&BrokerOptions::new(), &[(EGRESS, sample(EGRESS, &kafka, &[]))]);
+    roll_out_a_wider_filter(cluster, kafka);
+}
+
+#[test]
+#[ignore = "needs the binary of 2.5.0 in CIQADAMQ_2_5_BIN"]
+fn binary_of_2_5_is_replaced_on_nodes_that_get_an_edited_file_in_turn() {
+    let old = PathBuf::from(env::var_os("CIQADAMQ_2_5_BIN").expect("set CIQADAMQ_2_5_BIN to the binary of 2.5.0"));
+    let mut kafka = Kafka::start();
+    kafka.order("down");
+    let options = BrokerOptions::new().set("plugins.dir", ".").set("plugins.enable", [EGRESS]);
+    let mut cluster = Cluster::prepare(3, |_| options.clone());
+    for n in cluster.ids() {
+        fs::write(cluster[n].dir().join(format!("{EGRESS}.toml")), sample(EGRESS, &kafka, &[])).unwrap();
+        cluster[n].binary = Some(old.clone());
+        cluster[n].spawn();
+    }
+    cluster.wait_ready();
+    roll_out_a_wider_filter(cluster, kafka);
+}
+
+/// Kafka is down until all nodes run this binary with the new file.
+fn roll_out_a_wider_filter(mut cluster: Cluster, mut kafka: Kafka) {
+    let root = cluster[1].superuser("root");
+    for n in cluster.ids() {
+        let first = 10 * usize::from(n - 1);
+        publish(&cluster[n], &root, "updates", first..first + 10);
+        fs::write(cluster[n].dir().join(format!("{EGRESS}.toml")), sample(EGRESS, &kafka, &[WIDENED])).unwrap();
+        cluster[n].binary = None;
+        cluster[n].restart();
+    }
+    wait_for_groups(&cluster[1], &[(GROUP, 0), ("kafka+to_kafka/updates/#", 0)]);
+    kafka.order("up");
+    repeats(&kafka, 30);
+    wait_for_groups(&cluster[1], &[("kafka+to_kafka/updates/#", 0)]);
+}
