@@ -5,14 +5,17 @@ mod group;
 mod probe;
 pub(crate) mod producer;
 pub(crate) mod trial;
+mod watch;
 mod writer;
 
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use ciqadamq_broker::BridgeReporter;
 use ciqadamq_core::LogBudget;
+use parking_lot::Mutex;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::error::KafkaError;
 use rdkafka::{ClientConfig, ClientContext};
@@ -20,6 +23,7 @@ use tracing::{debug, warn};
 
 use crate::metrics::Counters;
 use crate::properties::Effective;
+use crate::status::{Part, Status, Trouble};
 
 /// How soon a worker notices a drain, the loss of the quorum, or a queue without a consumer.
 const TICK: Duration = Duration::from_millis(100);
@@ -32,6 +36,8 @@ pub(crate) struct Worker {
     bridge: String,
     node: u64,
     counters: Counters,
+    reporter: BridgeReporter,
+    status: Mutex<Status>,
     is_stopped: Arc<AtomicBool>,
     failure_log: LogBudget,
     skip_log: LogBudget,
@@ -40,12 +46,20 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(bridge: &str, node: u64, counters: Counters, is_stopped: Arc<AtomicBool>) -> Self {
+    pub(crate) fn new(
+        bridge: &str,
+        node: u64,
+        counters: Counters,
+        reporter: BridgeReporter,
+        is_stopped: Arc<AtomicBool>,
+    ) -> Self {
         let budget = || LogBudget::new(LOG_LINES_PER_MINUTE, Duration::from_secs(60));
         Self {
             bridge: bridge.into(),
             node,
             counters,
+            reporter,
+            status: Mutex::default(),
             is_stopped,
             failure_log: budget(),
             skip_log: budget(),
@@ -57,11 +71,41 @@ impl Worker {
         self.is_stopped.load(Ordering::Relaxed)
     }
 
-    fn report_ignored(&self, properties: &Effective) {
+    /// Reports the ignored properties, and begins to keep the worker's row in the list of problems up to date.
+    fn start(self: &Arc<Self>, properties: Effective, trial: watch::Trial) {
         if !properties.ignored.is_empty() {
             let properties = properties.ignored.join(", ");
             warn!(bridge = self.bridge, properties, "the Kafka bridge sets these properties itself; remove them");
         }
+        tokio::spawn(watch::run(Arc::downgrade(self), properties, trial));
+    }
+
+    fn note(&self, part: Part, trouble: Trouble) {
+        self.status.lock().note(part, trouble, Instant::now());
+    }
+
+    fn clear(&self, part: Part) {
+        self.status.lock().clear(part);
+    }
+
+    /// For an error that a client reports by itself.
+    fn report_error(&self, error: &KafkaError, reason: &str) {
+        if let Some(trouble) = watch::connection_trouble(error) {
+            self.note(Part::Connection, trouble);
+        }
+        self.report_failure(reason);
+    }
+
+    /// For a client that was not created.
+    fn report_properties(&self, problem: String) {
+        self.report_failure(&problem);
+        self.note(Part::Connection, Trouble::Properties(problem));
+    }
+
+    /// Counts records that are lost. `setting` is what the operator should check.
+    fn report_skipped(&self, count: u64, reason: &'static str, setting: &'static str) {
+        self.counters.skipped.inc_by(count);
+        self.reporter.note_loss(count, reason, setting);
     }
 
     /// Logs a line of librdkafka. A failed connection is also an error, and the gapless guarantee is not the operator's choice.

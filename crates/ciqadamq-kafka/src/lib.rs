@@ -4,8 +4,8 @@
 //! anything durable itself. The egress acknowledges a message to its queue when Kafka has the record, and the ingress stores
 //! an offset when the session log has the message.
 //!
-//! [`egress`], [`ingress`] and [`properties`] hold the decisions, and need no Kafka. Only `client` and `plugin` need the
-//! feature `rdkafka`.
+//! [`egress`], [`ingress`], [`properties`] and [`status`] hold the decisions, and need no Kafka. Only `client` and `plugin`
+//! need the feature `rdkafka`.
 
 #[cfg(feature = "rdkafka")]
 mod client;
@@ -16,6 +16,7 @@ mod metrics;
 #[cfg(feature = "rdkafka")]
 mod plugin;
 pub mod properties;
+pub mod status;
 
 use std::collections::BTreeSet;
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::anyhow;
 use async_trait::async_trait;
-use ciqadamq_broker::Bridges;
+use ciqadamq_broker::{BridgeReporter, Bridges};
 use prometheus::Registry;
 use rmqtt::context::ServerContext;
 use rmqtt::plugin::{DynPlugin, DynPluginResult, PackageInfo, Plugin};
@@ -15,6 +15,9 @@ use crate::client::{Worker, consumer, producer};
 use crate::egress::EgressRoute;
 use crate::metrics::Metrics;
 use crate::{EGRESS, INGRESS, egress, ingress};
+
+/// The first part of each queue's Share Name. Stored groups have it.
+const QUEUE_KIND: &str = "kafka";
 
 /// Registers both plugins, and starts those for whose name `starts` is true. Call it before [`Bridges::start`].
 ///
@@ -60,12 +63,14 @@ impl Bridge {
         self.settings = serde_json::to_value(&settings)?;
         let routes = settings.routes().map_err(|problem| anyhow!(problem))?;
         let bridges = &self.shared.bridges;
-        let queue = |route: &EgressRoute| bridges.queue("kafka", &route.queue_name, &route.filter, Some(route.limits));
+        let queue =
+            |route: &EgressRoute| bridges.queue(QUEUE_KIND, &route.queue_name, &route.filter, Some(route.limits));
         let queues: Vec<_> = routes.iter().map(queue).collect();
         bridges.keep_only(&queues);
         for (route, queue) in routes.into_iter().zip(queues) {
             let node = self.shared.scx.node.id();
-            let worker = self.add_worker("egress", route.bridge(), route.index, route.client_id(node));
+            let reporter = self.reporter("egress", route.bridge()).for_queues(QUEUE_KIND, &route.queue_name);
+            let worker = self.add_worker("egress", route.bridge(), route.index, route.client_id(node), reporter);
             tokio::spawn(producer::run(worker, route, queue));
         }
         Ok(())
@@ -76,17 +81,29 @@ impl Bridge {
         self.settings = serde_json::to_value(&settings)?;
         for source in settings.sources().map_err(|problem| anyhow!(problem))? {
             let node = self.shared.scx.node.id();
-            let worker = self.add_worker("ingress", source.bridge(), source.index, source.client_id(node));
+            let reporter = self.reporter("ingress", source.bridge());
+            let worker = self.add_worker("ingress", source.bridge(), source.index, source.client_id(node), reporter);
             let publisher = self.shared.bridges.publisher(source.stored_expiry());
             consumer::spawn(worker, source, publisher)?;
         }
         Ok(())
     }
 
-    fn add_worker(&mut self, direction: &str, bridge: &str, index: usize, client_id: Option<String>) -> Arc<Worker> {
+    fn reporter(&self, direction: &str, bridge: &str) -> BridgeReporter {
+        self.shared.bridges.reporter(format!("Kafka {direction} {bridge}").trim_end())
+    }
+
+    fn add_worker(
+        &mut self,
+        direction: &str,
+        bridge: &str,
+        index: usize,
+        client_id: Option<String>,
+        reporter: BridgeReporter,
+    ) -> Arc<Worker> {
         self.workers.push(json!({"name": bridge, "entry_idx": index, "client_id": client_id}));
         let counters = self.shared.metrics.of(direction, bridge);
-        Arc::new(Worker::new(bridge, self.shared.scx.node.id(), counters, self.is_stopped.clone()))
+        Arc::new(Worker::new(bridge, self.shared.scx.node.id(), counters, reporter, self.is_stopped.clone()))
     }
 }
 

@@ -18,16 +18,17 @@ use tokio::runtime::Handle;
 use tracing::{debug, info, warn};
 
 use super::group::Member;
-use super::{RETRY_DELAY, TICK, Worker, create};
-use crate::ingress::{Pending, Place, Positions, Record, Skip, Source, Start};
+use super::{RETRY_DELAY, TICK, Worker, create, trial};
+use crate::ingress::{Membership, Pending, Place, Positions, Record, Skip, Source, Standing, Start};
 use crate::properties::RESET;
+use crate::status::{Part, Trouble};
 
 /// The pause after the broker has refused a message.
 const REFUSAL_DELAY: Duration = Duration::from_millis(500);
 
 /// The thread ends when the plugin stops or the node drains.
 pub(crate) fn spawn(worker: Arc<Worker>, source: Source, publisher: BridgePublisher) -> io::Result<()> {
-    worker.report_ignored(&source.properties(worker.node));
+    worker.start(source.properties(worker.node), trial::problems::<BaseConsumer>);
     let reader = Reader {
         client_id: source.client_id(worker.node).unwrap_or_default(),
         worker,
@@ -35,6 +36,8 @@ pub(crate) fn spawn(worker: Arc<Worker>, source: Source, publisher: BridgePublis
         publisher,
         pending: Pending::default(),
         positions: Positions::default(),
+        membership: Membership::new(Instant::now()),
+        is_retest: false,
     };
     let runtime = Handle::current();
     let work = move || {
@@ -52,38 +55,53 @@ struct Reader {
     publisher: BridgePublisher,
     pending: Pending<(From, Publish)>,
     positions: Positions,
+    /// Of the current consumer.
+    membership: Membership,
+    /// Whether an earlier consumer has failed, and none has worked since.
+    is_retest: bool,
 }
 
 impl Reader {
     fn run(mut self) {
         let mut retry_at = Instant::now();
         while !self.worker.is_stopped() && !self.publisher.is_draining() {
-            if self.publisher.is_available()
-                && retry_at <= Instant::now()
-                && let Err(problem) = self.join()
-            {
-                self.worker.report_failure(problem);
+            if !self.publisher.is_available() {
+                self.worker.clear(Part::Records);
+            } else if retry_at <= Instant::now() && !self.join() {
+                self.is_retest = true;
                 retry_at = Instant::now() + RETRY_DELAY;
             }
             thread::sleep(TICK);
         }
     }
 
-    /// Stays in the group for as long as this node can publish.
-    fn join(&mut self) -> Result<(), String> {
+    /// Stays in the group for as long as this node can publish. Returns `false` if the consumer has failed before that.
+    fn join(&mut self) -> bool {
         let properties = self.source.properties(self.worker.node);
         let default_start = Start::of_reset(properties.get(RESET));
         let member = Member::new(self.worker.clone(), self.source.clone(), default_start);
-        let consumer: BaseConsumer<Member> = create(&properties.resuming_at_oldest(), member)?;
+        let consumer = match create(&properties.resuming_at_oldest(), member) {
+            Ok(consumer) => consumer,
+            Err(problem) => {
+                self.worker.report_properties(problem);
+                return false;
+            }
+        };
+        self.membership = Membership::new(Instant::now());
         let outcome = self.consume(&consumer);
         self.pending = Pending::default();
         // This commits the stored offsets, and leaves the group.
         drop(consumer);
         info!(bridge = self.worker.bridge, topic = self.source.topic, "this node has left the Kafka consumer group");
-        outcome.map_err(|error| error.to_string())
+        outcome.unwrap_or_else(|error| {
+            self.worker.report_failure(&error);
+            self.note_error(&error);
+            false
+        })
     }
 
-    fn consume(&mut self, consumer: &BaseConsumer<Member>) -> KafkaResult<()> {
+    /// Returns `false` if the consumer is to be replaced after an earlier error.
+    fn consume(&mut self, consumer: &BaseConsumer<Member>) -> KafkaResult<bool> {
         consumer.subscribe(&[&self.source.topic])?;
         let mut refused_at: Option<Instant> = None;
         while !self.worker.is_stopped() && self.publisher.is_available() {
@@ -98,8 +116,26 @@ impl Reader {
                 consumer.resume(&consumer.assignment()?)?;
             }
             fetched?;
+            match self.membership.standing(Instant::now()) {
+                Standing::Open => {}
+                Standing::Working => {
+                    self.is_retest = false;
+                    self.worker.clear(Part::Records);
+                }
+                Standing::Unassigned => self.worker.note(Part::Records, Trouble::Unassigned),
+                Standing::Failed => return Ok(false),
+            }
         }
-        Ok(())
+        Ok(true)
+    }
+
+    /// Only an error that a second consumer meets too is a trouble. A restarting Kafka gives such errors for a moment.
+    fn note_error(&mut self, error: &KafkaError) {
+        self.membership.note_error(Instant::now());
+        if self.is_retest {
+            let reason = error.rdkafka_error_code().map_or_else(|| error.to_string(), |code| code.to_string());
+            self.worker.note(Part::Records, Trouble::Read { topic: self.source.topic.clone(), reason });
+        }
     }
 
     /// Polls at least once, and then takes the records that are ready, up to one batch.
@@ -109,11 +145,19 @@ impl Reader {
                 Some(Ok(record)) => self.add(consumer, &record),
                 Some(Err(error)) if loses_records(&error) => return Err(error),
                 // The member has logged it, and librdkafka tries again.
-                Some(Err(_)) => return Ok(()),
+                Some(Err(error)) => {
+                    if needs_operator(&error) {
+                        self.note_error(&error);
+                    }
+                    return Ok(());
+                }
                 None => {
                     let changes = consumer.context().take_changes();
                     changes.revoked.iter().for_each(|(topic, partition)| self.pending.revoke(topic, *partition));
                     changes.assigned.into_iter().for_each(|place| self.positions.begin(place));
+                    if changes.has_share {
+                        self.membership.note_assignment(Instant::now());
+                    }
                     return changes.failure.map_or(Ok(()), Err);
                 }
             }
@@ -124,6 +168,10 @@ impl Reader {
     }
 
     fn add(&mut self, consumer: &BaseConsumer<Member>, fetched: &BorrowedMessage<'_>) {
+        self.membership.note_record();
+        if self.pending.is_empty() {
+            self.worker.clear(Part::Connection);
+        }
         let Some(target) = self.source.target(fetched.partition()) else { return };
         let record = Record {
             key: fetched.key(),
@@ -171,6 +219,26 @@ fn loses_records(error: &KafkaError) -> bool {
         || matches!(error.rdkafka_error_code(), Some(BadCompression | BadMessage | NotImplemented | Fatal))
 }
 
+/// Kafka's protocol lists these as not retriable, apart from the missing topic.
+fn needs_operator(error: &KafkaError) -> bool {
+    matches!(
+        error.rdkafka_error_code(),
+        Some(
+            Code::UnknownTopicOrPartition
+                | Code::UnknownTopic
+                | Code::InvalidTopic
+                | Code::TopicAuthorizationFailed
+                | Code::GroupAuthorizationFailed
+                | Code::InvalidGroupId
+                | Code::InvalidSessionTimeout
+                | Code::InconsistentGroupProtocol
+                | Code::GroupMaxSizeReached
+                | Code::UnsupportedCompressionType
+                | Code::AutoOffsetReset
+        )
+    )
+}
+
 /// The oldest offset of a record's partition, as Kafka's last response gave it. It is negative if that gave none.
 fn oldest_offset(consumer: &BaseConsumer<Member>, place: &Place) -> i64 {
     let (mut low, mut high) = (-1, -1);
@@ -191,7 +259,7 @@ fn headers(all: &BorrowedHeaders) -> Vec<(&str, &[u8])> {
 
 fn report_gap(worker: &Worker, Place { topic, partition, .. }: &Place, gap: Range<i64>) {
     let records = gap.end.abs_diff(gap.start);
-    worker.counters.skipped.inc_by(records);
+    worker.report_skipped(records, "deleted by Kafka before they were read", "the topic's retention");
     if let Some(suppressed) = worker.skip_log.spend() {
         warn!(
             bridge = worker.bridge,
@@ -206,7 +274,11 @@ fn report_gap(worker: &Worker, Place { topic, partition, .. }: &Place, gap: Rang
 }
 
 fn report_skip(worker: &Worker, Place { topic, partition, offset }: &Place, skip: Skip) {
-    worker.counters.skipped.inc();
+    match skip {
+        Skip::Topic => worker.report_skipped(1, "no valid topic", "the records' keys and the entry's local.topic"),
+        Skip::Size => worker.report_skipped(1, "too large", "mqtt.max_packet_size"),
+        Skip::List(_) => worker.report_skipped(1, "invalid list of users", "the records' header x-userids"),
+    }
     let reason = match skip {
         Skip::Topic => "its key makes no valid topic, or one under $",
         Skip::Size => "it is larger than mqtt.max_packet_size",

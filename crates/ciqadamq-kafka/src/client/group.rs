@@ -35,6 +35,8 @@ pub(super) struct Changes {
     pub(super) revoked: Vec<(String, i32)>,
     /// Where the consumer begins to read its new partitions.
     pub(super) assigned: Vec<Place>,
+    /// Whether it has got its share, which may be empty.
+    pub(super) has_share: bool,
     /// The consumer has partitions that it does not read, and must be replaced.
     pub(super) failure: Option<KafkaError>,
 }
@@ -80,6 +82,7 @@ impl Member {
             consumer.store_offsets(&starts)?;
             consumer.commit(&starts, CommitMode::Async)?;
         }
+        self.changes.lock().has_share = true;
         let numbers: Vec<_> = partitions.elements().iter().map(|one| one.partition()).collect();
         info!(bridge = self.worker.bridge, topic = self.source.topic, partitions = ?numbers, "this node reads from Kafka");
         Ok(())
@@ -125,8 +128,8 @@ impl ClientContext for Member {
         self.worker.relay(level, facility, text);
     }
 
-    fn error(&self, _: KafkaError, reason: &str) {
-        self.worker.report_failure(reason);
+    fn error(&self, error: KafkaError, reason: &str) {
+        self.worker.report_error(&error, reason);
     }
 }
 

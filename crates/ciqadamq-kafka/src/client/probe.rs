@@ -39,7 +39,7 @@ impl Probe {
                 let sent = (0..records.len()).filter(send).count();
                 tokio::spawn(collect(writer, sent, sender));
             }
-            Err(problem) => worker.report_failure(problem),
+            Err(problem) => worker.report_properties(problem),
         }
         Self { began_at, topics: records.iter().map(|(topic, _)| (*topic).into()).collect(), reports }
     }

@@ -1,32 +1,37 @@
 //! The worker of one egress entry. While this node consumes the entry's queue, it writes the messages to Kafka.
 
 mod holding;
+mod reports;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ciqadamq_broker::{BridgeConsumer, BridgeError, BridgeMessage, BridgeQueue};
-use ciqadamq_core::excerpt;
 use rdkafka::error::RDKafkaErrorCode as Code;
+use rdkafka::producer::BaseProducer;
 use thiserror::Error;
 use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::probe::Probe;
 use super::writer::{Report, Writer, fault_of};
-use super::{RETRY_DELAY, TICK, Worker};
+use super::{RETRY_DELAY, TICK, Worker, trial};
 use crate::egress::{Disposition, EgressRoute, Fault, Holds, Outbox};
+use crate::status::Part;
 
 /// How long a producer that is to be closed waits for Kafka's confirmations. The next one repeats the other records.
 const FLUSH_WAIT: Duration = Duration::from_secs(2);
 /// A node that can write nothing for this long offers the queue to the others.
 const STALL_WAIT: Duration = Duration::from_secs(60);
+/// A node that has lost the queue lists its troubles this much longer, until the next writer can list them.
+const HANDOVER_WAIT: Duration = Duration::from_secs(15);
 const REPORTS_MAX: usize = 4096;
 
 /// Ends when the plugin stops or the node drains.
 pub(crate) async fn run(worker: Arc<Worker>, route: EgressRoute, mut queue: BridgeQueue) {
-    worker.report_ignored(&route.properties(worker.node));
+    worker.start(route.properties(worker.node), trial::problems::<BaseProducer>);
+    let mut consumed_at = Instant::now();
     while !worker.is_stopped() && !queue.is_draining() {
         match queue.try_consume().await {
             Ok(Some(consumer)) => {
@@ -50,6 +55,11 @@ pub(crate) async fn run(worker: Arc<Worker>, route: EgressRoute, mut queue: Brid
                         sleep(RETRY_DELAY).await;
                     }
                 }
+                consumed_at = Instant::now();
+            }
+            Ok(None) if consumed_at.elapsed() >= HANDOVER_WAIT => {
+                worker.clear(Part::Records);
+                worker.clear(Part::Topics);
             }
             Ok(None) => {}
             Err(error) => worker.report_failure(error),
@@ -96,7 +106,7 @@ impl Forwarder<'_> {
                     self.hold_failed_topics();
                     outcome?;
                 }
-                Err(problem) => self.worker.report_failure(problem),
+                Err(problem) => self.worker.report_properties(problem),
             }
             let retry_at = Instant::now() + RETRY_DELAY;
             while self.progress_at == progress_before && Instant::now() < retry_at && !self.must_stop() {
@@ -132,6 +142,7 @@ impl Forwarder<'_> {
             if self.outbox.is_empty() {
                 self.progress_at = Instant::now();
             }
+            self.update_status();
             self.check()?;
             self.send(writer);
             let has_stopped = stop_at.is_some_and(|at| self.outbox.is_empty() || at <= Instant::now());
@@ -169,6 +180,10 @@ impl Forwarder<'_> {
     fn settle(&mut self, reports: impl IntoIterator<Item = Report>) {
         let settled = reports.into_iter().filter_map(|report| self.conclude(report, false));
         let receipts: Vec<_> = settled.map(|message| message.receipt()).collect();
+        if !receipts.is_empty() {
+            self.worker.clear(Part::Connection);
+            self.worker.clear(Part::Records);
+        }
         self.consumer.acknowledge(&receipts);
     }
 
@@ -201,42 +216,13 @@ impl Forwarder<'_> {
             Disposition::Kept => {
                 // A producer that is closed or has failed purges its other records.
                 if is_first_failure && !matches!(reason, Code::PurgeQueue | Code::PurgeInflight) {
-                    self.worker
-                        .report_failure(format_args!("cannot write the messages of `{}`: {reason}", self.route.filter));
+                    self.report_kept(reason);
                 }
                 return None;
             }
         };
         self.progress_at = Instant::now();
         Some(message)
-    }
-
-    fn report_hold(&self, topic: &str, reason: Code) {
-        self.worker.counters.errors.inc();
-        if let Some(suppressed) = self.worker.hold_log.spend() {
-            warn!(
-                bridge = self.worker.bridge,
-                topic,
-                %reason,
-                suppressed,
-                "cannot write to the Kafka topic; its messages are dropped if this lasts for 30 s"
-            );
-        }
-    }
-
-    fn report_refusal(&self, message: &BridgeMessage, reason: Code) {
-        self.worker.counters.skipped.inc();
-        if let Some(suppressed) = self.worker.skip_log.spend() {
-            warn!(
-                bridge = self.worker.bridge,
-                topic = excerpt(&message.publish().topic),
-                client_id = excerpt(&message.from().client_id),
-                bytes = message.publish().payload.len(),
-                %reason,
-                suppressed,
-                "Kafka refuses a record for good; the message is dropped"
-            );
-        }
     }
 }
 

@@ -31,7 +31,8 @@ fn of_bridge<T: FromClientConfig>(bridge: &str, properties: &Effective) -> Vec<S
     problems::<T>(properties).iter().map(|problem| format!("bridge `{bridge}`: {problem}")).collect()
 }
 
-fn problems<T: FromClientConfig>(properties: &Effective) -> Vec<String> {
+/// Why librdkafka would create no client of this kind.
+pub(super) fn problems<T: FromClientConfig>(properties: &Effective) -> Vec<String> {
     // librdkafka stops at the first invalid property, so each gets a trial of its own.
     let try_alone = |(name, value)| ClientConfig::new().set(name, value).create_native_config().err();
     let invalid: Vec<_> = properties.iter().filter_map(try_alone).map(describe).collect();

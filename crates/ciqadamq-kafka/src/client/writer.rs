@@ -115,8 +115,8 @@ impl ClientContext for Reporter {
         self.worker.relay(level, facility, text);
     }
 
-    fn error(&self, _: KafkaError, reason: &str) {
-        self.worker.report_failure(reason);
+    fn error(&self, error: KafkaError, reason: &str) {
+        self.worker.report_error(&error, reason);
     }
 }
 

@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
+use std::time::{Duration, Instant};
+
 use rmqtt::types::{From, Publish, QoS};
 use serde_json::{Value, json};
 
@@ -129,6 +131,20 @@ fn a_key_cannot_begin_a_topic_with_a_dollar_and_must_be_text() {
     assert_eq!(topic("a/${kafka.key}", b"$state").as_deref(), Ok("a/$state"));
     assert_eq!(topic("$things/${kafka.key}", b"lamp").as_deref(), Ok("$things/lamp"));
     assert_eq!(topic("fixed", b"\xff").as_deref(), Ok("fixed"));
+}
+
+#[test]
+fn a_consumer_that_has_met_an_error_never_counts_as_working() {
+    let start = Instant::now();
+    let at = |secs| start + Duration::from_secs(secs);
+    let mut membership = Membership::new(start);
+    assert_eq!([29, 30].map(|secs| membership.standing(at(secs))), [Standing::Open, Standing::Unassigned]);
+    membership.note_assignment(at(40));
+    assert_eq!([42, 43].map(|secs| membership.standing(at(secs))), [Standing::Open, Standing::Working]);
+    membership.note_error(at(50));
+    assert_eq!([57, 58].map(|secs| membership.standing(at(secs))), [Standing::Open, Standing::Failed]);
+    membership.note_record();
+    assert_eq!([109, 110].map(|secs| membership.standing(at(secs))), [Standing::Open, Standing::Failed]);
 }
 
 fn place(partition: i32, offset: i64) -> Place {

@@ -66,6 +66,7 @@ impl Forwarder<'_> {
             if let Err(code) = result
                 && fault_of(code, false, self.route) == Fault::Topic
             {
+                self.report_failing(&topic, code);
                 for message in self.holds.fail(&topic, began_at, is_crowded) {
                     self.report_refusal(&message, code);
                     receipts.push(message.receipt());

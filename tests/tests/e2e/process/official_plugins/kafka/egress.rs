@@ -6,7 +6,10 @@ use std::ops::Range;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Outcome, Version, eventually};
 
-use super::{BEYOND_WINDOW, EGRESS, Kafka, queue_session, repeats, sample, start, start_cluster, wait_for_count, wait_for_log};
+use super::{
+    BEYOND_WINDOW, EGRESS, Kafka, queue_session, repeats, sample, start, start_cluster, wait_for_count, wait_for_log,
+    wait_for_problem,
+};
 use crate::process::official_plugins::backend;
 
 const MESSAGE_TOO_LARGE: u8 = 10;
@@ -94,6 +97,7 @@ fn a_record_that_kafka_never_takes_is_counted_and_blocks_nothing() {
     assert_eq!(repeats(&kafka, 10), 0);
     wait_for_count(&broker, "skipped", 2);
     wait_for_log(&broker, "Kafka refuses a record for good");
+    wait_for_problem(&broker, "2 messages (too large for Kafka)");
     assert!(!broker.log().contains("confidential"));
 }
 
@@ -112,10 +116,12 @@ fn a_message_within_the_default_limits_of_both_servers_is_written() {
 fn an_invalid_record_is_skipped_only_if_it_has_a_key() {
     let mut kafka = Kafka::start_mock();
     // A compacted topic responds like this to records without keys.
-    kafka.order(&format!("fail {INVALID_RECORD} {INVALID_RECORD}"));
+    kafka.order(&format!("fail{}", format!(" {INVALID_RECORD}").repeat(1000)));
     let keyless =
         start(BrokerOptions::new(), EGRESS, &kafka, &[("remote.key = \"${client_id}\"", "remote.partition = 0")]);
     publish(&mut backend(&keyless), 0..10);
+    wait_for_problem(&keyless, "remote.key");
+    kafka.order("heal");
     wait_for_count(&keyless, "records", 10);
     assert_eq!(repeats(&kafka, 10), 0);
 

@@ -7,7 +7,9 @@ use ciqadamq_tests::kafka::Record;
 use ciqadamq_tests::mqtt::{Value, id};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Random, Signal, Version, programs};
 
-use super::{INGRESS, Kafka, WAIT, repeats_in, sample, start, start_cluster, wait_for_count, wait_for_log};
+use super::{
+    INGRESS, Kafka, WAIT, repeats_in, sample, start, start_cluster, wait_for_count, wait_for_log, wait_for_problem,
+};
 use crate::process::official_plugins::backend;
 
 const HAS_LEFT: &str = "has left the Kafka consumer group";
@@ -69,7 +71,8 @@ fn a_record_with_userids_reaches_each_user_if_its_topic_has_a_place_for_them() {
         phone
     });
     kafka.wait_for_offsets(4, 0);
-    let record = |key, value, userids: &str| Record { headers: format!("x-userids={userids}"), ..Record::new(0, key, value) };
+    let record =
+        |key, value, userids: &str| Record { headers: format!("x-userids={userids}"), ..Record::new(0, key, value) };
     let too_many = Vec::from_iter((0..1001).map(|number| format!("u{number}"))).join(",");
     let invalid = ["ua,u/b", "ua,%FF", "ua,%00", &too_many].map(|userids| record("{userid}", "invalid", userids));
     kafka.write(invalid.into_iter().chain([record("{userid}", "room", "ua,ub"), record("uc", "private", "ua")]));
@@ -79,6 +82,7 @@ fn a_record_with_userids_reaches_each_user_if_its_topic_has_a_place_for_them() {
         assert!(!message.properties.0.iter().any(is_list));
     }
     wait_for_count(&broker, "skipped", 4);
+    wait_for_problem(&broker, "4 messages (invalid list of users)");
     wait_for_count(&broker, "records", 2);
 }
 

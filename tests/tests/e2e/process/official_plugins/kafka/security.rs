@@ -4,7 +4,7 @@ use ciqadamq_tests::kafka::{Record, python};
 use ciqadamq_tests::{Broker, BrokerOptions, Version};
 use tempfile::NamedTempFile;
 
-use super::{EGRESS, INGRESS, Kafka, wait_for_log};
+use super::{EGRESS, INGRESS, Kafka, wait_for_log, wait_for_problem};
 use crate::process::official_plugins::server::Server;
 
 const PASSWORD: &str = "hunter2";
@@ -54,6 +54,17 @@ fn the_ingress_logs_in() {
     kafka.write([Record::new(0, "sport", PAYLOAD)]);
     phone.expect("fanout/sport", PAYLOAD);
     assert_no_secret_is_logged(broker);
+}
+
+#[test]
+fn a_wrong_password_or_authority_is_listed_as_such() {
+    let wrong = [
+        ((PASSWORD, "hunter2-wrong"), "cannot log in"),
+        (("\"ssl.ca.location", "#\"ssl.ca.location"), "TLS handshake"),
+    ];
+    for (site, text) in wrong.map(|(change, text)| (start(EGRESS, &[change]), text)) {
+        assert!(!wait_for_problem(&site.broker, text).contains(PASSWORD));
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, eventually_within};
 
-use super::{EGRESS, Kafka, WAIT, count, repeats, sample, wait_for_count, wait_for_log};
+use super::{EGRESS, Kafka, WAIT, count, repeats, sample, wait_for_count, wait_for_log, wait_for_problem};
 use crate::process::official_plugins::backend;
 
 const UNKNOWN_TOPIC_OR_PARTITION: u8 = 3;
@@ -97,6 +97,7 @@ fn missing_topics_are_skipped_together_after_thirty_seconds_and_hold_up_no_other
     wait_for_log(&broker, "cannot write to the Kafka topic");
     wait_for_count(&broker, "records", MISSING);
     kafka.order("topic late");
+    wait_for_problem(&broker, "cannot write to the Kafka topic");
     // The messages for a forbidden topic fill the window, so that the last message has to wait for them.
     publish(&mut client, &only_topic, 0..BACKLOG);
     publish(&mut client, "open", MISSING..MISSING + 1);

@@ -1,0 +1,75 @@
+//! What a forwarder tells the log, the metrics and the list of problems.
+
+use ciqadamq_broker::BridgeMessage;
+use ciqadamq_core::excerpt;
+use rdkafka::error::RDKafkaErrorCode as Code;
+use tracing::warn;
+
+use super::Forwarder;
+use crate::status::{Part, Trouble};
+
+impl Forwarder<'_> {
+    /// Each confirmation ends the wait for one, so that trouble lasts only while Kafka confirms nothing.
+    pub(super) fn update_status(&self) {
+        if self.outbox.is_empty() {
+            self.worker.clear(Part::Records);
+        } else {
+            self.worker.note(Part::Records, Trouble::Unconfirmed);
+        }
+        if self.holds.is_empty() {
+            self.worker.clear(Part::Topics);
+        }
+    }
+
+    /// For a record that waits for the next producer.
+    pub(super) fn report_kept(&self, reason: Code) {
+        self.worker.report_failure(format_args!("cannot write the messages of `{}`: {reason}", self.route.filter));
+        let trouble = match reason {
+            Code::InvalidRecord if !self.route.has_keys() => Trouble::NoKey,
+            // Another record has the reason.
+            Code::Fatal | Code::InvalidDifferentRecord => Trouble::Unconfirmed,
+            _ => Trouble::Write(reason.to_string()),
+        };
+        self.worker.note(Part::Records, trouble);
+    }
+
+    pub(super) fn report_hold(&self, topic: &str, reason: Code) {
+        self.worker.counters.errors.inc();
+        if let Some(suppressed) = self.worker.hold_log.spend() {
+            warn!(
+                bridge = self.worker.bridge,
+                topic,
+                %reason,
+                suppressed,
+                "cannot write to the Kafka topic; its messages are dropped if this lasts for 30 s"
+            );
+        }
+    }
+
+    /// For a held topic that a probe has found failing.
+    pub(super) fn report_failing(&self, topic: &str, reason: Code) {
+        self.worker.note(Part::Topics, Trouble::Topic { name: topic.into(), reason: reason.to_string() });
+    }
+
+    pub(super) fn report_refusal(&self, message: &BridgeMessage, reason: Code) {
+        let (loss, setting) = match reason {
+            Code::MessageSizeTooLarge | Code::MessageBatchTooLarge => {
+                ("too large for Kafka", "the topic's max.message.bytes and the bridge's properties")
+            }
+            Code::InvalidRecord => ("invalid for Kafka", "the topic's schema"),
+            _ => ("no usable Kafka topic", "the entry's remote.topic and the topics in the log"),
+        };
+        self.worker.report_skipped(1, loss, setting);
+        if let Some(suppressed) = self.worker.skip_log.spend() {
+            warn!(
+                bridge = self.worker.bridge,
+                topic = excerpt(&message.publish().topic),
+                client_id = excerpt(&message.from().client_id),
+                bytes = message.publish().payload.len(),
+                %reason,
+                suppressed,
+                "Kafka refuses a record for good; the message is dropped"
+            );
+        }
+    }
+}
