@@ -155,6 +155,8 @@ pub struct SharedGroup {
     pub online: usize,
     /// Messages that wait for a member.
     pub backlog: usize,
+    /// `None` unless it is declared.
+    pub declaration: Option<crate::GroupDeclaration>,
 }
 
 /// The recent statistics of all nodes.

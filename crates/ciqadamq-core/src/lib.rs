@@ -47,6 +47,7 @@ mod excerpt;
 mod exchanges;
 mod filter_cache;
 mod forwarding;
+mod groups;
 mod health;
 mod host;
 mod inspection;
@@ -111,6 +112,7 @@ pub use exchanges::{
 };
 pub use filter_cache::FilterCache;
 pub use forwarding::{Forwarding, FrameHandler};
+pub use groups::{DeclareOutcome, GroupDeclaration};
 pub use health::{Condition, Health};
 pub use host::host_key;
 pub use inspection::{

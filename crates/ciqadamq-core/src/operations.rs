@@ -119,6 +119,33 @@ pub trait Operations: Send + Sync {
         Err(unsupported("shared groups"))
     }
 
+    /// Creates a declared group, adopts an undeclared one with its messages, or replaces a declaration.
+    async fn declare_group(
+        &self,
+        _name: &str,
+        _filter: &str,
+        _declaration: crate::GroupDeclaration,
+    ) -> Result<crate::DeclareOutcome, OperationError> {
+        Err(unsupported("declared groups"))
+    }
+
+    /// Ends a group and its members' subscriptions, and returns the number of discarded messages. `None` if there is no
+    /// such group.
+    async fn delete_group(&self, _name: &str, _filter: &str) -> Result<Option<usize>, OperationError> {
+        Err(unsupported("declared groups"))
+    }
+
+    /// Up to `limit` undeclared groups that would end with the sessions of a built-in user. With `keep_sessions`, only
+    /// the user's clean sessions end.
+    async fn groups_ending_with(
+        &self,
+        _username: &str,
+        _keep_sessions: bool,
+        _limit: usize,
+    ) -> Result<Vec<SharedGroup>, OperationError> {
+        Err(unsupported("shared groups"))
+    }
+
     /// The members of a group, and the ways in which it can lose messages. `None` if there is no such group.
     async fn group_details(&self, _name: &str, _filter: &str) -> Result<Option<crate::QueueDetails>, OperationError> {
         Err(unsupported("shared groups"))

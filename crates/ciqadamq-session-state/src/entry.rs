@@ -14,7 +14,7 @@ pub use self::command::{
 };
 pub use self::discard::{Discard, DiscardCause, HolderKind};
 pub use self::effect::{CloseReason, DropReason, Effect, Effects, EndReason, Notice, Refusal, Reply};
-pub use self::group::{GroupChange, GroupDeclaration};
+pub use self::group::GroupChange;
 pub use self::identity::{Identities, SessionIdentity};
 pub use self::operation::{
     Author, Client, Decline, Delay, FromAmqp, Leave, ListedUser, Management, Operation, Publication, TopologyChange,

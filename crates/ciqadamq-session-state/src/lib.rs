@@ -25,13 +25,14 @@ pub use amqp::{
     Creator, ExchangeCommand, Flow, KeyedMessage, ObjectLimit, QueueCommand, QueueFlow, Referral, Resolution,
     RoutedMessage, SavedLetters, Ticket, exchange_result, queue_result,
 };
+pub use ciqadamq_core::GroupDeclaration;
 pub use delayed::Delayed;
 pub use entry::{
     AccountPolicy, Ack, Affinity, Applied, Attach, Audience, Author, BackendPolicy, Change, Claim, Client, CloseReason,
     Command, Decline, Delay, DeliveryPolicy, Detach, Discard, DiscardCause, DropReason, Effect, Effects, EndReason,
-    Entry, FromAmqp, GroupChange, GroupDeclaration, HolderKind, Identities, Inbound, LATEST_VERSION, Leave, Limits,
-    ListedUser, Management, Message, Notice, OfflineNotices, Operation, Overflow, Policy, Publication, Record, Refusal,
-    Reply, Request, Retain, SessionIdentity, TopologyChange, VersionedEntry, Will,
+    Entry, FromAmqp, GroupChange, HolderKind, Identities, Inbound, LATEST_VERSION, Leave, Limits, ListedUser,
+    Management, Message, Notice, OfflineNotices, Operation, Overflow, Policy, Publication, Record, Refusal, Reply,
+    Request, Retain, SessionIdentity, TopologyChange, VersionedEntry, Will,
 };
 pub use events::{EVENT_PREFIX, LossReason, MessageEvent, MessageEventKind, Presence, PushReason, UserEvent};
 pub use node::{Event, Node, NodeConfig, Outbound, Outbox, OutboxGuard, ProposeError, Urgency};

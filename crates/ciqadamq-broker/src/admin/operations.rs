@@ -18,10 +18,10 @@ pub(crate) mod timeline;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    ApplicationMessage, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedLogin, FailedLogins, Inspection,
-    OperationError, Operations, Page, Problems, PublishRequest, PublishResult, QueueDetails, QueuePage, QueueQuery,
-    RetainedInfo, Sample, SessionDetails, SessionQuery, SharedGroup, Statistics, StoreAccount, StoreStatus, Timeline,
-    Trace, TraceBatch, UserPresence,
+    ApplicationMessage, DeclareOutcome, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedLogin, FailedLogins,
+    GroupDeclaration, Inspection, OperationError, Operations, Page, Problems, PublishRequest, PublishResult,
+    QueueDetails, QueuePage, QueueQuery, RetainedInfo, Sample, SessionDetails, SessionQuery, SharedGroup, Statistics,
+    StoreAccount, StoreStatus, Timeline, Trace, TraceBatch, UserPresence,
 };
 use ciqadamq_session_log::Availability;
 
@@ -102,6 +102,30 @@ impl Operations for Connections {
 
     async fn purge_group(&self, name: &str, filter: &str) -> Result<Option<usize>, OperationError> {
         groups::purge(self, groups::key(name, filter)).await
+    }
+
+    async fn declare_group(
+        &self,
+        name: &str,
+        filter: &str,
+        declaration: GroupDeclaration,
+    ) -> Result<DeclareOutcome, OperationError> {
+        groups::declare(self, name, filter, declaration).await
+    }
+
+    async fn delete_group(&self, name: &str, filter: &str) -> Result<Option<usize>, OperationError> {
+        groups::delete(self, groups::key(name, filter)).await
+    }
+
+    async fn groups_ending_with(
+        &self,
+        username: &str,
+        keep_sessions: bool,
+        limit: usize,
+    ) -> Result<Vec<SharedGroup>, OperationError> {
+        let replica = self.started()?.replica();
+        self.calls().refresh().await;
+        Ok(replica.read(|state| groups::ending_with(state, username, keep_sessions, limit)))
     }
 
     async fn group_details(&self, name: &str, filter: &str) -> Result<Option<QueueDetails>, OperationError> {

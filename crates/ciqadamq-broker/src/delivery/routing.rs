@@ -442,6 +442,7 @@ fn find(state: &State, log: &SessionLog, message: &Message, logging: Logging, wi
     for id in route.shares {
         let Some((key, sessions)) = state.group(id) else { continue };
         let name = SharedGroup::from(key.share.as_deref().unwrap_or_default());
+        found.is_durable |= is_acknowledged && state.group_declaration(key).is_some();
         for session in sessions {
             found.is_durable |= is_acknowledged && session.is_persistent;
             found

@@ -89,8 +89,8 @@ pub(crate) struct Changes<'a> {
     parent: &'a Subscriptions,
     session: &'a Session,
     hooks: Arc<dyn Hook>,
-    /// The latest proposal. Proposals apply in order, so waiting for this one covers all.
-    last_commit: Option<Commit>,
+    /// The proposals, in order. The log refuses a subscription to a group that has been declared meanwhile.
+    commits: Vec<Commit>,
     has_removals: bool,
     has_routes: bool,
     /// The bytes that new logged subscriptions take in the user's account until the log has committed them.
@@ -116,7 +116,7 @@ impl<'a> Changes<'a> {
             parent,
             session,
             hooks,
-            last_commit: None,
+            commits: Vec::new(),
             has_removals: false,
             has_routes: false,
             uncommitted_bytes: 0,
@@ -130,8 +130,11 @@ impl<'a> Changes<'a> {
     /// Waits until the changes are durable and in effect on every node.
     pub(crate) async fn commit(mut self) -> Result<(), Failure> {
         let (parent, replica) = (self.parent, &self.parent.replica);
-        if let Some(commit) = self.last_commit.take() {
-            let committed = commit.done().await?;
+        let mut last = None;
+        for commit in std::mem::take(&mut self.commits) {
+            last = Some(commit.done().await?);
+        }
+        if let Some(committed) = last {
             if self.has_removals && self.session.is_persistent {
                 committed.durable()?;
             }
@@ -277,6 +280,9 @@ impl<'a> Changes<'a> {
         if !has_valid_prefix || is_valid_filter(filter).is_err() || is_too_deep(filter) {
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::TopicFilterInvalid));
         }
+        if !self.may_join(&logged.key) {
+            return Ok(SubscribeReturn::new_failure(SubscribeAckReason::NotAuthorized));
+        }
         let is_new = !session.engine.subscriptions().await?.read().await.contains_key(&name);
         let bytes = if is_new { logged.key.memory_bytes() } else { 0 };
         if is_new && !self.reserve(bytes) {
@@ -285,7 +291,8 @@ impl<'a> Changes<'a> {
         if let Some(limit) = options.limit_subs().filter(|_| is_new) {
             self.take_place(filter, limit, logged).await?;
         } else if self.is_logged(&logged.key) {
-            self.last_commit = Some(self.request(Request::Subscribe(logged)).await?);
+            let commit = self.request(Request::Subscribe(logged)).await?;
+            self.commits.push(commit);
         }
         if !session.is_persistent && !options.has_shared_group() {
             parent.routing.add_route(&session.engine.id, filter, options, is_new).await?;
@@ -305,6 +312,13 @@ impl<'a> Changes<'a> {
         let granted = SubscribeReturn::new_success(options.qos(), previous);
         self.hooks.session_subscribed(subscription).await;
         Ok(granted)
+    }
+
+    /// Only a trusted login may join a declared group.
+    fn may_join(&self, key: &SubscriptionKey) -> bool {
+        key.share.is_none()
+            || self.session.caller.is_trusted()
+            || self.parent.replica.read(|state| state.group_declaration(key).is_none())
     }
 
     /// Reserves room for a new subscription in the user's account, and returns whether there was enough.
@@ -360,7 +374,8 @@ impl<'a> Changes<'a> {
         let key = SubscriptionKey { filter: (**filter).into(), share: group.map(|group| (**group).into()) };
         let bytes = key.memory_bytes();
         if self.is_logged(&key) {
-            self.last_commit = Some(self.request(Request::Unsubscribe(key)).await?);
+            let commit = self.request(Request::Unsubscribe(key)).await?;
+            self.commits.push(commit);
         }
         if !self.session.is_persistent && group.is_none() {
             self.parent.routing.remove_route(&self.session.engine.id, filter).await;

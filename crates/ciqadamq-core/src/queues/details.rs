@@ -16,6 +16,8 @@ pub struct QueueDetails {
     pub consumers: Vec<QueueConsumer>,
     /// Each way in which it can lose a message, as a sentence. Empty if it drops none.
     pub losses: Vec<String>,
+    /// `None` unless it is a declared group.
+    pub declaration: Option<crate::GroupDeclaration>,
 }
 
 /// A connection that consumes from a queue, or a member of a group.

@@ -6,7 +6,6 @@ use super::group_limits::renew_waiting;
 use super::groups::{enqueue_shared, give_back};
 use super::index::{list_group, unlist_group};
 use super::lifecycle::{check_deadlines, close};
-use super::session::Role;
 use super::subscribe::{find_or_create_group, remove_group, unsubscribe};
 use crate::apply::{Apply, Outcome};
 use crate::state::Data;
@@ -41,7 +40,7 @@ pub(crate) fn restore_declared(
 /// Whether a session may subscribe with this key, as far as declarations go.
 pub(super) fn may_join(cx: &Apply<'_>, id: SessionId, key: &SubscriptionKey) -> bool {
     let is_declared = cx.index.shares.get(key).is_some_and(|group| is_declared(cx.data, *group));
-    !is_declared || cx.data.sessions.get(&id).is_some_and(may_be_member)
+    !is_declared || cx.data.sessions.get(&id).is_some_and(Session::may_join_declared)
 }
 
 /// Takes a session whose login is not trusted out of all declared groups.
@@ -90,21 +89,12 @@ fn declare(cx: &mut Apply<'_>, key: &SubscriptionKey, id: Option<ShareId>, decla
     if key.share.is_none() || is_valid_filter(&key.filter).is_err() {
         return Err(Refusal::Invalid);
     }
-    if id.is_some_and(|id| members(cx, id).any(|member| !may_be_member(member))) {
+    if id.is_some_and(|id| members(cx, id).any(|member| !member.may_join_declared())) {
         return Err(Refusal::Conflict);
     }
     let was_declared = id.is_some_and(|id| is_declared(cx.data, id));
     set_declaration(cx, key, declaration);
     Ok(Reply::Existed(was_declared))
-}
-
-/// The role of a restored session is unknown. It gets no message before its next login, which settles that.
-fn may_be_member(member: &Session) -> bool {
-    match member.standing.role {
-        Role::Superuser => true,
-        Role::Unknown => member.link.is_none(),
-        Role::User => false,
-    }
 }
 
 fn set_declaration(cx: &mut Apply<'_>, key: &SubscriptionKey, declaration: GroupDeclaration) -> ShareId {

@@ -11,7 +11,7 @@ pub(crate) fn copy_for_group(cx: &Apply<'_>, id: ShareId, delivery: &Delivery, o
     let mut copy = delivery.clone();
     if let Some(declaration) = cx.data.shares.get(&id).and_then(|group| group.declaration) {
         let expires_at = if declaration.is_durable { own_expiry } else { delivery.expires_at };
-        copy.expires_at = expires_at.min(after(cx.now, declaration.lifetime_secs()));
+        copy.expires_at = expires_at.min(after(cx.now, lifetime_secs(declaration)));
     }
     copy
 }
@@ -36,12 +36,13 @@ pub(super) fn trim_group(cx: &mut Apply<'_>, id: ShareId) {
 /// applies the message's own expiry at its delivery.
 pub(super) fn renew_waiting(cx: &mut Apply<'_>, id: ShareId, earlier: Option<GroupDeclaration>, new: GroupDeclaration) {
     let was_durable = earlier.is_some_and(|earlier| earlier.is_durable);
-    let earlier_secs = earlier.map_or(u32::MAX, |earlier| earlier.lifetime_secs());
-    let is_longer = new.is_durable && (!was_durable || new.lifetime_secs() > earlier_secs);
-    if !is_longer && new.lifetime_secs() >= earlier_secs {
+    let earlier_secs = earlier.map_or(u32::MAX, lifetime_secs);
+    let new_secs = lifetime_secs(new);
+    let is_longer = new.is_durable && (!was_durable || new_secs > earlier_secs);
+    if !is_longer && new_secs >= earlier_secs {
         return;
     }
-    let deadline = after(cx.now, new.lifetime_secs());
+    let deadline = after(cx.now, new_secs);
     let renewed = |delivery: &Delivery| if is_longer { deadline } else { delivery.expires_at.min(deadline) };
     let Some(group) = cx.data.shares.edit().get_mut(&id) else { return };
     set_expiry(&mut group.backlog, renewed);
@@ -53,6 +54,11 @@ pub(super) fn renew_waiting(cx: &mut Apply<'_>, id: ShareId, earlier: Option<Gro
             session.window.set_expiry(of_member);
         }
     }
+}
+
+/// The declared age as an interval, in which `u32::MAX` means no limit.
+fn lifetime_secs(declaration: GroupDeclaration) -> u32 {
+    declaration.age_max_secs.map_or(u32::MAX, Into::into)
 }
 
 fn set_expiry(backlog: &mut Backlog, expiry_of: impl Fn(&Delivery) -> Millis) {

@@ -3,6 +3,7 @@
 use std::ops::Bound::{Excluded, Unbounded};
 
 use super::index::{hash, with_key};
+use super::share::Share;
 use crate::state::Data;
 use crate::{
     ConnectionId, Delivery, DueWill, GroupDeclaration, GroupSummary, Handle, Process, Recipient, Session, SessionId,
@@ -77,13 +78,12 @@ impl State {
     /// Continues [`Self::groups`] after a key.
     pub fn groups_after(&self, key: Option<&SubscriptionKey>) -> impl Iterator<Item = GroupSummary<'_>> + use<'_> {
         let ids = self.index.shares.range::<SubscriptionKey, _>((key.map_or(Unbounded, Excluded), Unbounded));
-        ids.filter_map(|(_, id)| self.data.shares.get(id)).map(|share| GroupSummary {
-            key: &share.key,
-            members: share.members.len(),
-            online: share.online.len(),
-            backlog: share.backlog.items().len(),
-            declaration: share.declaration,
-        })
+        ids.filter_map(|(_, id)| self.data.shares.get(id)).map(Share::summary)
+    }
+
+    /// One of [`Self::groups`].
+    pub fn group_summary(&self, key: &SubscriptionKey) -> Option<GroupSummary<'_>> {
+        self.data.shares.get(self.index.shares.get(key)?).map(Share::summary)
     }
 
     /// The group of a Shared Subscription.
@@ -93,7 +93,7 @@ impl State {
 
     /// The declaration of a group. `None` if the group is not declared.
     pub fn group_declaration(&self, key: &SubscriptionKey) -> Option<GroupDeclaration> {
-        self.data.shares.get(self.index.shares.get(key)?)?.declaration
+        self.group_summary(key)?.declaration
     }
 
     /// The connected members of a group. The driver picks one for a QoS 0 message.

@@ -140,6 +140,17 @@ impl Session {
         self.standing.is_suspended
     }
 
+    /// Whether it may be a member of a declared group, because its last login was trusted.
+    ///
+    /// The role of a restored session is unknown. It gets no message before its next login, which settles that.
+    pub fn may_join_declared(&self) -> bool {
+        match self.standing.role {
+            Role::Superuser => true,
+            Role::Unknown => self.link.is_none(),
+            Role::User => false,
+        }
+    }
+
     /// Whether the client has published this QoS 2 message and not released it.
     pub fn has_unreleased(&self, inbound: crate::Inbound) -> bool {
         self.inbound.get(&inbound.packet_id) == Some(&inbound.fingerprint)

@@ -135,6 +135,16 @@ impl Share {
         self.backlog.load() + self.held_for_backend().map(Backlog::load).unwrap_or_default()
     }
 
+    pub(super) fn summary(&self) -> GroupSummary<'_> {
+        GroupSummary {
+            key: &self.key,
+            members: self.members.len(),
+            online: self.online.len(),
+            backlog: self.backlog.items().len(),
+            declaration: self.declaration,
+        }
+    }
+
     /// Whether it takes back the messages of a lost connection.
     pub(crate) fn takes_back(&self) -> bool {
         self.queue.is_some() || self.is_kept()

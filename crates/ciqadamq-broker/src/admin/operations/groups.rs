@@ -1,9 +1,16 @@
-//! Lists the groups of Shared Subscriptions, and purges their backlogs.
+//! Lists, declares, purges and deletes the groups of Shared Subscriptions.
 
-use ciqadamq_core::{OperationError, Page, SharedGroup};
-use ciqadamq_session_state::{GroupSummary, Operation, Reply, State, SubscriptionKey};
+use std::collections::BTreeSet;
+
+use ciqadamq_core::{
+    DeclareOutcome, FilterPrefix, GroupDeclaration, OperationError, Page, SharedGroup, is_valid_filter, split_prefix,
+};
+use ciqadamq_session_state::{GroupChange, GroupSummary, Operation, Refusal, Reply, Session, State, SubscriptionKey};
 
 use crate::admin::connections::Connections;
+use crate::base::failure::Failure;
+use crate::base::message::is_too_deep;
+use crate::replica::Replica;
 
 /// `after` and the page's `next` have the form `NAME/FILTER`. A Share Name has no slash.
 pub(super) fn page(state: &State, after: Option<&str>, limit: usize) -> Page<SharedGroup> {
@@ -18,11 +25,70 @@ pub(super) fn key(name: &str, filter: &str) -> SubscriptionKey {
     SubscriptionKey { filter: filter.into(), share: Some(name.into()) }
 }
 
-pub(super) async fn purge(connections: &Connections, key: SubscriptionKey) -> Result<Option<usize>, OperationError> {
+/// The undeclared groups whose members are all sessions of this user, and would all end.
+pub(super) fn ending_with(state: &State, username: &str, keep_sessions: bool, limit: usize) -> Vec<SharedGroup> {
+    let would_end = |session: &Session| {
+        let is_own = session.owner.userid.is_some() && *session.owner.username == *username;
+        is_own && !(keep_sessions && session.expiry_secs > 0)
+    };
+    let has_only_ending_members =
+        |key: &&SubscriptionKey| state.share(key).is_some_and(|id| state.consumers_of(id).all(would_end));
+    let subscriptions = state.sessions_of(username).flat_map(|session| &session.subscriptions);
+    let keys: BTreeSet<_> = subscriptions.map(|subscription| &subscription.key).collect();
+    let groups = keys.into_iter().filter(has_only_ending_members).filter_map(|key| state.group_summary(key));
+    groups.filter(|group| group.declaration.is_none()).take(limit).map(describe).collect()
+}
+
+pub(super) async fn declare(
+    connections: &Connections,
+    name: &str,
+    filter: &str,
+    declaration: GroupDeclaration,
+) -> Result<DeclareOutcome, OperationError> {
+    check_joinable(name, filter)?;
     let replica = connections.started()?.replica();
-    let committed = replica.propose_operation(Operation::PurgeGroup(key), None).await?.done().await?.durable()?;
+    let key = key(name, filter);
+    match commit(replica, Operation::ChangeGroup(key.clone(), Box::new(GroupChange::Declare(declaration)))).await {
+        Ok(Reply::Existed(true)) => Ok(DeclareOutcome::Replaced),
+        Ok(_) => Ok(DeclareOutcome::Declared),
+        Err(Failure::Refused(Refusal::Conflict)) => Ok(DeclareOutcome::UntrustedMember(replica.read(|state| {
+            let member = state.consumers_of(state.share(&key)?).find(|member| !member.may_join_declared())?;
+            Some(member.client_id.to_string())
+        }))),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
+pub(super) async fn purge(connections: &Connections, key: SubscriptionKey) -> Result<Option<usize>, OperationError> {
+    discard(connections, Operation::PurgeGroup(key)).await
+}
+
+pub(super) async fn delete(connections: &Connections, key: SubscriptionKey) -> Result<Option<usize>, OperationError> {
+    discard(connections, Operation::ChangeGroup(key, Box::new(GroupChange::Delete))).await
+}
+
+/// A group that no client can join would fill the store. This also protects the groups of bridges, whose names have a `+`.
+fn check_joinable(name: &str, filter: &str) -> Result<(), OperationError> {
+    let shared = format!("$share/{name}/{filter}");
+    let has_valid_name = split_prefix(&shared).is_ok_and(|parts| parts == (Some(FilterPrefix::Share(name)), filter));
+    if has_valid_name && is_valid_filter(filter).is_ok() && !is_too_deep(filter) {
+        return Ok(());
+    }
+    let reason = "must be NAME/FILTER, with a name that has no + or #, and a valid Topic Filter".into();
+    Err(OperationError::Invalid { index: 0, field: "group", reason })
+}
+
+/// Returns the number of discarded messages, or `None` if the group does not exist.
+async fn discard(connections: &Connections, operation: Operation) -> Result<Option<usize>, OperationError> {
+    let reply = commit(connections.started()?.replica(), operation).await?;
+    Ok(if let Reply::Published(count) = reply { Some(count) } else { None })
+}
+
+/// Waits until a change is durable and in effect on every node.
+async fn commit(replica: &Replica, operation: Operation) -> Result<Reply, Failure> {
+    let committed = replica.propose_operation(operation, None).await?.done().await?.durable()?;
     replica.reach_everywhere(committed.index).await?;
-    Ok(if let Reply::Published(count) = committed.reply { Some(count) } else { None })
+    Ok(committed.reply)
 }
 
 fn describe(summary: GroupSummary<'_>) -> SharedGroup {
@@ -32,5 +98,6 @@ fn describe(summary: GroupSummary<'_>) -> SharedGroup {
     group.members = summary.members;
     group.online = summary.online;
     group.backlog = summary.backlog;
+    group.declaration = summary.declaration;
     group
 }

@@ -1,6 +1,6 @@
 //! Describes the users of a group or a named queue, and the ways in which it can lose messages.
 
-use ciqadamq_core::{OperationError, QueueConsumer, QueueDeclaration, QueueDetails};
+use ciqadamq_core::{GroupDeclaration, OperationError, QueueConsumer, QueueDeclaration, QueueDetails};
 use ciqadamq_session_state::{Creator, Feature, Millis, Service, Session, ShareId, State, SubscriptionKey};
 
 use crate::admin::connections::Connections;
@@ -16,10 +16,8 @@ pub(super) async fn of_group(
     connections.calls().refresh().await;
     Ok(replica.read(|state| {
         let mut details = describe(state, state.share(key)?, replica.log.now())?;
-        let expiry_secs = Some(state.policy().message_expiry_secs).filter(|secs| *secs < u32::MAX);
-        let expiry = expiry_secs.map(|secs| format!("A message expires after {secs} s (mqtt.message_expiry_secs)."));
-        details.losses.extend(expiry);
-        details.losses.push("The group ends with the session of its last member.".into());
+        details.declaration = state.group_declaration(key);
+        details.losses.extend(group_losses(state, details.declaration));
         Some(details)
     }))
 }
@@ -66,6 +64,22 @@ fn describe_consumer(session: &Session) -> QueueConsumer {
     consumer.username = session.owner.username.to_string();
     consumer.node = session.connection().map(|(process, _)| process.node);
     consumer
+}
+
+fn group_losses(state: &State, declaration: Option<GroupDeclaration>) -> Vec<String> {
+    let is_durable = declaration.is_some_and(|declaration| declaration.is_durable);
+    let expiry_secs = Some(state.policy().message_expiry_secs).filter(|secs| *secs < u32::MAX && !is_durable);
+    let mut losses =
+        vec![expiry_secs.map(|secs| format!("A message expires after {secs} s (mqtt.message_expiry_secs)."))];
+    match declaration {
+        None => losses.push(Some("The group ends with the session of its last member.".into())),
+        Some(GroupDeclaration { messages_max, age_max_secs, is_closed, .. }) => losses.extend([
+            messages_max.map(|max| format!("It drops its oldest message beyond {}.", amounts(Some(max.get()), None))),
+            age_max_secs.map(|secs| format!("It drops a message after {secs} s.")),
+            is_closed.then(|| "It is closed, and takes no new messages.".into()),
+        ]),
+    }
+    losses.into_iter().flatten().collect()
 }
 
 fn declared_losses(QueueDeclaration { settings, dead_lettering, .. }: &QueueDeclaration) -> Vec<String> {

@@ -137,11 +137,12 @@ fn expiry(
         // A Retained Message stays valid for as long as its publisher says, so the node's limit does not shorten it.
         Some(_) if delivery.message.publish.retain => Expiry::Publisher(remaining.unwrap_or(0)),
         Some(own) if seconds(delivery.message.lifetime(expiry_max)) < own.get() => {
-            let cut = own.get() - seconds(expiry_max);
-            Expiry::Publisher(remaining.unwrap_or(0).saturating_sub(cut).max(1))
+            // The queue's deadline has the node's limit, unless the message has waited in a declared group.
+            let left_secs = u32::try_from(delivery.expires_at.saturating_sub(now).max(0) / 1000).unwrap_or(u32::MAX);
+            Expiry::Publisher(remaining.unwrap_or(0).min(left_secs).max(1))
         }
         Some(_) => Expiry::Publisher(remaining.unwrap_or(0)),
-        None if delivery.message.publish.retain => Expiry::None,
+        None if delivery.message.publish.retain || delivery.expires_at == Millis::MAX => Expiry::None,
         None => remaining.map_or(Expiry::None, Expiry::Server),
     })
 }
