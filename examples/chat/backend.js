@@ -17,6 +17,7 @@ const SESSION_SECS = 30 * 24 * 3600;
 const ID_LENGTH_MAX = 64;
 /** Old presence is useless, so it must not wait in the queues of offline devices. */
 const PRESENCE_SECS = 10;
+const SHARE_PREFIX = "$share/";
 
 /** @typedef {{ apiUrl: string, mqttUrl: string, token: string }} Broker */
 /** @typedef {{ username: string, userid: string, password: string }} Login */
@@ -41,7 +42,7 @@ async function startBackend(broker) {
 
   return {
     devices: logins.map((login) => ({ ...login, contacts: CONTACTS.get(login.userid) })),
-    presence: (/** @type {string[]} */ userids) => post(broker, "presence", { userids }),
+    presence: (/** @type {string[]} */ userids) => call(broker, "POST", "presence", { userids }),
   };
 }
 
@@ -126,7 +127,7 @@ async function forwardPresence(sender, event) {
 
 /**
  * Handles each JSON message of a filter, and acknowledges it only afterwards. The connection reads nothing meanwhile,
- * so `handle` must publish on another one.
+ * so `handle` must publish on another one. A group is declared first, so that it keeps its messages without a worker.
  * @template Body
  * @param {Broker} broker
  * @param {Login} account
@@ -135,6 +136,9 @@ async function forwardPresence(sender, event) {
  * @param {(topic: string, body: Body) => Promise<void>} handle
  */
 async function consume(broker, account, clientId, filter, handle) {
+  if (filter.startsWith(SHARE_PREFIX)) {
+    await call(broker, "PUT", `groups/${encodeURIComponent(filter.slice(SHARE_PREFIX.length))}`, {});
+  }
   const client = mqtt.connect(broker.mqttUrl, connection(account, clientId));
   client.on("error", (error) => console.error(`${clientId}: ${error.message}`));
   client.handleMessage = async ({ topic, payload }, acknowledge) => {
@@ -149,7 +153,7 @@ async function consume(broker, account, clientId, filter, handle) {
 }
 
 /**
- * A persistent session keeps a worker's messages while it restarts.
+ * A persistent session keeps the messages of a worker without a group while it restarts.
  * @param {Login} login
  * @param {string} clientId
  * @returns {mqtt.IClientOptions}
@@ -167,19 +171,20 @@ function connection({ username, password }, clientId) {
  */
 async function createUser(broker, username, userid, superuser = false) {
   const login = { username, userid, password: randomBytes(16).toString("hex") };
-  await post(broker, "users", { ...login, superuser });
+  await call(broker, "POST", "users", { ...login, superuser });
   return login;
 }
 
 /**
  * @param {Broker} broker
+ * @param {string} method
  * @param {string} path
  * @param {object} body
  */
-async function post({ apiUrl, token }, path, body) {
+async function call({ apiUrl, token }, method, path, body) {
   const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
-  const response = await fetch(`${apiUrl}/api/v1/${path}`, { method: "POST", headers, body: JSON.stringify(body) });
-  if (!response.ok) throw new Error(`POST ${path}: ${response.status} ${await response.text()}`);
+  const response = await fetch(`${apiUrl}/api/v1/${path}`, { method, headers, body: JSON.stringify(body) });
+  if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${await response.text()}`);
   return response.json();
 }
 

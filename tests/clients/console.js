@@ -215,6 +215,29 @@ async function readAndPurgeBacklog () {
   await see('Nothing is queued.')
   await follow('Shared groups')
   await region('Groups').getByText('0', { exact: true }).waitFor()
+  await warnOfEndingGroup()
+  await declareAndDeleteGroup()
+}
+
+async function warnOfEndingGroup () {
+  await follow('Users')
+  await follow('u1-token')
+  await press('Disable')
+  await see('The group workers/jobs/u1/# ends with these sessions', page.getByRole('dialog'))
+  await shoot('confirm-ending-group')
+  await press('Cancel')
+}
+
+async function declareAndDeleteGroup () {
+  await follow('Shared groups')
+  await press('Declare group')
+  await page.getByLabel('NAME/FILTER').fill('archive/old/#')
+  await page.getByLabel('beyond this number').fill('500')
+  await press('Declare', page.getByRole('dialog'))
+  await see('500', region('Declaration'))
+  await shoot('declared-group')
+  await confirm('Delete group', 'group-delete')
+  await follow('workers')
 }
 
 async function purgeAndDeleteAmqpQueue () {

@@ -71,6 +71,10 @@ pub struct QueueUse {
     pub consumers: Vec<QueueConsumer>,
     /// each way in which it can lose a message, as a sentence; empty if it drops none
     pub losses: Vec<String>,
+    /// only for a declared group
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(value_type = crate::GroupDeclaration, required = false))]
+    pub declaration: Option<crate::GroupDeclaration>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -114,9 +118,10 @@ impl From<ciqadamq_core::QueuedMessage> for QueuedMessage {
 
 impl From<QueueDetails> for QueueUse {
     fn from(details: QueueDetails) -> Self {
-        let QueueDetails { is_backend, creator, lacks_trusted_creator, consumers, losses, .. } = details;
+        let QueueDetails { is_backend, creator, lacks_trusted_creator, consumers, losses, declaration, .. } = details;
         let consumers = consumers.into_iter().map(Into::into).collect();
-        Self { backend: is_backend, creator, lacks_trusted_creator, consumers, losses }
+        let declaration = declaration.map(Into::into);
+        Self { backend: is_backend, creator, lacks_trusted_creator, consumers, losses, declaration }
     }
 }
 

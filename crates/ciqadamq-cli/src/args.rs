@@ -205,6 +205,9 @@ pub enum UsersCommand {
     Delete {
         /// Login name
         username: String,
+        /// Do not ask on a terminal before the change ends an undeclared group
+        #[arg(long)]
+        yes: bool,
     },
 }
 
@@ -230,6 +233,9 @@ pub struct SetArgs {
     /// With a new password: close the connections, but keep persistent sessions and their queues
     #[arg(long)]
     pub keep_sessions: bool,
+    /// Do not ask on a terminal before the change ends an undeclared group
+    #[arg(long)]
+    pub yes: bool,
     #[command(flatten)]
     pub source: PasswordArgs,
 }

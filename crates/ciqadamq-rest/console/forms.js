@@ -84,8 +84,9 @@ export function dialog(title, fields, action, submit) {
  * @param {string} question
  * @param {string} consequence
  * @param {Submit} submit
+ * @param {() => Child} [details] Builds further consequences when the question opens.
  */
-export function confirmed(action, question, consequence, submit) {
-  const ask = () => dialog(question, [h("p", {}, consequence)], action, submit).classList.add("danger");
+export function confirmed(action, question, consequence, submit, details) {
+  const ask = () => dialog(question, [h("p", {}, consequence), details?.()], action, submit).classList.add("danger");
   return button(action, ask, "danger");
 }

@@ -1,13 +1,33 @@
-// The groups of shared subscriptions, and the backlog of one.
+// The groups of shared subscriptions, their declarations, and the backlog of one.
 
-import { call } from "./api.js";
-import { badge, box, card, code, heading, hint, link, number, table } from "./dom.js";
+import { call, canWrite } from "./api.js";
+import {
+  badge,
+  box,
+  button,
+  card,
+  code,
+  duration,
+  facts,
+  fill,
+  go,
+  heading,
+  hint,
+  link,
+  notice,
+  number,
+  table,
+} from "./dom.js";
+import { confirmed, dialog, input } from "./forms.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
 import { consumerList, GROUP, loadQueue, lossList, queue } from "./queue.js";
 
+const PURPOSE =
+  "A declared group keeps its messages until you delete it, also without members. Only trusted logins can join it.";
+
 /** @type {Page} */
 export const groups = (params, signal) => [
-  heading("Shared groups"),
+  heading("Shared groups", canWrite() && button("Declare group", () => declare(), "primary")),
   card(
     "Groups",
     hint("The backlog is the messages that no member has taken yet."),
@@ -15,9 +35,10 @@ export const groups = (params, signal) => [
       signal,
       () => call("GET groups", { query: { after: params.after, limit: PAGE_SIZE } }),
       ({ groups, next }) => [
-        table(groups, "No client has a $share subscription.", {
+        table(groups, "No group is declared, and no client has a $share subscription.", {
           Filter: ({ filter }) => code(filter),
           Group: ({ name, filter }) => link(name, "groups/show", { group: `${name}/${filter}` }),
+          Declared: ({ declaration }) => status(declaration),
           Members: ({ online, members }) => badge(`${online} of ${members} online`, online ? "good" : "bad"),
           Backlog: ({ backlog }) => number(backlog),
         }),
@@ -33,6 +54,84 @@ export const group = ({ group = "", after }, signal) => [
   live(
     signal,
     () => Promise.all([call("GET groups/{}", { name: group }), loadQueue(group, after, GROUP)]),
-    ([use, page]) => [box("columns", consumerList("Members", use), lossList(use)), queue(group, after, page, GROUP)],
+    ([use, page]) => [
+      declarationCard(group, use.declaration),
+      box("columns", consumerList("Members", use), lossList(use)),
+      queue(group, after, page, GROUP),
+    ],
   ),
 ];
+
+/**
+ * Warns of the groups that would end with a user's sessions. A failure shows nothing, and does not delay the change.
+ * @param {string} username
+ */
+export function endingGroups(username) {
+  const element = box("stack");
+  const warning = (/** @type {Schemas["Group"]} */ { name, filter, backlog }) =>
+    notice(
+      `The group ${name}/${filter} ends with these sessions, and loses its waiting messages (${number(backlog)}). ` +
+        "To keep it, declare it first.",
+      "bad",
+    );
+  call("GET users/{}/groups", { name: username }).then(
+    ({ groups }) => fill(element, groups.map(warning)),
+    () => element.remove(),
+  );
+  return element;
+}
+
+/** @param {Schemas["GroupDeclaration"]} [declaration] */
+function status(declaration) {
+  if (!declaration) return badge("no");
+  if (declaration.closed) return badge("closed", "bad");
+  return declaration.durable ? badge("yes", "good") : badge("not durable");
+}
+
+/**
+ * @param {string} group
+ * @param {Schemas["GroupDeclaration"]} [declaration]
+ */
+function declarationCard(group, declaration) {
+  // Only its configuration declares the group of a bridge, whose name has a "+".
+  const isBridge = /^[^/]*\+/.test(group);
+  const loss = "Its messages are discarded. Its members lose their subscriptions, and are disconnected.";
+  const remove = confirmed("Delete group", `Delete ${group}?`, loss, () =>
+    call("DELETE groups/{}", { name: group }).then(() => go("groups")),
+  );
+  const edit = button(declaration ? "Edit limits" : "Declare", () => declare(group, declaration));
+  return card(
+    "Declaration",
+    facts({
+      Declared: status(declaration),
+      ...(declaration && {
+        Length: declaration.messages_max ? number(declaration.messages_max) : "no limit",
+        Age: declaration.age_max_secs ? duration(declaration.age_max_secs) : "no limit",
+      }),
+    }),
+    !declaration && hint(PURPOSE),
+    canWrite() && box("actions", !isBridge && edit, remove),
+  );
+}
+
+/**
+ * @param {string} [group] Without it, the form asks for the name.
+ * @param {Schemas["GroupDeclaration"]} [declaration]
+ */
+function declare(group, declaration) {
+  /** @type {(label: string, name: "messages_max" | "age_max_secs") => HTMLElement} */
+  const limit = (label, name) => input(label, name, String(declaration?.[name] ?? ""), { type: "number", min: "1" });
+  const fields = [
+    hint(PURPOSE),
+    !group && input("Group, as NAME/FILTER", "group", "", { required: true, placeholder: "workers/chatsync" }),
+    limit("Drop the oldest messages beyond this number (optional)", "messages_max"),
+    limit("Drop a message after this many seconds (optional)", "age_max_secs"),
+  ];
+  dialog(group ? `Declare ${group}` : "Declare a group", fields, "Declare", async (values) => {
+    const name = group ?? values.group ?? "";
+    const optional = (/** @type {string | undefined} */ text) => (text ? Number(text) : undefined);
+    const body = { messages_max: optional(values.messages_max), age_max_secs: optional(values.age_max_secs) };
+    await call("PUT groups/{}", { name, body });
+    go("groups/show", { group: name });
+  });
+}

@@ -18,6 +18,7 @@ import {
   time,
 } from "./dom.js";
 import { checkbox, confirmed, dialog, input, search } from "./forms.js";
+import { endingGroups } from "./groups.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
 import { sessionList } from "./sessions.js";
 import { accounts } from "./store.js";
@@ -143,15 +144,15 @@ function actions(user) {
   const name = user.username;
   const loss = "Its devices are disconnected, and their sessions and queued messages are deleted.";
   const toggle = () => change(user, { disabled: !user.disabled });
+  const remove = () => call("DELETE users/{}", { name }).then(() => go("users"));
+  const groups = () => endingGroups(name);
   return box(
     "actions",
     button("Edit", () => edit(user)),
     user.disabled
       ? button("Enable", () => dialog(`Enable ${name}?`, [], "Enable", toggle))
-      : confirmed("Disable", `Disable ${name}?`, loss, toggle),
-    confirmed("Delete", `Delete ${name}?`, `${loss} So are its retained messages.`, () =>
-      call("DELETE users/{}", { name }).then(() => go("users")),
-    ),
+      : confirmed("Disable", `Disable ${name}?`, loss, toggle, groups),
+    confirmed("Delete", `Delete ${name}?`, `${loss} So are its retained messages.`, remove, groups),
   );
 }
 
@@ -187,7 +188,8 @@ function create() {
 function edit(user) {
   const warning = hint("Changing the password or user id, or removing a role, deletes the user's sessions.");
   const keep = checkbox("Keep the sessions and queues when only the password changes", "keep");
-  dialog(`Edit ${user.username}`, [...fields(user), warning, keep], "Save", async ({ keep, ...values }) => {
+  const content = [...fields(user), warning, endingGroups(user.username), keep];
+  dialog(`Edit ${user.username}`, content, "Save", async ({ keep, ...values }) => {
     // Sending unchanged fields could undo another operator's change.
     const changes = Object.entries(record(values)).filter(([key, value]) => value !== Reflect.get(user, key));
     const option = keep && values.password ? { keep_sessions: true } : {};

@@ -29,6 +29,20 @@ pub(crate) async fn read_object(req: &mut Request, bytes_max: usize, patience: D
     }
 }
 
+/// Like [`read_object`], for a request whose fields are all optional. `None` if it has no body.
+pub(crate) async fn read_optional_object(
+    req: &mut Request,
+    bytes_max: usize,
+    patience: Duration,
+) -> Result<Option<Object>, ApiError> {
+    let bytes = read_bytes(req, bytes_max, patience).await?;
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    check_content_type(req.headers())?;
+    parse_object(&bytes).map(Some)
+}
+
 /// Reads the body as bytes, whatever it is declared as, within the same bounds.
 pub(crate) async fn read_bytes(req: &mut Request, bytes_max: usize, patience: Duration) -> Result<Vec<u8>, ApiError> {
     let declared = req.headers().get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<u64>().ok());

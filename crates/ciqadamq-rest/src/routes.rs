@@ -57,6 +57,10 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
             [get(users::read_user).readable(), patch(users::change_user), delete(users::delete_user)],
         ),
         Route::new("/api/v1/users/{username}/failed-logins", [get(failed_logins::list_failed_logins).readable()]),
+        Route::new(
+            "/api/v1/users/{username}/groups",
+            [get(groups::list_groups_of_user).query(&["keep_sessions"]).readable()],
+        ),
         Route::new("/api/v1/presence", [post(presence::query_presence).readable()]),
         Route::new(
             "/api/v1/sessions",
@@ -73,7 +77,10 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
             [get(queues::list_messages).query(MESSAGES).readable(), delete(queues::purge_messages)],
         ),
         Route::new("/api/v1/groups", [get(groups::list_groups).query(PAGE).readable()]),
-        Route::new("/api/v1/groups/{group}", [get(groups::read_group).readable()]),
+        Route::new(
+            "/api/v1/groups/{group}",
+            [get(groups::read_group).readable(), put(groups::declare_group), delete(groups::delete_group)],
+        ),
         Route::new(
             "/api/v1/groups/{group}/messages",
             [get(groups::list_group_messages).query(MESSAGES).readable(), delete(groups::purge_group_messages)],
@@ -158,6 +165,10 @@ fn get(handler: impl Handler) -> Operation {
 
 fn post(handler: impl Handler) -> Operation {
     Operation::new(Method::POST, handler)
+}
+
+fn put(handler: impl Handler) -> Operation {
+    Operation::new(Method::PUT, handler)
 }
 
 fn patch(handler: impl Handler) -> Operation {

@@ -7,8 +7,9 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use super::api::{Api, encode, read};
+use super::groups::group_path;
 use super::pages::{Listing, sent_items};
-use super::queues::{group_path, message_table};
+use super::queues::message_table;
 use super::table::align;
 use super::text::{ABSENT, cell, messages, optional};
 use super::{Done, Failure};

@@ -115,6 +115,10 @@ impl Api {
         self.call(Method::POST, path, Some(body)).await
     }
 
+    pub async fn put(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
+        self.call(Method::PUT, path, Some(body)).await
+    }
+
     pub async fn patch(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
         self.call(Method::PATCH, path, Some(body)).await
     }

@@ -5,6 +5,7 @@ mod amqp_queues;
 mod api;
 mod backup;
 mod cluster;
+mod groups;
 mod health;
 mod import;
 mod input;
@@ -33,6 +34,7 @@ use clap::Subcommand;
 use self::amqp_queues::QueuesCommand;
 use self::api::Api;
 pub use self::api::local_url;
+use self::groups::GroupsCommand;
 use self::presence::PresenceArgs;
 use self::publish::PublishArgs;
 use self::sessions::SessionsCommand;
@@ -72,6 +74,14 @@ pub enum RemoteCommand {
         api: ApiArgs,
         #[command(subcommand)]
         command: SessionsCommand,
+    },
+    /// List, declare and delete the groups of shared subscriptions
+    #[command(after_help = EXIT_CODES)]
+    Groups {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: GroupsCommand,
     },
     /// List, purge and delete the queues of AMQP clients
     #[command(after_help = EXIT_CODES)]
@@ -160,6 +170,7 @@ impl RemoteCommand {
             Self::Sessions { api, command } => {
                 run(global, api, async |node| sessions::run(&node, command, api.json).await)
             }
+            Self::Groups { api, command } => run(global, api, async |node| groups::run(&node, command, api.json).await),
             Self::Queues { api, command } => {
                 run(global, api, async |node| amqp_queues::run(&node, command, api.json).await)
             }

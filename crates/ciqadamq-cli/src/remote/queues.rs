@@ -1,13 +1,14 @@
-//! `ciqadamq sessions messages`, `purge` and `groups`
+//! `ciqadamq sessions messages` and `purge`
 
 use std::num::NonZeroUsize;
 
-use ciqadamq_api::{Group, GroupList, Purged, QueuedMessage, QueuedMessageList};
+use ciqadamq_api::{Purged, QueuedMessage, QueuedMessageList};
 use clap::Args;
 use serde_json::Value;
 
 use super::Failure;
-use super::api::{Api, encode, read};
+use super::api::{Api, read};
+use super::groups::group_path;
 use super::pages::Listing;
 use super::sessions::session_path;
 use super::table::align;
@@ -66,29 +67,6 @@ pub(super) async fn purge(api: &Api, name: &str, is_group: bool) -> Result<(Stri
     Ok((format!("discarded {purged} of {name}; {kept}"), body))
 }
 
-pub(super) async fn groups(api: &Api) -> Result<(String, Value), Failure> {
-    let listing = read_groups(api).await?;
-    if listing.items.is_empty() {
-        return Ok(("no shared groups".into(), listing.into_json()));
-    }
-    let head = ["NAME", "FILTER", "MEMBERS", "ONLINE", "BACKLOG"].map(String::from);
-    let rows = listing.items.iter().map(|Group { name, filter, members, online, backlog }| {
-        [cell(name), cell(filter), cell(members), cell(online), cell(backlog)]
-    });
-    Ok((align([head].into_iter().chain(rows)).join("\n"), listing.into_json()))
-}
-
-pub(super) async fn read_groups(api: &Api) -> Result<Listing<GroupList>, Failure> {
-    Listing::read(api, "/api/v1/groups", &[], None, None).await
-}
-
 fn messages_path(name: &str, is_group: bool) -> Result<String, Failure> {
     Ok(format!("{}/messages", if is_group { group_path(name)? } else { session_path(name)? }))
-}
-
-pub(super) fn group_path(name: &str) -> Result<String, Failure> {
-    if !name.contains('/') {
-        return Err(Failure::Usage("name a group as NAME/FILTER; `ciqadamq sessions groups` lists them".into()));
-    }
-    Ok(format!("/api/v1/groups/{}", encode(name)))
 }

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use super::api::{Api, encode, read};
 use super::pages::Listing;
-use super::queues::{self, MessagesArgs, read_groups};
+use super::queues::{self, MessagesArgs};
 use super::table::align;
 use super::text::{ABSENT, cell, counted, messages, optional, time};
-use super::{Done, Failure};
+use super::{Done, Failure, groups};
 
 #[derive(Debug, Subcommand)]
 pub enum SessionsCommand {
@@ -79,7 +79,7 @@ pub async fn run(api: &Api, command: &SessionsCommand, as_json: bool) -> Result<
         }
         SessionsCommand::Messages(args) => queues::list(api, args).await?,
         SessionsCommand::Purge { clientid, group } => queues::purge(api, clientid, *group).await?,
-        SessionsCommand::Groups => queues::groups(api).await?,
+        SessionsCommand::Groups => groups::list(api).await?,
         SessionsCommand::Kick { clientid, keep_session } => kick(api, clientid, *keep_session).await?,
     };
     Ok(if as_json { format!("{body:#}") } else { text }.into())
@@ -135,15 +135,17 @@ async fn kick(api: &Api, clientid: &str, keep_session: bool) -> Result<(String, 
     Ok((text, report))
 }
 
-/// The groups that end with a session, because it is their only member. Each comes with its JSON.
+/// The undeclared groups that end with a session, because it is their only member. Each comes with its JSON.
 async fn groups_of_sole_member(api: &Api, session: &Diagnosis) -> Result<Vec<(Group, Value)>, Failure> {
     let filters = session.filters.iter().map(|subscription| &subscription.filter);
     let shared: Vec<_> = filters.filter_map(|filter| filter.strip_prefix("$share/")?.split_once('/')).collect();
     if shared.is_empty() {
         return Ok(Vec::new());
     }
-    let all = read_groups(api).await?;
-    let is_own = |group: &Group| group.members == 1 && shared.contains(&(&group.name, &group.filter));
+    let all = groups::read_groups(api).await?;
+    let is_own = |group: &Group| {
+        group.members == 1 && group.declaration.is_none() && shared.contains(&(&group.name, &group.filter))
+    };
     Ok(all.items.into_iter().zip(all.sent).filter(|(group, _)| is_own(group)).collect())
 }
 

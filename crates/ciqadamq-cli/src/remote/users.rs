@@ -4,10 +4,10 @@ use ciqadamq_api::{ChangeUser, CreateUser, UserList, UserView};
 use ciqadamq_core::{Secret, Username};
 use serde_json::Value;
 
-use super::api::{Api, encode};
+use super::api::{Api, encode, read};
 use super::pages::Listing;
 use super::table::align;
-use super::{Done, Failure, password, user_files};
+use super::{Done, Failure, groups, password, user_files};
 use crate::args::{SetArgs, UsersCommand};
 
 pub(super) async fn run(api: &Api, command: &UsersCommand, as_json: bool) -> Result<Done, Failure> {
@@ -34,11 +34,15 @@ pub(super) async fn run(api: &Api, command: &UsersCommand, as_json: bool) -> Res
             Ok(shown(as_json, &user, || fields(&user)))
         }
         UsersCommand::Set(args) => {
-            let answer = api.patch(&path(&args.username)?, &change(args)?).await?;
+            let (path, change) = (path(&args.username)?, change(args)?);
+            confirm_change(api, &path, &change, args.yes).await?;
+            let answer = api.patch(&path, &change).await?;
             Ok(shown(as_json, &answer, || format!("changed {}", args.username)))
         }
-        UsersCommand::Delete { username } => {
-            let answer = api.delete(&path(username)?).await?;
+        UsersCommand::Delete { username, yes } => {
+            let path = path(username)?;
+            groups::confirm_end("deleting the user", &groups::ending_with(api, &path, false).await?, *yes)?;
+            let answer = api.delete(&path).await?;
             Ok(shown(as_json, &answer, || format!("deleted {username}")))
         }
     }
@@ -68,6 +72,24 @@ fn change(args: &SetArgs) -> Result<ChangeUser, Failure> {
         disabled: args.disabled,
         keep_sessions: args.keep_sessions,
     })
+}
+
+/// Warns if a change ends the user's sessions, and a group with them.
+async fn confirm_change(api: &Api, path: &str, change: &ChangeUser, is_agreed: bool) -> Result<(), Failure> {
+    let ending = groups::ending_with(api, path, change.keep_sessions).await?;
+    if ending.is_empty() {
+        return Ok(());
+    }
+    let user: UserView = read(&api.get(path).await?)?;
+    let revokes = change.userid.as_ref().is_some_and(|userid| *userid != user.userid)
+        || user.superuser && change.superuser == Some(false)
+        || user.admin && change.admin == Some(false)
+        || change.disabled == Some(true);
+    match (revokes, &change.password) {
+        (true, _) => groups::confirm_end("this change", &ending, is_agreed),
+        (false, Some(_)) => groups::confirm_end("a different password", &ending, is_agreed),
+        (false, None) => Ok(()),
+    }
 }
 
 fn shown(as_json: bool, answer: &Value, human: impl FnOnce() -> String) -> Done {

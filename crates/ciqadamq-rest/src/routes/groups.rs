@@ -1,15 +1,19 @@
 //! `/api/v1/groups`: the groups of shared subscriptions, and their backlogs.
 
+use std::num::NonZeroU32;
+
 use ciqadamq_api as api;
-use ciqadamq_core::{AUDIT, Page, excerpt};
+use ciqadamq_core::{AUDIT, DeclareOutcome, GroupDeclaration, OperationError, Page, excerpt};
 use salvo::Depot;
 use salvo::http::{Request, StatusCode};
 use salvo::oapi::endpoint;
 
 use super::queues::{audited_change, read_query};
 use crate::app::Call;
+use crate::body::read_optional_object;
 use crate::error::ApiError;
-use crate::query::Query;
+use crate::json::Object;
+use crate::query::{LIMIT_MAX, Query};
 use crate::reply::{Answer, Reply};
 
 const LIMIT_DEFAULT: usize = 100;
@@ -33,6 +37,97 @@ pub(crate) async fn list_groups(req: &mut Request, depot: &mut Depot) -> Answer 
     }
     let Page { items, next, .. } = call.operations()?.shared_groups(after.as_deref(), limit).await?;
     Reply::json(&api::GroupList { groups: items.into_iter().map(Into::into).collect(), next })
+}
+
+/// List the groups that would end with a user's sessions
+///
+/// These are up to 1,000 undeclared groups that have no member of another user. A change that ends the user's sessions
+/// discards their messages.
+#[endpoint(
+    operation_id = "list_groups_of_user", tags("users"),
+    parameters(
+        ("username" = String, Path, description = "percent-encoded"),
+        ("keep_sessions" = Option<bool>, Query, description = "only those that end although the persistent sessions stay"),
+    ),
+    responses((status_code = 200, description = "the groups", body = api::GroupList))
+)]
+pub(crate) async fn list_groups_of_user(req: &mut Request, depot: &mut Depot) -> Answer {
+    let call = Call::of(depot)?;
+    let keep_sessions = Query::of(req)?.boolean("keep_sessions")?.unwrap_or(false);
+    call.user(&call.parameter)?.ok_or_else(ApiError::no_such_user)?;
+    let groups = call.operations()?.groups_ending_with(&call.parameter, keep_sessions, LIMIT_MAX).await?;
+    Reply::json(&api::GroupList { groups: groups.into_iter().map(Into::into).collect(), next: None })
+}
+
+/// Declare a group
+///
+/// A declared group keeps its messages until somebody deletes it. It needs no member, ignores `mqtt.message_expiry_secs`,
+/// and admits only trusted logins. An existing group keeps its messages and members. The request can be repeated, and
+/// needs no body.
+///
+/// 409 while a login that is not trusted is a member, and 503 before cluster version 7; in both cases nothing was changed.
+#[endpoint(
+    operation_id = "declare_group", tags("sessions"),
+    parameters(("group" = String, Path, description = "`NAME/FILTER`, percent-encoded, `/` as `%2F`")),
+    request_body = Option<api::DeclareGroup>,
+    responses(
+        (status_code = 200, description = "it was declared already, and has these limits now", body = api::GroupDeclaration),
+        (status_code = 201, description = "declared", body = api::GroupDeclaration),
+    )
+)]
+pub(crate) async fn declare_group(req: &mut Request, depot: &mut Depot) -> Answer {
+    let config = &Call::of(depot)?.app.config;
+    let body = read_optional_object(req, config.body_bytes_max, config.request_timeout).await?;
+    let declaration = GroupDeclaration::from(body.map(read_limits).transpose()?.unwrap_or_default());
+    let shown = api::GroupDeclaration::from(declaration);
+    let status = audited_change(depot, move |call| async move {
+        let malformed = |_| ApiError::invalid("group".into(), "must be NAME/FILTER");
+        let (name, filter) = split_group(&call.parameter).map_err(malformed)?;
+        let outcome = call.operations()?.declare_group(name, filter, declaration).await;
+        if !matches!(outcome, Ok(DeclareOutcome::UntrustedMember(_)) | Err(OperationError::Invalid { .. })) {
+            let group = excerpt(&call.parameter);
+            let api::GroupDeclaration { messages_max, age_max_secs, .. } = shown;
+            let is_confirmed = outcome.is_ok();
+            tracing::info!(
+                target: AUDIT, event = "group_changed", group, action = "declare", messages_max, age_max_secs,
+                is_confirmed, by = call.by, peer = call.peer(), "group changed"
+            );
+        }
+        match outcome? {
+            DeclareOutcome::UntrustedMember(client_id) => Err(untrusted_member(client_id.as_deref())),
+            DeclareOutcome::Declared => Ok(StatusCode::CREATED),
+            _ => Ok(StatusCode::OK),
+        }
+    });
+    let status = status.await?;
+    Ok(Reply::json(&shown)?.with_status(status))
+}
+
+/// Delete a group with its messages
+///
+/// The group need not be declared. Its members lose their subscriptions, and the connected ones are disconnected. This
+/// needs cluster version 7. After 503, the group may be gone.
+#[endpoint(
+    operation_id = "delete_group", tags("sessions"),
+    parameters(("group" = String, Path, description = "`NAME/FILTER`, percent-encoded, `/` as `%2F`")),
+    responses((status_code = 200, description = "deleted", body = api::Purged))
+)]
+pub(crate) async fn delete_group(depot: &mut Depot) -> Answer {
+    let purged = audited_change(depot, |call| async move {
+        let (name, filter) = split_group(&call.parameter)?;
+        let outcome = call.operations()?.delete_group(name, filter).await;
+        if !matches!(outcome, Ok(None)) {
+            let group = excerpt(&call.parameter);
+            let count = outcome.as_ref().ok().copied().flatten();
+            let is_confirmed = outcome.is_ok();
+            tracing::info!(
+                target: AUDIT, event = "group_changed", group, action = "delete", count, is_confirmed, by = call.by,
+                peer = call.peer(), "group changed"
+            );
+        }
+        outcome?.ok_or_else(no_such_group)
+    });
+    Reply::json(&api::Purged { purged: purged.await? })
 }
 
 /// Show a group's members, and how it can lose messages
@@ -94,6 +189,26 @@ pub(crate) async fn purge_group_messages(depot: &mut Depot) -> Answer {
         outcome?.ok_or_else(no_such_group)
     });
     Reply::json(&api::Purged { purged: purged.await? })
+}
+
+fn read_limits(mut object: Object) -> Result<api::DeclareGroup, ApiError> {
+    let mut limit = |key| {
+        let number = object.number(key, 1, u32::MAX.into())?;
+        Ok::<_, ApiError>(number.and_then(|number| NonZeroU32::new(u32::try_from(number).ok()?)))
+    };
+    let limits = api::DeclareGroup { messages_max: limit("messages_max")?, age_max_secs: limit("age_max_secs")? };
+    object.finish()?;
+    Ok(limits)
+}
+
+fn untrusted_member(client_id: Option<&str>) -> ApiError {
+    let member =
+        client_id.map_or_else(|| "a member".into(), |client_id| format!("the member {:?}", excerpt(client_id)));
+    let error = format!(
+        "{member} was not trusted at its last login; end its session, or add its user to limits.trusted_users and let \
+         it connect again. Nothing was changed"
+    );
+    ApiError::new(StatusCode::CONFLICT, error)
 }
 
 /// Also takes a group as clients subscribe to it, with `$share/` before it.

@@ -88,6 +88,7 @@ fn cause_all(broker: &Broker) {
     assert_eq!(broker.rest.get("/api/v1/sessions/ended/messages?payloads=true").status, 200);
     assert_eq!(broker.rest.delete("/api/v1/sessions/ended/messages").status, 200);
     assert_eq!(broker.rest.delete("/api/v1/sessions/ended").status, 204);
+    assert_eq!(broker.rest.call("PUT", "/api/v1/groups/workers%2Funused", None).status, 201);
     assert_eq!(broker.rest.get("/internal/users-full").status, 200);
     let put = json!({"op": "upsert", "user": {"username": "moved", "userid": "moved",
         "password_hash": "$argon2id$v=19$m=64,t=1,p=1$c29tZXNhbHRzb21lc2FsdA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}});

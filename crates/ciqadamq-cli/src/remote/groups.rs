@@ -1,0 +1,119 @@
+//! `ciqadamq groups ...`, and the warning before a change of a user ends a group.
+
+use std::io::{self, IsTerminal as _};
+use std::num::NonZeroU32;
+
+use ciqadamq_api::{DeclareGroup, Group, GroupDeclaration, GroupList, Purged};
+use clap::Subcommand;
+use serde_json::Value;
+
+use super::api::{Api, encode, read};
+use super::pages::Listing;
+use super::table::align;
+use super::text::{cell, messages};
+use super::{Done, Failure};
+
+#[derive(Debug, Subcommand)]
+pub enum GroupsCommand {
+    /// List the groups with their members, backlogs and declarations
+    List,
+    /// Make a group keep its messages until it is deleted, also without members; an existing group keeps what it has
+    Declare {
+        /// NAME/FILTER, as in $share/NAME/FILTER
+        group: String,
+        /// Drop the oldest waiting messages beyond this number [default: no limit]
+        #[arg(long, value_name = "N")]
+        max_messages: Option<NonZeroU32>,
+        /// Drop a message that has waited this long [default: no limit]
+        #[arg(long, value_name = "SECS")]
+        max_age_secs: Option<NonZeroU32>,
+    },
+    /// Delete a group with its messages; its members lose their subscriptions and are disconnected
+    Delete {
+        /// NAME/FILTER
+        group: String,
+    },
+}
+
+pub(super) async fn run(api: &Api, command: &GroupsCommand, as_json: bool) -> Result<Done, Failure> {
+    let (text, body) = match command {
+        GroupsCommand::List => list(api).await?,
+        GroupsCommand::Declare { group, max_messages, max_age_secs } => {
+            let limits = DeclareGroup { messages_max: *max_messages, age_max_secs: *max_age_secs };
+            let body = api.put(&group_path(group)?, &limits).await?;
+            (with_terms(&format!("declared {}", cell(group)), &read(&body)?), body)
+        }
+        GroupsCommand::Delete { group } => {
+            let body = api.delete(&group_path(group)?).await?;
+            let Purged { purged } = read(&body)?;
+            (format!("deleted {}, and discarded {}", cell(group), messages(purged as u64)), body)
+        }
+    };
+    Ok(if as_json { format!("{body:#}") } else { text }.into())
+}
+
+pub(super) async fn list(api: &Api) -> Result<(String, Value), Failure> {
+    let listing = read_groups(api).await?;
+    if listing.items.is_empty() {
+        return Ok(("no shared groups".into(), listing.into_json()));
+    }
+    let head = ["NAME", "FILTER", "MEMBERS", "ONLINE", "BACKLOG", "DECLARED"].map(String::from);
+    let rows = listing.items.iter().map(|Group { name, filter, members, online, backlog, declaration }| {
+        let declared = declaration.as_ref().map(|declaration| with_terms("yes", declaration));
+        [cell(name), cell(filter), cell(members), cell(online), cell(backlog), declared.unwrap_or_default()]
+    });
+    Ok((align([head].into_iter().chain(rows)).join("\n"), listing.into_json()))
+}
+
+pub(super) async fn read_groups(api: &Api) -> Result<Listing<GroupList>, Failure> {
+    Listing::read(api, "/api/v1/groups", &[], None, None).await
+}
+
+pub(super) fn group_path(name: &str) -> Result<String, Failure> {
+    if !name.contains('/') {
+        return Err(Failure::Usage("name a group as NAME/FILTER; `ciqadamq groups list` shows them".into()));
+    }
+    Ok(format!("/api/v1/groups/{}", encode(name)))
+}
+
+/// The groups that would end with the sessions of the user at `user_path`.
+///
+/// The list is empty if the node refuses it, as an older one does, because that must not prevent a revocation.
+pub(super) async fn ending_with(api: &Api, user_path: &str, keep_sessions: bool) -> Result<Vec<Group>, Failure> {
+    match api.get(&format!("{user_path}/groups?keep_sessions={keep_sessions}")).await {
+        Ok(body) => Ok(read::<GroupList>(&body)?.groups),
+        Err(Failure::Refused(_)) => Ok(Vec::new()),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Warns that `cause` ends these groups. On a terminal, the operator must then agree, unless `is_agreed` is set.
+pub(super) fn confirm_end(cause: &str, groups: &[Group], is_agreed: bool) -> Result<(), Failure> {
+    if groups.is_empty() {
+        return Ok(());
+    }
+    for Group { name, filter, backlog, .. } in groups {
+        let waiting = messages(*backlog as u64);
+        eprintln!("warning: {cause} ends the group {}/{} and discards its {waiting}", cell(name), cell(filter));
+    }
+    eprintln!("later messages then reach no member; to keep a group, run `ciqadamq groups declare NAME/FILTER` first");
+    if is_agreed || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return Ok(());
+    }
+    eprint!("continue? [y/N] ");
+    let mut answer = String::new();
+    let has_agreed = io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim(), "y" | "Y" | "yes");
+    if has_agreed { Ok(()) } else { Err(Failure::Refused("nothing was changed".into())) }
+}
+
+/// Appends the ways in which a declaration differs from the default.
+fn with_terms(text: &str, declaration: &GroupDeclaration) -> String {
+    let parts = [
+        Some(text.to_owned()),
+        declaration.messages_max.map(|max| format!("at most {}", messages(max))),
+        declaration.age_max_secs.map(|secs| format!("for at most {secs} s")),
+        (!declaration.durable).then(|| "not durable".into()),
+        declaration.closed.then(|| "closed".into()),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,134 @@
+//! A declared group keeps its messages while the backend is down.
+
+use ciqadamq_tests::mqtt::id;
+use ciqadamq_tests::{BrokerOptions, Outcome, eventually};
+
+use super::*;
+use crate::backends::chat::leave_session;
+use crate::storage::backup::run;
+
+const QUOTA_EXCEEDED: u8 = 0x97;
+
+/// An undeclared group on the same topic shows when the broker would have discarded the messages.
+fn leave_witness(broker: &Broker, account: &Account) {
+    leave_session(broker, account, "witness", &["$share/witness/chatsync"]);
+}
+
+#[test]
+fn a_new_password_of_the_backend_loses_nothing() {
+    let broker = Broker::start_default();
+    let mut backend = broker.superuser("backend");
+    leave_session(&broker, &backend, "worker", &[SHARED]);
+    leave_witness(&broker, &backend);
+    declare(&broker);
+    let mut phone = clean_client(&broker, &broker.user("ann"), "phone");
+    send(&mut phone, 0..50);
+    backend.password = "another password".into();
+    broker.rest.change_user(&backend.username, &json!({"password": backend.password}));
+    eventually("the undeclared group ends", || listed(&broker, "witness").is_null().then_some(()));
+    send(&mut phone, 50..100);
+    assert_eq!(work_off(&broker, &backend), numbers(0..100));
+}
+
+#[test]
+fn a_deployment_of_workers_with_clean_sessions_and_a_crash_of_the_broker_lose_nothing() {
+    let mut broker = Broker::start_default();
+    let (backend, ann) = (broker.superuser("backend"), broker.user("ann"));
+    declare(&broker);
+    let mut worker = clean_client(&broker, &backend, "worker");
+    worker.auto_ack = false;
+    worker.subscribe(&[SHARED, "$share/witness/unused"]);
+    let mut phone = clean_client(&broker, &ann, "phone");
+    send(&mut phone, 0..10);
+    worker.expect(TOPIC, "0");
+    worker.cut();
+    eventually("the undeclared group ends", || listed(&broker, "witness").is_null().then_some(()));
+    send(&mut phone, 10..20);
+    broker.kill9();
+    broker.start_again();
+    assert_eq!(work_off(&broker, &backend), numbers(0..20));
+}
+
+#[test]
+fn only_a_messages_own_expiry_applies() {
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.message_expiry_secs", 1));
+    let backend = broker.superuser("backend");
+    declare(&broker);
+    leave_witness(&broker, &backend);
+    let mut phone = clean_client(&broker, &broker.user("ann"), "phone");
+    phone.publish_burst([
+        Publish::new(TOPIC, "brief", 1).expiring(1),
+        Publish::new(TOPIC, "day", 1).expiring(86_400),
+        Publish::new(TOPIC, "lasting", 1),
+    ]);
+    eventually("the broker's expiry has passed", || (listed(&broker, "witness")["backlog"] == 0).then_some(()));
+
+    let mut worker = clean_client(&broker, &backend, "worker");
+    worker.subscribe(&[SHARED]);
+    let left = worker.expect(TOPIC, "day").properties.number(id::MESSAGE_EXPIRY);
+    assert!(left.is_some_and(|secs| (80_000..86_400).contains(&secs)), "{left:?}");
+    assert_eq!(worker.expect(TOPIC, "lasting").properties.number(id::MESSAGE_EXPIRY), None);
+}
+
+#[test]
+fn a_group_beside_a_watched_one_is_never_abandoned_and_refuses_at_the_backends_share() {
+    let options = BrokerOptions::new().set("mqtt.abandoned_after_secs", 1).set("mqtt.msg_max_msgs", 200);
+    let broker = Broker::start(options);
+    let backend = broker.superuser("backend");
+    declare(&broker);
+    leave_session(&broker, &backend, "witness", &["$share/witness/unused"]);
+    eventually("the undeclared group is abandoned", || {
+        broker.rest.get("/api/v1/groups/witness%2Funused").text().contains("abandoned").then_some(())
+    });
+    let mut watcher = clean_client(&broker, &backend, "watcher");
+    watcher.subscribe(&["$share/debug/chatsync"]);
+    let mut phone = clean_client(&broker, &broker.user("ann"), "phone");
+    let mut accepted = 0;
+    while phone.publish(&Publish::new(TOPIC, accepted.to_string(), 1)) != Outcome::Acked(QUOTA_EXCEEDED) {
+        watcher.expect(TOPIC, &accepted.to_string());
+        accepted += 1;
+        assert!(accepted <= 200, "the group misses messages");
+    }
+    assert!(accepted >= 100, "{accepted}");
+
+    let mut worker = clean_client(&broker, &backend, "worker");
+    worker.subscribe(&[SHARED]);
+    numbers(0..accepted).iter().for_each(|text| _ = worker.expect(TOPIC, text));
+}
+
+#[test]
+fn a_length_and_an_age_drop_the_oldest_messages() {
+    let broker = Broker::start_default();
+    let backend = broker.superuser("backend");
+    let discarded = |reason| broker.rest.metric("ciqadamq_session_store_discarded_total", &["group", reason]);
+    let mut phone = clean_client(&broker, &broker.user("ann"), "phone");
+    assert_eq!(put(&broker, PATH, &json!({"age_max_secs": 1})).status, 201);
+    send(&mut phone, 0..3);
+    eventually("the age has passed", || (discarded("declared_age") == 3.0).then_some(()));
+
+    assert_eq!(put(&broker, PATH, &json!({"messages_max": 5})).status, 200);
+    send(&mut phone, 3..20);
+    eventually("the length applies", || (discarded("declared_length") == 12.0).then_some(()));
+    assert_eq!(work_off(&broker, &backend), numbers(15..20));
+}
+
+#[test]
+fn a_backup_restores_the_group_once_the_cluster_has_version_7() {
+    let broker = Broker::start_default();
+    let backend = broker.superuser("backend");
+    assert_eq!(put(&broker, PATH, &json!({"messages_max": 1000})).status, 201);
+    send(&mut clean_client(&broker, &broker.user("ann"), "phone"), 0..20);
+    run(&broker, "backup groups.backup", 0);
+    let restore = format!("restore {}", broker.dir().join("groups.backup").display());
+
+    let mut restored = Broker::start(BrokerOptions::new().set("cluster.version_max", 6));
+    assert!(run(&restored, &restore, 1).contains("needs cluster version 7"));
+    restored.set("cluster.version_max", 7);
+    restored.restart();
+    eventually("the version is raised", || {
+        (restored.rest.metric("ciqadamq_sessions_cluster_version", &[]) == 7.0).then_some(())
+    });
+    assert!(run(&restored, &restore, 0).contains("20"));
+    assert_eq!(listed(&restored, "workers"), listed(&broker, "workers"));
+    assert_eq!(work_off(&restored, &backend), numbers(0..20));
+}
