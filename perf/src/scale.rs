@@ -194,7 +194,7 @@ async fn measure(
     is_failover: bool,
     results: &mut Results,
 ) -> anyhow::Result<()> {
-    let mut site = Site::start(setup, size.sessions, results).await?;
+    let mut site = Site::start(setup, size.sessions, site::userid, results).await?;
     let outcome = if is_failover {
         failover::measure(&mut site, results).await
     } else {

@@ -33,7 +33,7 @@ pub struct Site {
     pub users: usize,
     /// The superuser. All users share its password.
     pub backend: Login,
-    binary: PathBuf,
+    pub binary: PathBuf,
 }
 
 /// One scrape of every node.
@@ -41,7 +41,12 @@ pub struct Metrics(Vec<String>);
 
 impl Site {
     /// Starts the nodes and imports the users for `sessions` devices.
-    pub async fn start(setup: &Setup, sessions: usize, results: &mut Results) -> anyhow::Result<Self> {
+    pub async fn start(
+        setup: &Setup,
+        sessions: usize,
+        userid: fn(usize) -> String,
+        results: &mut Results,
+    ) -> anyhow::Result<Self> {
         let broker = Broker::start(Kind::Own, setup).await?;
         results.set_version(&broker.version);
         let backend = broker.users.backend().context("the broker has no superuser")?.clone();
@@ -49,12 +54,12 @@ impl Site {
         let site = Self { broker, sessions, users: sessions.div_ceil(DEVICES), backend, binary };
         fs::write(site.file("token"), &site.broker.apis[0].token)?;
         results.status(format!("importing {} users", site.users));
-        site.import_users().await.context("cannot import the users")?;
+        site.import_users(userid).await.context("cannot import the users")?;
         Ok(site)
     }
 
     /// Gives every user the superuser's hash, so that the import hashes nothing.
-    async fn import_users(&self) -> anyhow::Result<()> {
+    async fn import_users(&self, userid: fn(usize) -> String) -> anyhow::Result<()> {
         self.command(&["users", "export", "backend.csv", "--with-hashes"]).await?;
         let mut export = csv::Reader::from_path(self.file("backend.csv"))?;
         let column = export.headers()?.iter().position(|name| name == "password_hash");
