@@ -72,7 +72,7 @@ fn a_user_whose_userid_is_not_the_name_in_its_topics_has_a_session() {
     tab.subscribe(&["chat/bob/#"]);
     // A wildcard for the userid stands for no user, and neither does the backend's subscription.
     let mut readers = [login("reader", "clean"), login("reader", "stored").persistent(600)].map(|to| site.connect(&to));
-    readers.iter_mut().for_each(|reader| _ = reader.subscribe(&["chat/+/inbox"]));
+    readers.iter_mut().for_each(|reader| reader.subscribe(&["chat/+/inbox"]));
     let mut pusher = broker.client(&broker.superuser("root"), Version::V5, "pusher");
     pusher.subscribe(&["$events/offline/+", "chat/cy/#"]);
 
