@@ -149,6 +149,24 @@ fn a_declared_group_is_never_abandoned_and_refuses_at_the_backends_share() {
 }
 
 #[test]
+fn an_empty_declared_group_misses_no_message_when_phones_have_filled_the_store() {
+    for (is_declared, outcome, missed) in [(false, Ok(Reply::Published(2)), 1), (true, Err(Refusal::StoreFull), 0)] {
+        let mut rig = rig(Overflow::Refuse, Limits { store_messages: 40, ..ROOMY });
+        rig.absent_worker("backend", SHARED);
+        if is_declared {
+            rig.declare_group(|_| {}).unwrap();
+        }
+        rig.subscriber(worker("watcher"), &["$share/other/in"]);
+        rig.advance(2 * HOUR);
+        for phone in numbers(0..40) {
+            rig.offline(&phone);
+            rig.publish(lasting(&phone, "waits")).unwrap();
+        }
+        assert_eq!((rig.publish(lasting("in", "new")), rig.discarded(LABEL, "abandoned")), (outcome, missed));
+    }
+}
+
+#[test]
 fn outlived_events_give_way_in_a_declared_group() {
     let mut rig = rig(Overflow::Refuse, Limits { store_messages: 100, ..ROOMY });
     rig.checks_entries = false;
