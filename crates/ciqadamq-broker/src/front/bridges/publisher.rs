@@ -68,7 +68,7 @@ impl BridgePublisher {
 
     /// Checks a message, and removes the User Properties that MQTT cannot carry. Call it once [`Self::is_available`].
     ///
-    /// `x-userids` is a list of users if the topic has the level `{userid}`, and is otherwise removed.
+    /// `x-userids` is a list of users if the topic has `{userid}`, and is otherwise removed.
     pub fn prepare(&self, mut publish: Publish) -> Result<Publish, Unpublishable> {
         let Ok(broker) = self.restored.get() else { return Ok(publish) };
         let allows_controls = broker.settings().allow_control_characters;
@@ -86,7 +86,7 @@ impl BridgePublisher {
             })
         });
         pairs.truncate(USER_PROPERTIES_MAX);
-        if !lists.is_empty() && publish.topic.split('/').any(|level| level == USERID_LEVEL) {
+        if !lists.is_empty() && publish.topic.contains(USERID_LEVEL) {
             let list = UserList::parse(lists.iter().map(|(_, value)| &**value)).map_err(Unpublishable::List)?;
             pairs.push((USERIDS_PROPERTY.into(), list.to_value().into()));
         }
