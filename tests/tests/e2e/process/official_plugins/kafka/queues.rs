@@ -9,7 +9,8 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Version, happens_within};
 
 use super::{
-    BEYOND_WINDOW, EGRESS, Kafka, WAIT, repeats, sample, start, start_cluster, wait_for_problems_to_end, write_file,
+    BEYOND_WINDOW, EGRESS, Kafka, WAIT, repeats, sample, start, start_cluster, wait_for_count, wait_for_problem,
+    wait_for_problems_to_end, write_file,
 };
 
 const GROUP: &str = "kafka+to_kafka/updates";
@@ -91,6 +92,8 @@ fn a_queue_that_loses_its_entry_keeps_its_messages_and_takes_no_more() {
         edit(&mut broker);
         broker.restart();
         publish(&broker, &root, "updates", 1000..1001);
+        // A group that has lost its member lasts for a moment. The queue must outlast this one.
+        broker.client(&root, Version::V5, "witness").subscribe(&["$share/witness/other"]);
         wait_for_groups(&broker, &[(GROUP, 10 * (round + 1))]);
         write_file(&broker, EGRESS, &file);
         broker.set("plugins.enable", [EGRESS]);
@@ -98,6 +101,22 @@ fn a_queue_that_loses_its_entry_keeps_its_messages_and_takes_no_more() {
     }
     kafka.order("up");
     assert_eq!(repeats(&kafka, 30), 0);
+}
+
+#[test]
+fn a_removed_entry_is_listed_until_its_queue_is_deleted_and_an_empty_queue_goes() {
+    let mut kafka = Kafka::start();
+    kafka.order("down");
+    let mut broker = super::super::start(BrokerOptions::new(), EGRESS, &(sample(EGRESS, &kafka, &[]) + SECOND_ENTRY));
+    publish(&broker, &broker.superuser("root"), "updates", 0..100);
+    write_file(&broker, EGRESS, "");
+    broker.restart();
+    wait_for_groups(&broker, &[(GROUP, 100)]);
+    let problem = wait_for_problem(&broker, GROUP);
+    assert!(problem.contains("100 messages"), "{problem}");
+    assert!(broker.run(&["--config", "ciqadamq.toml", "groups", "delete", GROUP]).status.success());
+    wait_for_groups(&broker, &[]);
+    wait_for_problems_to_end(&broker);
 }
 
 #[test]
@@ -123,6 +142,21 @@ fn an_edited_entry_writes_its_waiting_messages_first_and_once() {
     kafka.order("up");
     repeats(&kafka, 300);
     wait_for_groups(&broker, &[("kafka+archive/updates/#", 0)]);
+}
+
+#[test]
+fn an_entry_whose_group_is_deleted_gets_a_new_one() {
+    let mut kafka = Kafka::start();
+    kafka.order("down");
+    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
+    let root = broker.superuser("root");
+    publish(&broker, &root, "updates", 1000..1010);
+    assert!(broker.run(&["--config", "ciqadamq.toml", "groups", "delete", GROUP]).status.success());
+    wait_for_groups(&broker, &[(GROUP, 0)]);
+    publish(&broker, &root, "updates", 0..10);
+    kafka.order("up");
+    wait_for_count(&broker, "records", 10);
+    repeats(&kafka, 10);
 }
 
 #[test]
