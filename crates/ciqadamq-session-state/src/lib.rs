@@ -41,7 +41,7 @@ pub use retained::Retained;
 pub use routes::{Estimate, Estimator, Matches, Recipient, Route};
 pub use rules::Feature;
 pub use sessions::{DueWill, GroupSummary, Service, Session};
-pub use state::{BEAT_SECS, SenderLoad, SharedQueue, State, Violation};
+pub use state::{BEAT_SECS, SenderLoad, SharedQueue, State, Unacknowledged, Violation};
 pub use store::{Account, QueueHolder, QueueSummary, RoutingHeaders, SavedCreation, Thresholds, Totals, Usage};
 pub use streams::{Broadcast, StreamNotice};
 pub use transfer::{

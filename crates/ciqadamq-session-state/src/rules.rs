@@ -185,7 +185,7 @@ rules! {
         holds_letters_during_restore: 6..,
         /// An `at-least-once` letter waits if one of the backend's groups does not take it.
         holds_letters_for_groups: 6..,
-        /// The messages that end with one of the backend's groups have a cause of their own.
+        /// The messages that end with one of the backend's groups or sessions are reported, and such a group is remembered.
         traces_ended_groups: 7..,
         /// A full store ranks a queue by the fan-out message that it would drop, and not by an older private one.
         ranks_by_dropped_message: 7..,

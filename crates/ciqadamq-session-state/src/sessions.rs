@@ -5,6 +5,7 @@ mod attach;
 mod declared;
 mod delivery;
 mod discards;
+mod ended;
 mod group_limits;
 mod groups;
 mod index;

@@ -2,6 +2,7 @@
 
 mod inspection;
 mod invariants;
+mod unacknowledged;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,6 +10,7 @@ use ciqadamq_core::Revision;
 
 pub use self::inspection::{SenderLoad, SharedQueue};
 pub use self::invariants::Violation;
+pub use self::unacknowledged::Unacknowledged;
 use crate::amqp::{Bindings, ByAmqp, DeadLetters, ExchangeIndex, Exchanges, Outgoing, Policies};
 use crate::collections::{Owned, Table, Tracked};
 use crate::delayed::{ByDelayed, DelayedMessage};
@@ -79,6 +81,8 @@ pub(crate) struct Data {
     pub(crate) backend_policy: BackendPolicy,
     /// The last start of the cluster, or its upgrade to version 6. No queue is unserved for longer than that.
     pub(crate) started_at: Owned<Millis, BySessions>,
+    /// See [`State::ended_groups`].
+    pub(crate) ended_groups: Owned<Vec<SubscriptionKey>, BySessions>,
     pub(crate) creations: Owned<Table<Resource, Creation>, ByAmqp>,
     pub(crate) input: Owned<Input, ByStore>,
     /// The users behind due Wills and delayed messages, which can outlive their sessions.

@@ -153,6 +153,10 @@ impl Delivery {
         self.trail().is_some_and(|trail| !trail.deaths.is_empty())
     }
 
+    pub(crate) fn last_death(&self) -> Option<&Death> {
+        self.trail()?.deaths.first()
+    }
+
     pub(crate) fn place(&self) -> Place {
         self.trail().and_then(|trail| trail.place).unwrap_or((self.payload, 0))
     }

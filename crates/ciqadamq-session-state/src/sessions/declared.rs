@@ -2,6 +2,7 @@
 
 use ciqadamq_core::is_valid_filter;
 
+use super::ended::{forget_filter, forget_group};
 use super::group_limits::renew_waiting;
 use super::groups::{enqueue_shared, give_back};
 use super::index::{list_group, unlist_group};
@@ -22,6 +23,7 @@ pub(crate) fn change_group(cx: &mut Apply<'_>, key: &SubscriptionKey, change: &G
     match (change, cx.index.shares.get(key).copied()) {
         (GroupChange::Declare(declaration), id) => declare(cx, key, id, *declaration),
         (GroupChange::Delete, Some(id)) => Ok(Reply::Published(delete(cx, id))),
+        (GroupChange::Delete, None) if forget_group(cx, key) => Ok(Reply::Published(0)),
         (GroupChange::Delete, None) => Ok(Reply::Existed(false)),
     }
 }
@@ -98,6 +100,7 @@ fn declare(cx: &mut Apply<'_>, key: &SubscriptionKey, id: Option<ShareId>, decla
 }
 
 fn set_declaration(cx: &mut Apply<'_>, key: &SubscriptionKey, declaration: GroupDeclaration) -> ShareId {
+    forget_filter(cx, &key.filter);
     let id = find_or_create_group(cx, key);
     let Some(group) = cx.data.shares.edit().get_mut(&id) else { return id };
     unlist_group(cx.index, id, group);

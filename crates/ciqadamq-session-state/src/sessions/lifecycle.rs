@@ -4,6 +4,7 @@ use ciqadamq_core::Revision;
 
 use super::declared::return_unconfirmed;
 use super::discards::trace_session;
+use super::ended::report_session;
 use super::groups::take_back;
 use super::index::unlist_session;
 use super::service::service_clock;
@@ -121,6 +122,9 @@ pub(crate) fn end(cx: &mut Apply<'_>, id: SessionId, reason: EndReason, publish_
         trace_session(cx, id, DiscardCause::Ended, unread);
     }
     return_unconfirmed(cx, id);
+    if reason != EndReason::Deleted {
+        report_session(cx, id);
+    }
     while let Some(last) = cx.data.sessions.get(&id).and_then(|session| session.subscriptions.last()) {
         if !unsubscribe(cx, id, &last.key.clone()) {
             break;

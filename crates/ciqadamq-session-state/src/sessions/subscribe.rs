@@ -5,6 +5,7 @@ use ciqadamq_core::is_valid_filter;
 use super::declared::{may_join, return_waiting};
 use super::delivery::enqueue;
 use super::discards::{discard_shared, purge_share};
+use super::ended::{forget_filter, remember_group};
 use super::index::{list_group, unlist_group};
 use super::service::service_clock;
 use super::session::Role;
@@ -80,6 +81,9 @@ pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: 
     share.add(share_id, session, *options);
     share.ends_at = Millis::MAX;
     cx.changed_shares.insert(share_id);
+    if share.kind().is_backend {
+        forget_filter(cx, &key.filter);
+    }
 }
 
 pub(super) fn find_or_create_group(cx: &mut Apply<'_>, key: &SubscriptionKey) -> ShareId {
@@ -126,11 +130,13 @@ pub(crate) fn unsubscribe(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionK
         cx.index.routes.remove_member(&key.filter, session.is_persistent);
         share.remove_online(id, clock);
         share.users.remove(&id);
+        if share.members.is_empty() {
+            share.is_left_by_backend = cx.data.rules.traces_ended_groups && session.standing.role != Role::User;
+        }
         if share.declaration.is_some() {
             return_waiting(cx, id, share_id);
         } else if share.members.is_empty() {
             share.ends_at = after(cx.now, MEMBER_WAIT_SECS);
-            share.is_left_by_backend = cx.data.rules.traces_ended_groups && session.standing.role != Role::User;
             cx.changed_shares.insert(share_id);
         }
     } else {
@@ -156,6 +162,7 @@ pub(crate) fn expire_share(cx: &mut Apply<'_>, id: ShareId) {
     discard_shared(cx, id, expired, expiry_cause);
     discard_shared(cx, id, left, end_cause);
     if has_ended {
+        remember_group(cx, id);
         remove_group(cx, id);
     }
 }

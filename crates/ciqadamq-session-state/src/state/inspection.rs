@@ -1,6 +1,6 @@
 //! Read-only queries about groups and named queues, for gauges and the operator's pages. No query visits all sessions.
 
-use ciqadamq_core::QueueDeclaration;
+use ciqadamq_core::{DeathReason, QueueDeclaration};
 
 use crate::sessions::Share;
 use crate::store::{Resource, user_key};
@@ -24,6 +24,9 @@ pub struct SharedQueue<'a> {
     pub is_backend: bool,
     /// Whether its first message will expire and become a dead letter. A queue that delays messages needs no consumer.
     pub is_delaying: bool,
+    /// Whether somebody should take its messages. That is not so if it delays them, parks dead letters, or only keeps
+    /// the latest ones.
+    pub needs_consumer: bool,
     /// The used part of the length at which it refuses messages, from 0 to 1. 0 without `reject-publish`.
     pub length_ratio: f64,
     /// `None` unless it is a declared group.
@@ -123,6 +126,7 @@ fn describe(id: ShareId, share: &Share) -> SharedQueue<'_> {
     let queue = share.queue.as_deref();
     let first = share.backlog.items().front();
     let has_dead_lettering = queue.is_some_and(|queue| queue.dead_lettering.is_some());
+    let is_delaying = has_dead_lettering && first.is_some_and(|first| first.expires_at < Millis::MAX);
     SharedQueue {
         id,
         holder: share.holder(),
@@ -130,9 +134,29 @@ fn describe(id: ShareId, share: &Share) -> SharedQueue<'_> {
         first,
         consumers: queue.map_or(share.online.len(), |queue| queue.consumers() as usize),
         is_backend: share.kind().is_backend,
-        is_delaying: has_dead_lettering && first.is_some_and(|first| first.expires_at < Millis::MAX),
+        is_delaying,
+        needs_consumer: !is_delaying && !only_keeps_messages(share),
         length_ratio: length_ratio(share),
         declaration: share.declaration,
+    }
+}
+
+/// Whether a queue exists to keep messages for somebody to look at.
+///
+/// A length or an age does not show that by itself, because it may be a precaution in a worker's queue. Likewise,
+/// expired messages reach a worker's queue from one that delays them.
+fn only_keeps_messages(share: &Share) -> bool {
+    let Some(queue) = share.queue.as_deref() else {
+        let has_had_worker = !share.members.is_empty() || share.is_left_by_backend;
+        let is_limited = share.declaration.is_some_and(|own| own.messages_max.is_some() || own.age_max_secs.is_some());
+        return is_limited && !has_had_worker;
+    };
+    let has_had_worker = queue.extension.traffic.acknowledged > 0;
+    let drops_oldest = queue.has_length_limit() && !queue.settings.rejects_publish;
+    let last_death = share.backlog.items().front().and_then(Delivery::last_death);
+    match last_death.filter(|death| *death.queue != *share.key.filter) {
+        Some(death) => !has_had_worker || death.reason != DeathReason::Expired,
+        None => !has_had_worker && (drops_oldest || queue.settings.message_ttl_millis.is_some()),
     }
 }
 

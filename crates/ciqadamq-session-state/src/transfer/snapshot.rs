@@ -86,7 +86,7 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
         read_version_6(&mut reader, &mut data, &mut parts)?;
     }
     if data.rules.has_group_declarations {
-        read_version_7(&mut reader, &mut parts)?;
+        read_version_7(&mut reader, &mut data, &mut parts)?;
     }
     if reader.0.finalize()? {
         return Err(EncodingError::Damaged("trailing bytes"));
@@ -219,10 +219,10 @@ fn version_7(data: &Data) -> impl Serialize {
     let marked = data.shares.iter().filter(|(_, share)| share.declaration.is_some() || share.is_left_by_backend);
     let groups: Vec<_> = marked.map(|(id, group)| (id, group.declaration, group.is_left_by_backend)).collect();
     let retries: Vec<_> = data.queues().map(|(id, queue)| (id, queue.extension.held.failed_retries)).collect();
-    (groups, retries)
+    (groups, retries, &data.ended_groups)
 }
 
-fn read_version_7(reader: &mut Decoder<'_>, parts: &mut Parts) -> Result<(), EncodingError> {
+fn read_version_7(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
     for (id, declaration, is_left_by_backend) in reader.next::<Vec<(ShareId, _, _)>>()? {
         let group = parts.shares.uncounted().get_mut(&id).ok_or(DISAGREEMENT)?;
         group.declaration = declaration;
@@ -231,6 +231,7 @@ fn read_version_7(reader: &mut Decoder<'_>, parts: &mut Parts) -> Result<(), Enc
     for (id, failed_retries) in reader.next::<Vec<(ShareId, _)>>()? {
         parts.queues.get_mut(&id).ok_or(DISAGREEMENT)?.extension.held.failed_retries = failed_retries;
     }
+    data.ended_groups = reader.next()?;
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 mod changes;
 mod declared;
+mod ended;
 mod limits;
 mod losses;
 mod workers;

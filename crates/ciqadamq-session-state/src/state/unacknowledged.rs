@@ -1,0 +1,45 @@
+//! Finds the messages that consumers have taken from groups and named queues, and have not acknowledged.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{PayloadId, Session, ShareId, State, Usage};
+
+/// The messages of one group or named queue that are with its consumers.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Unacknowledged<'a> {
+    /// Their number and size.
+    pub load: Usage,
+    /// The oldest of them.
+    pub oldest: PayloadId,
+    /// The session that has the oldest.
+    pub consumer: &'a Session,
+}
+
+impl State {
+    /// The unacknowledged messages of the backend's queues that have some. This visits all groups and queues, and all
+    /// messages of their consumers.
+    pub fn unacknowledged_by_queue(&self) -> BTreeMap<ShareId, Unacknowledged<'_>> {
+        let mut consumers = BTreeSet::new();
+        for share in self.data.shares.values().filter(|share| share.kind().is_backend) {
+            consumers.extend(share.members.keys().copied());
+            consumers.extend(share.queue.iter().flat_map(|queue| queue.members.keys().copied()));
+        }
+        let mut found = BTreeMap::new();
+        for consumer in consumers.into_iter().filter_map(|id| self.session_by_id(id)) {
+            let sent = consumer.window.slots().iter().filter(|slot| !slot.is_received);
+            // A strategy with affinity assigns messages beyond the window. They return when the connection ends.
+            let assigned = consumer.link.iter().flat_map(|_| consumer.backlog.items().iter());
+            for delivery in sent.map(|slot| slot.delivery.clone()).chain(assigned) {
+                let Some(source) = delivery.source() else { continue };
+                let first = Unacknowledged { load: Usage::default(), oldest: delivery.payload, consumer };
+                let held = found.entry(source.share).or_insert(first);
+                held.load += Usage { messages: 1, bytes: delivery.size.into() };
+                if delivery.payload < held.oldest {
+                    *held = Unacknowledged { load: held.load, ..first };
+                }
+            }
+        }
+        found
+    }
+}
