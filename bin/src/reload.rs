@@ -5,12 +5,16 @@ use std::convert::Infallible;
 use anyhow::anyhow;
 use ciqadamq_cli::Global;
 use ciqadamq_config::{Config, changed_keys, load, quotas, settings};
+use ciqadamq_core::Condition;
 use prometheus::{IntGauge, Registry};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tracing::{error, info, warn};
 
 use crate::drain::Running;
+
+/// The condition of `/ready` that exists while the last reload has failed.
+const CONDITION: &str = "reload";
 
 /// Registers the gauge that shows whether the last reload failed.
 pub fn failure_gauge(registry: &Registry) -> prometheus::Result<IntGauge> {
@@ -24,7 +28,7 @@ pub async fn run(requests: &Notify, global: &Global, started: &Config, running: 
     loop {
         requests.notified().await;
         if let Err(error) = reload(global.clone(), started, running).await {
-            running.reload_failed.set(1);
+            report(running, Some("the last reload failed, and the previous configuration stays in use"));
             error!(error = format!("{error:#}"), "configuration not reloaded; the previous one stays in use");
         }
     }
@@ -55,7 +59,19 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
     if !changed.is_empty() {
         warn!(keys = changed.join(", "), "changed keys need a restart");
     }
-    running.reload_failed.set(tls.has_failed.into());
+    report(
+        running,
+        tls.has_failed.then_some("the last reload refused a certificate, and the previous one stays in use"),
+    );
     info!("configuration reloaded");
     Ok(())
+}
+
+/// `/ready` needs no token, so `failure` must not quote the configuration.
+fn report(running: &Running, failure: Option<&str>) {
+    running.reload_failed.set(failure.is_some().into());
+    match failure {
+        Some(failure) => running.health.set(CONDITION, Condition::Degraded(failure.into())),
+        None => running.health.remove(CONDITION),
+    }
 }

@@ -531,3 +531,47 @@ tests:
           - {labels: '{alertname="CiqadamqOpenFilesHigh"}', value: 1}
           - {labels: '{alertname="CiqadamqQueuesShed"}', value: 1}
           - {labels: '{alertname="CiqadamqNodeAtLimit"}', value: 1}
+
+  - name: a parked letter and a full store that drops its oldest messages need nobody
+    interval: 1m
+    input_series:
+      - series: ciqadamq_backend_queue_messages{job="ciqadamq",instance="a",kind="queue",name="parked"}
+        values: 1+0x20
+      - series: ciqadamq_backend_queue_oldest_seconds{job="ciqadamq",instance="a",kind="queue",name="parked"}
+        values: 0+60x20
+      - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="queue",name="parked"}
+        values: 0+0x20
+      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="queue",name="parked"}
+        values: 0+0x20
+      - series: ciqadamq_backend_queue_needs_consumer{job="ciqadamq",instance="a",kind="queue",name="parked"}
+        values: 0+0x20
+      - series: ciqadamq_session_store_usage_ratio{job="ciqadamq",instance="a"}
+        values: 1+0x20
+      - series: ciqadamq_session_store_drops_oldest{job="ciqadamq",instance="a"}
+        values: 1+0x20
+      - series: ciqadamq_messages_dropped_total{job="ciqadamq",instance="a",reason="queue_full"}
+        values: 0+100x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+
+  - name: a worker hangs, and then its group ends
+    interval: 1m
+    input_series:
+      - series: ciqadamq_backend_queue_unacknowledged_seconds{job="ciqadamq",instance="a",kind="group",name="workers/chatsync"}
+        values: 0+60x9 0+0x10
+      - series: ciqadamq_backend_lost_total{job="ciqadamq",instance="a",reason="group_ended"}
+        values: _x10 500+0x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqConsumerHangs"}', value: 1}
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqBackendLosesMessages"}', value: 1}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []

@@ -115,7 +115,7 @@ groups:
         # The alarm comes and goes while consumers are only a little too slow.
         expr: max_over_time(ciqadamq_memory_alarm[5m]) == 1
         annotations:
-          summary: "{{ $labels.instance }} pauses its publishers for lack of memory; start the consumers or purge queues"
+          summary: "{{ $labels.instance }} pauses its publishers for lack of memory; start the consumers, or purge queues, which deletes their messages"
       - alert: CiqadamqOpenFilesHigh
         expr: ciqadamq_open_files / (ciqadamq_open_files_limit > 0) > 0.8
         for: 5m
@@ -136,8 +136,8 @@ groups:
           summary: "{{ $labels.instance }} cannot write messages to disk; /ready has the reason"
       # Every node reports the same two ratios.
       - alert: CiqadamqSessionStoreFilling
-        # Backlogs stop growing at 0.75 at the latest.
-        expr: max by (job) (ciqadamq_session_store_usage_ratio) > 0.7
+        # Backlogs stop growing at 0.75 at the latest. A store that drops its oldest messages is meant to be full.
+        expr: max by (job) (ciqadamq_session_store_usage_ratio unless ciqadamq_session_store_drops_oldest == 1) > 0.7
         for: 1m
         annotations:
           summary: "the session store is {{ $value | humanizePercentage }} full; the console's Store page lists the largest queues"
@@ -157,18 +157,35 @@ groups:
           runbook: docs/operating/recover.md#near_limit
       # Every node reports the same queues.
       - alert: CiqadamqBacklogWithoutConsumer
-        # The age leaves out queues that a client polls. A queue that delays messages needs no consumer.
+        # The age leaves out queues that a client polls. Nodes of version 2.5.0 report only `delaying`.
         expr: |
           max by (job, kind, name) (
             ciqadamq_backend_queue_messages
               and ciqadamq_backend_queue_oldest_seconds > 60
               and ciqadamq_backend_queue_consumers == 0
               and ciqadamq_backend_queue_delaying == 0
+              unless ciqadamq_backend_queue_needs_consumer == 0
           )
         for: 2m
         annotations:
           summary: "the {{ $labels.kind }} {{ $labels.name }} has no consumer, and {{ $value }} messages wait"
           runbook: docs/operating/recover.md#no_consumer
+      - alert: CiqadamqConsumerHangs
+        # The default of limits.old_backlog_secs, as in the next alert.
+        expr: max by (job, kind, name) (ciqadamq_backend_queue_unacknowledged_seconds) > 300
+        annotations:
+          summary: "a consumer of the {{ $labels.kind }} {{ $labels.name }} has kept a message for {{ $value | humanizeDuration }}"
+          runbook: docs/operating/recover.md#hung_consumer
+      - alert: CiqadamqBackendLosesMessages
+        # The second operand covers the first sample of a series.
+        expr: |
+          sum by (job, reason) (
+            increase(ciqadamq_backend_lost_total[5m]) > 0
+            or (ciqadamq_backend_lost_total > 0 unless last_over_time(ciqadamq_backend_lost_total[1d] offset 5m))
+          )
+        annotations:
+          summary: "the backend loses messages ({{ $labels.reason }}); `ciqadamq status` names the queue"
+          runbook: docs/operating/recover.md#discarded
       - alert: CiqadamqBacklogGettingOlder
         expr: |
           max by (job, kind, name) (
@@ -212,7 +229,7 @@ groups:
           summary: "{{ $labels.instance }} refuses messages that it cannot store; `ciqadamq status` names the limit"
           runbook: docs/operating/recover.md#refused
       - alert: CiqadamqQueuesOverflow
-        # This includes the messages that a full store drops.
+        # A crowded store that drops its oldest messages does so all the time.
         # increase() misses the first sample of a series. The second operand covers it.
         expr: |
           sum by (instance) (
@@ -220,6 +237,7 @@ groups:
             or (ciqadamq_messages_dropped_total{reason="queue_full"} > 0
               unless last_over_time(ciqadamq_messages_dropped_total[1d] offset 10m))
           )
+          unless on (instance) (ciqadamq_session_store_usage_ratio > 0.7 and ciqadamq_session_store_drops_oldest == 1)
         annotations:
           summary: "{{ $labels.instance }} drops the oldest messages of clients that are offline or slow"
       - alert: CiqadamqForwardsDropped
@@ -267,7 +285,8 @@ groups:
         expr: sum by (job, direction, bridge) (increase(ciqadamq_kafka_errors_total[2m])) > 0
         for: 4m
         annotations:
-          summary: "the Kafka {{ $labels.direction }} {{ $labels.bridge }} keeps failing; the nodes' logs have the reason"
+          summary: "the Kafka {{ $labels.direction }} {{ $labels.bridge }} keeps failing; `ciqadamq status` has the reason"
+          runbook: docs/operating/recover.md#bridge
       - alert: CiqadamqKafkaIngressIdle
         expr: sum by (job, bridge) (ciqadamq_kafka_partitions) == 0
         for: 5m

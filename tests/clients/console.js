@@ -118,6 +118,11 @@ async function publishAndKick (phone) {
   assert.deepEqual([topic, String(payload)], ['chat/u1/m/all', 'hello'])
   await see('Published to the matching')
   await shoot('publish')
+  await page.getByLabel('Topic').fill('chat/{userid}/m/all')
+  await page.getByLabel('Room').fill('u1, nobody')
+  const [[ownTopic]] = await Promise.all([next(phone, 'message'), press('Publish')])
+  assert.equal(ownTopic, 'chat/u1/m/all')
+  await see('these users have no subscription: nobody')
   await page.goBack()
   const [[packet]] = await Promise.all([next(phone, 'disconnect'), confirm('Kick', 'kick')])
   assert.equal(packet.reasonCode, 0x98)
@@ -247,6 +252,7 @@ async function purgeAndDeleteAmqpQueue () {
   await shoot('amqp-queues')
   await follow('Overview')
   await see('has no consumer. It holds 4 messages', region('Problems'))
+  await see('critical', region('Problems'))
   await shoot('problems')
   await region('Problems').getByRole('link').click()
   await see('1 to 4 of 4', region('Queued messages'))
@@ -324,6 +330,7 @@ async function watchTrafficAndKillNode (device) {
   }
   // Three messages wait for the phone, and seven in the shared group.
   await see('queued: 10', region('Queues'))
+  await see('refused: 0', region('Refusals per second'))
   await see(/node 3: \d+ MiB/, region('Memory'))
   await shoot('overview')
   process.kill(setup.node3Pid, 'SIGKILL')

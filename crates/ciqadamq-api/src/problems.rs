@@ -8,13 +8,17 @@ use serde::{Deserialize, Serialize};
 pub struct Problem {
     /// names a row of the runbook, such as `node`, `no_consumer`, `old_backlog`, `near_limit`, `refused` or `discarded`
     pub kind: String,
+    /// `critical` if messages are lost, refused or not taken, or a node does not serve; otherwise `warning`
+    #[serde(default)] // since 2.6.0
+    #[salvo(schema(required))]
+    pub severity: String,
     /// the kinds of its effects, such as `refused` beside `no_consumer`
     #[serde(default)] // since 2.6.0
     #[salvo(schema(required))]
     pub other_kinds: Vec<String>,
-    /// what it is about: `group`, `queue` (AMQP), `user`, `store` or `node`
+    /// what it is about: `group`, `queue` (AMQP), `session`, `user`, `bridge`, `store` or `node`
     pub holder: String,
-    /// the group's `NAME/FILTER`, the queue's name, the userid or the node's id; empty for the store
+    /// the group's `NAME/FILTER`, the queue's name, the Client Identifier, the userid, the bridge's title or the node's id; empty for the store
     pub name: String,
     /// what is wrong; the wording may change
     pub cause: String,
@@ -35,8 +39,8 @@ pub struct ProblemList {
 
 impl From<ciqadamq_core::Problem> for Problem {
     fn from(problem: ciqadamq_core::Problem) -> Self {
-        let ciqadamq_core::Problem { kind, other_kinds, holder, name, cause, remedy, .. } = problem;
+        let ciqadamq_core::Problem { kind, severity, other_kinds, holder, name, cause, remedy, .. } = problem;
         let other_kinds = other_kinds.into_iter().map(Into::into).collect();
-        Self { kind: kind.into(), other_kinds, holder, name, cause, remedy }
+        Self { kind: kind.into(), severity: severity.as_str().into(), other_kinds, holder, name, cause, remedy }
     }
 }

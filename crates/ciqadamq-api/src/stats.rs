@@ -68,6 +68,10 @@ pub struct Sample {
     pub sent: u64,
     /// messages that left a queue unsent since then
     pub dropped: u64,
+    /// messages and requests that a limit of the store, a queue or a user has refused since then
+    #[serde(default)] // since 2.6.0
+    #[salvo(schema(required))]
+    pub refused: u64,
     /// messages that wait for this node's sessions
     pub queued: u64,
     /// stored messages in the whole cluster, each counted once
@@ -120,6 +124,7 @@ impl From<ciqadamq_core::Sample> for Sample {
             received: sample.received,
             sent: sample.sent,
             dropped: sample.dropped,
+            refused: sample.refused,
             queued: sample.queued,
             store_messages: sample.store_messages,
             store_bytes: sample.store_bytes,

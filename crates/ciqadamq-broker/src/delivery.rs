@@ -24,6 +24,7 @@ use tracing::warn;
 use crate::base::close::Close;
 use crate::base::env::{Env, guarded};
 use crate::base::failure::Failure;
+use crate::base::limits::holder::Holder;
 use crate::base::mailbox::Mailbox;
 use crate::base::mailbox::queue::{BATCH, Mark};
 use crate::base::mailbox::retained::Cursor;
@@ -275,10 +276,15 @@ impl Dispatcher {
     /// Tells the hooks about deliveries that have left a connection's queue unsent.
     pub(crate) async fn discard(&self, mailbox: &Mailbox, deliveries: Vec<Delivery>, cause: DropCause) {
         self.env.recorder().dropped(&mailbox.id, &cause, deliveries.len());
-        if let Some((reason, connection)) = cause.loss().zip(mailbox.connection.get())
-            && deliveries.iter().any(|delivery| delivery.qos != QoS::AtMostOnce)
-        {
-            self.replica.with_node(|node, state| node.report_loss(state, *connection, reason));
+        let lost = deliveries.iter().filter(|delivery| delivery.qos != QoS::AtMostOnce).count() as u64;
+        if let Some((reason, connection)) = cause.loss().zip(mailbox.connection.get()).filter(|_| lost > 0) {
+            let backend = self.replica.with_node(|node, state| {
+                node.report_loss(state, *connection, reason);
+                state.session(&mailbox.id.client_id).filter(|session| session.is_trusted()).map(Holder::of_consumer)
+            });
+            if let Some(backend) = backend {
+                self.env.metrics().discards.note_backend_loss(&backend, reason.as_str(), lost);
+            }
         }
         for (count, delivery) in (1..).zip(deliveries) {
             let (from, publish) = delivery.to_publish(None);

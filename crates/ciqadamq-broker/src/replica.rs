@@ -5,6 +5,7 @@
 mod commit;
 pub(crate) mod content;
 mod driver;
+mod ended_groups;
 pub(crate) mod notices;
 mod schedule;
 pub(crate) mod streams;
@@ -26,6 +27,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::commit::{Commit, Committed};
+use self::ended_groups::EndedGroups;
 use self::schedule::Schedule;
 use crate::base::env::Env;
 use crate::base::failure::{COMMIT_WAIT, Failure};
@@ -53,6 +55,7 @@ pub(crate) struct Replica {
     /// Wills, delayed and retained messages and events, for this node's clean sessions.
     pub(crate) published: Inbox<Published>,
     pub(crate) will_due: Notify,
+    pub(crate) ended_groups: EndedGroups,
     inner: Mutex<Inner>,
     schedule: Schedule,
     env: Arc<Env>,
@@ -67,7 +70,7 @@ pub(crate) struct Replica {
 }
 
 impl_send_sync! {
-    Replica: log, reports, broadcasts, published, will_due, inner, schedule, env, progress, deferred,
+    Replica: log, reports, broadcasts, published, will_due, ended_groups, inner, schedule, env, progress, deferred,
     has_work, wants_stubs, applied, last_id, started
 }
 
@@ -137,6 +140,7 @@ impl Replica {
             wants_stubs: AtomicBool::new(false),
             published,
             will_due,
+            ended_groups: EndedGroups::default(),
             inner,
             schedule: Schedule::default(),
             env,

@@ -5,11 +5,12 @@ use anyhow::ensure;
 use crate::{Config, official};
 
 /// The keys that [`reloaded`] takes from the new configuration.
-pub const KEYS: [&str; 5] = [
+pub const KEYS: [&str; 6] = [
     "limits.account_bytes",
     "limits.input_messages_per_user",
     "limits.input_bytes_per_user",
     "limits.delayed_per_user",
+    "limits.old_backlog_secs",
     "limits.trusted_users",
 ];
 
@@ -23,6 +24,7 @@ pub fn reloaded(started: &Config, new: &Config) -> anyhow::Result<Config> {
     running.limits.input_messages_per_user = new.limits.input_messages_per_user;
     running.limits.input_bytes_per_user = new.limits.input_bytes_per_user;
     running.limits.delayed_per_user = new.limits.delayed_per_user;
+    running.limits.old_backlog_secs = new.limits.old_backlog_secs;
     running.limits.trusted_users.clone_from(&new.limits.trusted_users);
 
     let trusted = &running.limits.trusted_users;
@@ -42,7 +44,7 @@ mod tests {
     #[test]
     fn only_the_listed_keys_change() {
         let text = "[limits]\naccount_bytes = 1\ninput_messages_per_user = 1\ninput_bytes_per_user = 1\n\
-                    delayed_per_user = 1\ntrusted_users = ['a']\nsessions_per_user = 1";
+                    delayed_per_user = 1\nold_backlog_secs = 1\ntrusted_users = ['a']\nsessions_per_user = 1";
         let started = Config::default();
         let mut changed = changed_keys(&started, &reloaded(&started, &from_text(text).unwrap()).unwrap());
         let mut expected = KEYS;

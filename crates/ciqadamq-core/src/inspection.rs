@@ -203,4 +203,8 @@ pub struct Sample {
     pub disk_bytes: u64,
     /// The free space on their file system. `None` if the store has no directory.
     pub disk_free_bytes: Option<u64>,
+    /// Messages and requests that a limit of the store, a queue or a user has refused since the node's start. It is not
+    /// serialized, because nodes of version 2.5.0 exchange samples without it.
+    #[serde(skip)]
+    pub refused: u64,
 }

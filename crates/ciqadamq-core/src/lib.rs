@@ -136,7 +136,7 @@ pub use owners::RemoteOwners;
 pub use pattern::Pattern;
 pub use permissions::{Permissions, ResourceAccess, Ruling};
 pub use principal::{Principal, Principals, TooManySessions};
-pub use problems::{Problem, Problems};
+pub use problems::{Problem, ProblemSeverity, Problems};
 pub use profile::{MQTT_EXCHANGE, PROFILE_BYTES_MAX, Profile, ResourcePermissions, TopicPermissions};
 pub use publishing::{MessageProperties, PublishRequest, PublishResult};
 pub use queues::{

@@ -20,14 +20,37 @@ pub struct Problems {
 pub struct Problem {
     /// A stable code, such as `no_consumer`. The runbook has a row for each.
     pub kind: &'static str,
+    /// How soon somebody must act.
+    pub severity: ProblemSeverity,
     /// The kinds of its effects, such as `refused` beside `no_consumer`.
     pub other_kinds: Vec<&'static str>,
-    /// What it is about: `group`, `queue`, `user` or `store`.
+    /// What it is about: `group`, `queue`, `session`, `user`, `bridge` or `store`.
     pub holder: String,
-    /// A group's `NAME/FILTER`, a queue's name or a userid. Empty for the store.
+    /// A group's `NAME/FILTER`, a queue's name, a Client Identifier, a userid or a bridge's title. Empty for the store.
     pub name: String,
     /// What is wrong.
     pub cause: String,
     /// What to do.
     pub remedy: String,
+}
+
+/// How soon somebody must act on a [`Problem`]. The more urgent one is the greater.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ProblemSeverity {
+    /// Messages still flow, or only one user is held back.
+    #[default]
+    Warning,
+    /// Messages are lost or refused, or do not reach the backend.
+    Critical,
+}
+
+impl ProblemSeverity {
+    /// Its name in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
 }

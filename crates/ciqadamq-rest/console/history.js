@@ -52,6 +52,7 @@ export function totals({ nodes, interval_secs }) {
       received: sum("received"),
       sent: sum("sent"),
       dropped: sum("dropped"),
+      refused: sum("refused"),
       queued: sum("queued"),
       sessions: shared("sessions"),
       storeMessages: shared("store_messages"),
@@ -70,8 +71,14 @@ export function totals({ nodes, interval_secs }) {
 function withRates(samples) {
   return samples.map((sample, index) => {
     const before = samples[index - 1];
-    const rate = (/** @type {"received" | "sent" | "dropped"} */ key) =>
+    const rate = (/** @type {"received" | "sent" | "dropped" | "refused"} */ key) =>
       before ? (Math.max(0, sample[key] - before[key]) * 1000) / (sample.at - before.at) : 0;
-    return { ...sample, received: rate("received"), sent: rate("sent"), dropped: rate("dropped") };
+    return {
+      ...sample,
+      received: rate("received"),
+      sent: rate("sent"),
+      dropped: rate("dropped"),
+      refused: rate("refused"),
+    };
   });
 }

@@ -83,6 +83,7 @@ function charts(history, samples) {
     );
   return [
     chart("Messages per second", { received: line("received"), sent: line("sent"), dropped: line("dropped") }),
+    chart("Refusals per second", { refused: line("refused") }),
     chart("Clients", { connections: line("connections"), sessions: line("sessions") }),
     chart("Queues", { queued: line("queued"), stored: line("storeMessages") }),
     chart("Store", { used: line("storeBytes") }, BYTES),

@@ -1,12 +1,17 @@
 // The list of current problems.
 
-import { card, hint, link, table } from "./dom.js";
+import { badge, card, hint, link, table } from "./dom.js";
 
 /** @param {Schemas["ProblemList"]} list */
 export const problems = ({ problems, omitted, unreachable_nodes }) =>
   card(
     "Problems",
-    table(problems, "None.", { Where: place, Cause: ({ cause }) => cause, Remedy: ({ remedy }) => remedy }),
+    table(problems, "None.", {
+      Severity: ({ severity }) => badge(severity, severity === "critical" ? "bad" : "warning"),
+      Where: place,
+      Cause: ({ cause }) => cause,
+      Remedy: ({ remedy }) => remedy,
+    }),
     omitted > 0 && hint(`${omitted} more are not shown.`),
     ...unreachable_nodes.map((id) => hint(`Node ${id} did not report its recent refusals.`)),
   );
@@ -15,6 +20,8 @@ export const problems = ({ problems, omitted, unreachable_nodes }) =>
 function place({ holder, name }) {
   if (holder === "group") return link(name, "groups/show", { group: name });
   if (holder === "queue") return link(name, "queues/show", { name });
+  if (holder === "session") return link(name, "sessions/show", { clientid: name });
+  if (holder === "bridge") return name;
   if (holder === "user") return link("User", "users", { userid: name });
   return holder === "node" ? link(`Node ${name}`, "cluster") : link("Store", "store");
 }

@@ -3,6 +3,7 @@
 pub(crate) mod backlogs;
 pub(crate) mod gauges;
 pub(crate) mod problems;
+mod unacknowledged;
 
 use std::sync::Arc;
 use std::time::Duration;

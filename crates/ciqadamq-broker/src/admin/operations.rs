@@ -20,7 +20,7 @@ use async_trait::async_trait;
 use ciqadamq_core::{
     ApplicationMessage, DeclareOutcome, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedLogin, FailedLogins,
     GroupDeclaration, Inspection, OperationError, Operations, Page, Problems, PublishRequest, PublishResult,
-    QueueDetails, QueuePage, QueueQuery, RetainedInfo, Sample, SessionDetails, SessionQuery, SharedGroup, Statistics,
+    QueueDetails, QueuePage, QueueQuery, RetainedInfo, SessionDetails, SessionQuery, SharedGroup, Statistics,
     StoreAccount, StoreStatus, Timeline, Trace, TraceBatch, UserPresence,
 };
 use ciqadamq_session_log::Availability;
@@ -165,7 +165,7 @@ impl Operations for Connections {
     }
 
     async fn timeline(&self, since: i64) -> Result<Timeline, OperationError> {
-        let (mut nodes, unreachable) = self.surveys().ask_others::<(_, Vec<Sample>)>(&Call::Timeline(since)).await;
+        let (mut nodes, unreachable) = self.responder.samples_of_others(since).await;
         nodes.push(self.responder.samples(since));
         nodes.sort_by_key(|(id, _)| *id);
         let limits = self.sessions().replica().log.config().limits;

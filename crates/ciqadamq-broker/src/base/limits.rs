@@ -4,6 +4,7 @@ pub(crate) mod discards;
 pub(crate) mod faults;
 pub(crate) mod holder;
 pub(crate) mod incidents;
+mod significance;
 
 use ciqadamq_session_state::{DiscardCause, HolderKind, Limits, State, Thresholds};
 use serde::{Deserialize, Serialize};
@@ -116,7 +117,7 @@ pub(crate) fn text_of(state: &State, limits: &Limits, cause: DiscardCause) -> Op
         }
         DiscardCause::AccountFull => match state.account_policy().account_bytes {
             0 => "the user's share of the cluster's limits".into(),
-            bytes => format!("the user's account of {bytes} bytes, or its share of the cluster's limits"),
+            bytes => format!("the user's account of {}, or its share of the cluster's limits", size(bytes)),
         },
         DiscardCause::DelayedLimit => {
             format!("the limit of {} delayed messages", state.delivery_policy().delayed_per_user)
@@ -125,12 +126,34 @@ pub(crate) fn text_of(state: &State, limits: &Limits, cause: DiscardCause) -> Op
     })
 }
 
-/// Formats limits, for example as `100 messages or 4096 bytes`.
+/// Formats limits, for example as `100 messages or 64 MiB`.
 pub(crate) fn amounts(messages: Option<u64>, bytes: Option<u64>) -> String {
-    let parts = [messages.map(count_messages), bytes.map(|bytes| format!("{bytes} bytes"))];
+    let parts = [messages.map(count_messages), bytes.map(size)];
     parts.into_iter().flatten().collect::<Vec<_>>().join(" or ")
 }
 
 pub(crate) fn count_messages(count: u64) -> String {
     if count == 1 { "1 message".into() } else { format!("{count} messages") }
+}
+
+/// Formats a size with a binary unit and at most one decimal. Small sizes stay exact.
+pub(crate) fn size(bytes: u64) -> String {
+    let units = [(1 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
+    match units.into_iter().find(|(unit, _)| bytes >= *unit) {
+        Some((unit, name)) if bytes >= 10_000 => {
+            format!("{} {name}", (bytes as f64 / unit as f64 * 10.0).round() / 10.0)
+        }
+        _ => format!("{bytes} bytes"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_readable() {
+        let sizes = [4000, 10_240, 64 << 20, 1_610_612_736, 10_000_000_000].map(size);
+        assert_eq!(sizes, ["4000 bytes", "10 KiB", "64 MiB", "1.5 GiB", "9.3 GiB"]);
+    }
 }

@@ -43,6 +43,8 @@ pub struct Settings {
     pub acks_without_quorum: bool,
     /// The user names that belong to the backend although they are not superusers.
     pub trusted_users: BTreeSet<String>,
+    /// How long a message may wait for the backend's consumers, or stay unacknowledged, before that is a problem.
+    pub old_backlog: Duration,
     /// Whether an ACL restricts AMQP clients. Without one, each of them may delete every queue.
     pub has_acl: bool,
     /// The publish rate that the copies of a user's messages count against. 0 means no limit.
@@ -75,6 +77,7 @@ impl Default for Settings {
             is_v311_lenient: false,
             acks_without_quorum: false,
             trusted_users: BTreeSet::new(),
+            old_backlog: Duration::from_secs(300),
             has_acl: true,
             messages_per_sec: 0,
             trusts_amqp_logins: false,

@@ -136,6 +136,7 @@ impl Replica {
             }
         }
         self.reports.extend(notices::digest(notices, state, &self.log, self.env.metrics()));
+        self.ended_groups.follow(state);
         // Wake the publishers last, so that a publisher's next direct message is queued behind this entry's messages.
         self.has_work.store(state.has_work(), Ordering::Release);
         self.wants_stubs.store(state.wants_stubs(), Ordering::Relaxed);

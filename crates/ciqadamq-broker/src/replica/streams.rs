@@ -1,7 +1,7 @@
 //! Counts what happens in streams, and collects their broadcasts for the hooks.
 
 use ciqadamq_session_log::SessionLog;
-use ciqadamq_session_state::{DropReason, EndReason, State, StreamNotice};
+use ciqadamq_session_state::{Discard, DropReason, EndReason, State, StreamNotice};
 
 use crate::base::limits::holder::Holder;
 use crate::base::metrics::Metrics;
@@ -27,6 +27,9 @@ pub(crate) fn digest(notices: Vec<StreamNotice>, state: &State, log: &SessionLog
             }
             StreamNotice::Ended(count, _) => metrics.count_dropped("session_ended", count),
             StreamNotice::Discarded(discard) => metrics.discards.note_discard(state, &discard),
+            StreamNotice::BackendEnded(Discard { holder, name, cause, count, .. }) => {
+                metrics.discards.note_backend_loss(&Holder::new(holder, &name), cause.as_str(), count)
+            }
             StreamNotice::Refused(_, limit) => {
                 metrics.discards.note_refusal(state, &Holder::new(limit.holder, &limit.name), limit.cause)
             }

@@ -26,16 +26,26 @@ fn list_text(ProblemList { problems, omitted, unreachable_nodes }: &ProblemList)
 }
 
 fn problem_text(problem: &Problem) -> String {
+    let [kind, cause, remedy] = [&problem.kind, &problem.cause, &problem.remedy].map(cell);
+    // A node of version 2.5.0 gives no severity.
+    let severity = if problem.severity.is_empty() { String::new() } else { format!("[{}] ", cell(&problem.severity)) };
+    let details = command_for_details(problem).map(|command| format!("\n  See: ciqadamq {command}"));
+    format!("{severity}{kind}: {cause}\n  {remedy}{}", details.unwrap_or_default())
+}
+
+fn command_for_details(problem: &Problem) -> Option<String> {
     let name = quoted(&cell(&problem.name));
-    let command = match problem.holder.as_str() {
+    Some(match problem.holder.as_str() {
+        // The group may have ended.
+        "group" if problem.kind == "discarded" => "groups list".into(),
         "group" => format!("queues show --group -- {name}"),
         "queue" => format!("queues show -- {name}"),
+        "session" => format!("sessions show -- {name}"),
         "user" => format!("store status --userid={name}"),
         "node" => "cluster status".into(),
-        _ => "store status".into(),
-    };
-    let [kind, cause, remedy] = [&problem.kind, &problem.cause, &problem.remedy].map(cell);
-    format!("{kind}: {cause}\n  {remedy}\n  See: ciqadamq {command}")
+        "store" => "store status".into(),
+        _ => return None,
+    })
 }
 
 /// Quotes a name for a shell. Clients choose the names, and the operator may paste the command into a shell.

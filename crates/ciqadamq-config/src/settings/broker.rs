@@ -32,6 +32,7 @@ pub fn broker(config: &Config) -> Settings {
         is_v311_lenient: config.rabbitmq.compatible,
         acks_without_quorum: config.cluster.ack_without_quorum,
         trusted_users: config.limits.trusted_users.iter().cloned().collect(),
+        old_backlog: Duration::from_secs(config.limits.old_backlog_secs.into()),
         has_acl: has_acl(config),
         messages_per_sec: if has_acl(config) { config.limits.publish_messages_per_sec } else { 0 },
         trusts_amqp_logins: config.rabbitmq.trust_amqp_logins,

@@ -164,6 +164,7 @@ keys! {
     limits.retained_per_user = Int::<usize>(0, 100_000_000);
     limits.delayed_per_user = Int::<u32>(0, 100_000_000);
     limits.max_delay_secs = Secs::<u32>(0, u32::MAX);
+    limits.old_backlog_secs = Secs::<u32>(1, u32::MAX);
     limits.account_bytes = Opt(LargeSize(0, i64::MAX as u64));
     limits.input_messages_per_user = Int::<u64>(0, i64::MAX as u64);
     limits.input_bytes_per_user = LargeSize(0, i64::MAX as u64);

@@ -473,6 +473,8 @@ pub struct Limits {
     pub delayed_per_user: u32,
     /// The longest delay of a delayed message. Seconds; 0 = no limit.
     pub max_delay_secs: u32,
+    /// How long a message may wait for the backend's consumers, or stay unacknowledged, before that is a problem. Seconds.
+    pub old_backlog_secs: u32,
     /// The memory of one userid's subscriptions, queues, exchanges, bindings and dead letters. 0 = no limit. With
     /// `None`, it is derived from the limits of sessions and subscriptions.
     pub account_bytes: Option<u64>,
@@ -504,6 +506,7 @@ impl Default for Limits {
             retained_per_user: 100,
             delayed_per_user: 100,
             max_delay_secs: 90 * 24 * 3600,
+            old_backlog_secs: 300,
             account_bytes: None,
             input_messages_per_user: 0,
             input_bytes_per_user: 0,

@@ -1,7 +1,7 @@
 //! `GET /api/v1/problems`: what an operator should look at now.
 
 use ciqadamq_api as api;
-use ciqadamq_core::Problems;
+use ciqadamq_core::{ProblemSeverity, Problems};
 use futures::future::join;
 use salvo::Depot;
 use salvo::oapi::endpoint;
@@ -10,10 +10,15 @@ use super::cluster;
 use crate::app::Call;
 use crate::reply::{Answer, Reply};
 
+/// Every node reports this condition for the same cause, which the store's own problem names.
+const STORE_FULL: &str = "the session store is full";
+/// The conditions with which a node stays ready, but refuses clients or messages.
+const REFUSING: [&str; 4] = ["memory", "memory-alarm", "open-files", "session-store"];
+
 /// List the cluster's current problems
 ///
-/// These are nodes that do not work fully, backend queues that are not served, limits that are nearly reached, and the
-/// refusals and losses of the last five minutes. All that is wrong with one queue is one problem.
+/// These are nodes and bridges that do not work fully, backend queues that are not served, limits that are nearly
+/// reached, and the refusals and losses of the last five minutes. All that is wrong with one of them is one problem.
 #[endpoint(
     operation_id = "list_problems", tags("node"),
     responses((status_code = 200, description = "the problems", body = api::ProblemList))
@@ -21,7 +26,7 @@ use crate::reply::{Answer, Reply};
 pub(crate) async fn list_problems(depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
     let (view, of_queues) = join(cluster::view(call), call.operations()?.problems()).await;
-    let mut problems: Vec<_> = view.nodes.iter().flat_map(of_node).collect();
+    let mut problems: Vec<_> = view.nodes.iter().filter_map(of_node).collect();
     let Problems { items, omitted, unreachable, .. } = match of_queues {
         Ok(found) => found,
         // The conditions of a node that is starting say why it has no queues.
@@ -29,28 +34,40 @@ pub(crate) async fn list_problems(depot: &mut Depot) -> Answer {
         Err(error) => return Err(error.into()),
     };
     problems.extend(items.into_iter().map(api::Problem::from));
+    problems.sort_by_key(|problem| problem.severity != ProblemSeverity::Critical.as_str());
     Reply::json(&api::ProblemList { problems, omitted, unreachable_nodes: unreachable })
 }
 
-fn of_node(node: &api::ClusterNode) -> Vec<api::Problem> {
-    let problem = |cause: String, remedy: &str| api::Problem {
+/// All that is wrong with a node is one problem, because one fault often breaks several of its conditions.
+fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
+    let problem = |severity: ProblemSeverity, cause: String, remedy: String| api::Problem {
         kind: "node".into(),
+        severity: severity.as_str().into(),
         other_kinds: Vec::new(),
         holder: "node".into(),
         name: node.id.to_string(),
         cause,
-        remedy: remedy.into(),
+        remedy,
     };
     let Some(state) = &node.state else {
         let cause =
             format!("Node {} does not report its state: {}.", node.id, node.error.as_deref().unwrap_or_default());
-        return vec![problem(cause, "Start the node, or check its network. If it is gone for good, remove it.")];
+        let remedy = "Start the node, or check its network. If it is gone for good, remove it.";
+        return Some(problem(ProblemSeverity::Critical, cause, remedy.into()));
     };
-    let unmet = state.conditions.iter().filter(|(_, condition)| *condition != "met");
-    let describe = |(name, condition): (&String, _)| {
-        problem(format!("Node {} reports {name}: {condition}.", node.id), remedy_of(name))
-    };
-    unmet.map(describe).collect()
+    let (mut facts, mut remedies, mut refuses) = (Vec::new(), Vec::new(), !state.ready);
+    for (name, condition) in
+        state.conditions.iter().filter(|(_, condition)| *condition != "met" && *condition != STORE_FULL)
+    {
+        facts.push(format!("Node {} reports {name}: {condition}.", node.id));
+        let remedy = remedy_of(name);
+        if !remedies.contains(&remedy) {
+            remedies.push(remedy);
+        }
+        refuses |= REFUSING.contains(&name.as_str());
+    }
+    let severity = if refuses { ProblemSeverity::Critical } else { ProblemSeverity::Warning };
+    (!facts.is_empty()).then(|| problem(severity, facts.join(" "), remedies.join(" ")))
 }
 
 fn remedy_of(condition: &str) -> &'static str {
@@ -62,6 +79,9 @@ fn remedy_of(condition: &str) -> &'static str {
         "send-buffers" => {
             "The messages arrive in turn. To serve more clients at once, raise the container's limit or \
              limits.memory_bytes, which needs a restart. Otherwise send links instead of large payloads."
+        }
+        "reload" => {
+            "Correct what `ciqadamq check-config` and the node's log name, and reload. A restart would fail until then."
         }
         _ => "Read the node's log and its /ready.",
     }

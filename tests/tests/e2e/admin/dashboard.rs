@@ -3,7 +3,7 @@
 use std::fs;
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{BrokerOptions, Cluster, Version, free_addresses, programs};
+use ciqadamq_tests::{BrokerOptions, Cluster, Version, eventually, free_addresses, programs};
 use serde_json::{Value, json};
 
 use crate::admin::operations::amqp_queues::declare_queue;
@@ -45,6 +45,8 @@ fn promtool_finds_data_for_every_query() {
     assert!(!phone.may_subscribe("#"));
     phone.publish(&Publish::new("forbidden", "", 1));
     declare_queue(&cluster[1], "jobs", "jobs.#");
+    let is_sampled = || cluster[1].rest.metric("ciqadamq_backend_queues", &[]) == 1.0;
+    eventually("the queue is sampled", || is_sampled().then_some(()));
 
     let mut input = Vec::new();
     for node in cluster.ids() {

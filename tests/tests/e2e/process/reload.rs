@@ -67,7 +67,7 @@ fn a_bad_file_changes_nothing_and_a_good_one_names_the_keys_that_need_a_restart(
 }
 
 #[test]
-fn health_reports_the_running_broker_and_a_metric_reports_a_failed_reload() {
+fn health_reports_the_running_broker_and_a_failed_reload_is_a_metric_and_a_problem() {
     let mut broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 77));
     let good = fs::read_to_string(broker.config()).unwrap();
     let config = broker.config().display().to_string();
@@ -85,8 +85,11 @@ fn health_reports_the_running_broker_and_a_metric_reports_a_failed_reload() {
         fs::write(broker.config(), &good).unwrap();
         reload(&broker, &[(old, new)], if is_valid { "configuration reloaded" } else { "configuration not reloaded" });
         assert_eq!(failed(&broker), if is_valid { 0.0 } else { 1.0 }, "{new}");
+        let problems = broker.rest.get("/api/v1/problems").json()["problems"].take();
+        let is_listed = problems[0]["cause"].as_str().is_some_and(|cause| cause.contains("the last reload failed"));
+        assert_eq!((is_listed, problems.as_array().unwrap().len()), (!is_valid, usize::from(!is_valid)), "{problems}");
         let output = health(&broker);
-        assert_eq!((output.status.code(), &*output.stdout), (Some(0), &b"ready\n"[..]), "{new}: {output:?}");
+        assert!(output.status.success() && output.stdout.starts_with(b"ready\n"), "{new}: {output:?}");
         assert_eq!(output.stderr.starts_with(b"warning: "), !is_valid, "{new}: {output:?}");
     }
     fs::write(broker.config(), good.replace("max_mqueue_len", "max_mqueue_length")).unwrap();

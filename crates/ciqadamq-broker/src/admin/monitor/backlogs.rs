@@ -5,9 +5,12 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use ciqadamq_session_state::{Millis, ObjectLimit, PayloadId, ShareId, SharedQueue, State, Usage};
+use ciqadamq_session_state::{
+    DiscardCause, Millis, ObjectLimit, Overflow, PayloadId, ShareId, SharedQueue, State, Usage,
+};
 use parking_lot::Mutex;
 
+use crate::admin::monitor::unacknowledged::{Held, Holdings};
 use crate::base::limits::NEAR_LIMIT;
 use crate::base::limits::holder::Holder;
 use crate::replica::Replica;
@@ -23,7 +26,14 @@ const READS_MAX: usize = 32;
 pub(crate) struct Backlogs {
     latest: Mutex<Arc<Sample>>,
     /// The lock is held across the reads, so that only one sample runs at a time.
-    dates: tokio::sync::Mutex<HashMap<ShareId, Date>>,
+    memory: tokio::sync::Mutex<Memory>,
+}
+
+/// What one sample leaves for the next.
+#[derive(Default)]
+struct Memory {
+    dates: HashMap<ShareId, Date>,
+    holdings: Holdings,
 }
 
 #[derive(Default)]
@@ -35,6 +45,8 @@ pub(crate) struct Sample {
     /// Some of the users who are near their quota.
     pub(crate) senders: Vec<SenderNearQuota>,
     pub(crate) object_limits: Vec<ObjectLimit>,
+    /// Whether a full store drops messages to make room.
+    pub(crate) drops_oldest: bool,
 }
 
 /// One of the backend's queues. See [`SharedQueue`] for the fields.
@@ -43,7 +55,13 @@ pub(crate) struct QueueSample {
     pub(crate) load: Usage,
     pub(crate) consumers: usize,
     pub(crate) is_delaying: bool,
+    pub(crate) needs_consumer: bool,
+    /// Whether it is a closed group that has messages and no member.
+    pub(crate) is_orphaned: bool,
     pub(crate) length_ratio: f64,
+    pub(crate) unacknowledged: Held,
+    /// See [`State::first_loss`].
+    pub(crate) first_loss: Option<(Millis, DiscardCause)>,
     /// The age of the queue's first message, or 0 if the queue is empty.
     pub(crate) oldest_secs: u64,
 }
@@ -70,17 +88,19 @@ impl Backlogs {
     }
 
     pub(crate) async fn sample(&self, replica: &Replica) -> Arc<Sample> {
-        let mut dates = self.dates.lock().await;
+        let Memory { dates, holdings } = &mut *self.memory.lock().await;
+        let now = replica.log.now();
         let (mut sample, firsts) = replica.read(|state| {
-            let (queues, queue_count) = select(state);
+            let mut held = holdings.sample(state, now);
+            let (queues, queue_count) = select(state, &held);
             let first_of = |queue: &SharedQueue<'_>| Some((queue.id, Stored::new(&replica.log, queue.first?.clone())));
             let firsts: Vec<_> = queues.iter().map(first_of).collect();
-            let queues = queues.iter().map(QueueSample::new).collect();
+            let queues = queues.iter().map(|queue| QueueSample::new(state, queue, held.remove(&queue.id))).collect();
             let object_limits = state.object_limits().into();
-            (Sample { queues, queue_count, senders: senders(state), object_limits }, firsts)
+            let drops_oldest = state.policy().overflow == Overflow::DropOldest;
+            (Sample { queues, queue_count, senders: senders(state), object_limits, drops_oldest }, firsts)
         });
-        let now = replica.log.now();
-        *dates = read_dates(firsts.iter().flatten(), &dates, now).await;
+        *dates = read_dates(firsts.iter().flatten(), dates, now).await;
         for (queue, first) in sample.queues.iter_mut().zip(&firsts) {
             let date = first.as_ref().and_then(|(id, _)| dates.get(id));
             queue.oldest_secs = date.map_or(0, |date| u64::try_from(now - date.published_at).unwrap_or(0) / 1000);
@@ -92,19 +112,35 @@ impl Backlogs {
 }
 
 impl QueueSample {
-    fn new(queue: &SharedQueue<'_>) -> Self {
-        let SharedQueue { holder, load, consumers, is_delaying, length_ratio, .. } = *queue;
-        Self { holder: Holder::of(holder), load, consumers, is_delaying, length_ratio, oldest_secs: 0 }
+    fn new(state: &State, queue: &SharedQueue<'_>, held: Option<Held>) -> Self {
+        let SharedQueue { id, holder, load, consumers, is_delaying, needs_consumer, length_ratio, .. } = *queue;
+        let is_closed = queue.declaration.is_some_and(|declaration| declaration.is_closed);
+        Self {
+            holder: Holder::of(holder),
+            load,
+            consumers,
+            is_delaying,
+            needs_consumer,
+            is_orphaned: is_closed && load.messages > 0 && state.consumers_of(id).next().is_none(),
+            length_ratio,
+            unacknowledged: held.unwrap_or_default(),
+            first_loss: state.first_loss(id),
+            oldest_secs: 0,
+        }
     }
 }
 
 /// Returns the queues to sample, most urgent first, and the number of all the backend's queues.
-fn select(state: &State) -> (Vec<SharedQueue<'_>>, usize) {
+fn select<'a>(state: &'a State, held: &HashMap<ShareId, Held>) -> (Vec<SharedQueue<'a>>, usize) {
     let mut queues: Vec<_> = state.backend_queues().collect();
     let count = queues.len();
     let rank = |queue: &SharedQueue<'_>| {
-        let is_unserved = queue.load.messages > 0 && queue.consumers == 0 && !queue.is_delaying;
-        (Reverse(is_unserved || queue.length_ratio >= NEAR_LIMIT), Reverse(queue.load.messages), queue.id)
+        let is_unserved = queue.load.messages > 0 && queue.consumers == 0 && queue.needs_consumer;
+        let held = held.get(&queue.id);
+        let is_urgent =
+            is_unserved || queue.length_ratio >= NEAR_LIMIT || held.is_some_and(|held| held.oldest_secs > 0);
+        let messages = queue.load.messages + held.map_or(0, |held| held.load.messages);
+        (Reverse(is_urgent), Reverse(messages), queue.id)
     };
     if count > QUEUES_MAX {
         queues.select_nth_unstable_by_key(QUEUES_MAX, rank);

@@ -16,7 +16,7 @@ const LABEL_BYTES_MAX: usize = 255;
 /// A name, its help text and its value.
 type QueueGauge = (&'static str, &'static str, fn(&QueueSample) -> f64);
 
-const QUEUE_GAUGES: [QueueGauge; 6] = [
+const QUEUE_GAUGES: [QueueGauge; 10] = [
     ("ciqadamq_backend_queue_messages", "Messages that wait for a consumer", |queue| queue.load.messages as f64),
     ("ciqadamq_backend_queue_bytes", "Their size", |queue| queue.load.bytes as f64),
     ("ciqadamq_backend_queue_oldest_seconds", "The age of the first of them", |queue| queue.oldest_secs as f64),
@@ -25,6 +25,16 @@ const QUEUE_GAUGES: [QueueGauge; 6] = [
         u8::from(queue.is_delaying).into()
     }),
     ("ciqadamq_backend_queue_limit_ratio", "The used part of a length with reject-publish", |queue| queue.length_ratio),
+    ("ciqadamq_backend_queue_needs_consumer", "0 if it delays or parks messages, or keeps only the latest", |queue| {
+        u8::from(queue.needs_consumer).into()
+    }),
+    ("ciqadamq_backend_queue_unacknowledged", "Messages that consumers have and have not acknowledged", |queue| {
+        queue.unacknowledged.load.messages as f64
+    }),
+    ("ciqadamq_backend_queue_unacknowledged_bytes", "Their size", |queue| queue.unacknowledged.load.bytes as f64),
+    ("ciqadamq_backend_queue_unacknowledged_seconds", "For how long a consumer has had the oldest of them", |queue| {
+        queue.unacknowledged.oldest_secs as f64
+    }),
 ];
 
 pub(crate) struct Gauges {
@@ -33,6 +43,7 @@ pub(crate) struct Gauges {
     /// These gauges only supply the descriptions. Each scrape fills new gauges.
     described: Vec<GaugeVec>,
     queue_count: IntGauge,
+    drops_oldest: IntGauge,
     users_near_limit: IntGaugeVec,
     object_ratios: GaugeVec,
 }
@@ -46,13 +57,14 @@ impl Gauges {
             incidents,
             described: QUEUE_GAUGES.iter().map(by_queue).collect::<Result<_, _>>()?,
             queue_count: IntGauge::new("ciqadamq_backend_queues", "The backend's groups and queues")?,
+            drops_oldest: IntGauge::new("ciqadamq_session_store_drops_oldest", "1 if a full store makes room")?,
             users_near_limit: IntGaugeVec::new(near_limit, &["limit"])?,
             object_ratios: GaugeVec::new(object_ratios, &["limit"])?,
         })
     }
 
-    fn totals(&self) -> [&dyn Collector; 3] {
-        [&self.queue_count, &self.users_near_limit, &self.object_ratios]
+    fn totals(&self) -> [&dyn Collector; 4] {
+        [&self.queue_count, &self.drops_oldest, &self.users_near_limit, &self.object_ratios]
     }
 }
 
@@ -67,6 +79,7 @@ impl Collector for Gauges {
         let mut warnings = self.incidents.recent();
         warnings.retain(|incident| incident.severity == Severity::Warning);
         self.queue_count.set(sample.queue_count as i64);
+        self.drops_oldest.set(sample.drops_oldest.into());
         self.users_near_limit.with_label_values(&["input_quota"]).set(sample.senders.len() as i64);
         for (label, cause) in [("account", DiscardCause::AccountFull), ("delayed", DiscardCause::DelayedLimit)] {
             let users = warnings.iter().filter(|warning| warning.reason == cause.as_str()).count();

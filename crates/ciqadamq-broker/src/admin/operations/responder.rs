@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::{ClientHistory, InternalService, NodeId, NodeStatistics, Sample, ServiceError};
+use futures::future::join_all;
 use rmqtt::types::Subscribe;
 use serde::{Deserialize, Serialize};
 
@@ -57,9 +58,28 @@ impl Responder {
         Findings { history: self.env.recorder().history_of(client_id), filters }
     }
 
+    /// Returns the other nodes' samples that are later than `since`, and the nodes that did not respond.
+    pub(crate) async fn samples_of_others(&self, since: i64) -> (Vec<(NodeId, Vec<Sample>)>, Vec<NodeId>) {
+        let (mut nodes, unreachable) = self.surveys.ask_others::<(NodeId, Vec<Sample>)>(&Call::Timeline(since)).await;
+        // Ask for these afterwards, so that they cover all samples, and do not wait twice for a node that is down.
+        let ask = |node| self.surveys.ask(node, Call::Refusals(since), async move { self.refusals(since) });
+        let refusals = join_all(nodes.iter().map(|(node, _)| ask(*node))).await;
+        for ((_, samples), refusals) in nodes.iter_mut().zip(refusals) {
+            // A node of version 2.5.0 does not count them.
+            let Ok(refusals) = refusals else { continue };
+            samples.iter_mut().for_each(|sample| sample.refused = refusals.get(&sample.at).copied().unwrap_or(0));
+        }
+        (nodes, unreachable)
+    }
+
     /// Returns this node's id, and its samples that are later than `since`.
     pub(crate) fn samples(&self, since: i64) -> (NodeId, Vec<Sample>) {
         (self.env.scx().node.id(), self.timeline.since(since))
+    }
+
+    /// This node's count of refusals, by the time of each sample.
+    fn refusals(&self, since: i64) -> BTreeMap<i64, u64> {
+        self.timeline.since(since).iter().map(|sample| (sample.at, sample.refused)).collect()
     }
 
     pub(crate) fn statistics(&self) -> NodeStatistics {
@@ -93,6 +113,7 @@ impl InternalService for Responder {
             Call::ReadQueue(client_id, query) => postcard::to_stdvec(&read_direct(&self.sessions, &client_id, query)),
             Call::PurgeQueue(client_id) => postcard::to_stdvec(&purge_direct(&self.sessions, &client_id)),
             Call::Incidents => postcard::to_stdvec(&self.env.metrics().discards.incidents.recent()),
+            Call::Refusals(since) => postcard::to_stdvec(&self.refusals(since)),
             Call::Faults => postcard::to_stdvec(&self.env.faults().current()),
             Call::Subscribed(template, userids) => {
                 postcard::to_stdvec(&self.surveys.subscribed(&template, userids).await)

@@ -61,6 +61,7 @@ impl Timeline {
         sample.received = self.env.metrics().received.get();
         sample.sent = self.env.metrics().sent.get();
         sample.dropped = self.env.recorder().dropped_total();
+        sample.refused = self.env.metrics().discards.refusals();
         sample.queued = self.env.scx().stats.message_queues.count().max(0) as u64;
         sample.store_messages = usage.messages;
         sample.store_bytes = usage.bytes;

@@ -1,22 +1,29 @@
 //! Counts, logs and remembers the messages that queues discard, and the requests that the store's limits refuse.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciqadamq_core::{LineBudgets, LogBudget, excerpt};
-use ciqadamq_session_state::{Discard, DiscardCause, HolderKind, Limits, State, SubscriptionKey};
+use ciqadamq_session_state::{Discard, DiscardCause, Limits, State};
 use prometheus::{IntCounterVec, Opts};
 use tracing::{info, warn};
 
+use crate::base::limits::Limit;
 use crate::base::limits::holder::Holder;
 use crate::base::limits::incidents::{Incidents, Severity};
-use crate::base::limits::{Limit, is_limited_by_store};
+use crate::base::limits::significance::{Significance, significance_of};
+
+/// The reason of the loss of a message that only an ended group would have taken for the backend.
+pub(crate) const NO_BACKEND: &str = "no_backend";
 
 pub(crate) struct Discards {
     pub(crate) incidents: Arc<Incidents>,
     limits: Limits,
     discarded: IntCounterVec,
     refused: IntCounterVec,
+    refusals: AtomicU64,
+    lost: IntCounterVec,
     /// The budget for log lines about routine discards. It is low, because messages expire and sessions end all the
     /// time.
     routine_lines: LogBudget,
@@ -32,18 +39,28 @@ impl Discards {
             counters.with_label_values(&["queue", DiscardCause::BackendFull.as_str()]);
             prometheus::Result::Ok(counters)
         };
+        let lost = Opts::new("ciqadamq_backend_lost_total", "Messages that the backend has lost");
+        let lost = IntCounterVec::new(lost, &["reason"])?;
+        lost.with_label_values(&[NO_BACKEND]);
         Ok(Self {
             incidents: Arc::default(),
             limits,
             discarded: counters("ciqadamq_session_store_discarded_total", "Messages that queues have discarded")?,
             refused: counters("ciqadamq_session_store_limit_reached_total", "Requests that a limit has refused")?,
+            refusals: AtomicU64::new(0),
+            lost,
             routine_lines: LogBudget::new(10, Duration::from_secs(10)),
             lines: LineBudgets::default(),
         })
     }
 
-    pub(crate) fn counters(&self) -> [IntCounterVec; 2] {
-        [self.discarded.clone(), self.refused.clone()]
+    pub(crate) fn counters(&self) -> [IntCounterVec; 3] {
+        [self.discarded.clone(), self.refused.clone(), self.lost.clone()]
+    }
+
+    /// The number of refusals since the start.
+    pub(crate) fn refusals(&self) -> u64 {
+        self.refusals.load(Ordering::Relaxed)
     }
 
     pub(crate) fn note_discard(&self, state: &State, discard: &Discard) {
@@ -51,40 +68,45 @@ impl Discards {
         let kind = discard.holder.as_str();
         let reason = cause.as_str();
         self.discarded.with_label_values(&[kind, reason]).inc_by(*count);
-        if is_routine(*cause) && !is_expired_input(state, discard) {
-            if let Some(suppressed) = self.routine_lines.spend() {
-                info!(holder = kind, name = excerpt(name), reason, count, suppressed, "messages discarded");
+        match significance_of(state, &self.limits, discard) {
+            Significance::Routine => {
+                if let Some(suppressed) = self.routine_lines.spend() {
+                    info!(holder = kind, name = excerpt(name), reason, count, suppressed, "messages discarded");
+                }
             }
-            return;
+            Significance::Expected => drop(self.warn_of_discard(state, discard)),
+            Significance::Crowding => {
+                // One entry stands for all devices, which would otherwise fill the list.
+                let limit =
+                    self.warn_of_discard(state, discard).map(|limit| Limit { known_name: String::new(), ..limit });
+                self.incidents.note(Severity::Loss, &Holder::store(), reason, *count, limit);
+            }
+            Significance::UserLoss => {
+                let limit = self.warn_of_discard(state, discard);
+                self.incidents.note(Severity::Loss, &Holder::new(discard.holder, name), reason, *count, limit);
+            }
+            Significance::BackendLoss(holder) => {
+                self.warn_of_discard(state, discard);
+                // The devices' losses may have spent the log's budget, and must not hide this one.
+                self.list_backend_loss(&holder, reason, *count, Limit::describe(state, &self.limits, &holder, *cause));
+            }
         }
-        let holder = Holder::new(discard.holder, name);
-        let limit = self.lines.spend_about((kind, reason), name).map(|suppressed| {
-            let limit = Limit::describe(state, &self.limits, &holder, *cause);
-            warn!(
-                holder = kind,
-                name = excerpt(&limit.known_name),
-                reason,
-                count,
-                limit = limit.text,
-                check = limit.setting,
-                suppressed,
-                "messages discarded"
-            );
-            limit
-        });
-        if matches!(discard.holder, HolderKind::Group | HolderKind::Queue) && !is_declared(*cause) {
-            self.incidents.note(Severity::Loss, &holder, reason, *count, limit);
-        } else if *cause == DiscardCause::QueueFull && is_limited_by_store(state, &self.limits, &holder) {
-            // One entry stands for all devices, which would otherwise fill the list.
-            let limit = limit.map(|limit| Limit { known_name: String::new(), ..limit });
-            self.incidents.note(Severity::Loss, &Holder::store(), reason, *count, limit);
+    }
+
+    /// Notes a loss of the backend's messages that [`Self::note_discard`] cannot recognize.
+    pub(crate) fn note_backend_loss(&self, holder: &Holder, reason: &'static str, count: u64) {
+        if let Some(suppressed) = self.lines.spend_about(reason, &holder.name) {
+            let name = excerpt(&holder.name);
+            warn!(holder = holder.kind, name, reason, count, suppressed, "the backend has lost messages");
         }
+        self.list_backend_loss(holder, reason, count, Limit { known_name: holder.name.clone(), ..Limit::default() });
     }
 
     pub(crate) fn note_refusal(&self, state: &State, holder: &Holder, cause: DiscardCause) {
         let kind = holder.kind.as_str();
         let reason = cause.as_str();
         self.refused.with_label_values(&[kind, reason]).inc();
+        self.refusals.fetch_add(1, Ordering::Relaxed);
         let limit = self.lines.spend_about((kind, reason), &holder.name).map(|suppressed| {
             let limit = Limit::describe(state, &self.limits, holder, cause);
             warn!(
@@ -119,26 +141,29 @@ impl Discards {
         });
         self.incidents.note(Severity::Warning, user, cause.as_str(), 1, limit);
     }
-}
 
-/// Whether a discard is routine, because a client or an operator has asked for it.
-fn is_routine(cause: DiscardCause) -> bool {
-    matches!(cause, DiscardCause::Expired | DiscardCause::Ended | DiscardCause::Purged | DiscardCause::Rejected)
-}
+    fn list_backend_loss(&self, holder: &Holder, reason: &str, count: u64, limit: Limit) {
+        self.lost.with_label_values(&[reason]).inc_by(count);
+        self.incidents.note(Severity::Loss, holder, reason, count, Some(limit));
+    }
 
-/// Whether messages have expired in one of the backend's groups, which held their only copies.
-fn is_expired_input(state: &State, discard: &Discard) -> bool {
-    let is_backend = |(name, filter): (&str, &str)| {
-        let id = state.share(&SubscriptionKey { filter: filter.into(), share: Some(name.into()) });
-        id.and_then(|id| state.shared_queue(id)).is_some_and(|group| group.is_backend)
-    };
-    let has_expired_in_group = discard.cause == DiscardCause::Expired && discard.holder == HolderKind::Group;
-    has_expired_in_group && discard.name.split_once('/').is_some_and(is_backend)
-}
-
-/// Whether the queue's own arguments call for the discard.
-fn is_declared(cause: DiscardCause) -> bool {
-    matches!(cause, DiscardCause::LengthLimit | DiscardCause::DeliveryLimit)
+    /// Returns the limit that the line names, or `None` if the log's budget is spent.
+    fn warn_of_discard(&self, state: &State, discard: &Discard) -> Option<Limit> {
+        let (kind, reason) = (discard.holder.as_str(), discard.cause.as_str());
+        let suppressed = self.lines.spend_about((kind, reason), &discard.name)?;
+        let limit = Limit::describe(state, &self.limits, &Holder::new(discard.holder, &discard.name), discard.cause);
+        warn!(
+            holder = kind,
+            name = excerpt(&limit.known_name),
+            reason,
+            count = discard.count,
+            limit = limit.text,
+            check = limit.setting,
+            suppressed,
+            "messages discarded"
+        );
+        Some(limit)
+    }
 }
 
 /// Whether a refusal says something about one user, and nothing about the store.

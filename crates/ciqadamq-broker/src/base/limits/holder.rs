@@ -1,10 +1,12 @@
 //! The queue, group or user that a limit, a refusal or a loss is about.
 
-use ciqadamq_session_state::{HolderKind, QueueHolder, State};
+use ciqadamq_session_state::{HolderKind, QueueHolder, Session, SharedQueue, State, Subscription, SubscriptionKey};
 use serde::{Deserialize, Serialize};
 
 /// The prefixes of the userids of imported and service users. Those userids are hashes of the user names.
 const HASHED_USERID_PREFIXES: [&str; 2] = ["rmq-", "ext-"];
+
+const BRIDGE: &str = "bridge";
 
 /// A queue, a group, a user, a bridge or the store. The order of the fields is the wire format.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -25,7 +27,7 @@ impl Holder {
     }
 
     pub(crate) fn bridge(title: &str) -> Self {
-        Self { kind: "bridge".into(), name: title.into() }
+        Self { kind: BRIDGE.into(), name: title.into() }
     }
 
     pub(crate) fn of(holder: QueueHolder<'_>) -> Self {
@@ -41,6 +43,14 @@ impl Holder {
         }
     }
 
+    /// The losses of a worker that has subscribed to nothing but one group are that group's.
+    pub(crate) fn of_consumer(session: &Session) -> Self {
+        match session.subscriptions.as_slice() {
+            [Subscription { key, .. }] if key.share.is_some() => Self::of(QueueHolder::Group(key)),
+            _ => Self::of(QueueHolder::Session(session)),
+        }
+    }
+
     pub(crate) fn is(&self, kind: HolderKind) -> bool {
         self.kind == kind.as_str()
     }
@@ -48,6 +58,30 @@ impl Holder {
     /// `None` unless it is a group.
     pub(crate) fn share_name(&self) -> Option<&str> {
         self.name.split_once('/').filter(|_| self.is(HolderKind::Group)).map(|(share_name, _)| share_name)
+    }
+
+    pub(crate) fn is_bridge(&self) -> bool {
+        self.kind == BRIDGE
+    }
+
+    pub(crate) fn is_group_of_bridge(&self) -> bool {
+        self.share_name().is_some_and(is_of_bridge)
+    }
+
+    /// `None` unless it is a group.
+    pub(crate) fn group_key(&self) -> Option<SubscriptionKey> {
+        let (share_name, filter) = self.name.split_once('/').filter(|_| self.is(HolderKind::Group))?;
+        Some(SubscriptionKey { filter: filter.into(), share: Some(share_name.into()) })
+    }
+
+    /// `None` unless it is a group or a named queue that has not ended.
+    pub(crate) fn queue<'a>(&self, state: &'a State) -> Option<SharedQueue<'a>> {
+        let id = if self.is(HolderKind::Queue) { state.queue_id(&self.name) } else { state.share(&self.group_key()?) };
+        state.shared_queue(id?)
+    }
+
+    pub(crate) fn is_durable_group(&self, state: &State) -> bool {
+        self.queue(state).and_then(|queue| queue.declaration).is_some_and(|declaration| declaration.is_durable)
     }
 
     /// The name that the operator knows. For a userid that is a hash, that is the user name of one of its sessions.
@@ -59,4 +93,9 @@ impl Holder {
     pub(crate) fn has_hashed_name(&self) -> bool {
         self.is(HolderKind::User) && HASHED_USERID_PREFIXES.iter().any(|prefix| self.name.starts_with(prefix))
     }
+}
+
+/// MQTT forbids `+` in a Share Name, so only a bridge's group has one.
+pub(crate) fn is_of_bridge(share_name: &str) -> bool {
+    share_name.contains('+')
 }

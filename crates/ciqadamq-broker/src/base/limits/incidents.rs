@@ -11,11 +11,11 @@ use crate::base::limits::holder::Holder;
 
 /// An incident is forgotten this long after it last happened.
 pub(crate) const KEPT_FOR: Duration = Duration::from_secs(300);
-/// The most incidents that are kept. A further one replaces the oldest of the least severe.
+/// The most incidents that are kept. Beyond that, the oldest of the least serious is forgotten.
 const INCIDENTS_MAX: usize = 100;
 
 /// How serious an incident is. The order of the variants is the wire format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Severity {
     /// The limit is nearly reached.
     Warning,
@@ -41,6 +41,17 @@ pub(crate) struct Incident {
 #[derive(Default)]
 pub(crate) struct Incidents(Mutex<Vec<(Instant, Incident)>>);
 
+impl Severity {
+    /// A loss is the most serious, because the sender of a refused message can repeat it.
+    pub(crate) fn rank(self) -> u8 {
+        match self {
+            Self::Warning => 0,
+            Self::Refusal => 1,
+            Self::Loss => 2,
+        }
+    }
+}
+
 impl Incident {
     pub(crate) fn is_about(&self, severity: Severity, holder: &Holder, reason: &str) -> bool {
         self.severity == severity && self.holder == *holder && self.reason == reason
@@ -64,12 +75,12 @@ impl Incidents {
             return;
         }
         let Some(limit) = limit else { return };
-        let least = (0..all.len()).min_by_key(|index| (all[*index].1.severity, all[*index].0));
-        if let Some(least) = least.filter(|_| all.len() >= INCIDENTS_MAX) {
-            all.remove(least);
-        }
         let incident = Incident { severity, holder: holder.clone(), reason: reason.into(), limit, count, age_secs: 0 };
         all.push((now, incident));
+        let least = (0..all.len()).min_by_key(|index| (all[*index].1.severity.rank(), all[*index].0));
+        if let Some(least) = least.filter(|_| all.len() > INCIDENTS_MAX) {
+            all.remove(least);
+        }
     }
 
     pub(crate) fn recent(&self) -> Vec<Incident> {
@@ -97,5 +108,17 @@ mod tests {
         }
         let recent = incidents.recent();
         assert_eq!((recent.len(), &recent[0].holder, recent[0].count), (INCIDENTS_MAX, &store, 3));
+    }
+
+    #[test]
+    fn a_flood_of_refusals_displaces_no_loss() {
+        let incidents = Incidents::default();
+        let group = Holder::new(HolderKind::Group, "workers/chatsync");
+        incidents.note(Severity::Loss, &group, "expired", 1, Some(Limit::default()));
+        for number in 0..2 * INCIDENTS_MAX {
+            let user = Holder::new(HolderKind::User, &number.to_string());
+            incidents.note(Severity::Refusal, &user, "input_quota", 1, Some(Limit::default()));
+        }
+        assert_eq!(incidents.recent()[0].holder, group);
     }
 }

@@ -33,6 +33,8 @@ pub(crate) enum Call {
     Faults,
     /// Asks which bridge queues a node has configured.
     BridgeQueues,
+    /// Asks for [`ciqadamq_core::Sample::refused`], which the response to [`Self::Timeline`] lacks.
+    Refusals(i64),
 }
 
 /// Asks the other nodes.

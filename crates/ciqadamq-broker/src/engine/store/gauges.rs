@@ -48,7 +48,7 @@ pub(super) struct StoreGauges {
     gauges: Vec<IntGauge>,
     ratios: Vec<Gauge>,
     counters: Vec<IntCounter>,
-    by_reason: [IntCounterVec; 2],
+    by_reason: [IntCounterVec; 3],
 }
 
 impl Totals {

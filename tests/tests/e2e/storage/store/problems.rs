@@ -1,5 +1,9 @@
 //! What an operator sees of a backend that is down: gauges, problems, log lines and the queue's page.
 
+mod configured;
+mod ended;
+mod hung;
+
 use ciqadamq_tests::amqp::{Confirm, Message, Queue};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Outcome, Version, eventually};
@@ -14,6 +18,12 @@ use crate::storage::backup::run;
 #[track_caller]
 fn problems(broker: &Broker) -> Vec<Value> {
     broker.rest.get("/api/v1/problems").json()["problems"].as_array().unwrap().clone()
+}
+
+#[track_caller]
+fn only_problem(broker: &Broker) -> Value {
+    let [problem] = <[Value; 1]>::try_from(problems(broker)).unwrap();
+    problem
 }
 
 /// Waits for a problem of this kind with the queue, and checks that its cause and remedy have these parts.
@@ -49,7 +59,7 @@ fn every_node_names_a_dead_group_before_and_after_it_causes_a_refusal() {
     assert_eq!([(); 2].map(|()| phone.publish(&message)), [(); 2].map(|()| Outcome::Acked(QUOTA_EXCEEDED)));
     expect_problem(other, "refused", GROUP, &["ann", "2 times", "10 messages", "limits.input_messages_per_user"]);
     assert!(run(other, "status", 1).contains("no_consumer: The group workers/chatsync has no connected worker"));
-    let [problem] = &problems(other)[..] else { panic!("one dead worker is one problem: {:?}", problems(other)) };
+    let problem = only_problem(other);
     assert_eq!(problem["other_kinds"], json!(["refused", "near_limit"]));
     assert!(problem["remedy"].as_str().unwrap().starts_with("Start a worker."), "{problem}");
     let page = run(other, "queues show --group -- workers/chatsync", 0);
@@ -58,6 +68,11 @@ fn every_node_names_a_dead_group_before_and_after_it_causes_a_refusal() {
     let _worker = resume(entry, &root, "worker");
     let is_only_refusal = |all: &[Value]| all.len() == 1 && all[0]["kind"] == "refused";
     eventually("only the refusal is left", || is_only_refusal(&problems(other)).then_some(()));
+    eventually("the history has the other node's refusals", || {
+        let history = other.rest.get("/api/v1/stats/history").json();
+        let latest = |node: usize| Some(history["nodes"][node]["samples"].as_array()?.last()?["refused"].clone());
+        ((latest(0)?, latest(1)?) == (json!(2), json!(0))).then_some(())
+    });
 }
 
 #[test]
@@ -77,7 +92,7 @@ fn a_user_at_its_quota_is_one_problem_whose_remedy_deletes_nothing() {
         "workers/chatsync",
         &["ann", "only its own user", "limits.input_messages_per_user"],
     );
-    assert_eq!(problems(&broker).len(), 1);
+    assert_eq!(only_problem(&broker)["severity"], "warning");
     let status = run(&broker, "status", 1).to_lowercase();
     assert!(!status.contains("purg") && !status.contains("delete"), "{status}");
 }
@@ -147,7 +162,9 @@ fn a_queue_shows_the_limits_in_force_and_one_that_delays_is_no_problem() {
     let plain = queue_details(&broker, "plain");
     assert_eq!((&plain["losses"], &plain["consumers"][0]["username"]), (&json!([]), &json!("app")));
 
-    expect_problem(&broker, "no_consumer", "ring", &["1 message"]);
+    app.declare(&Queue::durable("unread")).unwrap();
+    app.fill("unread", &["private"]);
+    expect_problem(&broker, "no_consumer", "unread", &["1 message"]);
     assert_eq!(problems(&broker).len(), 1);
     assert_eq!(broker.rest.metric("ciqadamq_backend_queue_delaying", &["delay"]), 1.0);
 }

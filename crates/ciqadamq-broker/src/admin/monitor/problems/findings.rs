@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use ciqadamq_core::Problem;
+use ciqadamq_core::{Problem, ProblemSeverity};
 
 use crate::base::limits::holder::Holder;
 
@@ -13,7 +13,9 @@ const FACTS_MAX: usize = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Bridge,
+    RemovedBridge,
     NoConsumer,
+    HungConsumer,
     OldBacklog,
     Discarded,
     Refused,
@@ -23,31 +25,51 @@ pub(super) enum Kind {
 /// One thing that is wrong. Findings about one holder have one cause, unless they name their own.
 pub(super) struct Finding {
     kind: Kind,
+    severity: ProblemSeverity,
     holder: Holder,
     own_cause: String,
     fact: String,
     /// What to do first.
     step: String,
-    /// A sentence that names a setting.
-    hint: Option<String>,
+    /// Further sentences of the remedy.
+    hints: Vec<String>,
 }
 
 impl Kind {
     fn as_str(self) -> &'static str {
         match self {
             Self::Bridge => "bridge",
+            Self::RemovedBridge => "removed_bridge",
             Self::NoConsumer => "no_consumer",
+            Self::HungConsumer => "hung_consumer",
             Self::OldBacklog => "old_backlog",
             Self::Discarded => "discarded",
             Self::Refused => "refused",
             Self::NearLimit => "near_limit",
         }
     }
+
+    fn severity(self) -> ProblemSeverity {
+        match self {
+            Self::Bridge | Self::NoConsumer | Self::HungConsumer | Self::Discarded | Self::Refused => {
+                ProblemSeverity::Critical
+            }
+            Self::RemovedBridge | Self::OldBacklog | Self::NearLimit => ProblemSeverity::Warning,
+        }
+    }
 }
 
 impl Finding {
     pub(super) fn new(kind: Kind, holder: &Holder, fact: String, step: &str) -> Self {
-        Self { kind, holder: holder.clone(), own_cause: String::new(), fact, step: step.into(), hint: None }
+        Self {
+            kind,
+            severity: kind.severity(),
+            holder: holder.clone(),
+            own_cause: String::new(),
+            fact,
+            step: step.into(),
+            hints: Vec::new(),
+        }
     }
 
     /// Keeps this finding apart from the holder's others.
@@ -55,19 +77,29 @@ impl Finding {
         Self { own_cause: cause.into(), ..self }
     }
 
+    /// A limit that holds back one user protects all others, and is no emergency.
+    pub(super) fn of_one_user(self) -> Self {
+        Self { severity: ProblemSeverity::Warning, ..self }
+    }
+
+    pub(super) fn advising(mut self, hint: Option<impl Into<String>>) -> Self {
+        self.hints.extend(hint.map(Into::into));
+        self
+    }
+
     /// Makes this finding part of the bridge's problem if it is about a group with this Share Name.
     pub(super) fn blame(&mut self, bridge: &Holder, share_name: &str) {
-        if self.holder.share_name() == Some(share_name) {
+        if self.holder.share_name() == Some(share_name) && self.kind != Kind::RemovedBridge {
             self.holder = bridge.clone();
         }
     }
 
     pub(super) fn raised_by(self, setting: Option<&str>) -> Self {
-        Self { hint: setting.map(|setting| format!("To allow more, change {setting}.")), ..self }
+        self.advising(setting.map(|setting| format!("To allow more, change {setting}.")))
     }
 
     pub(super) fn influenced_by(self, setting: Option<&str>) -> Self {
-        Self { hint: setting.map(|setting| format!("Also check {setting}.")), ..self }
+        self.advising(setting.map(|setting| format!("Also check {setting}.")))
     }
 }
 
@@ -105,8 +137,11 @@ fn join(mut findings: Vec<Finding>) -> Option<Problem> {
         if kind != problem.kind && !problem.other_kinds.contains(&kind) {
             problem.other_kinds.push(kind);
         }
-        if let Some(hint) = finding.hint.as_deref().filter(|hint| !remedy.contains(hint)) {
-            remedy.push(hint);
+        problem.severity = problem.severity.max(finding.severity);
+        for hint in finding.hints.iter().map(String::as_str) {
+            if !remedy.contains(&hint) {
+                remedy.push(hint);
+            }
         }
     }
     problem.remedy = remedy.join(" ");
@@ -140,5 +175,24 @@ mod tests {
             [("no_consumer", cause, remedy), ("near_limit", "Full.", "Serve."), ("near_limit", "Many.", "Delete.")]
         );
         assert_eq!(problems[0].other_kinds, ["discarded", "refused"]);
+        assert_eq!((problems[0].severity, problems[1].severity), (ProblemSeverity::Critical, ProblemSeverity::Warning));
+    }
+
+    #[test]
+    fn a_bridges_fault_takes_in_the_findings_about_its_groups_but_not_a_removed_entry() {
+        let bridge = Holder::bridge("Kafka egress out");
+        let about = |kind, group| Finding::new(kind, &Holder::new(HolderKind::Group, group), String::new(), "Other.");
+        let mut findings = vec![
+            about(Kind::HungConsumer, "kafka+out/chat/#"),
+            about(Kind::RemovedBridge, "kafka+out/old"),
+            about(Kind::OldBacklog, "kafka+outer/chat/#"),
+            Finding::new(Kind::Bridge, &bridge, String::new(), "Start Kafka."),
+        ];
+        findings.iter_mut().for_each(|finding| finding.blame(&bridge, "kafka+out"));
+
+        let problems = into_problems(findings);
+        let kinds: Vec<_> = problems.iter().map(|problem| problem.kind).collect();
+        assert_eq!(kinds, ["bridge", "removed_bridge", "old_backlog"]);
+        assert_eq!((&*problems[0].remedy, &*problems[0].other_kinds), ("Start Kafka.", &["hung_consumer"][..]));
     }
 }

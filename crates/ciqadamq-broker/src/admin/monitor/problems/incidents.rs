@@ -1,0 +1,101 @@
+//! Describes the recent warnings, refusals and losses of all nodes.
+
+use std::cmp::Reverse;
+
+use ciqadamq_core::excerpt;
+use ciqadamq_session_state::{DiscardCause, HolderKind};
+
+use super::Facts;
+use super::findings::{Finding, Kind};
+use super::limits::filler_of_store;
+use super::words::{ADD_CONSUMERS, CHECK_SENDER, SERVE_LARGEST, duration, percent, place, protection};
+use crate::base::limits::discards::NO_BACKEND;
+use crate::base::limits::holder::Holder;
+use crate::base::limits::incidents::{Incident, Severity};
+use crate::base::limits::{NEAR_LIMIT, count_messages};
+
+/// The causes of the losses that a protected queue does not have.
+const OF_NEGLECT: [DiscardCause; 4] =
+    [DiscardCause::GroupEnded, DiscardCause::Ended, DiscardCause::Expired, DiscardCause::Abandoned];
+
+/// Adds up the nodes' incidents. The most serious come first.
+pub(super) fn merge(mut all: Vec<Incident>, others: impl Iterator<Item = Incident>) -> Vec<Incident> {
+    for other in others {
+        match all.iter_mut().find(|known| known.is_about(other.severity, &other.holder, &other.reason)) {
+            Some(known) => {
+                known.count += other.count;
+                known.age_secs = known.age_secs.min(other.age_secs);
+            }
+            None => all.push(other),
+        }
+    }
+    all.sort_by_key(|incident| Reverse(incident.severity.rank()));
+    all
+}
+
+pub(super) fn recent(facts: &Facts<'_>) -> Vec<Finding> {
+    facts.incidents.iter().map(|incident| describe(facts, incident)).collect()
+}
+
+fn describe(facts: &Facts<'_>, incident: &Incident) -> Finding {
+    let Incident { holder, reason, limit, .. } = incident;
+    let about = limit.queue.as_ref().unwrap_or(holder);
+    let (kind, fact) = fact_of(incident);
+    let new = |about: &Holder, step: &str| Finding::new(kind, about, fact, step);
+    let is_of_neglect = reason == NO_BACKEND || OF_NEGLECT.iter().any(|cause| cause.as_str() == reason);
+    let protection = || protection(facts.state, about);
+    let finding = if reason == DiscardCause::InputQuota.as_str() {
+        new(about, CHECK_SENDER).of_one_user()
+    } else if about.is(HolderKind::User) {
+        new(about, "Check what the user has subscribed, declared or delayed.").with_own_cause(reason).of_one_user()
+    } else if *about == Holder::store() {
+        new(&filler_of_store(facts), SERVE_LARGEST)
+    } else if about.is_bridge() {
+        new(about, "Read the nodes' logs, which name the messages.")
+    } else if about.is(HolderKind::Session) {
+        new(about, "Check that the client runs and keeps up.").advising(protection())
+    } else if is_of_neglect {
+        new(about, "Check that its consumers run.").advising(protection()).advising(dismissal(facts, about))
+    } else if limit.text.is_some() {
+        new(about, ADD_CONSUMERS)
+    } else {
+        new(about, "Check its settings and consumers.")
+    };
+    let setting = limit.setting.as_deref();
+    if limit.text.is_some() { finding.raised_by(setting) } else { finding.influenced_by(setting) }
+}
+
+/// How to stop the reports about a group that has ended. `None` for any other holder.
+fn dismissal(facts: &Facts<'_>, holder: &Holder) -> Option<&'static str> {
+    let has_ended = facts.state.ended_groups().contains(&holder.group_key()?);
+    has_ended.then_some("If no backend needs these messages, `ciqadamq groups delete` stops counting them.")
+}
+
+fn fact_of(Incident { severity, holder, reason, limit, count, age_secs }: &Incident) -> (Kind, String) {
+    let name = excerpt(&limit.known_name);
+    let subject = if holder.is_bridge() { format!("The {name}") } else { format!("The {} {name}", holder.kind) };
+    let subject = subject.trim_end();
+    let at = limit.text.as_ref().map_or_else(|| format!("({reason})"), |text| format!("at {text}"));
+    let at = format!("{at}{}", place(limit.queue.as_ref()));
+    let ago = duration(*age_secs);
+    let messages = count_messages(*count);
+    match severity {
+        Severity::Warning => {
+            let text = limit.text.as_deref().unwrap_or_default();
+            (Kind::NearLimit, format!("{subject} has used over {} of {text}.", percent(NEAR_LIMIT)))
+        }
+        Severity::Loss if reason == NO_BACKEND => {
+            let fact = format!("{subject} had ended, so {messages} reached no backend, the last {ago} ago.");
+            (Kind::Discarded, fact)
+        }
+        Severity::Loss if reason == DiscardCause::GroupEnded.as_str() => {
+            (Kind::Discarded, format!("{subject} ended with its last worker {ago} ago, and discarded {messages}."))
+        }
+        Severity::Loss => (Kind::Discarded, format!("{subject} has discarded {messages} {at}, the last {ago} ago.")),
+        Severity::Refusal => {
+            let verb = if holder.is(HolderKind::User) { "was refused" } else { "has refused messages" };
+            let times = if *count == 1 { "once".into() } else { format!("{count} times") };
+            (Kind::Refused, format!("{subject} {verb} {times} {at}, last {ago} ago."))
+        }
+    }
+}

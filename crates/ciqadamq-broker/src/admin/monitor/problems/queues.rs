@@ -1,0 +1,136 @@
+//! Finds the backend's queues whose messages nobody takes, or whose consumers hang or are behind.
+
+use ciqadamq_core::excerpt;
+use ciqadamq_session_state::{DiscardCause, HolderKind, Millis};
+
+use super::Facts;
+use super::findings::{Finding, Kind};
+use super::words::{duration, label, load, protection};
+use crate::admin::monitor::backlogs::QueueSample;
+
+/// A queue without a consumer is reported only when its first message is this old. A client that polls with `basic.get`
+/// is not a consumer, but takes a message sooner than this.
+const UNSERVED_SECS: u64 = 5;
+const AGE_SETTING: &str = "limits.old_backlog_secs";
+
+pub(super) fn of_removed_bridges(facts: &Facts<'_>) -> Vec<Finding> {
+    let orphaned = facts.sample.queues.iter().filter(|queue| queue.is_orphaned);
+    orphaned
+        .map(|queue| {
+            let fact = format!(
+                "The {} belongs to an entry that was removed from its bridge. It holds {}, and takes no more.",
+                label(&queue.holder),
+                load(queue.load),
+            );
+            let step = "Restore the entry to pass its messages on. `ciqadamq groups delete` deletes them instead.";
+            Finding::new(Kind::RemovedBridge, &queue.holder, fact, step)
+        })
+        .collect()
+}
+
+pub(super) fn unserved(facts: &Facts<'_>) -> Vec<Finding> {
+    let unserved = facts.sample.queues.iter().filter(|queue| is_unserved(queue));
+    unserved
+        .map(|queue| {
+            let (missing, step, removal) = if queue.holder.is_group_of_bridge() {
+                ("connected bridge", "Check that a node runs the bridge, and read that node's log.", None)
+            } else if queue.holder.is(HolderKind::Group) {
+                let removal = "If nobody needs it, `ciqadamq groups delete` deletes the group and its messages.";
+                ("connected worker", "Start a worker.", Some(removal))
+            } else {
+                let removal = "If nobody needs it, `ciqadamq queues delete` deletes the queue and its messages.";
+                ("consumer", "Start a consumer.", Some(removal))
+            };
+            let fact = format!(
+                "The {} has no {missing}. It holds {}, the first for {}. {}",
+                label(&queue.holder),
+                load(queue.load),
+                duration(queue.oldest_secs),
+                outlook(queue.first_loss, facts.now),
+            );
+            let finding = Finding::new(Kind::NoConsumer, &queue.holder, fact, step);
+            finding.advising(protection(facts.state, &queue.holder)).advising(removal)
+        })
+        .collect()
+}
+
+pub(super) fn hung(facts: &Facts<'_>) -> Vec<Finding> {
+    let hung = facts.sample.queues.iter().filter(|queue| is_hung(queue, facts.old_secs));
+    hung.map(|queue| {
+        let fact = format!(
+            "The consumers of the {} have not acknowledged {}. The client {} has had the oldest for {}.",
+            label(&queue.holder),
+            load(queue.unacknowledged.load),
+            excerpt(&queue.unacknowledged.client_id),
+            duration(queue.unacknowledged.oldest_secs),
+        );
+        let step = "Restart that consumer. Its messages are then delivered again.";
+        Finding::new(Kind::HungConsumer, &queue.holder, fact, step).raised_by(Some(AGE_SETTING))
+    })
+    .collect()
+}
+
+pub(super) fn behind(facts: &Facts<'_>) -> Vec<Finding> {
+    let behind = facts.sample.queues.iter().filter(|queue| is_behind(queue, facts.old_secs));
+    behind
+        .map(|queue| {
+            let fact = format!(
+                "The consumers of the {} are behind. It holds {}, and the first is {} old.",
+                label(&queue.holder),
+                load(queue.load),
+                duration(queue.oldest_secs),
+            );
+            let step = "Check that the consumers acknowledge their messages, or add consumers.";
+            Finding::new(Kind::OldBacklog, &queue.holder, fact, step).raised_by(Some(AGE_SETTING))
+        })
+        .collect()
+}
+
+/// Whether one of this file's finders lists the queue.
+pub(super) fn is_neglected(queue: &QueueSample, old_secs: u64) -> bool {
+    queue.is_orphaned || is_unserved(queue) || is_hung(queue, old_secs) || is_behind(queue, old_secs)
+}
+
+fn is_unserved(queue: &QueueSample) -> bool {
+    queue.consumers == 0 && queue.needs_consumer && !queue.is_orphaned && queue.oldest_secs >= UNSERVED_SECS
+}
+
+fn is_hung(queue: &QueueSample, old_secs: u64) -> bool {
+    queue.unacknowledged.oldest_secs >= old_secs
+}
+
+fn is_behind(queue: &QueueSample, old_secs: u64) -> bool {
+    queue.consumers > 0 && queue.oldest_secs >= old_secs
+}
+
+/// Says when a queue without a consumer starts to lose messages.
+fn outlook(first_loss: Option<(Millis, DiscardCause)>, now: Millis) -> String {
+    let Some((at, cause)) = first_loss else { return "It loses none, except by a declared limit or expiry.".into() };
+    let how = match cause {
+        DiscardCause::Expired => "they expire (mqtt.message_expiry_secs)",
+        DiscardCause::GroupEnded => "it ends with the session of its last worker",
+        _ => "it is abandoned, and misses those that the store has no room for (mqtt.abandoned_after_secs)",
+    };
+    match u64::try_from(at - now) {
+        Ok(millis @ 1..) => {
+            format!("It can start to lose messages in {}, when {how}.", duration(millis.div_ceil(1000)))
+        }
+        _ => format!("It can lose messages now, because {how}."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_outlook_gives_the_time_and_the_way_of_the_first_loss() {
+        let now = 1_000_000;
+        let text = |at, cause| outlook(Some((at, cause)), now);
+        assert!(text(now + 1_200_000, DiscardCause::Expired).contains("in 20 min, when they expire"));
+        assert!(text(now + 1, DiscardCause::GroupEnded).contains("in 1 s, when it ends"));
+        assert!(text(now, DiscardCause::Abandoned).contains("now, because it is abandoned"));
+        assert!(text(0, DiscardCause::Abandoned).contains("now, because it is abandoned"));
+        assert!(outlook(None, now).starts_with("It loses none"));
+    }
+}

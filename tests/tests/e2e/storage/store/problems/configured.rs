@@ -1,0 +1,89 @@
+//! States that the operator has asked for are no problems.
+
+use ciqadamq_tests::amqp::Queue;
+use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::{Broker, BrokerOptions, Outcome, eventually};
+
+use super::super::{QUOTA_EXCEEDED, backend, store};
+use super::{expect_problem, only_problem};
+use crate::backends::amqp::site::Site;
+use crate::backends::chat::leave_session;
+use crate::storage::backup::run;
+
+#[test]
+fn a_queue_of_the_latest_messages_and_a_parked_letter_need_no_consumer_but_a_workers_queue_does() {
+    let (broker, site) = Site::start(BrokerOptions::new());
+    let mut app = site.backend();
+    let work = Queue::durable("work")
+        .with("x-max-length", 100)
+        .with("x-dead-letter-exchange", "")
+        .with("x-dead-letter-routing-key", "parked");
+    let recent = Queue::durable("recent").with("x-message-ttl", 600_000);
+    for queue in [Queue::durable("latest").with("x-max-length", 2), recent, Queue::durable("parked"), work] {
+        app.declare(&queue).unwrap();
+    }
+    app.fill("latest", &["1", "2", "3"]);
+    app.fill("recent", &["1"]);
+    app.fill("work", &["done", "poison"]);
+    app.get("work", true).unwrap().unwrap();
+    let poison = app.get("work", false).unwrap().unwrap();
+    app.reject(poison.tag, false);
+    eventually("the letter is parked", || (app.inspect("parked").unwrap().messages == 1).then_some(()));
+    // This message is the newest, so the other queues have waited long enough when its queue is listed.
+    app.fill("work", &["waiting"]);
+
+    expect_problem(&broker, "no_consumer", "work", &["reject-publish", "deletes the queue and its messages"]);
+    only_problem(&broker);
+    let needs_consumer = |name| broker.rest.metric("ciqadamq_backend_queue_needs_consumer", &[name]);
+    assert_eq!(["latest", "recent", "parked", "work"].map(needs_consumer), [0.0, 0.0, 0.0, 1.0]);
+}
+
+#[test]
+fn a_declared_length_or_age_is_no_problem_but_a_missing_worker_is() {
+    let broker = Broker::start_default();
+    for group in ["latest/chatsync --max-messages 2", "recent/chatsync --max-age-secs 1", "workers/chatsync"] {
+        run(&broker, &format!("groups declare {group}"), 0);
+    }
+    backend(&broker).publish_burst(vec![Publish::new("chatsync", "private", 1); 5]);
+    let discarded = |reason| broker.rest.metric("ciqadamq_session_store_discarded_total", &[reason]);
+    eventually("both have dropped messages", || {
+        (discarded("declared_length") == 3.0 && discarded("declared_age") == 5.0).then_some(())
+    });
+
+    expect_problem(&broker, "no_consumer", "workers/chatsync", &["5 messages", "It loses none"]);
+    assert!(!only_problem(&broker)["remedy"].to_string().contains("declare"));
+}
+
+#[test]
+fn a_full_store_that_drops_its_oldest_messages_is_no_problem() {
+    let options = BrokerOptions::new().set("mqtt.msg_max_msgs", 800).set("mqtt.store_overflow", "drop_oldest");
+    let broker = Broker::start(options);
+    let ann = broker.user("ann");
+    let mut backend = backend(&broker);
+    // The last device has a large queue, which the crowded store limits.
+    for (device, count) in [20; 45].into_iter().chain([200]).enumerate() {
+        let topic = format!("chat/ann/{device}");
+        leave_session(&broker, &ann, &format!("device{device}"), &[&topic]);
+        backend.publish_burst(vec![Publish::new(&topic, "old", 1); count]);
+    }
+    assert!(store(&broker)["evicted"].as_u64().unwrap() > 0);
+    assert!(broker.rest.metric("ciqadamq_session_store_usage_ratio", &[]) > 0.9);
+    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+    assert_eq!(broker.rest.metric("ciqadamq_session_store_drops_oldest", &[]), 1.0);
+}
+
+#[test]
+fn a_full_store_that_refuses_is_one_problem() {
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 400));
+    let ann = broker.user("ann");
+    let mut backend = backend(&broker);
+    for device in 0..20 {
+        let topic = format!("chat/ann/{device}");
+        leave_session(&broker, &ann, &format!("device{device}"), &[&topic]);
+        backend.publish_burst(vec![Publish::new(&topic, "old", 1); 20]);
+    }
+    assert_eq!(backend.publish(&Publish::new("chat/ann/0", "new", 1)), Outcome::Acked(QUOTA_EXCEEDED));
+    eventually("the node is degraded", || broker.rest.get("/ready").text().contains("store is full").then_some(()));
+    expect_problem(&broker, "refused", "", &["100 % full", "deletes its messages"]);
+    assert_eq!(only_problem(&broker)["severity"], "critical");
+}

@@ -1,0 +1,165 @@
+//! The backend's losses: a group or a session that ends, and a backend without a group.
+
+use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Version, eventually};
+use serde_json::json;
+
+use super::super::{backend, wait_for_line};
+use super::{expect_problem, only_problem, problems};
+use crate::backends::chat::leave_session;
+use crate::storage::backup::run;
+
+const GROUP: &str = "workers/chatsync";
+const SHARED: &str = "$share/workers/chatsync";
+
+#[track_caller]
+fn wait_for_end_of_group(broker: &Broker) {
+    eventually("the group has ended", || (!broker.rest.get("/api/v1/groups").text().contains("workers")).then_some(()));
+}
+
+/// A worker with a clean session comes and goes.
+#[track_caller]
+fn end_empty_group(broker: &Broker) {
+    let mut worker = broker.client(&broker.superuser("root"), Version::V5, "worker");
+    worker.subscribe(&[SHARED]);
+    worker.disconnect();
+    wait_for_end_of_group(broker);
+}
+
+fn missed(broker: &Broker) -> f64 {
+    broker.rest.metric("ciqadamq_backend_lost_total", &["no_backend"])
+}
+
+#[test]
+fn a_new_password_that_ends_a_group_is_one_problem_with_the_later_messages() {
+    let broker = Broker::start_default();
+    leave_session(&broker, &broker.superuser("root"), "worker", &[SHARED]);
+    let mut phone = broker.client(&broker.user("ann"), Version::V5, "phone");
+    phone.publish_burst(vec![Publish::new("chatsync", "private", 1); 100]);
+    broker.rest.change_user("root", &json!({"password": "another password of the backend"}));
+    wait_for_end_of_group(&broker);
+    phone.publish_burst(vec![Publish::new("chatsync", "private", 1); 3]);
+
+    let parts = ["discarded 100 messages", "3 messages reached no backend", "groups declare"];
+    expect_problem(&broker, "discarded", GROUP, &parts);
+    assert_eq!(only_problem(&broker)["severity"], "critical");
+    assert!(run(&broker, "status", 1).starts_with("[critical] discarded: The group workers/chatsync"));
+}
+
+#[test]
+fn every_node_counts_what_a_worker_with_a_clean_session_misses_until_it_returns() {
+    let cluster = Cluster::start(2, |_| BrokerOptions::new());
+    cluster.wait_session_voters(&[1, 2]);
+    let (first, second) = (&cluster[1], &cluster[2]);
+    eventually("version 7", || (second.rest.metric("ciqadamq_sessions_cluster_version", &[]) >= 7.0).then_some(()));
+    end_empty_group(first);
+    let ann = first.user("ann");
+    let mut phones = [(first, "one"), (second, "two")]
+        .map(|(node, client_id)| node.connect_when_available(&ann.connect(Version::V5, client_id)).0);
+    wait_for_end_of_group(second);
+    eventually("an empty group that ends is no problem", || problems(second).is_empty().then_some(()));
+
+    for phone in &mut phones {
+        [0, 1, 2].into_iter().for_each(|qos| phone.publish_ok("chatsync", "private", qos));
+    }
+    for node in [first, second] {
+        expect_problem(node, "discarded", GROUP, &["4 messages reached no backend", "groups declare"]);
+    }
+    wait_for_line(second, &["WARN", "the backend has lost messages", GROUP, "no_backend"]);
+
+    let mut worker = first.client(&first.superuser("other"), Version::V5, "worker");
+    worker.subscribe(&[SHARED]);
+    phones[0].publish_ok("chatsync", "served", 1);
+    worker.expect("chatsync", "served");
+    assert_eq!((missed(first), missed(second)), (2.0, 2.0));
+}
+
+#[test]
+fn an_ended_group_is_remembered_across_a_restart_and_only_a_backend_replaces_it() {
+    let mut broker = Broker::start(BrokerOptions::new().set("acl.fanout_prefixes", ["chatsync"]));
+    end_empty_group(&broker);
+    broker.restart();
+    let mut sender = backend(&broker);
+    let mut phone = broker.client(&broker.user("ann"), Version::V5, "phone");
+    phone.subscribe(&["chatsync/#"]);
+    sender.publish_ok("chatsync", "only for a phone", 1);
+    phone.expect("chatsync", "only for a phone");
+    assert_eq!(missed(&broker), 1.0);
+
+    let service = broker.superuser("service");
+    let mut clean = broker.client(&service, Version::V5, "clean");
+    clean.subscribe(&["chatsync"]);
+    sender.publish_ok("chatsync", "for a clean session", 1);
+    clean.disconnect();
+    leave_session(&broker, &service, "persistent", &["chatsync"]);
+    sender.publish_ok("chatsync", "for a persistent session", 1);
+    assert_eq!(missed(&broker), 1.0);
+}
+
+#[test]
+fn deleting_an_ended_group_stops_the_count_of_its_messages() {
+    let broker = Broker::start_default();
+    end_empty_group(&broker);
+    let mut sender = backend(&broker);
+    sender.publish_ok("chatsync", "counted", 1);
+    expect_problem(&broker, "discarded", GROUP, &["`ciqadamq groups delete` stops counting"]);
+    run(&broker, "groups delete workers/chatsync", 0);
+    sender.publish_ok("chatsync", "not counted", 1);
+    assert_eq!(missed(&broker), 1.0);
+}
+
+#[test]
+fn the_drops_of_a_backend_without_a_group_are_a_problem_and_those_of_a_phone_are_none() {
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 10));
+    leave_session(&broker, &broker.user("ann"), "phone", &["chat/ann/#"]);
+    leave_session(&broker, &broker.superuser("root"), "archive", &["chat/#"]);
+    backend(&broker).publish_burst(vec![Publish::new("chat/ann/inbox", "private", 1); 510]);
+
+    let parts = ["500 messages", "10 messages or 64 MiB", "mqtt.max_mqueue_len", "$share"];
+    expect_problem(&broker, "discarded", "archive", &parts);
+    assert_eq!(only_problem(&broker)["holder"], "session");
+    assert_eq!(broker.rest.metric("ciqadamq_backend_lost_total", &["queue_full"]), 500.0);
+}
+
+#[test]
+fn a_backends_session_that_ends_with_messages_is_a_problem_unless_it_is_kicked() {
+    let broker = Broker::start_default();
+    let ann = broker.user("ann");
+    leave_session(&broker, &ann, "phone", &["chat/ann/#"]);
+    for name in ["kicked", "revoked"] {
+        leave_session(&broker, &broker.superuser(name), name, &["chat/#"]);
+    }
+    backend(&broker).publish_burst(vec![Publish::new("chat/ann/inbox", "private", 1); 3]);
+    run(&broker, "sessions kick kicked", 0);
+    for name in [ann.username.as_str(), "revoked"] {
+        broker.rest.delete_user(name);
+    }
+    broker.rest.wait_gone("phone");
+    expect_problem(&broker, "discarded", "revoked", &["3 messages"]);
+    only_problem(&broker);
+}
+
+#[test]
+fn the_drops_of_a_slow_backend_with_a_clean_session_are_a_problem() {
+    let broker =
+        Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 10).set("mqtt.max_mqueue_bytes", "64KB"));
+    let mut slow =
+        broker.connect(&broker.superuser("root").connect(Version::V5, "slow").receive_maximum(1)).accepted().0;
+    slow.subscribe(&["chatsync"]);
+    backend(&broker).publish_burst(vec![Publish::new("chatsync", "x".repeat(10_000), 1); 50]);
+    expect_problem(&broker, "discarded", "slow", &["queue_full", "keeps up"]);
+}
+
+#[test]
+fn a_queue_without_a_consumer_says_when_it_loses_messages_and_how_to_prevent_that() {
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.message_expiry_secs", "30d"));
+    let mut worker =
+        broker.connect(&broker.superuser("root").connect(Version::V5, "worker").persistent(7200)).accepted().0;
+    worker.subscribe(&[SHARED]);
+    worker.disconnect();
+    broker.rest.wait_offline("worker");
+    backend(&broker).publish_ok("chatsync", &"x".repeat(20_000), 1);
+    let parts =
+        [" KiB)", "start to lose messages in 5", "abandoned", "groups declare", "deletes the group and its messages"];
+    expect_problem(&broker, "no_consumer", GROUP, &parts);
+}

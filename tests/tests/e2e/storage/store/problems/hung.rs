@@ -1,0 +1,44 @@
+//! Consumers that take messages and do not acknowledge them.
+
+use ciqadamq_tests::amqp::Queue;
+use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::{Broker, BrokerOptions, eventually};
+
+use super::super::backend;
+use super::{expect_problem, only_problem, problems};
+use crate::backends::amqp::site::Site;
+use crate::backends::chat::resume;
+use crate::process::reload::reload;
+
+#[test]
+fn a_consumer_without_a_prefetch_limit_is_listed_until_it_acknowledges() {
+    let (broker, site) = Site::start(BrokerOptions::new().set("limits.old_backlog_secs", 1));
+    let mut worker = site.backend();
+    worker.declare_bound(&Queue::durable("jobs"), &["readings"]);
+    worker.consume("jobs").unwrap();
+    let gauge = |name: &str| broker.rest.metric(&format!("ciqadamq_backend_queue_{name}"), &["jobs"]);
+    site.device("sensor").publish_burst(vec![Publish::new("readings", "21", 1); 500]);
+    let last = (0..500).map(|_| worker.delivery().tag).max().unwrap();
+
+    expect_problem(&broker, "hung_consumer", "jobs", &["500 messages", "Restart", "limits.old_backlog_secs"]);
+    assert_eq!(only_problem(&broker)["severity"], "critical");
+    assert_eq!((gauge("messages"), gauge("unacknowledged")), (0.0, 500.0));
+    assert!(gauge("unacknowledged_seconds") >= 1.0 && gauge("unacknowledged_bytes") >= 1000.0);
+
+    worker.ack_up_to(last);
+    eventually("the problem is gone", || problems(&broker).is_empty().then_some(()));
+    assert_eq!((gauge("unacknowledged"), gauge("unacknowledged_seconds")), (0.0, 0.0));
+}
+
+#[test]
+fn a_hung_worker_of_a_group_is_named_and_a_reload_allows_longer_jobs() {
+    let broker = Broker::start(BrokerOptions::new().set("limits.old_backlog_secs", 1));
+    let mut worker = resume(&broker, &broker.superuser("root"), "resizer");
+    worker.subscribe(&["$share/workers/chatsync"]);
+    worker.auto_ack = false;
+    backend(&broker).publish_burst(vec![Publish::new("chatsync", "private", 1); 5]);
+    expect_problem(&broker, "hung_consumer", "workers/chatsync", &["5 messages", "The client resizer"]);
+
+    reload(&broker, &[("old_backlog_secs = 1", "old_backlog_secs = 3600")], "configuration reloaded");
+    assert!(problems(&broker).is_empty());
+}
