@@ -41,7 +41,7 @@ export const heading = (title, ...actions) => h("header", {}, h("h1", { tabIndex
 /** @type {(title: string, ...children: Child[]) => HTMLElement} */
 export const card = (title, ...children) => h("section", { ariaLabel: title }, h("h2", {}, title), ...children);
 
-/** @type {(text: string, tone?: "good" | "bad" | "") => HTMLElement} */
+/** @type {(text: string, tone?: "good" | "warning" | "bad" | "") => HTMLElement} */
 export const badge = (text, tone = "") => h("span", { className: `badge ${tone}` }, text);
 
 /** @type {(text: string, tone: "good" | "bad" | "warning") => HTMLElement} */

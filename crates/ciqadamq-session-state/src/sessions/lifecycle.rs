@@ -122,9 +122,7 @@ pub(crate) fn end(cx: &mut Apply<'_>, id: SessionId, reason: EndReason, publish_
         trace_session(cx, id, DiscardCause::Ended, unread);
     }
     return_unconfirmed(cx, id);
-    if reason != EndReason::Deleted {
-        report_session(cx, id);
-    }
+    report_session(cx, id);
     while let Some(last) = cx.data.sessions.get(&id).and_then(|session| session.subscriptions.last()) {
         if !unsubscribe(cx, id, &last.key.clone()) {
             break;

@@ -29,8 +29,8 @@ pub enum StreamNotice {
     Discarded(crate::Discard),
     /// From version 5 on: the limit that has refused the proposal with this sequence number.
     Refused(u64, crate::Discard),
-    /// From version 7 on: a trusted session that nobody has deleted has ended with messages. [`Self::Discarded`] reports
-    /// them too, but cannot tell them from a device's.
+    /// From version 7 on: a trusted session has ended with messages. [`Self::Discarded`] reports them too, but
+    /// cannot tell them from a device's.
     BackendEnded(crate::Discard),
 }
 

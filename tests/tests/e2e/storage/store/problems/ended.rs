@@ -122,15 +122,12 @@ fn the_drops_of_a_backend_without_a_group_are_a_problem_and_those_of_a_phone_are
 }
 
 #[test]
-fn a_backends_session_that_ends_with_messages_is_a_problem_unless_it_is_kicked() {
+fn a_backends_session_that_ends_with_messages_is_a_problem_and_a_phones_is_none() {
     let broker = Broker::start_default();
     let ann = broker.user("ann");
     leave_session(&broker, &ann, "phone", &["chat/ann/#"]);
-    for name in ["kicked", "revoked"] {
-        leave_session(&broker, &broker.superuser(name), name, &["chat/#"]);
-    }
+    leave_session(&broker, &broker.superuser("revoked"), "revoked", &["chat/#"]);
     backend(&broker).publish_burst(vec![Publish::new("chat/ann/inbox", "private", 1); 3]);
-    run(&broker, "sessions kick kicked", 0);
     for name in [ann.username.as_str(), "revoked"] {
         broker.rest.delete_user(name);
     }
