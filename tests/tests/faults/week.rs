@@ -34,9 +34,9 @@ use self::steps::Step;
 use self::violations::Kind;
 use self::workers::Workers;
 
-/// This seed fills the store early, and lets phones sleep through a restart and new passwords. A new step changes the
-/// order, so choose such a seed again.
-const SHORT_SEED: u64 = 27;
+/// This seed fills the store before the outages, and lets phones sleep through a restart and new passwords. A new step
+/// changes the order, so choose such a seed again.
+const SHORT_SEED: u64 = 5;
 /// Only a failing week waits this long for anything.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A week that has already failed goes on only to find other kinds of violation.

@@ -12,7 +12,7 @@ use super::actor::{Ended, POLL};
 use super::ledger::Ledger;
 
 /// What docs/chat-backend.md recommends.
-const SESSION_EXPIRY_SECS: u32 = 2_592_000;
+pub const SESSION_EXPIRY_SECS: u32 = 2_592_000;
 /// A third of the Keep Alive.
 const PING_EVERY: Duration = Duration::from_secs(20);
 
@@ -27,20 +27,21 @@ impl Link {
     /// Resumes a persistent session, and subscribes only if that is new.
     pub fn resume(stream: io::Result<Stream>, connect: Connect, filter: &str, ledger: &Ledger) -> Result<Self, Ended> {
         let began = Instant::now();
-        let stream = stream.map_err(|error| Ended::Unexplained(error.to_string()))?;
-        let mut link = Self { client: Client::over(connect.version, stream), inbox: VecDeque::new(), pinged: began };
         let client_id = String::from_utf8(connect.client_id.clone()).unwrap();
-        link.client.send(&connect.persistent(SESSION_EXPIRY_SECS).encode());
-        let is_present = match link.response()? {
-            Packet::Connack { code: 0, session_present, .. } => session_present,
-            other => return Err(unexpected(&other)),
-        };
+        let (mut link, is_present) = Self::log_in(stream, &connect.persistent(SESSION_EXPIRY_SECS))?;
         // A login that broke off may have left a session without the subscription.
         let is_resumed = is_present && ledger.has_session(&client_id);
         if !is_resumed {
             link.subscribe(filter)?;
         }
         ledger.connected(&client_id, began, is_resumed);
+        Ok(link)
+    }
+
+    /// Starts a clean session, and subscribes.
+    pub fn start_clean(stream: io::Result<Stream>, connect: &Connect, filter: &str) -> Result<Self, Ended> {
+        let (mut link, _) = Self::log_in(stream, connect)?;
+        link.subscribe(filter)?;
         Ok(link)
     }
 
@@ -81,6 +82,18 @@ impl Link {
     /// Sends DISCONNECT, and closes the socket.
     pub fn disconnect(mut self) {
         self.client.send(&packet(kind::DISCONNECT, 0, &[]));
+    }
+
+    /// Also returns Session Present.
+    fn log_in(stream: io::Result<Stream>, connect: &Connect) -> Result<(Self, bool), Ended> {
+        let stream = stream.map_err(|error| Ended::Unexplained(error.to_string()))?;
+        let client = Client::over(connect.version, stream);
+        let mut link = Self { client, inbox: VecDeque::new(), pinged: Instant::now() };
+        link.client.send(&connect.encode());
+        match link.response()? {
+            Packet::Connack { code: 0, session_present, .. } => Ok((link, session_present)),
+            other => Err(unexpected(&other)),
+        }
     }
 
     fn subscribe(&mut self, filter: &str) -> Result<(), Ended> {

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use ciqadamq_tests::kafka::Kafka;
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, free_addresses, random_token};
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Signal, Toml, command, free_addresses, random_token};
 use tempfile::TempDir;
 
 use super::ledger::Ledger;
@@ -14,13 +14,22 @@ use super::violations::Kind;
 
 /// The store is full at this many messages. The other sizes leave room for a picture in a queue that is not large.
 pub const STORE_MESSAGES: usize = 3000;
+/// The length of an offline session's queue.
+pub const QUEUE_MESSAGES: usize = 150;
+/// The name of the Kafka egress in the list of problems.
+pub const BRIDGE: &str = "Kafka egress archive";
 const MEMORY_BYTES: u64 = 256 << 20;
 const EGRESS: &str = "rmqtt-bridge-egress-kafka";
+/// Each edit of the Kafka entry gives it the other filter. Both match all letters.
+const KAFKA_FILTERS: [&str; 2] = ["chatsync/+", "chatsync/#"];
 
 pub struct Site {
     pub nodes: Vec<Node>,
     brokers: Brokers,
     pub kafka: Kafka,
+    /// Whether the binary predates declared groups. It then gets none of the keys that came with them.
+    pub is_old_release: bool,
+    kafka_edits: usize,
     /// The bridge's file and the secrets, which all nodes read.
     files: TempDir,
 }
@@ -45,7 +54,9 @@ impl Site {
         let files = tempfile::Builder::new().prefix("ciqadamq-week-").tempdir().unwrap();
         // The nodes of a cluster may run as other Unix users.
         fs::set_permissions(files.path(), Permissions::from_mode(0o755)).unwrap();
-        write(files.path(), &format!("{EGRESS}.toml"), &egress(&kafka));
+        let help = command(files.path()).args(["groups", "declare", "--help"]).output().unwrap();
+        let is_old_release = !help.status.success();
+        write_egress(files.path(), &kafka, KAFKA_FILTERS[0], is_old_release);
         let token = random_token();
         write(files.path(), "api-token", &token);
         write(files.path(), "repl-token", &random_token());
@@ -58,7 +69,7 @@ impl Site {
             1 => Brokers::Single(Box::new(Broker::start(options_of(1)))),
             _ => Brokers::Cluster(Cluster::start(nodes, options_of)),
         };
-        let mut site = Self { nodes: Vec::new(), brokers, kafka, files };
+        let mut site = Self { nodes: Vec::new(), brokers, kafka, is_old_release, kafka_edits: 0, files };
         for id in 1..=nodes {
             let broker = site.node_mut(id);
             broker.rest.token.clone_from(&token);
@@ -95,6 +106,31 @@ impl Site {
         write(self.files.path(), name, value);
     }
 
+    /// Sets a key in each node's file.
+    pub fn set(&mut self, key: &str, value: impl Into<Toml>) {
+        let value = value.into();
+        self.ids().for_each(|id| self.node_mut(id).set(key, value.clone()));
+    }
+
+    pub fn reload(&self) {
+        self.ids().for_each(|id| self.node(id).signal(Signal::Hangup));
+    }
+
+    /// Sets the time after which the list of problems names a consumer that hangs or is behind.
+    pub fn reload_old_backlog_secs(&mut self, secs: i64) {
+        if !self.is_old_release {
+            self.set("limits.old_backlog_secs", secs);
+            self.reload();
+        }
+    }
+
+    /// A node reads the file at its next start.
+    pub fn edit_kafka_filter(&mut self) {
+        self.kafka_edits += 1;
+        let filter = KAFKA_FILTERS[self.kafka_edits % KAFKA_FILTERS.len()];
+        write_egress(self.files.path(), &self.kafka, filter, self.is_old_release);
+    }
+
     /// Runs a command of the CLI on a node. The error has its output.
     pub fn command(&self, id: u8, args: &[&str]) -> Result<(), String> {
         let node = self.node(id);
@@ -119,13 +155,15 @@ impl Site {
     }
 }
 
-/// The times of chat.toml stay, because a week is shorter than its 30 days.
+/// The times of chat.toml stay, because a week is shorter than its 30 days. Each long outage exceeds the time after
+/// which a queue is abandoned.
 fn options(files: &Path, amqp: SocketAddr) -> BrokerOptions {
     let chat = Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs/chat.toml");
     let files = files.display().to_string();
     BrokerOptions::new()
         .set_all(&fs::read_to_string(chat).unwrap())
-        .set("mqtt.max_mqueue_len", 150)
+        .set("mqtt.abandoned_after_secs", 2)
+        .set("mqtt.max_mqueue_len", QUEUE_MESSAGES as i64)
         .set("mqtt.msg_max_msgs", STORE_MESSAGES as i64)
         .set("mqtt.msg_max_bytes", "64MB")
         .set("mqtt.checkpoint_bytes", "4MB")
@@ -139,9 +177,10 @@ fn options(files: &Path, amqp: SocketAddr) -> BrokerOptions {
         .set("secrets.dir", files)
 }
 
-fn egress(kafka: &Kafka) -> String {
+fn write_egress(files: &Path, kafka: &Kafka, filter: &str, is_old_release: bool) {
     let Kafka { addr, topic, .. } = kafka;
-    format!(
+    let durable = if is_old_release { "" } else { "durable = true" };
+    let text = format!(
         r#"
         [[bridges]]
         enable = true
@@ -150,11 +189,13 @@ fn egress(kafka: &Kafka) -> String {
         properties = {{ "reconnect.backoff.max.ms" = "500" }}
 
         [[bridges.entries]]
-        local.topic_filter = "chatsync/+"
+        local.topic_filter = "{filter}"
+        {durable}
         remote.topic = "{topic}"
         remote.key = "${{client_id}}"
         "#
-    )
+    );
+    write(files, &format!("{EGRESS}.toml"), &text);
 }
 
 /// Replaces a file at once, so that no node reads a part of it.

@@ -33,7 +33,7 @@ impl Row {
 pub struct Status(BTreeMap<Row, Option<Instant>>);
 
 impl Status {
-    /// Lets the row stay between steps, until [`Self::end`].
+    /// Lets the row stay until [`Self::end`].
     pub fn begin(&mut self, row: &Row) {
         self.0.insert(row.clone(), None);
     }
@@ -49,7 +49,7 @@ impl Status {
 }
 
 impl Week {
-    /// Waits until this node's list names a trouble.
+    /// Waits until this node's list names a trouble, whatever else it has.
     pub fn expect_row(&self, node: u8, row: &Row) {
         self.expect(Kind::WrongStatus, || {
             let rows = self.rows(node)?;
@@ -59,12 +59,22 @@ impl Week {
 
     /// Waits until the list has only rows that the sequence has caused.
     pub fn check_status(&mut self) {
+        self.expect_troubles(&[]);
+    }
+
+    /// Waits until the list names these troubles, and otherwise only those of earlier steps. The step then ends them.
+    pub fn expect_troubles(&mut self, troubles: &[Row]) {
+        troubles.iter().for_each(|row| self.status.begin(row));
         let node = self.random.pick(&self.site.nodes).id;
         self.expect(Kind::WrongStatus, || {
             let rows = self.rows(node)?;
+            if let Some(row) = troubles.iter().find(|row| !rows.contains_key(row)) {
+                return Err(format!("{row:?} is not among {rows:?}"));
+            }
             let stray = rows.iter().find(|(row, _)| !self.status.allows(row));
             stray.map_or(Ok(()), |(row, cause)| Err(format!("no trouble explains {row:?}: {cause}")))
         });
+        troubles.iter().for_each(|row| self.status.end(row));
     }
 
     /// Waits until the past events have left the list, and asks the CLI on every node. Call it when all troubles have ended.

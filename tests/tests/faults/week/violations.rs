@@ -15,7 +15,9 @@ pub enum Kind {
     LostForBackend,
     /// A device lacks a message, and neither a dropped event nor a missing Session Present says so.
     LostSilently,
-    /// A device has got a message that was meant for others.
+    /// A full store has dropped messages that the manual ranks above those that it has kept.
+    DroppedOutOfTurn,
+    /// A client has got a message that was meant for others, or has been given the means.
     Misdelivered,
     /// A message has arrived with another payload or other properties.
     Altered,
@@ -23,7 +25,7 @@ pub enum Kind {
     SessionLost,
     /// A healthy client was disconnected without a cause in the sequence.
     Disconnected,
-    /// A phone's message was refused without a cause in the sequence.
+    /// A message was refused without a cause in the sequence.
     Refused,
     /// The broker has refused what a worker forwards, and would do so at each attempt.
     ForwardRefused,

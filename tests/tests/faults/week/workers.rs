@@ -14,6 +14,7 @@ use std::time::Instant;
 use ciqadamq_tests::{Account, Random};
 
 pub use self::amqp::{QUEUE, QUEUE_LENGTH};
+pub use self::events::EVENTS_GROUP;
 pub use self::mqtt::GROUP;
 use super::actor::{Actor, Ended, Login};
 use super::ledger::Ledger;
@@ -22,7 +23,7 @@ use super::site::Site;
 use super::violations::Kind;
 
 pub struct Workers {
-    /// The members of the shared group, which have one login.
+    /// The members of the shared group, which have one login. The second has a clean session.
     pub mqtt: [Actor; 2],
     pub amqp: Actor,
     pub kafka: Actor,
@@ -37,8 +38,9 @@ impl Workers {
     pub fn enrol(site: &Site, ledger: &Arc<Ledger>, random: &mut Random) -> Self {
         let node = site.any_node();
         let account = node.superuser("router");
-        let mqtt = ["router-1", "router-2"].map(|name| {
-            let role = mqtt::Worker { username: account.username.clone(), client_id: name, ledger: ledger.clone() };
+        let mqtt = [("router-1", true), ("router-2", false)].map(|(name, is_persistent)| {
+            let username = account.username.clone();
+            let role = mqtt::Worker { username, client_id: name, is_persistent, ledger: ledger.clone() };
             Actor::start(role, &login(name, &account), site, ledger, random.fork())
         });
 

@@ -1,19 +1,50 @@
 //! What the operator does, as the manual describes it.
 
-use ciqadamq_tests::{Signal, Toml, Version, random_token};
+use ciqadamq_tests::amqp::{Login, Queue, Reply};
+use ciqadamq_tests::{Toml, random_token};
 use serde_json::{Value, json};
 
+use super::jobs;
+use crate::week::Week;
 use crate::week::actor::Actor;
 use crate::week::ledger::Cause;
 use crate::week::letters::TEXT_BYTES;
 use crate::week::status::Row;
 use crate::week::violations::Kind;
-use crate::week::{PATIENCE, Week};
+use crate::week::workers::{EVENTS_GROUP, GROUP};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Sessions {
+pub enum Sessions {
     Keep,
     End,
+}
+
+/// Declares the backend's groups. Nobody ever reads the latest letters or the failed job, and neither is a problem.
+pub fn set_up(week: &Week) {
+    if week.site.is_old_release {
+        week.ledger.violations.add(Kind::CommandFailed, "this broker cannot declare groups".into());
+    } else {
+        run(week, &["groups", "declare", GROUP]);
+        run(week, &["groups", "declare", EVENTS_GROUP]);
+        run(week, &["groups", "declare", "latest/chatsync/+", "--max-messages", "5"]);
+    }
+    if let Err(closed) = park_failed_job(week) {
+        week.ledger.violations.add(Kind::CommandFailed, format!("a job cannot be parked: {closed:?}"));
+    }
+}
+
+/// Repeats a command of the CLI until it succeeds.
+pub fn run(week: &Week, args: &[&str]) {
+    week.expect(Kind::CommandFailed, || week.site.command(1, args));
+}
+
+pub fn kick(week: &Week, client_id: &str) {
+    let response = week.site.any_node().rest.delete(&format!("/api/v1/sessions/{client_id}"));
+    if response.status == 204 {
+        week.ledger.end_session(client_id);
+    } else {
+        week.ledger.violations.add(Kind::SessionLost, format!("a kick: {} {}", response.status, response.text()));
+    }
 }
 
 /// Some of the phones may be asleep.
@@ -25,10 +56,11 @@ pub fn change_user_passwords(week: &mut Week) {
     }
 }
 
-/// The group would end with its members' sessions. The AMQP queue needs none.
+/// The workers are in the middle of their work.
 pub fn change_backend_passwords(week: &mut Week) {
     week.phones.chat(40, TEXT_BYTES, &mut week.random);
     change_password(week, &week.workers.mqtt.each_ref(), Sessions::Keep);
+    change_password(week, &[&week.workers.events], Sessions::End);
     change_password(week, &[&week.workers.amqp], Sessions::End);
 }
 
@@ -59,19 +91,14 @@ pub fn rotate_tokens(week: &mut Week) {
     }
 }
 
-/// The operator reads what users send for a moment, in a second group with a clean session.
+/// The operator looks at what users send, and acknowledges nothing. The undeclared group ends with those letters.
 pub fn watch_topic(week: &mut Week) {
-    let node = week.site.node(week.random.pick(&week.site.nodes).id);
-    let (mut watcher, _) = node.connect_when_available(&week.workers.operator.connect(Version::V5, "watcher"));
-    watcher.subscribe(&["$share/debug/chatsync/+"]);
-    week.phones.chat(20, TEXT_BYTES, &mut week.random);
-    for _ in 0..10 {
-        match watcher.message_within(PATIENCE) {
-            Ok(message) => drop(week.ledger.identify("the watcher", &message.payload)),
-            Err(event) => return week.ledger.violations.add(Kind::Stuck, format!("the watcher got {event:?}")),
-        }
-    }
+    let group = "debug/chatsync/+";
+    let mut watcher = jobs::connect(week, "watcher");
+    watcher.auto_ack = false;
+    jobs::watch(week, &mut watcher, group);
     watcher.cut();
+    week.expect_troubles(&[Row::new("discarded", "group", group)]);
 }
 
 /// A new feature of the app gets its topic, and the sender's quota changes.
@@ -79,11 +106,10 @@ pub fn reload(week: &mut Week) {
     let feature = format!("feature-{}", week.random.below(u64::MAX));
     let topics = Toml::from(["chatsync/{userid}", "chatsync", &feature]);
     let quota = 100 + week.random.below(100) as i64;
+    week.site.set("acl.publish_topics", topics);
+    week.site.set("limits.input_messages_per_user", quota);
+    week.site.reload();
     for node in week.site.ids() {
-        let broker = week.site.node_mut(node);
-        broker.set("acl.publish_topics", topics.clone());
-        broker.set("limits.input_messages_per_user", quota);
-        broker.signal(Signal::Hangup);
         let check = ["acl", "check", &week.phones.regular[0].actor.username, "publish", &feature];
         week.expect(Kind::CommandFailed, || week.site.command(node, &check));
     }
@@ -118,7 +144,7 @@ pub fn restart_in_turn(week: &mut Week) {
 }
 
 /// The clients have one login. They get the new password first, so that none can return with the old one.
-fn change_password(week: &Week, clients: &[&Actor], sessions: Sessions) {
+pub fn change_password(week: &Week, clients: &[&Actor], sessions: Sessions) {
     let username = &clients[0].username;
     let password = random_token();
     let cause = Cause::NewPassword(username.clone());
@@ -135,6 +161,19 @@ fn change_password(week: &Week, clients: &[&Actor], sessions: Sessions) {
         Some(client) => Err(format!("{} has not returned with its new password", client.name())),
         None => Ok(()),
     });
+}
+
+fn park_failed_job(week: &Week) -> Reply<()> {
+    let operator = &week.workers.operator;
+    let mut client = Login::new(&operator.username, &operator.password).connect(week.site.nodes[0].amqp)?;
+    client.declare(&Queue::durable("failed"))?;
+    let jobs = Queue::durable("jobs").with("x-dead-letter-exchange", "").with("x-dead-letter-routing-key", "failed");
+    client.declare(&jobs)?;
+    client.fill("jobs", &["a job that fails"]);
+    let job = client.get("jobs", false)?.expect("the job is confirmed");
+    client.reject(job.tag, false);
+    client.close();
+    Ok(())
 }
 
 fn change_user(week: &Week, username: &str, change: &Value) {

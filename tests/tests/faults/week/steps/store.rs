@@ -1,60 +1,69 @@
-//! The store fills with messages for phones that do not return.
+//! The store fills with messages for phones that do not return. `configs/chat.toml` expects that, so it is no problem.
 
-use std::time::Instant;
-
-use ciqadamq_tests::Version;
-use ciqadamq_tests::mqtt::Publish;
-
+use super::{jobs, operator, start_chatter};
 use crate::week::Week;
-use crate::week::letters::{Address, Backend, Draft, TEXT_BYTES};
+use crate::week::letters::Address;
 use crate::week::site::STORE_MESSAGES;
-use crate::week::status::Row;
 use crate::week::violations::Kind;
 
-const BATCH: usize = 300;
+/// The store gets this many more reminders than it has room for, so that each lost phone loses one.
+const EXCESS: usize = 90;
+/// If each member's copy counted as a message, an archive of so many would take over half of the store.
+const ROOM_LETTERS: usize = 60;
 const USAGE: &str = "ciqadamq_session_store_usage_ratio";
 
-/// The backend sends reminders to the lost phones, which fills the store much faster than the chat would.
+/// The backend sends reminders to the lost phones.
 pub fn fill(week: &mut Week) {
-    rows().iter().for_each(|row| week.status.begin(row));
-    let node = week.site.node(week.random.pick(&week.site.nodes).id);
-    let (mut backend, _) = node.connect_when_available(&week.workers.operator.connect(Version::V5, "reminders"));
-    let room = (1.0 - node.rest.metric(USAGE, &[])).max(0.0) * STORE_MESSAGES as f64;
-    let recipients: Vec<_> = week.phones.lost.iter().cycle().take(room as usize + BATCH).collect();
-    for batch in recipients.chunks(BATCH) {
-        let mut letters = Vec::new();
-        for phone in batch {
-            let to = Address::Person(phone.userid.clone());
-            let draft = Draft { to, bytes: TEXT_BYTES, via: Backend::Mqtt, own_list: None };
-            letters.push(week.ledger.write(draft, None, false));
-        }
-        let began = Instant::now();
-        backend.publish_burst(letters.iter().map(|letter| Publish::new(letter.draft.to.topic(), letter.payload(), 1)));
-        letters.iter().for_each(|letter| week.ledger.forwarded(letter, began));
-    }
-    backend.disconnect();
+    let room = (1.0 - week.site.any_node().rest.metric(USAGE, &[])).max(0.0) * STORE_MESSAGES as f64;
+    let recipients = week.phones.lost.iter().cycle().take(room as usize + EXCESS);
+    let reminders: Vec<_> = recipients.map(|phone| Address::Person(phone.userid.clone())).collect();
+    jobs::send(week, &reminders);
     week.expect(Kind::Stuck, || {
         if week.ledger.has_dropped("store_full") { Ok(()) } else { Err("no dropped event says `store_full`".into()) }
     });
-    week.expect_row(1, &rows()[0]);
 }
 
-/// The operator follows the remedy, and ends the sessions of most lost phones. All phones then connect once more, so that
-/// the ledger can judge every letter of the week.
+/// The room's new letters must displace its old ones, and not the private ones beside them.
+pub fn fill_beside_room(week: &mut Week) {
+    // Each private letter of the chatter would displace another.
+    week.chatter.stop();
+    week.settle();
+    fill(week);
+    let before = private_letters(week);
+    jobs::send(week, &letters_for_lost_room(week));
+    let displaced = before.saturating_sub(private_letters(week));
+    // The room's first letters, and any dropped events that wait, find only private letters to displace.
+    if displaced > ROOM_LETTERS / 2 {
+        let text = format!("{ROOM_LETTERS} letters for a room have displaced {displaced} private ones");
+        week.ledger.violations.add(Kind::DroppedOutOfTurn, text);
+    }
+    start_chatter(week);
+}
+
+/// The addresses of many letters for a room of all lost phones.
+pub fn letters_for_lost_room(week: &Week) -> Vec<Address> {
+    vec![Address::Room(week.phones.lost.iter().map(|phone| phone.userid.clone()).collect()); ROOM_LETTERS]
+}
+
+/// The operator ends the sessions of most lost phones. All phones then connect once more, so that the ledger can judge
+/// every letter of the week.
 pub fn clear(week: &mut Week) {
     week.chatter.stop();
     for phone in &week.phones.lost[week.phones.lost.len() / 3..] {
-        let response = week.site.any_node().rest.delete(&format!("/api/v1/sessions/{}", phone.actor.name()));
-        if response.status == 204 {
-            week.ledger.end_session(phone.actor.name());
-        } else {
-            week.ledger.violations.add(Kind::SessionLost, format!("a kick: {} {}", response.status, response.text()));
-        }
+        operator::kick(week, phone.actor.name());
     }
-    rows().iter().for_each(|row| week.status.end(row));
     week.phones.actors().filter(|actor| !actor.is_running()).for_each(|actor| actor.run());
 }
 
-fn rows() -> [Row; 2] {
-    [Row::new("near_limit", "store", ""), Row::new("discarded", "store", "")]
+/// The number of private letters that wait for the lost phones.
+fn private_letters(week: &Week) -> usize {
+    let mut count = 0;
+    for phone in &week.phones.lost {
+        let path = format!("/api/v1/sessions/{}/messages?limit=1000", phone.actor.name());
+        let queue = week.site.any_node().rest.get(&path).json();
+        let inbox = Address::Person(phone.userid.clone()).topic();
+        let messages = queue["messages"].as_array().unwrap_or_else(|| panic!("{path}: {queue}"));
+        count += messages.iter().filter(|message| message["topic"] == inbox).count();
+    }
+    count
 }

@@ -3,16 +3,21 @@
 use std::thread;
 use std::time::Duration;
 
-use super::meanwhile;
+use super::operator::{self, Sessions};
+use super::{jobs, meanwhile};
 use crate::week::Week;
 use crate::week::actor::{Actor, Mode};
 use crate::week::ledger::Cause;
 use crate::week::letters::TEXT_BYTES;
+use crate::week::site::BRIDGE;
 use crate::week::status::Row;
 use crate::week::workers::{GROUP, QUEUE, QUEUE_LENGTH};
 
 /// The length of a short trouble.
 const MOMENT: Duration = Duration::from_secs(2);
+const EXPIRY: &str = "mqtt.message_expiry_secs";
+/// This stands for the 30 days of chat.toml, during the one outage that must last longer.
+const SHORT_EXPIRY: &str = "3s";
 const UNKNOWN_TOPIC_OR_PARTITION: u8 = 3;
 const NOT_LEADER_FOR_PARTITION: u8 = 6;
 const NOT_ENOUGH_REPLICAS: u8 = 19;
@@ -28,42 +33,67 @@ pub fn deploy(week: &mut Week) {
 pub fn hang(week: &mut Week) {
     let hung = [week.random.pick(&week.workers.mqtt), &week.workers.amqp, &week.workers.kafka];
     hung.iter().for_each(|worker| worker.order(Mode::Frozen));
+    week.wait_for_clients();
     week.phones.chat(40, TEXT_BYTES, &mut week.random);
-    thread::sleep(MOMENT);
-    replace(week, hung);
+    week.site.reload_old_backlog_secs(1);
+    week.expect_troubles(&[
+        Row::new("hung_consumer", "group", GROUP),
+        Row::new("hung_consumer", "queue", QUEUE),
+        Row::new("old_backlog", "queue", QUEUE),
+    ]);
+    week.site.reload_old_backlog_secs(300);
+    replace(week, week.workers.actors().filter(|worker| !worker.is_running()));
 }
 
+/// The new password ends the sessions, so the group has no member for some seconds.
 pub fn keep_group_down(week: &mut Week) {
     stop(week, &week.workers.mqtt);
-    week.phones.chat(60, TEXT_BYTES, &mut week.random);
+    week.phones.chat(30, TEXT_BYTES, &mut week.random);
+    operator::change_password(week, &week.workers.mqtt.each_ref(), Sessions::End);
+    week.phones.chat(30, TEXT_BYTES, &mut week.random);
     meanwhile(week);
-    week.expect_row(1, &Row::new("no_consumer", "group", GROUP));
+    week.expect_troubles(&[Row::new("no_consumer", "group", GROUP)]);
     week.workers.mqtt.iter().for_each(Actor::run);
 }
 
 /// The queue fills, and refuses letters. The phones keep those, and try again.
 pub fn keep_consumer_down(week: &mut Week) {
-    let refused = Row::new("refused", "queue", QUEUE);
     week.ledger.causes.begin(&Cause::FullQueue);
     stop(week, [&week.workers.amqp]);
     week.phones.chat(QUEUE_LENGTH + 10, TEXT_BYTES, &mut week.random);
     meanwhile(week);
-    week.expect_row(1, &Row::new("no_consumer", "queue", QUEUE));
-    week.expect_row(1, &refused);
+    week.expect_troubles(&["no_consumer", "near_limit", "refused"].map(|kind| Row::new(kind, "queue", QUEUE)));
     week.workers.amqp.run();
     week.settle();
     week.ledger.causes.end(&Cause::FullQueue);
-    week.status.end(&refused);
+    // The queue may have refused letters until now.
+    week.status.end(&Row::new("refused", "queue", QUEUE));
 }
 
-pub fn keep_kafka_down(week: &mut Week) {
-    stop(week, [&week.workers.kafka]);
+/// The outage is longer than the expiry and the time until a queue is abandoned. Somebody watches in an undeclared group
+/// and forgets it, and that group's loss shows that the expiry has passed. The operator edits the entry before Kafka returns.
+pub fn keep_down_beyond_expiry(week: &mut Week) {
+    let forgotten = "trial/chatsync/+";
+    week.site.set(EXPIRY, SHORT_EXPIRY);
+    operator::restart_in_turn(week);
+    stop(week, week.workers.mqtt.iter().chain([&week.workers.kafka]));
     week.site.kafka.order("down");
-    week.phones.chat(60, TEXT_BYTES, &mut week.random);
-    meanwhile(week);
-    thread::sleep(MOMENT);
+    week.phones.chat(40, TEXT_BYTES, &mut week.random);
+    let unserved = Row::new("no_consumer", "group", GROUP);
+    week.expect_row(1, &unserved);
+
+    let mut watcher = jobs::connect_persistently(week, "trial");
+    jobs::watch(week, &mut watcher, forgotten);
+    watcher.disconnect();
+    week.phones.chat(10, TEXT_BYTES, &mut week.random);
+    week.expect_troubles(&[unserved, Row::new("bridge", "bridge", BRIDGE), Row::new("discarded", "group", forgotten)]);
+    operator::run(week, &["groups", "delete", forgotten]);
+
+    week.site.set(EXPIRY, "30d");
+    week.site.edit_kafka_filter();
+    operator::restart_in_turn(week);
     week.site.kafka.order("up");
-    week.workers.kafka.run();
+    week.workers.mqtt.iter().chain([&week.workers.kafka]).for_each(Actor::run);
 }
 
 /// Kafka restarts, and does not know its topic for a moment.

@@ -12,6 +12,7 @@ use crate::week::link::Link;
 use crate::week::site::Node;
 
 pub const CLIENT_ID: &str = "notices-1";
+pub const EVENTS_GROUP: &str = "notices/$events/dropped/+";
 
 pub struct Worker {
     pub username: String,
@@ -24,7 +25,7 @@ impl Role for Worker {
     fn connect(&mut self, node: &Node, password: &str) -> Result<Link, Ended> {
         let connect = Connect::new(Version::V5, mqtt::Link::Tcp, CLIENT_ID).login(&self.username, password);
         let stream = Stream::open(&connect.link, node.mqtt);
-        Link::resume(stream, connect, "$share/notices/$events/dropped/+", &self.ledger)
+        Link::resume(stream, connect, &format!("$share/{EVENTS_GROUP}"), &self.ledger)
     }
 
     fn work(&mut self, link: &mut Link) -> Result<(), Ended> {

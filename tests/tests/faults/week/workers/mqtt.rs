@@ -1,4 +1,4 @@
-//! A member of the backend's shared group, with a persistent session.
+//! A member of the backend's declared group.
 
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ const RECEIVE_MAXIMUM: u16 = 10;
 pub struct Worker {
     pub username: String,
     pub client_id: &'static str,
+    pub is_persistent: bool,
     pub ledger: Arc<Ledger>,
 }
 
@@ -28,7 +29,13 @@ impl Role for Worker {
     fn connect(&mut self, node: &Node, password: &str) -> Result<Link, Ended> {
         let connect = Connect::new(Version::V5, mqtt::Link::Tcp, self.client_id).login(&self.username, password);
         let stream = Stream::open(&connect.link, node.mqtt);
-        Link::resume(stream, connect.receive_maximum(RECEIVE_MAXIMUM), &format!("$share/{GROUP}"), &self.ledger)
+        let connect = connect.receive_maximum(RECEIVE_MAXIMUM);
+        let filter = format!("$share/{GROUP}");
+        if self.is_persistent {
+            Link::resume(stream, connect, &filter, &self.ledger)
+        } else {
+            Link::start_clean(stream, &connect, &filter)
+        }
     }
 
     fn work(&mut self, link: &mut Link) -> Result<(), Ended> {
