@@ -41,7 +41,8 @@ pub(crate) struct Worker {
     is_stopped: Arc<AtomicBool>,
     failure_log: LogBudget,
     skip_log: LogBudget,
-    /// An outage uses up `failure_log`, and a topic often fails just after one.
+    /// librdkafka reports each failed attempt to connect, which would leave no room for the other failures.
+    error_log: LogBudget,
     hold_log: LogBudget,
 }
 
@@ -63,6 +64,7 @@ impl Worker {
             is_stopped,
             failure_log: budget(),
             skip_log: budget(),
+            error_log: budget(),
             hold_log: budget(),
         }
     }
@@ -93,7 +95,7 @@ impl Worker {
         if let Some(trouble) = watch::connection_trouble(error) {
             self.note(Part::Connection, trouble);
         }
-        self.report_failure(reason);
+        self.report_within(&self.error_log, reason);
     }
 
     /// For a client that was not created.
@@ -120,8 +122,12 @@ impl Worker {
 
     /// For a failure that loses nothing.
     fn report_failure(&self, reason: impl Display) {
+        self.report_within(&self.failure_log, reason);
+    }
+
+    fn report_within(&self, budget: &LogBudget, reason: impl Display) {
         self.counters.errors.inc();
-        if let Some(suppressed) = self.failure_log.spend() {
+        if let Some(suppressed) = budget.spend() {
             warn!(bridge = self.bridge, %reason, suppressed, "the Kafka bridge will try again");
         }
     }
