@@ -62,8 +62,10 @@ fn private_letters(week: &Week) -> usize {
         let path = format!("/api/v1/sessions/{}/messages?limit=1000", phone.actor.name());
         let queue = week.site.any_node().rest.get(&path).json();
         let inbox = Address::Person(phone.userid.clone()).topic();
-        let messages = queue["messages"].as_array().unwrap_or_else(|| panic!("{path}: {queue}"));
-        count += messages.iter().filter(|message| message["topic"] == inbox).count();
+        match queue["messages"].as_array() {
+            Some(messages) => count += messages.iter().filter(|message| message["topic"] == inbox).count(),
+            None => week.ledger.violations.add(Kind::CommandFailed, format!("{path}: {queue}")),
+        }
     }
     count
 }
