@@ -4,13 +4,14 @@ use std::thread;
 use std::time::Duration;
 
 use super::operator::{self, Sessions};
-use super::{jobs, meanwhile};
+use super::{jobs, meanwhile, start_chatter};
 use crate::week::Week;
 use crate::week::actor::{Actor, Mode};
 use crate::week::ledger::Cause;
-use crate::week::letters::TEXT_BYTES;
+use crate::week::letters::{Backend, TEXT_BYTES};
 use crate::week::site::BRIDGE;
 use crate::week::status::Row;
+use crate::week::violations::Kind;
 use crate::week::workers::{GROUP, QUEUE, QUEUE_LENGTH};
 
 /// The length of a short trouble.
@@ -45,14 +46,18 @@ pub fn hang(week: &mut Week) {
     replace(week, week.workers.actors().filter(|worker| !worker.is_running()));
 }
 
-/// The new password ends the sessions, so the group has no member for some seconds.
+/// The new password ends the sessions, so the group has no member while it takes letters.
 pub fn keep_group_down(week: &mut Week) {
     stop(week, &week.workers.mqtt);
     week.phones.chat(30, TEXT_BYTES, &mut week.random);
     operator::change_password(week, &week.workers.mqtt.each_ref(), Sessions::End);
     week.phones.chat(30, TEXT_BYTES, &mut week.random);
     meanwhile(week);
-    week.expect_troubles(&[Row::new("no_consumer", "group", GROUP)]);
+    let scope = week.ledger.scope(week.phones.awake_ids());
+    week.expect(Kind::Stuck, || match week.ledger.waiting_for(Backend::Amqp, &scope) {
+        0 => Ok(()),
+        count => Err(format!("{count} letters have not reached the AMQP worker")),
+    });
     week.workers.mqtt.iter().for_each(Actor::run);
 }
 
@@ -76,9 +81,11 @@ pub fn keep_down_beyond_expiry(week: &mut Week) {
     let forgotten = "trial/chatsync/+";
     week.site.set(EXPIRY, SHORT_EXPIRY);
     operator::restart_in_turn(week);
+    // More letters would only make the recovery longer.
+    week.chatter.stop();
     stop(week, week.workers.mqtt.iter().chain([&week.workers.kafka]));
     week.site.kafka.order("down");
-    week.phones.chat(40, TEXT_BYTES, &mut week.random);
+    week.phones.chat(20, TEXT_BYTES, &mut week.random);
     let unserved = Row::new("no_consumer", "group", GROUP);
     week.expect_row(1, &unserved);
 
@@ -91,6 +98,7 @@ pub fn keep_down_beyond_expiry(week: &mut Week) {
 
     week.site.set(EXPIRY, "30d");
     week.site.edit_kafka_filter();
+    start_chatter(week);
     operator::restart_in_turn(week);
     week.site.kafka.order("up");
     week.workers.mqtt.iter().chain([&week.workers.kafka]).for_each(Actor::run);
