@@ -66,7 +66,10 @@ async fn the_document_describes_every_route_with_its_credential_and_the_error_sh
             let has_schema = content.is_some_and(|types| types.values().any(|body| body["schema"].is_object()));
             assert_eq!(has_schema, ["post", "put", "patch"].contains(method), "{method} {path}");
             if let Some(body) = content.and_then(|types| types.get("application/json")) {
-                let reference = body["schema"]["$ref"].as_str().unwrap_or_else(|| panic!("{method} {path}: {body}"));
+                // A body that may be left out is described as `null` or its schema.
+                let reference = body.pointer("/schema/$ref").or_else(|| body.pointer("/schema/oneOf/1/$ref"));
+                let reference =
+                    reference.and_then(|to| to.as_str()).unwrap_or_else(|| panic!("{method} {path}: {body}"));
                 let schema = doc.pointer(reference.trim_start_matches('#')).unwrap();
                 assert!(schema.to_string().contains(r#""properties":{""#), "{method} {path} lists no fields");
             }
