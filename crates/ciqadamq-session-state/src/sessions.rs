@@ -27,8 +27,8 @@ pub(crate) use self::delivery::{
     acknowledge, bind, decline, enqueue, reading_work, refill, take_from_window, take_unread, widen,
 };
 pub(crate) use self::discards::{
-    discard_shared, drop_events, drop_oldest, drop_unreadable_of_sessions, drop_unreadable_shared, evict_from_session,
-    evict_from_share, may_hold, purge, purge_share, set_event_cursor, trace_session, trace_shared,
+    Victim, discard_shared, drop_events, drop_oldest, drop_unreadable_of_sessions, drop_unreadable_shared,
+    evict_from_session, evict_from_share, may_hold, purge, purge_share, set_event_cursor, trace_session, trace_shared,
 };
 pub(crate) use self::group_limits::copy_for_group;
 pub(crate) use self::groups::{

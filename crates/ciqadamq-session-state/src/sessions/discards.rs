@@ -145,9 +145,18 @@ impl Share {
     }
 }
 
+/// The message that a full store takes from a queue.
+#[derive(Clone, Copy)]
+pub(crate) enum Victim {
+    /// The oldest one of the lowest class.
+    LowestClass,
+    /// The oldest one of any class.
+    Oldest,
+}
+
 /// Takes one message from a session for a full store. Returns whether that dropped a message that the client had not
 /// received.
-pub(crate) fn evict_from_session(cx: &mut Apply<'_>, id: SessionId) -> bool {
+pub(crate) fn evict_from_session(cx: &mut Apply<'_>, id: SessionId, victim: Victim) -> bool {
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return false };
     // Messages in the window are older than the waiting ones of their class.
     let sent = session.window.oldest_message().filter(|_| session.may_drop_sent());
@@ -157,7 +166,12 @@ pub(crate) fn evict_from_session(cx: &mut Apply<'_>, id: SessionId) -> bool {
         Some((_, Class::Private)) => Class::Fanout,
         Some(_) => Class::AtMostOnce,
     };
-    if let Some(dropped) = session.backlog.drop_one(class_max) {
+    let dropped = match victim {
+        Victim::LowestClass => session.backlog.drop_one(class_max),
+        Victim::Oldest if sent.is_some() => None,
+        Victim::Oldest => session.backlog.pop(),
+    };
+    if let Some(dropped) = dropped {
         // Messages that bypass the log may wait behind the dropped one.
         cx.out.wake(session);
         cx.out.unused.push(dropped.payload);
@@ -191,9 +205,12 @@ fn evict_sent(cx: &mut Apply<'_>, id: SessionId, position: u64) -> bool {
     !slot.is_received
 }
 
-pub(crate) fn evict_from_share(cx: &mut Apply<'_>, id: ShareId) {
+pub(crate) fn evict_from_share(cx: &mut Apply<'_>, id: ShareId, victim: Victim) {
     let Some(share) = cx.data.shares.edit().get_mut(&id) else { return };
-    let dropped = share.backlog.drop_one(Class::Private);
+    let dropped = match victim {
+        Victim::LowestClass => share.backlog.drop_one(Class::Private),
+        Victim::Oldest => share.backlog.pop(),
+    };
     discard_shared(cx, id, dropped, DiscardCause::StoreFull);
 }
 

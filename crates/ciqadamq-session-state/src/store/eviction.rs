@@ -7,6 +7,8 @@ use super::admission::{Demand, fits};
 use super::purged::release_one_purged;
 use super::ranking::QueueId;
 use crate::apply::Apply;
+use crate::queue::{Backlog, Class};
+use crate::sessions::Victim;
 use crate::{DiscardCause, PayloadId, ShareId, sessions, streams};
 
 /// The most messages that are dropped for one new message.
@@ -30,20 +32,42 @@ pub(super) fn evict_for(cx: &mut Apply<'_>, demand: &Demand, reserve_tenths: u64
 fn evict_one(cx: &mut Apply<'_>) -> bool {
     let ranking = &cx.index.counts.ranking;
     let too_large = ranking.too_large();
-    let oldest = ranking.by_age.first();
     // An event that is older than every waiting message is all that still holds its payload.
     let event = if too_large.is_none() { oldest_event(cx) } else { None };
     let event = event.filter(|event| ranking.oldest_message().is_none_or(|age| event.payload < age));
     let mut has_dropped = true;
-    match (event, too_large.or_else(|| oldest.map(|(_, id)| id.clone()))) {
+    match (event, too_large.map(|id| (id, Victim::LowestClass)).or_else(|| oldest_victim(cx))) {
         (Some(event), _) => sessions::drop_events(cx, event.queue, event.position, 1, DiscardCause::StoreFull),
-        (_, Some(QueueId::Session(id))) => has_dropped = sessions::evict_from_session(cx, id),
-        (_, Some(QueueId::Share(id))) => sessions::evict_from_share(cx, id),
-        (_, Some(QueueId::Lane(lane))) => streams::evict_from_stream(cx, &lane.0, None),
+        (_, Some((QueueId::Session(id), victim))) => has_dropped = sessions::evict_from_session(cx, id, victim),
+        (_, Some((QueueId::Share(id), victim))) => sessions::evict_from_share(cx, id, victim),
+        (_, Some((QueueId::Lane(lane), _))) => streams::evict_from_stream(cx, &lane.0, None),
         (None, None) => return false,
     }
     *cx.data.evicted.edit() += u64::from(has_dropped);
     true
+}
+
+/// The next message to go by age. A private message outlasts newer fan-out messages, but not a newer private one.
+fn oldest_victim(cx: &Apply<'_>) -> Option<(QueueId, Victim)> {
+    let ranking = &cx.index.counts.ranking;
+    let (age, id) = ranking.by_age.first()?;
+    Some(match ranking.by_kept_age.first() {
+        Some((kept_age, keeper)) if kept_age < age && !has_fanout(cx, id) => (keeper.clone(), Victim::Oldest),
+        _ => (id.clone(), Victim::LowestClass),
+    })
+}
+
+/// Whether a queue would drop a fan-out message before its private ones.
+fn has_fanout(cx: &Apply<'_>, id: &QueueId) -> bool {
+    let waits_in = |backlog: &Backlog| backlog.items().first_fanout().is_some();
+    match id {
+        QueueId::Session(id) => cx.data.sessions.get(id).is_some_and(|session| {
+            let sent = session.window.oldest_message().filter(|_| session.may_drop_sent());
+            waits_in(&session.backlog) || sent.is_some_and(|slot| slot.delivery.class() == Class::Fanout)
+        }),
+        QueueId::Share(id) => cx.data.shares.get(id).is_some_and(|share| waits_in(&share.backlog)),
+        QueueId::Lane(_) => true,
+    }
 }
 
 /// A search passes this many messages of a queue for one unit of the budget.

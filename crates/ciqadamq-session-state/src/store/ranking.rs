@@ -139,7 +139,8 @@ impl Holding {
             }
         }
         holding.dropped_age = dropped_age(&session.backlog, first, holding.age);
-        holding.repeats = session.backlog.items().sums().repeats;
+        // A session's events are part of its load, like its other messages.
+        holding.repeats.all = session.backlog.items().sums().repeats.all;
         holding.is_backend = session.holds_backend_input();
         holding.user = session.limited_user();
         Some(holding)

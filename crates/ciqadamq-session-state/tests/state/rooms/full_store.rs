@@ -73,6 +73,33 @@ fn every_phone_keeps_its_private_message_while_the_oldest_of_the_room_are_droppe
 }
 
 #[test]
+fn an_active_room_does_not_keep_old_private_messages_at_the_cost_of_new_ones() {
+    let mut rig = site(LATEST_VERSION, Overflow::DropOldest, Limits { store_messages: 1000, ..CHAT });
+    let users = rig.absent_members(40);
+    let (members, others) = users.split_at(20);
+    members.iter().cycle().take(880).for_each(|userid| _ = rig.publish(private(userid, "old")).unwrap());
+    for round in 0..15 {
+        send_to_room(&mut rig, members, round..round + 1);
+        others.iter().for_each(|userid| _ = rig.publish(private(userid, &round.to_string())).unwrap());
+    }
+    rig.check();
+    for userid in others {
+        assert_eq!(rig.fetch(userid), numbers(0..15));
+    }
+}
+
+#[test]
+fn the_events_of_a_list_may_wait_in_the_session_of_a_groups_member() {
+    let mut rig = site(LATEST_VERSION, Overflow::DropOldest, CHAT);
+    let members = rig.absent_members(30);
+    let attach = Attach { window: 10.try_into().unwrap(), ..worker("backend") };
+    rig.subscriber(attach, &["$share/routers/chatsync/+", "$events/offline/+"]);
+    send_to_room(&mut rig, &members, 0..1);
+    rig.check();
+    assert_eq!(rig.texts("backend").len(), 30);
+}
+
+#[test]
 fn messages_at_qos_0_do_not_keep_an_old_queue_in_a_full_store() {
     let mut rig = site(LATEST_VERSION, Overflow::DropOldest, Limits { store_messages: 200, ..CHAT });
     let members = rig.absent_members(41);
