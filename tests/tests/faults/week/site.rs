@@ -20,7 +20,7 @@ pub const QUEUE_MESSAGES: usize = 150;
 pub const BRIDGE: &str = "Kafka egress archive";
 const MEMORY_BYTES: u64 = 256 << 20;
 const EGRESS: &str = "rmqtt-bridge-egress-kafka";
-/// Each edit of the Kafka entry gives it the other filter. Both match all letters.
+/// The filter of the Kafka entry before and after its edit. Both match all letters.
 const KAFKA_FILTERS: [&str; 2] = ["chatsync/+", "chatsync/#"];
 
 pub struct Site {
@@ -29,7 +29,6 @@ pub struct Site {
     pub kafka: Kafka,
     /// Whether the binary predates declared groups. It then gets none of the keys that came with them.
     pub is_old_release: bool,
-    kafka_edits: usize,
     /// The bridge's file and the secrets, which all nodes read.
     files: TempDir,
 }
@@ -69,7 +68,7 @@ impl Site {
             1 => Brokers::Single(Box::new(Broker::start(options_of(1)))),
             _ => Brokers::Cluster(Cluster::start(nodes, options_of)),
         };
-        let mut site = Self { nodes: Vec::new(), brokers, kafka, is_old_release, kafka_edits: 0, files };
+        let mut site = Self { nodes: Vec::new(), brokers, kafka, is_old_release, files };
         for id in 1..=nodes {
             let broker = site.node_mut(id);
             broker.rest.token.clone_from(&token);
@@ -125,10 +124,8 @@ impl Site {
     }
 
     /// A node reads the file at its next start.
-    pub fn edit_kafka_filter(&mut self) {
-        self.kafka_edits += 1;
-        let filter = KAFKA_FILTERS[self.kafka_edits % KAFKA_FILTERS.len()];
-        write_egress(self.files.path(), &self.kafka, filter, self.is_old_release);
+    pub fn widen_kafka_filter(&self) {
+        write_egress(self.files.path(), &self.kafka, KAFKA_FILTERS[1], self.is_old_release);
     }
 
     /// Runs a command of the CLI on a node. The error has its output.

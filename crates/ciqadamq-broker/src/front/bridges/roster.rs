@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
-use ciqadamq_core::filters_overlap;
+use ciqadamq_core::filter_contains;
 use ciqadamq_session_state::{GroupDeclaration, Millis, SessionId, State};
 use parking_lot::Mutex;
 
@@ -75,14 +75,14 @@ impl Roster {
 
 /// The entry that an edit has made of a queue that is no longer configured.
 ///
-/// It is new, and has kept the name with an overlapping filter, or else the filter. If several fit, none is chosen, because
+/// It is new, and has kept the name with a wider filter, or else the filter. If several fit, none is chosen, because
 /// the messages could go to the wrong place.
 pub(super) fn successor<'a>(entries: &'a [Entry], old: &QueueName) -> Option<&'a Entry> {
     let old = &old.group;
     let new = || entries.iter().filter(|entry| entry.is_new == Some(true));
-    let has_other_filter =
-        |entry: &&Entry| entry.name.group.share == old.share && filters_overlap(&entry.name.group.filter, &old.filter);
-    let mut fitting: Vec<_> = new().filter(has_other_filter).collect();
+    let has_wider_filter =
+        |entry: &&Entry| entry.name.group.share == old.share && filter_contains(&entry.name.group.filter, &old.filter);
+    let mut fitting: Vec<_> = new().filter(has_wider_filter).collect();
     if fitting.is_empty() {
         fitting.extend(new().filter(|entry| entry.name.group.filter == old.filter));
     }
@@ -105,9 +105,10 @@ mod tests {
             successor(&entries, &old).map(|entry| entry.name.as_str().to_owned()).unwrap_or_default()
         };
         assert_eq!(successor_among(&[("out", "a/#", true), ("out", "#", false)]), "kafka+out/a/#");
-        assert_eq!(successor_among(&[("out", "a/b", true), ("copy", "a/+", true)]), "kafka+out/a/b");
+        assert_eq!(successor_among(&[("out", "a/b", true), ("copy", "a/+", true)]), "kafka+copy/a/+");
         assert_eq!(successor_among(&[("renamed", "a/+", true)]), "kafka+renamed/a/+");
-        assert_eq!(successor_among(&[("out", "a/b", true), ("out", "a/c", true)]), "");
+        assert_eq!(successor_among(&[("out", "a/#", true), ("out", "#", true)]), "");
+        assert_eq!(successor_among(&[("out", "a/b", true), ("out", "+/b", true)]), "");
         assert_eq!(successor_among(&[("out", "b/+", true), ("renamed", "a/#", true)]), "");
     }
 }

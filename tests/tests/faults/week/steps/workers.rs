@@ -97,7 +97,7 @@ pub fn keep_down_beyond_expiry(week: &mut Week) {
     operator::run(week, &["groups", "delete", forgotten]);
 
     week.site.set(EXPIRY, "30d");
-    week.site.edit_kafka_filter();
+    week.site.widen_kafka_filter();
     start_chatter(week);
     operator::restart_in_turn(week);
     week.site.kafka.order("up");
