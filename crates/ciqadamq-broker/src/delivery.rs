@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use ciqadamq_codec::{Encoder, from_qos, to_qos};
 use ciqadamq_session_state::{
-    self as state, Audience, Command, Feature, Identities, Retain, SessionId, SessionIdentity,
+    self as state, Audience, Command, Feature, Identities, LossReason, Retain, SessionId, SessionIdentity,
 };
 use rmqtt::types::{self as engine, QoS, Reason};
 use tokio::task::yield_now;
@@ -24,7 +24,7 @@ use tracing::warn;
 use crate::base::close::Close;
 use crate::base::env::{Env, guarded};
 use crate::base::failure::Failure;
-use crate::base::limits::holder::Holder;
+use crate::base::limits::holder::{Holder, reads_only_durable_groups};
 use crate::base::mailbox::Mailbox;
 use crate::base::mailbox::queue::{BATCH, Mark};
 use crate::base::mailbox::retained::Cursor;
@@ -280,7 +280,9 @@ impl Dispatcher {
         if let Some((reason, connection)) = cause.loss().zip(mailbox.connection.get()).filter(|_| lost > 0) {
             let backend = self.replica.with_node(|node, state| {
                 node.report_loss(state, *connection, reason);
-                state.session(&mailbox.id.client_id).filter(|session| session.is_trusted()).map(Holder::of_consumer)
+                let session = state.session(&mailbox.id.client_id).filter(|session| session.is_trusted())?;
+                let is_wanted = matches!(reason, LossReason::Expired) && reads_only_durable_groups(state, session);
+                (!is_wanted).then(|| Holder::of_consumer(session))
             });
             if let Some(backend) = backend {
                 self.env.metrics().discards.note_backend_loss(&backend, reason.as_str(), lost);

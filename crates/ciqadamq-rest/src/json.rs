@@ -97,6 +97,14 @@ impl Object {
         self.required_number(key, min, max).map(Some)
     }
 
+    /// Like [`Self::number`], but `null` counts as a missing key.
+    pub(crate) fn nullable_number(&mut self, key: &str, min: u64, max: u64) -> Result<Option<u64>, ApiError> {
+        if self.fields.get(key).is_some_and(Value::is_null) {
+            self.fields.remove(key);
+        }
+        self.number(key, min, max)
+    }
+
     /// An array of 1 to `max` objects, if the key is there.
     pub(crate) fn objects(&mut self, key: &str, max: usize) -> Result<Option<Vec<Self>>, ApiError> {
         let (path, items) = match self.take(key) {

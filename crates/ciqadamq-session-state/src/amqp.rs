@@ -36,7 +36,7 @@ pub use self::letters::SavedLetters;
 pub(crate) use self::letters::{DeadLetter, DeadLetters, Outgoing};
 pub(crate) use self::messages::{
     Entering, ExchangeRoute, apply_flow, apply_queue_flow, dispatch_by_rank, enqueue_all, expire_queue,
-    routing_headers_to_keep, trim_queue,
+    restore_traffic, routing_headers_to_keep, trim_queue,
 };
 pub(crate) use self::policies::{Policies, change_policy, review_policies};
 pub(crate) use self::queue::{Extension, NamedQueue, QueuePart, index_amqp};

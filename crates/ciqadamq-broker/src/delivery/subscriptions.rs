@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use anyhow::ensure;
 use ciqadamq_codec::{from_subscription, to_subscription};
-use ciqadamq_core::{FilterPrefix, Principal, ServiceRefusal, is_valid_filter, split_prefix};
+use ciqadamq_core::{FilterPrefix, Principal, ServiceRefusal, excerpt, is_valid_filter, split_prefix};
 use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{self as state, DiscardCause, HolderKind, Refusal, Request, SubscriptionKey, UserEvent};
 use futures::future::join_all;
@@ -20,7 +20,7 @@ use rmqtt::hook::Hook;
 use rmqtt::types::{Reason, SharedGroup, Subscribe, SubscribeReturn, TopicFilter, Unsubscribe};
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::base::close::Close;
 use crate::base::env::Env;
@@ -281,6 +281,7 @@ impl<'a> Changes<'a> {
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::TopicFilterInvalid));
         }
         if !self.may_join(&logged.key) {
+            self.report_untrusted(&name);
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::NotAuthorized));
         }
         let is_new = !session.engine.subscriptions().await?.read().await.contains_key(&name);
@@ -319,6 +320,21 @@ impl<'a> Changes<'a> {
         key.share.is_none()
             || self.session.caller.is_trusted()
             || self.parent.replica.read(|state| state.group_declaration(key).is_none())
+    }
+
+    /// Many clients ignore a failure in SUBACK, so the operator must learn of it from the broker.
+    fn report_untrusted(&self, filter: &str) {
+        let (env, id) = (&self.parent.env, &self.session.engine.id);
+        if let Some(suppressed) = env.log_budget().spend() {
+            warn!(
+                username = id.username_ref(),
+                client_id = &*id.client_id,
+                filter = excerpt(filter),
+                check = "limits.trusted_users",
+                suppressed,
+                "only a trusted login can join a declared group"
+            );
+        }
     }
 
     /// Reserves room for a new subscription in the user's account, and returns whether there was enough.

@@ -1,7 +1,7 @@
 //! `/api/v1/acl/check`: reports what the ACL would decide, and why.
 
 use ciqadamq_api::{AccessQuestion, AccessVerdict, Action};
-use ciqadamq_core::{AccessRules, Grant, Permissions, Subject, names_event, split_prefix};
+use ciqadamq_core::{AccessRules, FilterPrefix, Grant, Permissions, Subject, names_event, split_prefix};
 use salvo::Depot;
 use salvo::http::Request;
 use salvo::oapi::endpoint;
@@ -103,6 +103,16 @@ fn names_events(action: Action, topic: &str) -> bool {
     names_event(topic)
 }
 
+/// Whether a subscription names a declared group. A node that cannot tell says no.
+async fn names_declared_group(call: &Call, question: &AccessQuestion) -> bool {
+    let (Action::Subscribe, Ok((Some(FilterPrefix::Share(name)), filter)), Ok(operations)) =
+        (question.action, split_prefix(&question.topic), call.operations())
+    else {
+        return false;
+    };
+    matches!(operations.group_details(name, filter).await, Ok(Some(group)) if group.declaration.is_some())
+}
+
 /// Check a topic against the ACL
 ///
 /// Whether this user would be allowed this action on this topic, and by which rule. 404 if there is no such user.
@@ -128,6 +138,9 @@ pub(crate) async fn check_access(req: &mut Request, depot: &mut Depot) -> Answer
     };
     if !user.disabled && !user.superuser && names_events(question.action, &question.topic) {
         verdict = new_verdict(false, "reserved", "only superusers may use the topics of events");
+    }
+    if verdict.allowed && !user.superuser && names_declared_group(call, &question).await {
+        verdict.reason += "; but the group is declared, so the user can join it only if it is in limits.trusted_users";
     }
     if !user.disabled {
         mention_plugins(&mut verdict, call.app.this.view.plugins().await, &question.topic);

@@ -270,6 +270,13 @@ fn expire_messages(cx: &mut Apply<'_>, id: ShareId) {
     }
 }
 
+pub(crate) fn restore_traffic(cx: &mut Apply<'_>, name: &str, saved: QueueTraffic) {
+    // The queue may have expired meanwhile.
+    if let Some(id) = cx.index.queues.get(name).copied() {
+        count_traffic(cx, id, |traffic| *traffic = saved);
+    }
+}
+
 fn count_traffic(cx: &mut Apply<'_>, id: ShareId, count: impl FnOnce(&mut QueueTraffic)) {
     if cx.data.rules.counts_traffic
         && let Some(queue) = cx.data.queue_mut(id)

@@ -154,6 +154,10 @@ impl NamedQueue {
         self.members.values().map(|member| member.consumers).sum()
     }
 
+    pub(crate) fn has_had_worker(&self) -> bool {
+        self.extension.traffic.acknowledged > 0
+    }
+
     pub(crate) fn has_length_limit(&self) -> bool {
         self.settings.messages_max.is_some() || self.settings.bytes_max.is_some()
     }

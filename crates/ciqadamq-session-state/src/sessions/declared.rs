@@ -114,6 +114,12 @@ fn set_declaration(cx: &mut Apply<'_>, key: &SubscriptionKey, declaration: Group
 
 /// MQTT cannot tell a client that it has lost a subscription, so the connected members are closed.
 fn delete(cx: &mut Apply<'_>, id: ShareId) -> usize {
+    // Members return all their messages to a declared group. Those then count as deleted, and not as lost with a session.
+    if let Some(group) = cx.data.shares.edit().get_mut(&id) {
+        unlist_group(cx.index, id, group);
+        group.declaration.get_or_insert_default();
+        list_group(cx.index, id, group);
+    }
     for member in cx.data.shares.get(&id).map(|group| group.online.clone()).unwrap_or_default() {
         close(cx, member, CloseReason::Administrative);
         check_deadlines(cx, member);

@@ -1,6 +1,6 @@
 //! Read-only queries about groups and named queues, for gauges and the operator's pages. No query visits all sessions.
 
-use ciqadamq_core::{DeathReason, QueueDeclaration};
+use ciqadamq_core::QueueDeclaration;
 
 use crate::sessions::Share;
 use crate::store::{Resource, user_key};
@@ -24,8 +24,8 @@ pub struct SharedQueue<'a> {
     pub is_backend: bool,
     /// Whether its first message will expire and become a dead letter. A queue that delays messages needs no consumer.
     pub is_delaying: bool,
-    /// Whether somebody should take its messages. That is not so if it delays them, parks dead letters, or only keeps
-    /// the latest ones.
+    /// Whether somebody should take its messages. That is not so for a named queue that delays them, parks dead letters,
+    /// or only keeps the latest ones.
     pub needs_consumer: bool,
     /// The used part of the length at which it refuses messages, from 0 to 1. 0 without `reject-publish`.
     pub length_ratio: f64,
@@ -141,23 +141,14 @@ fn describe(id: ShareId, share: &Share) -> SharedQueue<'_> {
     }
 }
 
-/// Whether a queue exists to keep messages for somebody to look at.
+/// Whether a named queue exists to keep messages for somebody to look at: dead letters, or the latest messages.
 ///
-/// A length or an age does not show that by itself, because it may be a precaution in a worker's queue. Likewise,
-/// expired messages reach a worker's queue from one that delays them.
+/// In doubt it does not. A length may be a precaution in a worker's queue, and a worker may read dead letters.
 fn only_keeps_messages(share: &Share) -> bool {
-    let Some(queue) = share.queue.as_deref() else {
-        let has_had_worker = !share.members.is_empty() || share.is_left_by_backend;
-        let is_limited = share.declaration.is_some_and(|own| own.messages_max.is_some() || own.age_max_secs.is_some());
-        return is_limited && !has_had_worker;
-    };
-    let has_had_worker = queue.extension.traffic.acknowledged > 0;
-    let drops_oldest = queue.has_length_limit() && !queue.settings.rejects_publish;
+    let Some(queue) = share.queue.as_deref().filter(|queue| !queue.has_had_worker()) else { return false };
     let last_death = share.backlog.items().front().and_then(Delivery::last_death);
-    match last_death.filter(|death| *death.queue != *share.key.filter) {
-        Some(death) => !has_had_worker || death.reason != DeathReason::Expired,
-        None => !has_had_worker && (drops_oldest || queue.settings.message_ttl_millis.is_some()),
-    }
+    let is_parking = last_death.is_some_and(|death| *death.queue != *share.key.filter);
+    is_parking || queue.has_length_limit() && !queue.settings.rejects_publish
 }
 
 fn length_ratio(share: &Share) -> f64 {

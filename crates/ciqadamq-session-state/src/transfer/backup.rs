@@ -7,14 +7,14 @@ use std::num::NonZeroU16;
 
 use ciqadamq_core::{
     Binding, Destination, ExchangeName, ExchangeSettings, PolicyName, QueueDeclaration, QueueOptions, QueuePolicy,
-    QueueSettings,
+    QueueSettings, QueueTraffic,
 };
 use serde::{Deserialize, Serialize};
 
 use super::extras::{SavedExtras, Section};
 use crate::amqp::NamedQueue;
 use crate::collections::{PagedMap, Table};
-use crate::sessions::Role;
+use crate::sessions::{Role, Share};
 use crate::state::Data;
 use crate::streams::next_in;
 use crate::{
@@ -93,6 +93,8 @@ pub enum SavedExtra {
     DeadLetters(SavedLetters),
     /// A declared group, with some of its messages. This and the following variants need version 7.
     DeclaredGroup(SubscriptionKey, GroupDeclaration, Vec<Delivery>),
+    /// The counters of a named queue. They show that it has had a worker.
+    Traffic(Box<str>, QueueTraffic),
 }
 
 /// The most messages or cursors in one [`SavedExtra`].
@@ -207,8 +209,8 @@ impl State {
         let mut sections: Vec<_> = extras.drain(..).map(Section::Item).collect();
         let queues = data.shares.values().filter(|share| share.queue.is_some());
         sections.extend(queues.map(|queue| Section::Queue(Box::new(queue.clone()))));
-        let groups = data.shares.values().filter(|share| share.declaration.is_some());
-        sections.extend(groups.map(|group| Section::DeclaredGroup(Box::new(group.clone()))));
+        sections.extend(save_traffic(data).map(Section::Item));
+        sections.extend(declared_groups(data).map(|group| Section::DeclaredGroup(Box::new(group))));
         let members =
             self.sessions().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
         let members = members.map(|session| session.client_id.clone());
@@ -309,7 +311,7 @@ impl SavedExtra {
             Self::Cursors(_) | Self::OrdinaryMembers(_) | Self::Receipts(_) => Vec::new(),
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => Vec::new(),
             Self::Creations(_) | Self::RoutingHeaders(..) | Self::FullDeclaration(..) => Vec::new(),
-            Self::Policy(..) => Vec::new(),
+            Self::Policy(..) | Self::Traffic(..) => Vec::new(),
             Self::DeadLetters(saved) => saved.letters.iter_mut().collect(),
             Self::Stubs(stubs) => stubs.iter_mut().map(|(_, stub)| stub).collect(),
             Self::Delayed(_, delivery) | Self::OwnedDelayed(_, delivery, _) => vec![delivery],
@@ -332,7 +334,7 @@ impl SavedExtra {
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => return 4,
             Self::Creations(_) | Self::RoutingHeaders(..) | Self::Stubs(_) | Self::FullDeclaration(..) => return 5,
             Self::Policy(..) => return 5,
-            Self::DeclaredGroup(..) => return 7,
+            Self::DeclaredGroup(..) | Self::Traffic(..) => return 7,
             Self::DeadLetters(saved) => saved.letters.iter().map(Delivery::version).chain([5]).max(),
         };
         of_messages.unwrap_or(0).max(3)
@@ -375,6 +377,30 @@ fn save_topology(data: &Data) -> Vec<SavedExtra> {
         items.extend(in_parts(bindings.iter().cloned(), LARGE_EXTRA_LEN_MAX).map(item));
     }
     items
+}
+
+fn save_traffic(data: &Data) -> impl Iterator<Item = SavedExtra> {
+    data.shares.values().filter_map(|share| {
+        let queue = share.queue.as_deref().filter(|queue| data.rules.saves_traffic && queue.has_had_worker())?;
+        Some(SavedExtra::Traffic(share.key.filter.clone(), queue.extension.traffic))
+    })
+}
+
+/// The declared groups, with copies of the QoS 2 messages that their members have not confirmed.
+///
+/// A restored session does not know which group a message came from, so it could not return it when it ends.
+fn declared_groups(data: &Data) -> impl Iterator<Item = Share> + use<> {
+    let declared = data.shares.iter().filter(|(_, share)| share.declaration.is_some());
+    let mut groups: BTreeMap<_, _> = declared.map(|(id, group)| (*id, group.clone())).collect();
+    let slots = data.sessions.values().flat_map(|session| session.window.slots().iter());
+    for slot in slots.filter(|slot| !slot.is_received) {
+        if let Some(source) = slot.delivery.source()
+            && let Some(group) = groups.get_mut(&source.share)
+        {
+            group.backlog.append_in_order(slot.delivery.with(source.qos, source.retain, &[]), data.rules);
+        }
+    }
+    groups.into_values()
 }
 
 /// Divides items into lists of at most `len_max`.

@@ -83,6 +83,7 @@ pub(crate) fn restore_extra(cx: &mut Apply<'_>, backup: BackupId, number: u64, e
         SavedExtra::DeclaredGroup(key, declaration, messages) => {
             sessions::restore_declared(cx, &key, declaration, messages);
         }
+        SavedExtra::Traffic(name, traffic) => amqp::restore_traffic(cx, &name, traffic),
         // A queue may have expired meanwhile.
         SavedExtra::Bindings(Destination::Queue(name), _) if !cx.index.queues.contains_key(&name) => {}
         SavedExtra::Bindings(destination, bindings) => restore_bindings(cx, &destination, &bindings)?,

@@ -2,7 +2,7 @@
 
 use ciqadamq_session_state::{Discard, DiscardCause, HolderKind, Limits, Overflow, State};
 
-use crate::base::limits::holder::Holder;
+use crate::base::limits::holder::{Holder, reads_only_durable_groups};
 use crate::base::limits::is_limited_by_store;
 
 pub(super) enum Significance {
@@ -22,7 +22,9 @@ pub(super) fn significance_of(state: &State, limits: &Limits, discard: &Discard)
     use DiscardCause::*;
     match discard.cause {
         Ended | Purged | Rejected | DeclaredLength | DeclaredAge => Significance::Routine,
-        LengthLimit | DeliveryLimit | MessageDropped => Significance::Expected,
+        LengthLimit | MessageDropped => Significance::Expected,
+        // A queue with a dead-letter exchange discards nothing at this limit.
+        DeliveryLimit => backend_holder(state, discard).map_or(Significance::Expected, Significance::BackendLoss),
         GroupEnded => Significance::BackendLoss(Holder::new(discard.holder, &discard.name)),
         Expired => {
             let holder = backend_holder(state, discard).filter(|_| !is_expiry_wanted(state, discard));
@@ -50,18 +52,15 @@ fn backend_holder(state: &State, discard: &Discard) -> Option<Holder> {
         return state.session(&discard.name).filter(|session| session.is_trusted()).map(Holder::of_consumer);
     }
     let holder = Holder::new(discard.holder, &discard.name);
-    holder.queue(state).is_some_and(|queue| queue.is_backend).then_some(holder)
+    // A bridge's closed group ends with its last message.
+    holder.queue(state).map_or_else(|| holder.is_group_of_bridge(), |queue| queue.is_backend).then_some(holder)
 }
 
 /// `mqtt.message_expiry_secs` does not apply in a named queue or a durable group. A message expires there only if its
 /// sender or the declaration says so.
 fn is_expiry_wanted(state: &State, discard: &Discard) -> bool {
-    let is_durable = |key| state.group_declaration(key).is_some_and(|declaration| declaration.is_durable);
     match discard.holder {
-        HolderKind::Session => state.session(&discard.name).is_some_and(|session| {
-            let subscriptions = &session.subscriptions;
-            subscriptions.iter().all(|subscription| is_durable(&subscription.key))
-        }),
+        HolderKind::Session => state.session(&discard.name).is_some_and(|own| reads_only_durable_groups(state, own)),
         HolderKind::Group => Holder::new(discard.holder, &discard.name).is_durable_group(state),
         _ => true,
     }

@@ -204,3 +204,29 @@ fn a_restore_may_begin_beside_empty_declared_groups_and_refuses_their_changes() 
     assert!(rig.state().is_empty());
     rig.restored_with(|rig| assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Err(Refusal::Restoring)));
 }
+
+#[test]
+fn a_restored_member_that_ends_loses_no_unconfirmed_message() {
+    let mut rig = expiring_rig();
+    rig.declare_group(|_| {}).unwrap();
+    rig.subscriber(Attach { window: 2.try_into().unwrap(), ..worker("backend") }, &[SHARED]);
+    rig.publish_numbers("in", Q2, 0..12);
+    assert_eq!(rig.take_without_acknowledging("backend"), 2);
+    let mut rig = rig.restored();
+    rig.connect(clean_worker("backend"), 100);
+    assert_eq!(rig.work_off(), numbers(0..12));
+}
+
+#[test]
+fn the_deletion_of_any_group_counts_the_unconfirmed_messages_of_a_clean_worker() {
+    for is_declared in [false, true] {
+        let mut rig = expiring_rig();
+        rig.subscriber(clean_worker("backend"), &[SHARED]);
+        if is_declared {
+            rig.declare_group(|_| {}).unwrap();
+        }
+        rig.publish_numbers("in", Q2, 0..3);
+        assert_eq!(rig.take_without_acknowledging("backend"), 3);
+        assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Ok(Reply::Published(3)));
+    }
+}

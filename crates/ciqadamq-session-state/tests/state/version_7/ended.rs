@@ -48,13 +48,8 @@ fn the_newest_hundred_groups_are_remembered() {
 }
 
 #[test]
-fn a_group_with_a_length_needs_a_worker_once_it_has_had_one() {
+fn a_declared_group_needs_a_worker_whatever_its_limits() {
     let mut rig = expiring_rig();
-    let needs_consumer = |rig: &Rig| rig.state().backend_queues().all(|group| group.needs_consumer);
-    rig.declare_group(|_| {}).unwrap();
-    assert!(needs_consumer(&rig));
     rig.declare_group(|group| group.messages_max = std::num::NonZeroU64::new(2)).unwrap();
-    assert!(!needs_consumer(&rig));
-    rig.work_off();
-    assert!(needs_consumer(&rig));
+    assert_eq!(Vec::from_iter(rig.state().backend_queues().map(|group| group.needs_consumer)), [true]);
 }

@@ -60,11 +60,7 @@ impl World {
                 self.rig.crash();
                 self.rig.settle();
             }
-            56..58 => {
-                // A backup cannot return the QoS 2 messages that a persistent session must resume.
-                self.revoke();
-                self.rig = self.rig.restored();
-            }
+            56..58 => self.rig = self.rig.restored(),
             58..62 => self.intrude(name),
             _ if !is_connected => self.join(name),
             62..70 => self.work(name),

@@ -18,6 +18,10 @@ fn the_commands_adopt_list_and_delete_a_group() {
     assert_eq!(listed(&broker, "workers")["declaration"], declaration);
     assert_eq!(broker.rest.get(PATH).json()["losses"].as_array().unwrap().len(), 2);
 
+    assert_eq!(
+        put(&broker, PATH, &json!({"messages_max": null, "age_max_secs": 5000})).json()["messages_max"],
+        Value::Null
+    );
     assert_eq!(broker.rest.call("PUT", PATH, None).status, 200);
     assert_eq!(broker.rest.get(PATH).json()["losses"], json!([]));
     assert!(run(&broker, "groups list", 0).ends_with("workers  chatsync  1        0       3        yes\n"));
@@ -33,7 +37,7 @@ fn the_commands_adopt_list_and_delete_a_group() {
     assert_eq!((listed(&broker, "workers"), broker.rest.delete(PATH).status), (Value::Null, 404));
     let log = broker.log();
     let audited = |action| log.lines().filter(|line| line.contains("group_changed") && line.contains(action)).count();
-    assert_eq!((audited("declare"), audited("delete")), (2, 1));
+    assert_eq!((audited("declare"), audited("delete")), (3, 1));
 }
 
 #[test]

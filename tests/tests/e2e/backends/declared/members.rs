@@ -28,6 +28,12 @@ fn a_user_who_may_read_the_filter_can_neither_join_nor_be_adopted() {
     let mut worker = clean_client(&broker, &backend, "worker");
     numbers(0..5).iter().for_each(|text| worker.publish_ok("fanout/news", text, 1));
     assert_eq!(phone.try_subscribe(&[(NEWS, 1), ("fanout/end", 1)]), [NOT_AUTHORIZED, 1]);
+    let is_explained =
+        |line: &str| ["WARN", "phone", NEWS, "limits.trusted_users"].iter().all(|part| line.contains(part));
+    eventually("the log explains the refusal", || broker.log().lines().any(is_explained).then_some(()));
+    let question = json!({"username": ann.username, "action": "subscribe", "topic": NEWS});
+    let verdict = broker.rest.call("POST", "/api/v1/acl/check", Some(&question));
+    assert!(verdict.text().contains("limits.trusted_users"), "{}", verdict.text());
     assert_eq!(broker.client(&ann, Version::V311, "tablet").try_subscribe(&[(NEWS, 1)]), [0x80]);
     worker.publish_ok("fanout/end", "end", 1);
     phone.expect("fanout/end", "end");

@@ -71,6 +71,20 @@ fn only_a_messages_own_expiry_applies() {
 }
 
 #[test]
+fn an_adopted_message_that_reaches_its_own_expiry_is_no_loss_of_the_backend() {
+    let broker = Broker::start_default();
+    let backend = broker.superuser("backend");
+    leave_session(&broker, &backend, "worker", &[SHARED]);
+    leave_witness(&broker, &backend);
+    let mut phone = clean_client(&broker, &backend, "sender");
+    phone.publish_burst([Publish::new(TOPIC, "brief", 1).expiring(2), Publish::new(TOPIC, "lasting", 1)]);
+    declare(&broker);
+    eventually("its expiry has passed", || (listed(&broker, "witness")["backlog"] == 1).then_some(()));
+    assert_eq!(work_off(&broker, &backend), ["lasting"]);
+    assert!(!broker.log().contains("the backend has lost messages"));
+}
+
+#[test]
 fn a_group_beside_a_watched_one_is_never_abandoned_and_refuses_at_the_backends_share() {
     let options = BrokerOptions::new().set("mqtt.abandoned_after_secs", 1).set("mqtt.msg_max_msgs", 200);
     let broker = Broker::start(options);

@@ -188,7 +188,8 @@ fn messages_that_expire_are_a_problem_only_in_the_backends_group() {
     leave_session(&broker, &broker.superuser("root"), "worker", &["$share/workers/chat/#"]);
     leave_session(&broker, &broker.user("ann"), "phone", &["$share/phones/chat/ann/#"]);
     super::backend(&broker).publish_ok("chat/ann/inbox", "private", 1);
-    expect_problem(&broker, "discarded", "workers/chat/#", &["1 message", "expired", "mqtt.message_expiry_secs"]);
+    let parts = ["1 message", "expired", "mqtt.message_expiry_secs", "Message Expiry Interval"];
+    expect_problem(&broker, "discarded", "workers/chat/#", &parts);
     wait_for_line(&broker, &["WARN", "messages discarded", "workers/chat/#"]);
     wait_for_line(&broker, &["INFO", "messages discarded", "phones/chat/ann/#"]);
     assert_eq!(problems(&broker).len(), 1);

@@ -19,17 +19,16 @@ pub enum Sessions {
     End,
 }
 
-/// Declares the backend's groups. Nobody ever reads the latest letters or the failed job, and neither is a problem.
+/// Declares the backend's groups. Nobody ever reads the latest reports or the failed job, and neither is a problem.
 pub fn set_up(week: &Week) {
     if week.site.is_old_release {
         week.ledger.violations.add(Kind::CommandFailed, "this broker cannot declare groups".into());
     } else {
         run(week, &["groups", "declare", GROUP]);
         run(week, &["groups", "declare", EVENTS_GROUP]);
-        run(week, &["groups", "declare", "latest/chatsync/+", "--max-messages", "5"]);
     }
-    if let Err(closed) = park_failed_job(week) {
-        week.ledger.violations.add(Kind::CommandFailed, format!("a job cannot be parked: {closed:?}"));
+    if let Err(closed) = fill_unread_queues(week) {
+        week.ledger.violations.add(Kind::CommandFailed, format!("the unread queues cannot be filled: {closed:?}"));
     }
 }
 
@@ -163,9 +162,11 @@ pub fn change_password(week: &Week, clients: &[&Actor], sessions: Sessions) {
     });
 }
 
-fn park_failed_job(week: &Week) -> Reply<()> {
+fn fill_unread_queues(week: &Week) -> Reply<()> {
     let operator = &week.workers.operator;
     let mut client = Login::new(&operator.username, &operator.password).connect(week.site.nodes[0].amqp)?;
+    client.declare(&Queue::durable("latest").with("x-max-length", 2))?;
+    client.fill("latest", &["first report", "second report", "third report"]);
     client.declare(&Queue::durable("failed"))?;
     let jobs = Queue::durable("jobs").with("x-dead-letter-exchange", "").with("x-dead-letter-routing-key", "failed");
     client.declare(&jobs)?;

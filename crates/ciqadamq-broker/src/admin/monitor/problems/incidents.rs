@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use ciqadamq_core::excerpt;
-use ciqadamq_session_state::{DiscardCause, HolderKind};
+use ciqadamq_session_state::{DiscardCause, HolderKind, QueueHolder};
 
 use super::Facts;
 use super::findings::{Finding, Kind};
@@ -17,6 +17,9 @@ use crate::base::limits::{NEAR_LIMIT, count_messages};
 /// The causes of the losses that a protected queue does not have.
 const OF_NEGLECT: [DiscardCause; 4] =
     [DiscardCause::GroupEnded, DiscardCause::Ended, DiscardCause::Expired, DiscardCause::Abandoned];
+
+/// The state knows when a message expires, but not why.
+const OWN_EXPIRY: &str = "No setting keeps a message beyond the Message Expiry Interval that its publisher has set.";
 
 /// Adds up the nodes' incidents. The most serious come first.
 pub(super) fn merge(mut all: Vec<Incident>, others: impl Iterator<Item = Incident>) -> Vec<Incident> {
@@ -34,7 +37,18 @@ pub(super) fn merge(mut all: Vec<Incident>, others: impl Iterator<Item = Inciden
 }
 
 pub(super) fn recent(facts: &Facts<'_>) -> Vec<Finding> {
-    facts.incidents.iter().map(|incident| describe(facts, incident)).collect()
+    let current = facts.incidents.iter().filter(|incident| !is_dismissed(facts, incident));
+    current.map(|incident| describe(facts, incident)).collect()
+}
+
+/// Whether messages have missed an ended group that the operator has deleted since, and that nothing has replaced.
+fn is_dismissed(facts: &Facts<'_>, incident: &Incident) -> bool {
+    let Some(missed) = incident.holder.group_key().filter(|_| incident.reason == NO_BACKEND) else { return false };
+    let groups = facts.state.backend_queues().filter_map(|queue| match queue.holder {
+        QueueHolder::Group(key) => Some(key),
+        _ => None,
+    });
+    groups.chain(facts.state.ended_groups()).all(|group| group.filter != missed.filter)
 }
 
 fn describe(facts: &Facts<'_>, incident: &Incident) -> Finding {
@@ -61,6 +75,7 @@ fn describe(facts: &Facts<'_>, incident: &Incident) -> Finding {
     } else {
         new(about, "Check its settings and consumers.")
     };
+    let finding = finding.advising((reason == DiscardCause::Expired.as_str()).then_some(OWN_EXPIRY));
     let setting = limit.setting.as_deref();
     if limit.text.is_some() { finding.raised_by(setting) } else { finding.influenced_by(setting) }
 }

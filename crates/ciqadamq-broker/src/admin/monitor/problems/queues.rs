@@ -12,15 +12,17 @@ use crate::admin::monitor::backlogs::QueueSample;
 /// is not a consumer, but takes a message sooner than this.
 const UNSERVED_SECS: u64 = 5;
 const AGE_SETTING: &str = "limits.old_backlog_secs";
+const TRUSTED_ONLY: &str = "Only a superuser or a name in limits.trusted_users can join this group.";
 
 pub(super) fn of_removed_bridges(facts: &Facts<'_>) -> Vec<Finding> {
     let orphaned = facts.sample.queues.iter().filter(|queue| queue.is_orphaned);
     orphaned
         .map(|queue| {
             let fact = format!(
-                "The {} belongs to an entry that was removed from its bridge. It holds {}, and takes no more.",
+                "The {} belongs to an entry that was removed from its bridge. It holds {}, and takes no more. {}",
                 label(&queue.holder),
                 load(queue.load),
+                outlook(queue.first_loss.filter(|(_, cause)| *cause == DiscardCause::Expired), facts.now),
             );
             let step = "Restore the entry to pass its messages on. `ciqadamq groups delete` deletes them instead.";
             Finding::new(Kind::RemovedBridge, &queue.holder, fact, step)
@@ -49,6 +51,8 @@ pub(super) fn unserved(facts: &Facts<'_>) -> Vec<Finding> {
                 outlook(queue.first_loss, facts.now),
             );
             let finding = Finding::new(Kind::NoConsumer, &queue.holder, fact, step);
+            let is_for_trusted = is_declared(facts, queue) && !queue.holder.is_group_of_bridge();
+            let finding = finding.advising(is_for_trusted.then_some(TRUSTED_ONLY));
             finding.advising(protection(facts.state, &queue.holder)).advising(removal)
         })
         .collect()
@@ -64,7 +68,15 @@ pub(super) fn hung(facts: &Facts<'_>) -> Vec<Finding> {
             excerpt(&queue.unacknowledged.client_id),
             duration(queue.unacknowledged.oldest_secs),
         );
-        let step = "Restart that consumer. Its messages are then delivered again.";
+        let consumer = facts.state.session(&queue.unacknowledged.client_id);
+        let step = if consumer.is_none_or(|session| session.connection().is_some()) {
+            "Restart that consumer. Its messages are then delivered again."
+        } else if is_declared(facts, queue) {
+            "That client is offline. Start it, or end its session with `ciqadamq sessions kick`, which returns the \
+             group's messages to the group."
+        } else {
+            "That client is offline. Start it with the same Client Identifier, because only it can get these messages."
+        };
         Finding::new(Kind::HungConsumer, &queue.holder, fact, step).raised_by(Some(AGE_SETTING))
     })
     .collect()
@@ -89,6 +101,10 @@ pub(super) fn behind(facts: &Facts<'_>) -> Vec<Finding> {
 /// Whether one of this file's finders lists the queue.
 pub(super) fn is_neglected(queue: &QueueSample, old_secs: u64) -> bool {
     queue.is_orphaned || is_unserved(queue) || is_hung(queue, old_secs) || is_behind(queue, old_secs)
+}
+
+fn is_declared(facts: &Facts<'_>, queue: &QueueSample) -> bool {
+    queue.holder.queue(facts.state).is_some_and(|group| group.declaration.is_some())
 }
 
 fn is_unserved(queue: &QueueSample) -> bool {

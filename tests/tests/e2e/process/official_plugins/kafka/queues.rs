@@ -120,6 +120,19 @@ fn a_removed_entry_is_listed_until_its_queue_is_deleted_and_an_empty_queue_goes(
 }
 
 #[test]
+fn the_last_message_that_expires_in_a_closed_queue_is_listed() {
+    let mut kafka = Kafka::start();
+    kafka.order("down");
+    let options = BrokerOptions::new().set("mqtt.message_expiry_secs", 5);
+    let mut broker = start(options, EGRESS, &kafka, &[("durable = true", "durable = false")]);
+    write_file(&broker, EGRESS, "");
+    publish(&broker, &broker.superuser("root"), "updates", 0..1);
+    broker.kill9();
+    broker.start_again();
+    wait_for_problem(&broker, "has discarded 1 message");
+}
+
+#[test]
 fn an_edited_entry_writes_its_waiting_messages_first_and_once() {
     let mut kafka = Kafka::start();
     kafka.order("down");
@@ -142,6 +155,19 @@ fn an_edited_entry_writes_its_waiting_messages_first_and_once() {
     kafka.order("up");
     repeats(&kafka, 300);
     wait_for_groups(&broker, &[("kafka+archive/updates/#", 0)]);
+}
+
+#[test]
+fn an_entry_with_a_narrower_filter_does_not_take_over_the_waiting_messages() {
+    let mut kafka = Kafka::start();
+    kafka.order("down");
+    let mut broker = start(BrokerOptions::new(), EGRESS, &kafka, &[WIDENED]);
+    publish(&broker, &broker.superuser("root"), "updates/private", 0..10);
+    write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[]));
+    broker.restart();
+    wait_for_groups(&broker, &[(GROUP, 0), ("kafka+to_kafka/updates/#", 10)]);
+    let problem = wait_for_problem(&broker, "kafka+to_kafka/updates/#");
+    assert!(problem.contains("removed from its bridge"), "{problem}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Outcome, eventually};
 
 use super::super::{QUOTA_EXCEEDED, backend, store};
-use super::{expect_problem, only_problem};
+use super::{expect_problem, only_problem, problems};
 use crate::backends::amqp::site::Site;
 use crate::backends::chat::leave_session;
 use crate::storage::backup::run;
@@ -18,12 +18,10 @@ fn a_queue_of_the_latest_messages_and_a_parked_letter_need_no_consumer_but_a_wor
         .with("x-max-length", 100)
         .with("x-dead-letter-exchange", "")
         .with("x-dead-letter-routing-key", "parked");
-    let recent = Queue::durable("recent").with("x-message-ttl", 600_000);
-    for queue in [Queue::durable("latest").with("x-max-length", 2), recent, Queue::durable("parked"), work] {
+    for queue in [Queue::durable("latest").with("x-max-length", 2), Queue::durable("parked"), work] {
         app.declare(&queue).unwrap();
     }
     app.fill("latest", &["1", "2", "3"]);
-    app.fill("recent", &["1"]);
     app.fill("work", &["done", "poison"]);
     app.get("work", true).unwrap().unwrap();
     let poison = app.get("work", false).unwrap().unwrap();
@@ -35,7 +33,52 @@ fn a_queue_of_the_latest_messages_and_a_parked_letter_need_no_consumer_but_a_wor
     expect_problem(&broker, "no_consumer", "work", &["reject-publish", "deletes the queue and its messages"]);
     only_problem(&broker);
     let needs_consumer = |name| broker.rest.metric("ciqadamq_backend_queue_needs_consumer", &[name]);
-    assert_eq!(["latest", "recent", "parked", "work"].map(needs_consumer), [0.0, 0.0, 0.0, 1.0]);
+    assert_eq!(["latest", "parked", "work"].map(needs_consumer), [0.0, 0.0, 1.0]);
+}
+
+#[test]
+fn a_queue_with_a_ttl_or_a_former_worker_needs_a_consumer_also_after_a_restore() {
+    let (broker, site) = Site::start(BrokerOptions::new());
+    let mut app = site.backend();
+    let work = Queue::durable("work")
+        .with("x-max-length", 100)
+        .with("x-dead-letter-exchange", "")
+        .with("x-dead-letter-routing-key", "retry");
+    let recent = Queue::durable("recent").with("x-message-ttl", 600_000);
+    for queue in [Queue::durable("latest").with("x-max-length", 2), recent, Queue::durable("retry"), work] {
+        app.declare(&queue).unwrap();
+    }
+    for name in ["retry", "work"] {
+        app.fill(name, &["done"]);
+        app.get(name, true).unwrap().unwrap();
+    }
+    app.fill("work", &["poison"]);
+    let poison = app.get("work", false).unwrap().unwrap();
+    app.reject(poison.tag, false);
+    eventually("the letter has moved", || (app.inspect("retry").unwrap().messages == 1).then_some(()));
+    ["latest", "recent", "work"].into_iter().for_each(|name| app.fill(name, &["waiting"]));
+    run(&broker, "backup queues.backup", 0);
+    let restored = Broker::start_default();
+    run(&restored, &format!("restore {}", broker.dir().join("queues.backup").display()), 0);
+
+    for node in [&broker, &restored] {
+        let needs_consumer = |name| node.rest.metric("ciqadamq_backend_queue_needs_consumer", &[name]);
+        let all = || ["latest", "recent", "retry", "work"].map(needs_consumer);
+        eventually("only one queue needs none", || (all() == [0.0, 1.0, 1.0, 1.0]).then_some(()));
+    }
+}
+
+#[test]
+fn a_delivery_limit_without_a_dead_letter_exchange_is_a_loss() {
+    let (broker, site) = Site::start(BrokerOptions::new());
+    let mut app = site.backend();
+    app.declare(&Queue::durable("jobs").with("x-queue-type", "quorum").with("x-delivery-limit", 1)).unwrap();
+    app.fill("jobs", &["poison"]);
+    for _ in 0..2 {
+        let job = eventually("the job is delivered", || app.get("jobs", false).unwrap());
+        app.reject(job.tag, true);
+    }
+    expect_problem(&broker, "discarded", "jobs", &["1 message"]);
 }
 
 #[test]
@@ -51,7 +94,12 @@ fn a_declared_length_or_age_is_no_problem_but_a_missing_worker_is() {
     });
 
     expect_problem(&broker, "no_consumer", "workers/chatsync", &["5 messages", "It loses none"]);
-    assert!(!only_problem(&broker)["remedy"].to_string().contains("declare"));
+    expect_problem(&broker, "no_consumer", "latest/chatsync", &["2 messages", "limits.trusted_users"]);
+    let rows = problems(&broker);
+    assert_eq!(rows.len(), 2);
+    assert!(
+        rows.iter().all(|row| !row["remedy"].to_string().contains("declare") && !row.to_string().contains("discarded"))
+    );
 }
 
 #[test]

@@ -106,6 +106,7 @@ fn deleting_an_ended_group_stops_the_count_of_its_messages() {
     run(&broker, "groups delete workers/chatsync", 0);
     sender.publish_ok("chatsync", "not counted", 1);
     assert_eq!(missed(&broker), 1.0);
+    assert!(problems(&broker).is_empty());
 }
 
 #[test]

@@ -9,6 +9,7 @@ use super::{expect_problem, only_problem, problems};
 use crate::backends::amqp::site::Site;
 use crate::backends::chat::resume;
 use crate::process::reload::reload;
+use crate::storage::backup::run;
 
 #[test]
 fn a_consumer_without_a_prefetch_limit_is_listed_until_it_acknowledges() {
@@ -41,4 +42,18 @@ fn a_hung_worker_of_a_group_is_named_and_a_reload_allows_longer_jobs() {
 
     reload(&broker, &[("old_backlog_secs = 1", "old_backlog_secs = 3600")], "configuration reloaded");
     assert!(problems(&broker).is_empty());
+}
+
+#[test]
+fn the_remedy_for_an_offline_member_with_qos_2_messages_is_to_end_its_session() {
+    let broker = Broker::start(BrokerOptions::new().set("limits.old_backlog_secs", 1));
+    run(&broker, "groups declare workers/chatsync", 0);
+    let mut worker = resume(&broker, &broker.superuser("root"), "resizer");
+    worker.auto_ack = false;
+    assert_eq!(worker.try_subscribe(&[("$share/workers/chatsync", 2)]), [2]);
+    backend(&broker).publish_ok("chatsync", "private", 2);
+    worker.expect("chatsync", "private");
+    worker.cut();
+    broker.rest.wait_offline("resizer");
+    expect_problem(&broker, "hung_consumer", "workers/chatsync", &["is offline", "sessions kick"]);
 }
