@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use ciqadamq_tests::Broker;
 use ciqadamq_tests::fixtures::{BACKUP, KAFKA_MESSAGES, Release, kafka_options, write_kafka_egress};
 use ciqadamq_tests::kafka::{Kafka, Record};
+use ciqadamq_tests::{Broker, eventually};
 
 use super::data::backend;
 use crate::storage::backup::run;
@@ -40,9 +40,22 @@ fn node_with_a_checkpoint() {
 }
 
 #[test]
-fn entry_that_becomes_durable_and_gets_another_filter() {
-    for (broker, kafka) in open_with_entry("kafka-killed", "durable = true\nlocal.topic_filter = 'records/+'") {
+fn entry_that_becomes_durable_and_gets_a_wider_filter() {
+    for (broker, kafka) in open_with_entry("kafka-killed", "durable = true\nlocal.topic_filter = '+/#'") {
         // The queue is taken over once the node has raised its cluster version.
+        kafka.read(KAFKA_MESSAGES);
+        check(&broker, &kafka);
+    }
+}
+
+#[test]
+fn entry_with_a_narrower_filter_leaves_the_messages_for_the_restored_entry() {
+    for (mut broker, kafka) in open_with_entry("kafka-killed", "local.topic_filter = 'records/+'") {
+        eventually("the old queue is listed", || {
+            broker.rest.get("/api/v1/problems").text().contains("removed_bridge").then_some(())
+        });
+        write_kafka_egress(broker.dir(), &kafka);
+        broker.restart();
         kafka.read(KAFKA_MESSAGES);
         check(&broker, &kafka);
     }
