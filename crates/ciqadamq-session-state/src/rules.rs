@@ -205,6 +205,8 @@ rules! {
         saves_groups_in_parts: 7..,
         /// A backup has the counters of the named queues that have had a worker.
         saves_traffic: 7..,
+        /// A backup says which sessions are the backend's.
+        saves_trust: 7..,
     }
 }
 

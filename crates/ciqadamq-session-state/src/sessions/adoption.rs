@@ -18,18 +18,22 @@ pub(crate) fn adopt(cx: &mut Apply<'_>, mut session: Session, subscriptions: &[S
     subscriptions.iter().for_each(|subscription| add_subscription(cx, id, subscription));
 }
 
-pub(crate) fn restore_role(cx: &mut Apply<'_>, client_id: &str) {
+pub(crate) fn restore_role(cx: &mut Apply<'_>, client_id: &str, role: Role) {
     let Some(session) = cx.index.clients.get(client_id).and_then(|id| cx.data.sessions.edit().get_mut(id)) else {
         return;
     };
-    session.standing.role = Role::User;
+    cx.index.accounts.remove_subscriptions(session.limited_user(), session.subscription_bytes());
+    session.standing.role = role;
+    cx.index.accounts.add_subscriptions(session.limited_user(), session.subscription_bytes());
     for id in session.shares.iter() {
         if let Some(share) = cx.data.shares.edit().get_mut(id) {
             share.note_login(session);
         }
     }
     let id = session.id;
-    leave_declared(cx, id);
+    if role == Role::User {
+        leave_declared(cx, id);
+    }
 }
 
 pub(crate) fn restore_cursor(cx: &mut Apply<'_>, client_id: &str, next: PayloadId, keeps_backlog: bool) {

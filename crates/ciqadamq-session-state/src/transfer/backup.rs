@@ -95,6 +95,8 @@ pub enum SavedExtra {
     DeclaredGroup(SubscriptionKey, GroupDeclaration, Vec<Delivery>),
     /// The counters of a named queue. They show that it has had a worker.
     Traffic(Box<str>, QueueTraffic),
+    /// The Client Identifiers of the sessions whose latest login was trusted. Their losses are the backend's.
+    TrustedSessions(Vec<Box<str>>),
 }
 
 /// The most messages or cursors in one [`SavedExtra`].
@@ -215,6 +217,7 @@ impl State {
             self.sessions().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
         let members = members.map(|session| session.client_id.clone());
         sections.extend(in_parts(members, EXTRA_LEN_MAX).map(SavedExtra::OrdinaryMembers).map(Section::Item));
+        sections.extend(save_trust(data).map(Section::Item));
         sections.push(Section::Receipts(data.reports.receipts.clone()));
         let stubs =
             data.stubs.iter().map(|(id, &(payload, size))| (*id, Delivery { payload, size, ..Delivery::default() }));
@@ -311,7 +314,7 @@ impl SavedExtra {
             Self::Cursors(_) | Self::OrdinaryMembers(_) | Self::Receipts(_) => Vec::new(),
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => Vec::new(),
             Self::Creations(_) | Self::RoutingHeaders(..) | Self::FullDeclaration(..) => Vec::new(),
-            Self::Policy(..) | Self::Traffic(..) => Vec::new(),
+            Self::Policy(..) | Self::Traffic(..) | Self::TrustedSessions(_) => Vec::new(),
             Self::DeadLetters(saved) => saved.letters.iter_mut().collect(),
             Self::Stubs(stubs) => stubs.iter_mut().map(|(_, stub)| stub).collect(),
             Self::Delayed(_, delivery) | Self::OwnedDelayed(_, delivery, _) => vec![delivery],
@@ -334,7 +337,7 @@ impl SavedExtra {
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => return 4,
             Self::Creations(_) | Self::RoutingHeaders(..) | Self::Stubs(_) | Self::FullDeclaration(..) => return 5,
             Self::Policy(..) => return 5,
-            Self::DeclaredGroup(..) | Self::Traffic(..) => return 7,
+            Self::DeclaredGroup(..) | Self::Traffic(..) | Self::TrustedSessions(_) => return 7,
             Self::DeadLetters(saved) => saved.letters.iter().map(Delivery::version).chain([5]).max(),
         };
         of_messages.unwrap_or(0).max(3)
@@ -384,6 +387,12 @@ fn save_traffic(data: &Data) -> impl Iterator<Item = SavedExtra> {
         let queue = share.queue.as_deref().filter(|queue| data.rules.saves_traffic && queue.has_had_worker())?;
         Some(SavedExtra::Traffic(share.key.filter.clone(), queue.extension.traffic))
     })
+}
+
+fn save_trust(data: &Data) -> impl Iterator<Item = SavedExtra> {
+    let trusted = data.sessions.values().filter(|session| data.rules.saves_trust && session.is_trusted());
+    let receivers = trusted.filter(|session| session.is_persistent && !session.subscriptions.is_empty());
+    in_parts(receivers.map(|session| session.client_id.clone()), EXTRA_LEN_MAX).map(SavedExtra::TrustedSessions)
 }
 
 /// The declared groups, with copies of the QoS 2 messages that their members have not confirmed.

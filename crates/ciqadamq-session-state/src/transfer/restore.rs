@@ -5,6 +5,7 @@ use ciqadamq_core::{Binding, Destination};
 use crate::amqp::DeadLetter;
 use crate::apply::{Apply, Outcome};
 use crate::delayed::DelayedMessage;
+use crate::sessions::Role;
 use crate::store::{Demand, Quota, Room};
 use crate::{
     BackupId, Delayed, Delivery, Epoch, Millis, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
@@ -65,7 +66,8 @@ pub(crate) fn restore_extra(cx: &mut Apply<'_>, backup: BackupId, number: u64, e
         }
         SavedExtra::Delayed(topic, delivery) => restore_delayed(cx, topic, &delivery, None),
         SavedExtra::OwnedDelayed(topic, delivery, owner) => restore_delayed(cx, topic, &delivery, Some(owner)),
-        SavedExtra::OrdinaryMembers(client_ids) => client_ids.iter().for_each(|id| sessions::restore_role(cx, id)),
+        SavedExtra::OrdinaryMembers(ids) => ids.iter().for_each(|id| sessions::restore_role(cx, id, Role::User)),
+        SavedExtra::TrustedSessions(ids) => ids.iter().for_each(|id| sessions::restore_role(cx, id, Role::Superuser)),
         SavedExtra::Receipts(receipts) => events::restore_receipts(cx, receipts),
         SavedExtra::Stubs(stubs) => stubs.iter().for_each(|(message, stub)| events::restore_stub(cx, *message, stub)),
         SavedExtra::RoutingHeaders(_, routing) => {

@@ -53,3 +53,12 @@ fn a_declared_group_needs_a_worker_whatever_its_limits() {
     rig.declare_group(|group| group.messages_max = std::num::NonZeroU64::new(2)).unwrap();
     assert_eq!(Vec::from_iter(rig.state().backend_queues().map(|group| group.needs_consumer)), [true]);
 }
+
+#[test]
+fn a_restored_session_is_still_known_as_the_backends() {
+    let mut rig = expiring_rig();
+    rig.subscriber(worker("backend"), &["in"]);
+    rig.subscriber(Attach { owner: owner("ann", 1), ..worker("phone") }, &["in"]);
+    let rig = rig.restored();
+    assert_eq!(["backend", "phone"].map(|name| rig.state().session(name).unwrap().is_trusted()), [true, false]);
+}
