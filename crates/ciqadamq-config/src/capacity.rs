@@ -14,8 +14,8 @@ const ENTRY_MEMORY_MAX: f64 = 24.0;
 /// The disk space of a message apart from its content, and of a queue's entry in a snapshot.
 const MESSAGE_DISK: f64 = 28.0;
 const ENTRY_DISK: f64 = 16.0;
-/// The disk space of a room's push event in a snapshot, which has its UUID twice.
-const ENTRY_DISK_MAX: f64 = 120.0;
+/// The most disk space of an entry in a snapshot: a copy with its pending receipt, or an event. The same tests check it.
+const ENTRY_DISK_MAX: f64 = 26.0;
 /// About the least that a message counts against `mqtt.msg_max_bytes` if it has a sender.
 const MESSAGE_CHARGE: f64 = 100.0;
 /// The bytes that each further queue of a message counts against `mqtt.msg_max_bytes`. Every message counts at least
@@ -50,14 +50,12 @@ pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
         let copies = if log.is_clustered { 3.0 } else { 2.0 };
         // Two snapshots, a third that is being sent, and the log.
         let snapshots = |bytes: f64| 4.0 * bytes.max(log.checkpoint_bytes as f64);
-        let usual = copies * (bytes + messages * MESSAGE_DISK) + snapshots(usual_entries * ENTRY_DISK);
-        let most = usual.max(snapshots(most_entries * ENTRY_DISK_MAX));
+        // Each entry beyond a message's first takes the place of content.
+        let content = |entries: f64| bytes - (entries - messages) * ENTRY_CHARGE + messages * MESSAGE_DISK;
+        let usual = copies * content(messages) + snapshots(usual_entries * ENTRY_DISK);
+        let with_rooms = copies * content(most_entries) + snapshots(most_entries * ENTRY_DISK_MAX);
         let place = if log.is_clustered { "on each node of the cluster" } else { "on a single node" };
-        text += &format!(
-            "\n  disk: {} {place}, or up to {} with rooms and UUIDs as userids, and 2 kB for each session",
-            show_bytes(usual),
-            show_bytes(most),
-        );
+        text += &format!("\n  disk: {} {place}, and 2 kB for each session", show_bytes(usual.max(with_rooms)));
     }
     Some(text)
 }
@@ -118,13 +116,13 @@ mod tests {
         assert!(text.starts_with("store: up to 10000000 messages\n"), "{text}");
         assert!(text.contains(": 1.2 GB if each message waits for three devices, and up to 4.4 GB with"), "{text}");
         assert!(text.contains("and 12 kB for each connection"), "{text}");
-        assert!(text.contains("disk: 12.1 GB on a single node, or up to 48.0 GB with"), "{text}");
+        assert!(text.contains("disk: 12.1 GB on a single node, and"), "{text}");
 
         let mut chat = log.clone();
         chat.limits.store_messages = 30_000_000;
         chat.limits.store_bytes = 10 << 30;
         let text = describe(&chat, true).unwrap();
-        assert!(text.contains("up to 10.3 GB with rooms") && text.contains("up to 107.4 GB with rooms"), "{text}");
+        assert!(text.contains("up to 10.3 GB with rooms") && text.contains("disk: 29.0 GB on"), "{text}");
 
         log.durability = Durability::Memory;
         let text = describe(&log, true).unwrap();

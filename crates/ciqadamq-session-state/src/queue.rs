@@ -8,6 +8,6 @@ mod window;
 pub(crate) use self::backlog::{Backlog, MESSAGE_OVERHEAD, SWEEP_INTERVAL};
 pub use self::delivery::Delivery;
 pub(crate) use self::delivery::{Class, Source};
-pub(crate) use self::packed::Repeats;
+pub(crate) use self::packed::{Compact, Repeats};
 pub use self::window::PACKET_IDS;
 pub(crate) use self::window::{Slot, Window};

@@ -48,6 +48,8 @@ rules! {
         has_backend_policy: 6..,
         /// A snapshot has the part that starts with the declarations of groups.
         has_group_declarations: 7..,
+        /// A snapshot has the waiting messages in a last part, which repeats no userid within a queue.
+        has_compact_backlogs: 7..,
     }
     proposals {
         /// A login names its Receive Maximum.

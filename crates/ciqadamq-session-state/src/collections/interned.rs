@@ -23,10 +23,10 @@ static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 static KNOWN: LazyLock<[Mutex<Known>; TABLES]> = LazyLock::new(|| std::array::from_fn(|_| Mutex::default()));
 
 /// A pointer to an encoded value. The last pointer frees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Interned(Arc<Bytes>);
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 struct Bytes(Box<[u8]>);
 
 impl Interned {

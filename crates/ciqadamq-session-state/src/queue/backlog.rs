@@ -1,9 +1,9 @@
 //! The messages of a queue that no client has seen.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::delivery::Class;
-use super::packed::{Packed, Repeats};
+use super::packed::{Compact, Packed, Repeats};
 use crate::collections::{Empty, Sparse, impl_empty};
 use crate::rules::Rules;
 use crate::{Delivery, Millis, Usage};
@@ -30,6 +30,20 @@ struct Waiting {
 }
 
 impl_empty!(Waiting = Waiting { items: Packed::new(), bytes: 0, sweep_at: None });
+
+impl Serialize for Compact<&Backlog> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Waiting { items, bytes, sweep_at } = &*self.0.0;
+        (Compact(items), bytes, sweep_at).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Compact<Backlog> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (Compact(items), bytes, sweep_at) = Deserialize::deserialize(deserializer)?;
+        Ok(Self(Backlog(Waiting { items, bytes, sweep_at }.into())))
+    }
+}
 
 impl Backlog {
     pub(crate) fn items(&self) -> &Packed {
@@ -143,6 +157,14 @@ impl Backlog {
             if condition(&delivery) { removed.push(delivery) } else { self.insert(self.items().len(), delivery) }
         }
         removed
+    }
+
+    /// Gives each message a new expiry for its present one.
+    pub(crate) fn change_expiry(&mut self, change: impl Fn(Millis) -> Millis) {
+        if let Some(waiting) = self.0.allocated() {
+            waiting.items.change_expiry(change);
+            waiting.sweep_at = waiting.items.earliest_expiry();
+        }
     }
 
     /// Sets the deadline by the first message alone, for a backlog that is too long to search.

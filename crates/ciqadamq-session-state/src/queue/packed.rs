@@ -4,6 +4,8 @@
 
 mod chunk;
 mod chunks;
+mod compact;
+mod differences;
 mod row;
 mod sums;
 #[cfg(test)]
@@ -17,6 +19,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use self::chunk::Chunk;
 use self::chunks::Chunks;
+pub(crate) use self::compact::Compact;
 use self::row::Numbers;
 pub(crate) use self::sums::Repeats;
 use self::sums::{Neighbours, Sums};
@@ -25,7 +28,7 @@ use crate::amqp::Order;
 use crate::collections::Exact;
 use crate::{Delivery, Millis, PayloadId};
 
-/// The encoding is that of a `Vec`.
+/// The encoding is that of a `Vec`. [`Compact`] has a shorter one.
 #[derive(Clone, Default)]
 pub(crate) struct Packed {
     /// The first message. It is not packed, because most decisions need only this one.
@@ -151,6 +154,14 @@ impl Packed {
             self.find_first_fanout();
         }
         Some(removed)
+    }
+
+    /// Gives each message a new expiry for its present one. This unpacks no template.
+    pub(crate) fn change_expiry(&mut self, change: impl Fn(Millis) -> Millis) {
+        if let Some(front) = &mut self.front {
+            front.expires_at = change(front.expires_at);
+        }
+        self.rest.change_expiry(change);
     }
 
     /// The position of the first expired message from `start` on. The search reads only the chunks that have had one.

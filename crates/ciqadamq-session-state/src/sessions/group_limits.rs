@@ -43,11 +43,12 @@ pub(super) fn renew_waiting(cx: &mut Apply<'_>, id: ShareId, earlier: Option<Gro
         return;
     }
     let deadline = after(cx.now, new_secs);
-    let renewed = |delivery: &Delivery| if is_longer { deadline } else { delivery.expires_at.min(deadline) };
+    let renewed = |expires_at: Millis| if is_longer { deadline } else { expires_at.min(deadline) };
     let Some(group) = cx.data.shares.edit().get_mut(&id) else { return };
-    set_expiry(&mut group.backlog, renewed);
+    group.backlog.change_expiry(renewed);
     let is_of_group = |delivery: &Delivery| delivery.source().is_some_and(|source| source.share == id);
-    let of_member = |delivery: &Delivery| if is_of_group(delivery) { renewed(delivery) } else { delivery.expires_at };
+    let of_member =
+        |delivery: &Delivery| if is_of_group(delivery) { renewed(delivery.expires_at) } else { delivery.expires_at };
     for member in group.members.keys() {
         if let Some(session) = cx.data.sessions.edit().get_mut(member) {
             set_expiry(&mut session.backlog, of_member);

@@ -1,6 +1,7 @@
 //! The body of a snapshot. Each version appends a part to those of the earlier ones.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
 
 use serde::de::DeserializeOwned;
@@ -12,8 +13,9 @@ use super::io::ReadFlavor;
 use super::owned;
 use super::rebuild::Parts;
 use crate::amqp::Extension;
+use crate::queue::{Backlog, Compact};
 use crate::rules::Rules;
-use crate::sessions::Standing;
+use crate::sessions::{Share, Standing};
 use crate::state::Data;
 use crate::store::Input;
 use crate::streams::StreamLoss;
@@ -27,8 +29,8 @@ type Pins = BTreeMap<u32, (SessionId, PayloadId)>;
 
 pub(super) struct Body<'a>(pub(super) &'a Data);
 
-/// One value for each session, in their order.
-struct EachSession<'a, T>(&'a Data, fn(&Session) -> T);
+/// A sequence whose values are made while they are encoded. A sequence of pairs has the bytes of a map.
+struct Lazy<F>(F);
 
 struct Decoder<'a>(postcard::Deserializer<'a, ReadFlavor<'a>>);
 
@@ -54,6 +56,9 @@ impl Serialize for Body<'_> {
         }
         if data.rules.has_group_declarations {
             parts.serialize_element(&version_7(data))?;
+        }
+        if data.rules.has_compact_backlogs {
+            parts.serialize_element(&backlogs(data))?;
         }
         parts.end()
     }
@@ -88,6 +93,9 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
     if data.rules.has_group_declarations {
         read_version_7(&mut reader, &mut data, &mut parts)?;
     }
+    if data.rules.has_compact_backlogs {
+        read_backlogs(&mut reader, &mut data, &mut parts)?;
+    }
     if reader.0.finalize()? {
         return Err(EncodingError::Damaged("trailing bytes"));
     }
@@ -95,9 +103,27 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
 }
 
 fn version_1(data: &Data) -> impl Serialize {
-    let Data { applied, last_id, last_will_index, members, sessions, shares, retained, wills, .. } = data;
+    let Data { applied, last_id, last_will_index, members, retained, wills, .. } = data;
     let counters = (applied, last_id, last_will_index);
+    let sessions = Lazy(|| data.sessions.iter().map(|(id, session)| (id, session_in_version_1(data, session))));
+    let shares = Lazy(|| data.shares.iter().map(|(id, share)| (id, share_in_version_1(data, share))));
     (counters, members, sessions, shares, retained, wills, &data.revocations, &data.migration, &data.restore)
+}
+
+fn session_in_version_1<'a>(data: &Data, session: &'a Session) -> Cow<'a, Session> {
+    let mut session = Cow::Borrowed(session);
+    if data.rules.has_compact_backlogs && !session.backlog.items().is_empty() {
+        session.to_mut().backlog = Backlog::default();
+    }
+    session
+}
+
+fn share_in_version_1<'a>(data: &Data, share: &'a Share) -> Cow<'a, Share> {
+    let mut share = Cow::Borrowed(share);
+    if data.rules.has_compact_backlogs && !share.backlog.items().is_empty() {
+        share.to_mut().backlog = Backlog::default();
+    }
+    share
 }
 
 fn read_version_1(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
@@ -110,7 +136,7 @@ fn read_version_1(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 /// This part begins with a flag that is always set.
 fn version_3(data: &Data) -> impl Serialize {
     let Data { policy, queue_messages, streams, departures, delayed, absences, .. } = data;
-    let sessions = EachSession(data, |session| -> SessionFields {
+    let sessions = each_session(data, |session| -> SessionFields {
         (session.cursor, session.keeps_backlog, session.link.as_ref().and_then(|link| link.receive_max))
     });
     let queues: Vec<_> = data.queues().collect();
@@ -141,7 +167,7 @@ fn read_version_3(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 
 fn version_4(data: &Data) -> impl Serialize {
     let Data { delivery_policy, limits, evicted, reports, .. } = data;
-    let standings = EachSession(data, |session| session.standing);
+    let standings = each_session(data, |session| session.standing);
     let owners: Vec<_> =
         data.delayed.iter().filter_map(|(key, message)| Some((key, message.owner.as_ref()?))).collect();
     let pinned = data.shares.iter().filter(|(_, share)| !share.pins.is_empty());
@@ -177,7 +203,8 @@ fn read_version_4(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 }
 
 fn version_5(data: &Data) -> impl Serialize {
-    let Data { account_policy, creations, input, routing_headers, stubs, dead_letters, purged, .. } = data;
+    let Data { account_policy, creations, input, routing_headers, stubs, dead_letters, .. } = data;
+    let purged: Vec<_> = data.purged.iter().filter(|_| !data.rules.has_compact_backlogs).collect();
     let queues: Vec<(ShareId, &Extension)> = data.queues().map(|(id, queue)| (id, &queue.extension)).collect();
     let of_queues = (queues, &data.referred, &data.queue_policies);
     (account_policy, creations, input, routing_headers, stubs, dead_letters, purged, &data.deferred_senders, of_queues)
@@ -235,10 +262,31 @@ fn read_version_7(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
     Ok(())
 }
 
-impl<T: Serialize> Serialize for EachSession<'_, T> {
+/// The waiting messages, which the earlier parts then leave out.
+fn backlogs(data: &Data) -> impl Serialize {
+    let of_shares: Vec<_> = data.shares.iter().map(|(id, share)| (id, Compact(&share.backlog))).collect();
+    let purged: Vec<_> = data.purged.iter().map(Compact).collect();
+    (each_session(data, |session| Compact(&session.backlog)), of_shares, purged)
+}
+
+fn read_backlogs(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
+    reader.each_session(parts, |session, Compact(backlog): Compact<Backlog>| session.backlog = backlog)?;
+    for (id, Compact(backlog)) in reader.next::<Vec<(ShareId, Compact<Backlog>)>>()? {
+        parts.shares.uncounted().get_mut(&id).ok_or(DISAGREEMENT)?.backlog = backlog;
+    }
+    let purged = reader.next::<Vec<Compact<Backlog>>>()?;
+    data.purged = owned(purged.into_iter().map(|Compact(backlog)| backlog).collect::<VecDeque<_>>());
+    Ok(())
+}
+
+/// One value for each session, in their order.
+fn each_session<'a, T: Serialize>(data: &'a Data, value: fn(&'a Session) -> T) -> impl Serialize {
+    Lazy(move || data.sessions.iter().map(move |(_, session)| value(session)))
+}
+
+impl<F: Fn() -> I, I: ExactSizeIterator<Item: Serialize>> Serialize for Lazy<F> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self(data, value) = self;
-        serializer.collect_seq(data.sessions.iter().map(|(_, session)| value(session)))
+        serializer.collect_seq(self.0())
     }
 }
 

@@ -1,10 +1,8 @@
-//! A few deliveries as bytes. This form is never stored.
-//!
-//! Each delivery is a mask of the [`Numbers`] that differ from those of the previous one, and then each difference. The
-//! first delivery differs from zeros. The mask and the differences are variable-length numbers.
+//! A few deliveries as bytes in memory.
 
 use std::sync::Arc;
 
+use super::differences::{read, write};
 use super::row::{Numbers, Row, TEMPLATE};
 use crate::amqp::Order;
 use crate::collections::Interned;
@@ -70,7 +68,7 @@ impl Chunk {
     pub(super) fn numbers(&self) -> impl Iterator<Item = Numbers> + use<'_> {
         let mut bytes = self.body.bytes.as_slice();
         let mut numbers = Numbers::default();
-        std::iter::from_fn(move || read(&mut bytes, &mut numbers).then_some(numbers))
+        std::iter::from_fn(move || read(&mut bytes, &mut numbers).map(|()| numbers))
     }
 
     pub(super) fn last(&self) -> Option<Numbers> {
@@ -107,11 +105,9 @@ impl Chunk {
         let body = Arc::make_mut(&mut self.body);
         let mut rest = body.bytes.as_slice();
         let mut first = Numbers::default();
-        if !read(&mut rest, &mut first) {
-            return None;
-        }
+        read(&mut rest, &mut first)?;
         let mut second = first;
-        let has_second = read(&mut rest, &mut second);
+        let has_second = read(&mut rest, &mut second).is_some();
         let mut head = Vec::new();
         if has_second {
             head.reserve(2 * USUAL_BYTES_MAX);
@@ -153,55 +149,4 @@ fn reserve<T>(all: &mut Vec<T>, additional: usize) {
     if all.capacity() - all.len() < additional {
         all.reserve_exact(all.len() / 4 + additional);
     }
-}
-
-fn write(bytes: &mut Vec<u8>, previous: &Numbers, next: &Numbers) {
-    let differences = || next.0.iter().zip(&previous.0).map(|(next, previous)| next.wrapping_sub(*previous));
-    put(bytes, differences().rev().fold(0, |mask, difference| mask << 1 | u64::from(difference != 0)));
-    differences().filter(|difference| *difference != 0).for_each(|difference| put(bytes, zigzag(difference)));
-}
-
-/// Changes `numbers` to those of the next delivery. Returns `false` at the end.
-fn read(bytes: &mut &[u8], numbers: &mut Numbers) -> bool {
-    if bytes.is_empty() {
-        return false;
-    }
-    let mut mask = take(bytes);
-    while mask != 0 {
-        let number = &mut numbers.0[mask.trailing_zeros() as usize];
-        *number = number.wrapping_add(unzigzag(take(bytes)));
-        mask &= mask - 1;
-    }
-    true
-}
-
-/// Appends a variable-length number: seven bits in each byte, the lowest first.
-fn put(bytes: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        bytes.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    bytes.push(value as u8);
-}
-
-fn take(bytes: &mut &[u8]) -> u64 {
-    let mut value = 0;
-    let mut shift = 0;
-    while let Some(byte) = bytes.split_off_first() {
-        value |= u64::from(byte & 0x7F) << shift;
-        shift += 7;
-        if *byte < 0x80 {
-            break;
-        }
-    }
-    value
-}
-
-/// Moves the sign to the lowest bit, so that a small negative difference is a small number too.
-fn zigzag(difference: u64) -> u64 {
-    difference << 1 ^ (difference.cast_signed() >> 63).cast_unsigned()
-}
-
-fn unzigzag(value: u64) -> u64 {
-    value >> 1 ^ (value & 1).wrapping_neg()
 }

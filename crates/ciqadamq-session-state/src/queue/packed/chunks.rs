@@ -34,6 +34,17 @@ impl Chunks {
         all.skip(skipped).map(|(chunk, numbers)| chunk.delivery(numbers))
     }
 
+    pub(super) fn rows(&self) -> impl Iterator<Item = Row> + use<'_> {
+        self.0.iter().flat_map(Chunk::rows)
+    }
+
+    pub(super) fn change_expiry(&mut self, change: impl Fn(Millis) -> Millis) {
+        for chunk in &mut self.0 {
+            let changed = |row: Row| Row { numbers: row.numbers.with_expiry(change(row.numbers.expires_at())), ..row };
+            *chunk = Chunk::of(chunk.rows().map(changed));
+        }
+    }
+
     /// The first match from the position `start` on. `may_have` must accept every chunk that has a match.
     pub(super) fn find(
         &self,

@@ -10,11 +10,12 @@ use crate::collections::Interned;
 use crate::queue::delivery::{Class, Extra};
 use crate::{Delivery, Millis, PayloadId, QoS};
 
-// The positions of the numbers. The first seven change most often, and take one byte of a chunk's mask.
+// The positions of the numbers and the flags are part of the snapshot format. The first seven numbers change most often,
+// and take one byte of a row's mask.
 const SIZE: usize = 0;
 const PAYLOAD: usize = 1;
 const EXPIRES_AT: usize = 2;
-/// The template's position in its chunk, counted from 1. Only the chunk sets and reads it.
+/// The template's position in its chunk or its encoded queue, counted from 1. Only those set and read it.
 pub(super) const TEMPLATE: usize = 3;
 const EVENT_AT: usize = 4;
 const EVENT_EXPIRES_AT: usize = 5;
@@ -100,6 +101,11 @@ impl Numbers {
             self.swap_with(extra);
         }
         delivery
+    }
+
+    pub(super) fn with_expiry(mut self, at: Millis) -> Self {
+        self.0[EXPIRES_AT] = at.cast_unsigned();
+        self
     }
 
     fn with_place(mut self, (anchor, offset): (PayloadId, u32)) -> Self {

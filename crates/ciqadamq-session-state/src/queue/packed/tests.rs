@@ -78,7 +78,36 @@ fn a_packed_queue_behaves_as_a_plain_one_and_leaves_its_copies_unchanged() {
             assert_eq!(postcard::to_stdvec(&packed).unwrap(), bytes, "seed {seed}");
             let decoded = postcard::from_bytes::<Packed>(&bytes).unwrap();
             assert!(decoded == packed && decoded.sums() == packed.sums(), "seed {seed}");
+            let compact = postcard::to_stdvec(&Compact(&packed)).unwrap();
+            assert_eq!(postcard::to_stdvec(&Compact(&decoded)).unwrap(), compact, "seed {seed}");
+            let Compact(mut decoded) = postcard::from_bytes::<Compact<Packed>>(&compact).unwrap();
+            assert!(decoded == packed && decoded.sums() == packed.sums(), "seed {seed}");
+
+            decoded.change_expiry(|at| at / 2);
+            let halved = plain.iter().map(|queued| Delivery { expires_at: queued.expires_at / 2, ..queued.clone() });
+            assert_eq!(decoded.earliest_expiry(), halved.clone().map(|queued| queued.expires_at).min());
+            assert!(decoded.iter().eq(halved), "seed {seed}");
         }
+    }
+}
+
+#[test]
+fn the_compact_form_keeps_its_templates_from_part_to_part_and_refuses_damaged_rows() {
+    let mut random = SmallRng::seed_from_u64(0);
+    let mut packed = Packed::new();
+    (0..9000).for_each(|_| packed.insert(usize::MAX, any_delivery(&mut random)));
+    let bytes = postcard::to_stdvec(&Compact(&packed)).unwrap();
+    assert!(postcard::from_bytes::<Compact<Packed>>(&bytes).unwrap().0 == packed);
+
+    let is_accepted = |rows: &[u8]| {
+        let part = (Vec::<Delivery>::new(), rows);
+        postcard::from_bytes::<Compact<Packed>>(&postcard::to_stdvec(&vec![part]).unwrap()).is_ok()
+    };
+    assert!(is_accepted(&[0b1, 2]));
+    let unknown_template = [0b1000, 2];
+    let unknown_number = [0x80, 0x40, 2];
+    for damaged in [&[0b1][..], &unknown_template, &unknown_number, &[0xFF; 12]] {
+        assert!(!is_accepted(damaged), "{damaged:?}");
     }
 }
 

@@ -1,4 +1,6 @@
-//! The memory of what waits in a room. The estimate of `ciqadamq check-config` rests on these limits.
+//! The memory of what waits in a room, and its size in a snapshot. The estimate of `ciqadamq check-config` rests on these limits.
+
+use ciqadamq_session_state::RaftGroupId;
 
 use super::allocator::memory_of;
 use super::*;
@@ -9,9 +11,19 @@ use crate::version_4::worker;
 const MEMBERS: usize = 100;
 const MESSAGES: usize = 640;
 
-/// The bytes that each message adds for each member.
+/// The most bytes in a snapshot for each message and member.
+const STORED_BYTES_MAX: f64 = 26.0;
+
+/// The bytes of memory that each message adds for each member. Also checks those in a snapshot.
 fn bytes_for_each(prepare: impl Fn(&mut Rig) -> Vec<String>, finish: impl Fn(&mut Rig, &[String])) -> f64 {
-    let memory = |messages: usize| {
+    let [memory, stored] = sizes_for_each(prepare, finish);
+    assert!(stored < STORED_BYTES_MAX);
+    memory
+}
+
+/// The bytes that each message adds for each member: in memory, and in a snapshot.
+fn sizes_for_each(prepare: impl Fn(&mut Rig) -> Vec<String>, finish: impl Fn(&mut Rig, &[String])) -> [f64; 2] {
+    let measure = |messages: usize| {
         let mut rig = site(LATEST_VERSION, Overflow::DropOldest, CHAT);
         let members = prepare(&mut rig);
         for number in 0..messages as u32 {
@@ -20,11 +32,13 @@ fn bytes_for_each(prepare: impl Fn(&mut Rig) -> Vec<String>, finish: impl Fn(&mu
             rig.publish_to_room(&members, room_message("text", 200 + number * 613 % 2000)).unwrap();
         }
         finish(&mut rig, &members);
-        memory_of(rig.store.state)
+        let stored = rig.state().encode(RaftGroupId(0)).unwrap().len() as f64;
+        [memory_of(rig.store.state) as f64, stored]
     };
-    let bytes = (memory(MESSAGES) - memory(0)) as f64 / (MEMBERS * MESSAGES) as f64;
-    println!("{bytes:.1} bytes");
-    bytes
+    let [full, empty] = [MESSAGES, 0].map(measure);
+    let [memory, stored] = [0, 1].map(|at| (full[at] - empty[at]) / (MEMBERS * MESSAGES) as f64);
+    println!("{memory:.1} bytes of memory, and {stored:.1} in a snapshot");
+    [memory, stored]
 }
 
 fn with_absent_members(prepare: impl Fn(&mut Rig)) -> f64 {
@@ -87,7 +101,7 @@ fn a_watched_copy_takes_under_180_bytes() {
             .for_each(|userid| rig.connect(Attach { window: 1.try_into().unwrap(), ..device(userid, userid) }, 1));
         members
     };
-    assert!(bytes_for_each(prepare, |_, _| {}) < 180.0);
+    assert!(sizes_for_each(prepare, |_, _| {})[0] < 180.0);
 }
 
 /// The use of a store that holds each of its messages once for each member.
