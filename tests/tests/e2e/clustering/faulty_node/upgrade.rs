@@ -1,6 +1,7 @@
 //! Three nodes go from cluster version 1 to the latest, one at a time and under traffic.
 
 mod backend;
+mod full_store;
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -8,6 +9,7 @@ use std::path::{Path, PathBuf};
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Random, Traffic, damage, eventually, eventually_within};
 
 use self::backend::Backend;
+use self::full_store::FullStore;
 use super::site::PATIENCE;
 use crate::clustering::replication::devices::Devices;
 
@@ -94,6 +96,26 @@ fn binary_of_2_5_is_upgraded_node_by_node_and_rolled_back() {
     upgrade_with_a_backend(&old, 6);
 }
 
+#[test]
+#[ignore = "needs the binary of 2.5.0 in CIQADAMQ_2_5_BIN"]
+fn binary_of_2_5_with_a_full_store_is_upgraded_and_rolled_back_without_a_drop() {
+    let old = PathBuf::from(env::var_os("CIQADAMQ_2_5_BIN").expect("set CIQADAMQ_2_5_BIN to the binary of 2.5.0"));
+    let cluster = Upgrade::start_cluster(&|node| {
+        node.binary = Some(old.clone());
+        FullStore::configure(node);
+    });
+    wait_for_version(&cluster, 6);
+    let store = FullStore::fill(&cluster[1]);
+    let mut upgrade = Upgrade::start_traffic(cluster);
+    for (node, is_old) in [(1, false), (2, false), (2, true), (3, false), (2, false)] {
+        upgrade.replace(node, &|node| node.binary = is_old.then(|| old.clone()));
+    }
+    wait_for_version(&upgrade.cluster, LATEST);
+    upgrade.replace(1, &|_| ());
+    let (cluster, _) = upgrade.finish();
+    store.check(&cluster[1]);
+}
+
 /// `released` is the highest cluster version of the old binary.
 fn upgrade_with_a_backend(old: &Path, released: i64) {
     let mut backend = Backend::new(released >= 6);
@@ -127,6 +149,10 @@ struct Upgrade {
 
 impl Upgrade {
     fn start(install: Install) -> Self {
+        Self::start_traffic(Self::start_cluster(install))
+    }
+
+    fn start_cluster(install: Install) -> Cluster {
         let mut cluster = Cluster::prepare(3, |_| Traffic::options());
         for node in cluster.ids() {
             install(&mut cluster[node]);
@@ -134,6 +160,10 @@ impl Upgrade {
         }
         cluster.wait_ready();
         cluster.wait_session_voters(&[1, 2, 3]);
+        cluster
+    }
+
+    fn start_traffic(cluster: Cluster) -> Self {
         let devices = Devices::create(&cluster[1]);
         let traffic = Traffic::start(cluster.nodes(), &mut Random::from_env());
         Self { cluster, devices, traffic }
