@@ -19,6 +19,9 @@ use crate::{EGRESS, INGRESS, egress, ingress};
 /// The first part of each queue's Share Name. Stored groups have it.
 const QUEUE_KIND: &str = "kafka";
 
+/// Finds the keys in the file of the plugin with this name that are probably misspelt.
+type MisspeltKeys = Box<dyn Fn(&str) -> Vec<String> + Send + Sync>;
+
 /// Registers both plugins, and starts those for whose name `starts` is true. Call it before [`Bridges::start`].
 ///
 /// Their workers begin when the node has started, and end when the plugin is stopped or the bridges are drained.
@@ -27,13 +30,21 @@ pub async fn register(
     bridges: Arc<Bridges>,
     registry: &Registry,
     starts: impl Fn(&str) -> bool,
+    misspelt_keys: MisspeltKeys,
 ) -> rmqtt::Result<()> {
-    let shared = Arc::new(Shared { scx: scx.clone(), bridges, metrics: Metrics::register(registry)? });
+    let shared = Arc::new(Shared { scx: scx.clone(), bridges, metrics: Metrics::register(registry)?, misspelt_keys });
     for name in [EGRESS, INGRESS] {
         let shared = shared.clone();
         let factory = move || -> DynPluginResult {
             let (settings, workers) = (Value::Null, Vec::new());
-            let plugin = Bridge { name, shared: shared.clone(), is_stopped: Arc::default(), settings, workers };
+            let plugin = Bridge {
+                name,
+                shared: shared.clone(),
+                is_stopped: Arc::default(),
+                settings,
+                workers,
+                file_fault: None,
+            };
             Box::pin(async { Ok(Box::new(plugin) as DynPlugin) })
         };
         scx.plugins.register(name, starts(name), false, factory).await?;
@@ -45,6 +56,7 @@ struct Shared {
     scx: ServerContext,
     bridges: Arc<Bridges>,
     metrics: Metrics,
+    misspelt_keys: MisspeltKeys,
 }
 
 struct Bridge {
@@ -55,6 +67,8 @@ struct Bridge {
     /// For rmqtt-http-api: the file without its properties, and a description of each worker.
     settings: Value,
     workers: Vec<Value>,
+    /// Keeps the misspelt keys of the file on the list of problems.
+    file_fault: Option<BridgeReporter>,
 }
 
 impl Bridge {
@@ -89,6 +103,17 @@ impl Bridge {
         Ok(())
     }
 
+    /// A key such as `enabled` or `durabel` turns off a bridge or its protection, and nothing else would show that.
+    fn report_misspelt_keys(&self) -> Option<BridgeReporter> {
+        let keys = Some((self.shared.misspelt_keys)(self.name)).filter(|keys| !keys.is_empty())?;
+        let reporter = self.reporter(if self.name == EGRESS { "egress" } else { "ingress" }, "");
+        reporter.set_fault(
+            &format!("ignores unknown keys in {}.toml: {}", self.name, keys.join(", ")),
+            "Correct or remove them, and restart the node. `ciqadamq check-config` suggests the right names.",
+        );
+        Some(reporter)
+    }
+
     fn reporter(&self, direction: &str, bridge: &str) -> BridgeReporter {
         self.shared.bridges.reporter(format!("Kafka {direction} {bridge}").trim_end())
     }
@@ -121,6 +146,7 @@ impl PackageInfo for Bridge {
 impl Plugin for Bridge {
     async fn start(&mut self) -> rmqtt::Result<()> {
         self.is_stopped = Arc::default();
+        self.file_fault = self.report_misspelt_keys();
         if self.name == EGRESS { self.start_egress() } else { self.start_ingress() }
     }
 
@@ -128,6 +154,7 @@ impl Plugin for Bridge {
     async fn stop(&mut self) -> rmqtt::Result<bool> {
         self.is_stopped.store(true, Ordering::Relaxed);
         self.workers.clear();
+        self.file_fault = None;
         Ok(true)
     }
 

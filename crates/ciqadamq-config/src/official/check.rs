@@ -40,6 +40,12 @@ pub fn warnings(config: &Config) -> Vec<String> {
     starting.flat_map(|plugin| inspect(config, plugin).warnings).chain(external::warning(config)).collect()
 }
 
+/// The unknown keys in a plugin's file that resemble a known one. This reads the file again.
+pub fn misspelt_keys(config: &Config, name: &str) -> Vec<String> {
+    let plugin = PLUGINS.iter().find(|plugin| plugin.name == name);
+    plugin.map(|plugin| inspect(config, plugin).misspelt_keys).unwrap_or_default()
+}
+
 /// The problems that keep a Kafka bridge from working. A node starts in spite of them, and lists them as its problems.
 #[cfg(feature = "bridge-kafka")]
 pub(crate) fn kafka_properties(config: &Config) -> Vec<(&'static str, String)> {

@@ -27,7 +27,7 @@ use crate::values::Config;
 
 #[cfg(feature = "bridge-kafka")]
 pub(crate) use check::kafka_properties;
-pub use check::{check, warnings};
+pub use check::{check, misspelt_keys, warnings};
 pub use external::external_userid;
 pub(crate) use external::trust_problem;
 pub use settings::prepare;

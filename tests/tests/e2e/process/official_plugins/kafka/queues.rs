@@ -120,6 +120,18 @@ fn a_removed_entry_is_listed_until_its_queue_is_deleted_and_an_empty_queue_goes(
 }
 
 #[test]
+fn a_misspelt_key_that_turns_off_an_idle_entry_is_listed_until_it_is_corrected() {
+    let kafka = Kafka::start();
+    let mut broker = start(BrokerOptions::new(), EGRESS, &kafka, &[("enable = true", "enabled = true")]);
+    wait_for_problem(&broker, "bridges[0].enabled");
+    write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[]));
+    broker.restart();
+    publish(&broker, &broker.superuser("root"), "updates", 0..1);
+    kafka.read(1);
+    wait_for_problems_to_end(&broker);
+}
+
+#[test]
 fn the_last_message_that_expires_in_a_closed_queue_is_listed() {
     let mut kafka = Kafka::start();
     kafka.order("down");
