@@ -24,7 +24,7 @@ use tracing::warn;
 use crate::base::close::Close;
 use crate::base::env::{Env, guarded};
 use crate::base::failure::Failure;
-use crate::base::limits::holder::{Holder, reads_only_durable_groups};
+use crate::base::limits::holder::Holder;
 use crate::base::mailbox::Mailbox;
 use crate::base::mailbox::queue::{BATCH, Mark};
 use crate::base::mailbox::retained::Cursor;
@@ -281,7 +281,7 @@ impl Dispatcher {
             let backend = self.replica.with_node(|node, state| {
                 node.report_loss(state, *connection, reason);
                 let session = state.session(&mailbox.id.client_id).filter(|session| session.is_trusted())?;
-                let is_wanted = matches!(reason, LossReason::Expired) && reads_only_durable_groups(state, session);
+                let is_wanted = matches!(reason, LossReason::Expired) && state.reads_only_durable_queues(session);
                 (!is_wanted).then(|| Holder::of_consumer(session))
             });
             if let Some(backend) = backend {

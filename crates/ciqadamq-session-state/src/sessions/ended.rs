@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::session::Role;
 use super::share::Share;
 use crate::apply::Apply;
+use crate::state::{Data, Index};
 use crate::{
     Discard, DiscardCause, HolderKind, QoS, Session, SessionId, ShareId, State, StreamNotice, SubscriptionKey,
 };
@@ -26,6 +27,12 @@ impl State {
         let mut queues = matches.route.shares.iter().chain(&matches.queues).filter_map(|id| self.data.shares.get(id));
         let mut sessions = matches.route.recipients.iter().filter_map(|to| self.session_by_id(to.session));
         queues.any(|queue| queue.kind().is_backend) || sessions.any(Session::is_trusted)
+    }
+
+    /// Whether a session gets only the messages of durable groups and named queues. Those ignore
+    /// [`crate::Policy::message_expiry_secs`], and keep a message that the session does not take.
+    pub fn reads_only_durable_queues(&self, session: &Session) -> bool {
+        reads_only_durable_queues(&self.data, &self.index, session)
     }
 }
 
@@ -70,11 +77,13 @@ pub(super) fn report_session(cx: &mut Apply<'_>, id: SessionId) {
     let session = cx.data.sessions.get(&id).filter(|session| session.is_trusted());
     let Some(session) = session.filter(|_| cx.data.rules.traces_ended_groups) else { return };
     let sent = session.window.slots().iter().filter(|slot| !slot.is_received).map(|slot| slot.delivery.clone());
+    // A clean session has not asked for its own messages to be kept. A restored member of durable groups holds only
+    // copies of what its backup gave back to them.
+    let keeps_own = session.is_persistent && !reads_only_durable_queues(cx.data, cx.index, session);
     let mut counts = BTreeMap::new();
     for delivery in sent.chain(session.backlog.items().iter()) {
         let group = delivery.source().map(|source| source.share);
-        // A clean session has not asked for its own messages to be kept.
-        if delivery.qos != QoS::AtMostOnce && (session.is_persistent || group.is_some()) {
+        if delivery.qos != QoS::AtMostOnce && (keeps_own || group.is_some()) {
             *counts.entry(group).or_default() += 1;
         }
     }
@@ -88,4 +97,10 @@ pub(super) fn report_session(cx: &mut Apply<'_>, id: SessionId) {
             count,
         }));
     }
+}
+
+/// A consumer of named queues has no subscriptions.
+fn reads_only_durable_queues(data: &Data, index: &Index, session: &Session) -> bool {
+    let group = |key: &SubscriptionKey| data.shares.get(index.shares.get(key)?);
+    session.subscriptions.iter().all(|subscription| group(&subscription.key).is_some_and(Share::is_durable))
 }

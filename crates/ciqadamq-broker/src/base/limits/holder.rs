@@ -95,12 +95,6 @@ impl Holder {
     }
 }
 
-/// Whether a session gets only messages to which `mqtt.message_expiry_secs` does not apply.
-pub(crate) fn reads_only_durable_groups(state: &State, session: &Session) -> bool {
-    let is_durable = |own: &Subscription| state.group_declaration(&own.key).is_some_and(|group| group.is_durable);
-    !session.subscriptions.is_empty() && session.subscriptions.iter().all(is_durable)
-}
-
 /// MQTT forbids `+` in a Share Name, so only a bridge's group has one.
 pub(crate) fn is_of_bridge(share_name: &str) -> bool {
     share_name.contains('+')

@@ -2,7 +2,7 @@
 
 use ciqadamq_session_state::{Discard, DiscardCause, HolderKind, Limits, Overflow, State};
 
-use crate::base::limits::holder::{Holder, reads_only_durable_groups};
+use crate::base::limits::holder::Holder;
 use crate::base::limits::is_limited_by_store;
 
 pub(super) enum Significance {
@@ -60,7 +60,7 @@ fn backend_holder(state: &State, discard: &Discard) -> Option<Holder> {
 /// sender or the declaration says so.
 fn is_expiry_wanted(state: &State, discard: &Discard) -> bool {
     match discard.holder {
-        HolderKind::Session => state.session(&discard.name).is_some_and(|own| reads_only_durable_groups(state, own)),
+        HolderKind::Session => state.session(&discard.name).is_some_and(|own| state.reads_only_durable_queues(own)),
         HolderKind::Group => Holder::new(discard.holder, &discard.name).is_durable_group(state),
         _ => true,
     }

@@ -1,13 +1,16 @@
 //! States that the operator has asked for are no problems.
 
-use ciqadamq_tests::amqp::Queue;
-use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Outcome, eventually};
+use std::thread;
+use std::time::Duration;
+
+use ciqadamq_tests::amqp::{Confirm, Message, Queue};
+use ciqadamq_tests::mqtt::{Packet, Publish};
+use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version, eventually};
 
 use super::super::{QUOTA_EXCEEDED, backend, store};
 use super::{expect_problem, only_problem, problems};
 use crate::backends::amqp::site::Site;
-use crate::backends::chat::leave_session;
+use crate::backends::chat::{leave_session, resume};
 use crate::storage::backup::run;
 
 #[test]
@@ -79,6 +82,43 @@ fn a_delivery_limit_without_a_dead_letter_exchange_is_a_loss() {
         app.reject(job.tag, true);
     }
     expect_problem(&broker, "discarded", "jobs", &["1 message"]);
+}
+
+#[test]
+fn a_message_that_has_reached_its_own_expiration_behind_another_is_no_loss() {
+    let (broker, site) = Site::start(BrokerOptions::new());
+    let mut app = site.backend();
+    app.declare_bound(&Queue::durable("jobs"), &["jobs"]);
+    for (body, expiration) in [("first", None), ("expiring", Some("1".into())), ("last", None)] {
+        let mut message = Message::new("jobs", body);
+        message.properties.expiration = expiration;
+        assert_eq!(app.publish(&message), Ok(Confirm::Routed));
+    }
+    thread::sleep(Duration::from_millis(10));
+    app.consume("jobs").unwrap();
+    assert_eq!([(); 2].map(|()| app.delivery().message.body), [b"first".to_vec(), b"last".to_vec()]);
+    let discarded = || broker.rest.metric("ciqadamq_session_store_discarded_total", &["expired"]);
+    eventually("the expiry is counted", || (discarded() == 1.0).then_some(()));
+    assert_eq!(broker.rest.metric("ciqadamq_backend_lost_total", &[]), 0.0);
+    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+}
+
+#[test]
+fn a_restored_member_that_ends_reports_no_loss_of_what_its_declared_group_still_has() {
+    let broker = Broker::start_default();
+    run(&broker, "groups declare workers/chatsync", 0);
+    let mut worker = resume(&broker, &broker.superuser("root"), "worker");
+    assert_eq!(worker.try_subscribe(&[("$share/workers/chatsync", 2)]), [2]);
+    broker.client(&broker.user("ann"), Version::V5, "phone").publish_ok("chatsync", "unconfirmed", 2);
+    assert!(matches!(worker.packet(), Packet::Publish(_)));
+    run(&broker, "backup workers.backup", 0);
+    let restored = Broker::start_default();
+    run(&restored, &format!("restore {}", broker.dir().join("workers.backup").display()), 0);
+
+    assert_eq!(restored.rest.delete("/api/v1/sessions/worker").status, 204);
+    expect_problem(&restored, "no_consumer", "workers/chatsync", &["1 message"]);
+    assert_eq!(only_problem(&restored)["kind"], "no_consumer");
+    assert_eq!(restored.rest.metric("ciqadamq_backend_lost_total", &[]), 0.0);
 }
 
 #[test]
