@@ -62,6 +62,28 @@ tests:
         exp_samples:
           - {labels: '{alertname="CiqadamqQueuesOverflow"}', value: 1}
 
+  - name: a queue drops by its own length, and later a client's queue overflows
+    interval: 15s
+    input_series:
+      - series: ciqadamq_messages_dropped_total{instance="a",reason="queue_full"}
+        values: _x4 5+5x59 400+5x60
+      - series: ciqadamq_session_store_discarded_total{instance="a",holder="group",reason="declared_length"}
+        values: _x4 5+5x120
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 14m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqQueuesOverflow"}', value: 1}
+      - expr: *firing
+        eval_time: 28m
+        exp_samples: []
+
   - name: a gap in scraping does not report old drops again
     interval: 15s
     input_series:

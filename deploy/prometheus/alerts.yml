@@ -229,13 +229,21 @@ groups:
           summary: "{{ $labels.instance }} refuses messages that it cannot store; `ciqadamq status` names the limit"
           runbook: docs/operating/recover.md#refused
       - alert: CiqadamqQueuesOverflow
-        # A crowded store that drops its oldest messages does so all the time.
+        # A queue with a length of its own, and a crowded store that drops its oldest messages, do so all the time.
         # increase() misses the first sample of a series. The second operand covers it.
         expr: |
           sum by (instance) (
             increase(ciqadamq_messages_dropped_total{reason="queue_full"}[10m]) > 0
             or (ciqadamq_messages_dropped_total{reason="queue_full"} > 0
               unless last_over_time(ciqadamq_messages_dropped_total[1d] offset 10m))
+          )
+          unless on (instance) (
+            sum by (instance) (ciqadamq_session_store_discarded_total{reason=~"declared_length|length_limit"})
+              - (sum by (instance) (ciqadamq_session_store_discarded_total{reason=~"declared_length|length_limit"} offset 10m)
+                or 0 * sum by (instance) (ciqadamq_session_store_discarded_total))
+            >= sum by (instance) (ciqadamq_messages_dropped_total{reason="queue_full"})
+              - (sum by (instance) (ciqadamq_messages_dropped_total{reason="queue_full"} offset 10m)
+                or 0 * sum by (instance) (ciqadamq_messages_dropped_total))
           )
           unless on (instance) (ciqadamq_session_store_usage_ratio > 0.7 and ciqadamq_session_store_drops_oldest == 1)
         annotations:
