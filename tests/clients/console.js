@@ -242,6 +242,11 @@ async function declareAndDeleteGroup () {
   await see('500', region('Declaration'))
   await shoot('declared-group')
   await confirm('Delete group', 'group-delete')
+  await see('workers', region('Groups'))
+  await page.goBack()
+  await see('has ended', region('No such group'))
+  await shoot('ended-group')
+  await confirm('Clear its reports', 'ended-group-clear')
   await follow('workers')
 }
 

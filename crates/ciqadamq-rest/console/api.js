@@ -81,5 +81,14 @@ async function send(route, { name = "", query = {}, body, signal, token }) {
   if (response.ok) return response;
   if (response.status === 401 && !token && isSignedIn()) signOut("The token is no longer valid.");
   const refusal = await response.json().catch(() => ({}));
-  throw new Error(refusal.error ?? `The node responded with status ${response.status}.`);
+  throw new Error(refusal.error ?? `The node responded with status ${response.status}.`, { cause: response.status });
+}
+
+/**
+ * Turns the error of a request for something that does not exist into `undefined`.
+ * @param {Error} error
+ */
+export function orMissing(error) {
+  if (error.cause !== 404) throw error;
+  return undefined;
 }

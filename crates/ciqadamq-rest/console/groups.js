@@ -1,6 +1,6 @@
 // The groups of shared subscriptions, their declarations, and the backlog of one.
 
-import { call, canWrite } from "./api.js";
+import { call, canWrite, orMissing } from "./api.js";
 import {
   badge,
   box,
@@ -53,12 +53,16 @@ export const group = ({ group = "", after }, signal) => [
   heading(group),
   live(
     signal,
-    () => Promise.all([call("GET groups/{}", { name: group }), loadQueue(group, after, GROUP)]),
-    ([use, page]) => [
-      declarationCard(group, use.declaration),
-      box("columns", consumerList("Members", use), lossList(use)),
-      queue(group, after, page, GROUP),
-    ],
+    () => Promise.all([call("GET groups/{}", { name: group }), loadQueue(group, after, GROUP)]).catch(orMissing),
+    (found) => {
+      if (!found) return [endedCard(group)];
+      const [use, page] = found;
+      return [
+        declarationCard(group, use.declaration),
+        box("columns", consumerList("Members", use), lossList(use)),
+        queue(group, after, page, GROUP),
+      ];
+    },
   ),
 ];
 
@@ -111,6 +115,23 @@ function declarationCard(group, declaration) {
     }),
     !declaration && hint(PURPOSE),
     canWrite() && box("actions", !isBridge && edit, remove),
+  );
+}
+
+/** @param {string} group */
+function endedCard(group) {
+  const effect = "Later messages on its filter no longer count as lost.";
+  const clear = confirmed("Clear its reports", `Clear the reports of ${group}?`, effect, () =>
+    call("DELETE groups/{}", { name: group })
+      .catch(orMissing)
+      .then(() => go("groups")),
+  );
+  const again = button("Declare", () => declare(group));
+  return card(
+    "No such group",
+    hint("The group has ended, or has never existed."),
+    hint(PURPOSE),
+    canWrite() && box("actions", again, clear),
   );
 }
 
