@@ -109,7 +109,7 @@ impl Bridge {
         let reporter = self.reporter(if self.name == EGRESS { "egress" } else { "ingress" }, "");
         reporter.set_fault(
             &format!("ignores unknown keys in {}.toml: {}", self.name, keys.join(", ")),
-            "Correct or remove them, and restart the node. `ciqadamq check-config` suggests the right names.",
+            "Compare their names and places with the sample in configs/plugins, and restart the node.",
         );
         Some(reporter)
     }

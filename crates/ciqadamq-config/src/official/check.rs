@@ -16,6 +16,8 @@ use crate::settings::has_acl;
 use crate::values::Config;
 
 const SECRET_LEN_MIN: usize = 16;
+/// The keys of the Kafka bridges without which a bridge is silently off, or has other limits.
+const VITAL_KEYS: [&str; 5] = ["bridges", "enable", "entries", "durable", "max_messages"];
 /// Plugins that parse rules or keys, and whose start has no effect outside their context.
 const TRIAL_START: [&str; 5] = [ACL, AUTH_HTTP, AUTH_JWT, "rmqtt-topic-rewrite", "rmqtt-auto-subscription"];
 
@@ -40,10 +42,15 @@ pub fn warnings(config: &Config) -> Vec<String> {
     starting.flat_map(|plugin| inspect(config, plugin).warnings).chain(external::warning(config)).collect()
 }
 
-/// The unknown keys in a plugin's file that resemble a known one. This reads the file again.
+/// The unknown keys in a Kafka bridge's file that are probably one of the keys that keep its messages, misspelt or in
+/// the wrong table. This reads the file again.
 pub fn misspelt_keys(config: &Config, name: &str) -> Vec<String> {
+    let is_vital = |path: &String| {
+        let key = path.rsplit('.').next().unwrap_or(path);
+        VITAL_KEYS.iter().any(|vital| strsim::damerau_levenshtein(key, vital) <= 2)
+    };
     let plugin = PLUGINS.iter().find(|plugin| plugin.name == name);
-    plugin.map(|plugin| inspect(config, plugin).misspelt_keys).unwrap_or_default()
+    plugin.into_iter().flat_map(|plugin| inspect(config, plugin).unknown_keys).filter(is_vital).collect()
 }
 
 /// The problems that keep a Kafka bridge from working. A node starts in spite of them, and lists them as its problems.

@@ -44,8 +44,8 @@ pub(super) type Fields = Vec<(&'static str, Kind)>;
 pub(super) struct Findings {
     pub(super) errors: Vec<String>,
     pub(super) warnings: Vec<String>,
-    /// The paths of the unknown keys that resemble a known one. Each also has an error or a warning.
-    pub(super) misspelt_keys: Vec<String>,
+    /// The paths of the unknown keys. Each also has an error or a warning.
+    pub(super) unknown_keys: Vec<String>,
 }
 
 pub(super) fn validate(schema: &Kind, settings: &Value) -> Findings {
@@ -113,7 +113,7 @@ impl Findings {
             let nearest = known.iter().map(|known| (strsim::damerau_levenshtein(key, known), known)).min();
             let hint =
                 nearest.filter(|(distance, _)| *distance <= 3).map(|(_, key)| format!("; did you mean `{key}`?"));
-            self.misspelt_keys.extend(hint.is_some().then(|| path_of(key)));
+            self.unknown_keys.push(path_of(key));
             let list = if is_closed { &mut self.errors } else { &mut self.warnings };
             list.push(format!("unknown key `{}`{}", path_of(key), hint.unwrap_or_default()));
         }

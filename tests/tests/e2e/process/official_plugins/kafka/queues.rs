@@ -122,9 +122,11 @@ fn a_removed_entry_is_listed_until_its_queue_is_deleted_and_an_empty_queue_goes(
 #[test]
 fn a_misspelt_key_that_turns_off_an_idle_entry_is_listed_until_it_is_corrected() {
     let kafka = Kafka::start();
-    let mut broker = start(BrokerOptions::new(), EGRESS, &kafka, &[("enable = true", "enabled = true")]);
-    wait_for_problem(&broker, "bridges[0].enabled");
-    write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[]));
+    let typos = [("enable = true", "enabled = true"), ("durable = true", "remote.durable = true")];
+    let mut broker = start(BrokerOptions::new(), EGRESS, &kafka, &typos);
+    let problem = wait_for_problem(&broker, "bridges[0].enabled");
+    assert!(problem.contains("bridges[0].entries[0].remote.durable"), "{problem}");
+    write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[("durable = true", "durable = true\nremote.qos = 1")]));
     broker.restart();
     publish(&broker, &broker.superuser("root"), "updates", 0..1);
     kafka.read(1);
