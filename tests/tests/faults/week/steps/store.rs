@@ -3,6 +3,7 @@
 use super::{jobs, operator, start_chatter};
 use crate::week::Week;
 use crate::week::letters::Address;
+use crate::week::phones::Phone;
 use crate::week::site::STORE_MESSAGES;
 use crate::week::violations::Kind;
 
@@ -29,11 +30,14 @@ pub fn fill_beside_room(week: &mut Week) {
     week.chatter.stop();
     week.settle();
     fill(week);
-    let before = private_letters(week);
+    let before = private_letters(week, &week.phones.lost);
     jobs::send(week, &letters_for_lost_room(week));
-    let displaced = before.saturating_sub(private_letters(week));
+    let displaced = before.saturating_sub(private_letters(week, &week.phones.lost));
+    // Private letters go in the order of their age, so the lost phones' give way to a newer one outside the room.
+    let sleepers = week.phones.regular.iter().filter(|phone| !phone.actor.is_running() && is_offline(week, phone));
+    let keeps_newer_letter = private_letters(week, sleepers) > 0;
     // The room's first letters, and any dropped events that wait, find only private letters to displace.
-    if displaced > ROOM_LETTERS / 2 {
+    if displaced > ROOM_LETTERS / 2 && !keeps_newer_letter {
         let text = format!("{ROOM_LETTERS} letters for a room have displaced {displaced} private ones");
         week.ledger.violations.add(Kind::DroppedOutOfTurn, text);
     }
@@ -55,10 +59,14 @@ pub fn clear(week: &mut Week) {
     week.phones.actors().filter(|actor| !actor.is_running()).for_each(|actor| actor.run());
 }
 
-/// The number of private letters that wait for the lost phones.
-fn private_letters(week: &Week) -> usize {
+fn is_offline(week: &Week, phone: &Phone) -> bool {
+    week.site.any_node().rest.session(phone.actor.name()).is_some_and(|session| session["online"] == false)
+}
+
+/// The number of private letters that wait for these phones.
+fn private_letters<'a>(week: &Week, phones: impl IntoIterator<Item = &'a Phone>) -> usize {
     let mut count = 0;
-    for phone in &week.phones.lost {
+    for phone in phones {
         let path = format!("/api/v1/sessions/{}/messages?limit=1000", phone.actor.name());
         let queue = week.site.any_node().rest.get(&path).json();
         let inbox = Address::Person(phone.userid.clone()).topic();
