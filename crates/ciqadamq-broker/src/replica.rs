@@ -308,7 +308,9 @@ impl Replica {
         self.read(|state| {
             let mut inner = self.inner.lock();
             inner.logins.remove(&id);
-            let session = inner.mailboxes.remove(&id).and_then(|_| inner.node.session(state, id));
+            // In a takeover on this node, the end of the old connection shares the commit of the new one's login.
+            let mailbox = inner.mailboxes.remove(&id).filter(|mailbox| !mailbox.is_taken_over());
+            let session = mailbox.and_then(|_| inner.node.session(state, id));
             inner.node.detach(id, detach);
             // The end of a clean session without a Will or logged subscriptions can wait for the next batch. It frees
             // only the Client Identifier, and logins wait briefly for that.

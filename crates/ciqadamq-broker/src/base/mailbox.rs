@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::Instant;
 
+use ciqadamq_protocol::code;
 use ciqadamq_session_state::{CloseReason, ConnectionId, Outbox};
 use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
@@ -114,6 +115,11 @@ impl Mailbox {
             self.is_superseded.store(true, Ordering::Release);
             state.wake();
         });
+    }
+
+    /// Whether the connection must close because another one takes its session.
+    pub(crate) fn is_taken_over(&self) -> bool {
+        self.with(|state| state.close.as_ref().is_some_and(|close| close.code == Some(code::SESSION_TAKEN_OVER)))
     }
 
     pub(crate) fn is_superseded(&self) -> bool {
