@@ -14,6 +14,7 @@ mod log;
 mod metrics;
 mod protocol;
 mod replica;
+mod reroutes;
 mod status;
 mod stopwatch;
 mod store;

@@ -7,11 +7,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ciqadamq_consensus::RaftGauges;
 use ciqadamq_core::{ClusterPart, ClusterVersion, Health, MembersError, NodeId, RaftView};
-use ciqadamq_session_state::{Estimate, Millis, PayloadId, Process, State};
+use ciqadamq_session_state::{Estimate, Millis, PayloadId, Process, SessionId, State};
 use parking_lot::{Mutex, RwLockReadGuard};
 use prometheus::Registry;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::group::Group;
 use crate::{
@@ -211,6 +212,12 @@ impl SessionLog {
     /// Waits until every node has applied this index or lost its lease: at most 1.55 s after this node has applied it.
     pub async fn applied_everywhere(&self, index: u64) {
         self.group.applied_everywhere(index).await;
+    }
+
+    /// The index for [`Self::applied_everywhere`] after which every node routes a session's messages as this replica does.
+    /// `None` if the session's subscriptions and its last takeover are too old to need that wait.
+    pub fn recent_reroute(&self, session: SessionId) -> Option<u64> {
+        self.group.replica.reroutes.lock().recent(session, Instant::now())
     }
 
     /// Why new messages must be refused, if they must. Does not lock the state.

@@ -14,10 +14,12 @@ use openraft::{EntryPayload, LogIdOptionExt as _, StoredMembership};
 use parking_lot::{Mutex, RwLock};
 use prometheus::IntCounter;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use crate::Driver;
 use crate::digests::{Digest, Digests};
 use crate::lease::Lease;
+use crate::reroutes::Reroutes;
 use crate::stopwatch::Stopwatch;
 use crate::store::checkpoint::{self, Image};
 use crate::store::payloads::Occasion;
@@ -61,6 +63,8 @@ pub(crate) struct Replica {
     pub(crate) applies: Stopwatch,
     /// The state's estimator. Only a snapshot replaces it.
     pub(crate) estimator: RwLock<Estimator>,
+    /// Changed under the state's lock, so it covers all that a reader has seen in the state.
+    pub(crate) reroutes: Mutex<Reroutes>,
     proposed: Mutex<Vec<Weak<Proposed>>>,
     limits: Limits,
     /// The results of the methods of [`State`] with these names, readable without the lock.
@@ -95,6 +99,7 @@ impl Replica {
             terms: Mutex::default(),
             applies: Stopwatch::default(),
             estimator: RwLock::default(),
+            reroutes: Mutex::new(Reroutes::of_snapshot(0, Instant::now())),
             proposed: Mutex::default(),
             limits,
             is_full: AtomicBool::new(false),
@@ -173,6 +178,9 @@ impl Replica {
         if self.note_history(&state) < state.version() {
             tracing::info!(version = state.version(), index, "the session log has a new cluster version");
         }
+        if !applied.rerouted.is_empty() {
+            self.reroutes.lock().note(&applied.rerouted, index, Instant::now());
+        }
         let effects = applied.effects;
         let released = effects.released.clone();
         self.payloads.write().insert(&effects.stored);
@@ -227,6 +235,7 @@ impl Replica {
         *self.estimator.write() = state.estimator();
         *self.digests.lock() = Digests::default();
         *self.terms.lock() = image.terms;
+        *self.reroutes.lock() = Reroutes::of_snapshot(state.applied(), Instant::now());
         self.note_history(&state);
         if let Some(driver) = self.driver() {
             driver.installed(&state);

@@ -114,6 +114,7 @@ impl State {
             unused: Vec::new(),
             mismatches: Vec::new(),
             stream_notices: Vec::new(),
+            rerouted: Vec::new(),
             losses: None,
             offline_notices: OfflineNotices::Report,
             rules: self.data.rules,
@@ -273,9 +274,9 @@ impl Apply<'_> {
         self.continue_work(events::audit_streams);
         self.continue_work(events::publish_losses);
         self.index.announce_bindings();
-        let Output { mut effects, woken, mismatches, stream_notices, .. } = self.out;
+        let Output { mut effects, woken, mismatches, stream_notices, rerouted, .. } = self.out;
         effects.addressed.extend(woken.into_iter().map(|(process, id)| (process, Effect::Wake(id))));
-        Applied { effects, mismatches, stream_notices }
+        Applied { effects, mismatches, stream_notices, rerouted }
     }
 
     fn continue_work(&mut self, work: impl FnOnce(&mut Self)) {

@@ -12,7 +12,7 @@ mod stream;
 pub use self::lane::Broadcast;
 pub(crate) use self::lane::{Lane, Reader};
 pub(crate) use self::reading::{
-    add_reader, append, lags, move_reader, open_stream_if_wide, readers_of, remove_reader, request_round,
+    add_reader, append, lacks_stream, lags, move_reader, open_stream_if_wide, readers_of, remove_reader, request_round,
     restore_stream, serve_streams, skip_unread, unstream,
 };
 pub(crate) use self::removal::{

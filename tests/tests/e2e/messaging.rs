@@ -10,6 +10,7 @@ mod latest_state;
 mod main_job;
 mod qos;
 mod queue;
+pub mod resubscribing;
 mod resumed;
 pub mod retained;
 pub mod shares;

@@ -3,6 +3,8 @@
 //! The log serves the subscriptions of persistent sessions and all shared ones, and counts the places of `$limit` and
 //! `$exclusive` filters. The other subscriptions are in this node's router.
 //!
+//! A subscription that the log already has is not proposed again, unless Retained Messages are due.
+//!
 //! rmqtt lists one subscription for each filter. MQTT allows one for each group too, so a Shared Subscription is listed
 //! as `$share/group/filter`.
 
@@ -12,7 +14,7 @@ use std::sync::atomic::Ordering;
 use anyhow::ensure;
 use ciqadamq_codec::{from_subscription, to_subscription};
 use ciqadamq_core::{FilterPrefix, Principal, ServiceRefusal, excerpt, is_valid_filter, split_prefix};
-use ciqadamq_session_log::Fault;
+use ciqadamq_session_log::{Availability, Fault};
 use ciqadamq_session_state::{self as state, DiscardCause, HolderKind, Refusal, Request, SubscriptionKey, UserEvent};
 use futures::future::join_all;
 use rmqtt::codec::v5::{RetainHandling, SubscribeAckReason};
@@ -37,7 +39,7 @@ use crate::sessions::access::owners::Owners;
 use crate::sessions::access::{event_topics, plugin_acl};
 use crate::sessions::retention::Retention;
 use crate::sessions::rewrites::Rewrites;
-use crate::sessions::session::{Session, identity, list};
+use crate::sessions::session::{Session, SubscriptionChanges, identity, list};
 
 /// Changes the subscriptions of connected sessions, through [`Changes`].
 pub(crate) struct Subscriptions {
@@ -91,6 +93,10 @@ pub(crate) struct Changes<'a> {
     hooks: Arc<dyn Hook>,
     /// The proposals, in order. The log refuses a subscription to a group that has been declared meanwhile.
     commits: Vec<Commit>,
+    /// Whether an earlier `Changes` has failed or was cancelled, and its proposals may still be applied.
+    follows_pending: bool,
+    /// Whether a subscription was not proposed, because the log has it already.
+    has_redundant: bool,
     has_removals: bool,
     has_routes: bool,
     /// The bytes that new logged subscriptions take in the user's account until the log has committed them.
@@ -100,12 +106,12 @@ pub(crate) struct Changes<'a> {
     /// The subscriptions that get earlier messages, and whether those include the Retained Messages.
     replays: Vec<(Subscribe, bool)>,
     mark: Mark,
-    _lock: MutexGuard<'a, ()>,
+    lock: MutexGuard<'a, SubscriptionChanges>,
 }
 
 impl<'a> Changes<'a> {
     pub(crate) async fn begin(parent: &'a Subscriptions, session: &'a Session) -> Result<Self, Failure> {
-        let _lock = timeout(COMMIT_WAIT, session.changing.lock()).await.map_err(|_| Failure::TimedOut)?;
+        let lock = timeout(COMMIT_WAIT, session.changing.lock()).await.map_err(|_| Failure::TimedOut)?;
         let mark = session.mailbox.with(|state| {
             state.subscribing += 1;
             (!state.has_ended).then(|| state.queue.mark())
@@ -117,13 +123,15 @@ impl<'a> Changes<'a> {
             session,
             hooks,
             commits: Vec::new(),
+            follows_pending: lock.may_be_pending,
+            has_redundant: false,
             has_removals: false,
             has_routes: false,
             uncommitted_bytes: 0,
             is_service_unavailable: false,
             replays: Vec::new(),
             mark,
-            _lock,
+            lock,
         })
     }
 
@@ -135,10 +143,16 @@ impl<'a> Changes<'a> {
             last = Some(commit.done().await?);
         }
         if let Some(committed) = last {
+            // A connection's proposals are applied in order.
+            self.lock.may_be_pending = false;
             if self.has_removals && self.session.is_persistent {
                 committed.durable()?;
             }
             replica.reach_everywhere(committed.index).await?;
+        } else if self.has_redundant
+            && let Some(index) = replica.log.recent_reroute(self.session.handle.session)
+        {
+            replica.reach_everywhere(index).await?;
         }
         if let Some(forwarding) = parent.cluster.forwarding().filter(|_| self.has_routes) {
             forwarding.announced().await;
@@ -284,13 +298,16 @@ impl<'a> Changes<'a> {
             self.report_untrusted(&name);
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::NotAuthorized));
         }
-        let is_new = !session.engine.subscriptions().await?.read().await.contains_key(&name);
+        let listed = session.engine.subscriptions().await?.read().await.get(&name).cloned();
+        let is_new = listed.is_none();
         let bytes = if is_new { logged.key.memory_bytes() } else { 0 };
         if is_new && !self.reserve(bytes) {
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::QuotaExceeded));
         }
         if let Some(limit) = options.limit_subs().filter(|_| is_new) {
             self.take_place(filter, limit, logged).await?;
+        } else if listed.as_ref() == Some(options) && self.is_redundant(&logged) {
+            self.has_redundant = true;
         } else if self.is_logged(&logged.key) {
             let commit = self.request(Request::Subscribe(logged)).await?;
             self.commits.push(commit);
@@ -313,6 +330,21 @@ impl<'a> Changes<'a> {
         let granted = SubscribeReturn::new_success(options.qos(), previous);
         self.hooks.session_subscribed(subscription).await;
         Ok(granted)
+    }
+
+    /// Whether proposing a subscription would have no effect. The replica lacks the earlier changes of this `Changes`, so
+    /// the caller must also compare with the session's own list.
+    fn is_redundant(&self, subscription: &state::Subscription) -> bool {
+        let replica = &self.parent.replica;
+        // With a lease, the replica has every acknowledged Retained Message and every acknowledged end of a session.
+        if self.follows_pending || replica.log.availability() != Availability::Leased {
+            return false;
+        }
+        let now = replica.log.now();
+        replica.read(|state| {
+            let attached = self.session.logged(state).filter(|logged| logged.handle() == self.session.handle);
+            attached.is_some_and(|logged| state.is_redundant_subscription(logged, subscription, now))
+        })
     }
 
     /// Only a trusted login may join a declared group.
@@ -411,7 +443,8 @@ impl<'a> Changes<'a> {
             || self.parent.replica.read(|state| self.session.logged(state).is_some_and(has_place))
     }
 
-    async fn request(&self, request: Request) -> Result<Commit, Failure> {
+    async fn request(&mut self, request: Request) -> Result<Commit, Failure> {
+        self.lock.may_be_pending = true;
         self.parent.replica.request(self.session.connection, request, Flush::now_if(self.session.is_persistent)).await
     }
 }

@@ -47,7 +47,7 @@ pub(crate) struct Session {
     /// The permit that counts against the connection limit. It is shared with the next connection during a takeover.
     pub(crate) slot: Arc<Slot>,
     /// Serializes changes to the subscriptions, which plugins can request too. It is held across awaits.
-    pub(crate) changing: Mutex<()>,
+    pub(crate) changing: Mutex<SubscriptionChanges>,
     /// Whether the ACL has removed one of the session's Shared Subscriptions. The session's window may still hold
     /// messages of that group.
     pub(crate) has_lost_group: AtomicBool,
@@ -55,6 +55,13 @@ pub(crate) struct Session {
     pub(crate) is_mirrored: AtomicBool,
     /// Set when the connection has detached and left the table.
     pub(crate) gone: SetOnce<()>,
+}
+
+/// What earlier changes to a session's subscriptions have left behind.
+#[derive(Default)]
+pub(crate) struct SubscriptionChanges {
+    /// Whether a proposal may still be on its way, so that the replica may not show the final subscriptions.
+    pub(crate) may_be_pending: bool,
 }
 
 impl Session {

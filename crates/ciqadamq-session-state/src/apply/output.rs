@@ -6,7 +6,7 @@ use crate::events::Losses;
 use crate::rules::Rules;
 use crate::{
     ConnectionId, Delivery, Discard, DiscardCause, DropReason, Effect, Effects, HolderKind, LossReason, Notice,
-    OfflineNotices, PayloadId, Process, Session, ShareId, StreamNotice,
+    OfflineNotices, PayloadId, Process, Session, SessionId, ShareId, StreamNotice,
 };
 
 pub(crate) struct Output {
@@ -20,6 +20,8 @@ pub(crate) struct Output {
     pub(crate) unused: Vec<PayloadId>,
     pub(crate) mismatches: Vec<Process>,
     pub(crate) stream_notices: Vec<(Process, StreamNotice)>,
+    /// See [`crate::Applied::rerouted`].
+    pub(crate) rerouted: Vec<SessionId>,
     /// The losses of the current change. `None` while nobody subscribes to their events.
     pub(crate) losses: Option<Losses>,
     pub(crate) offline_notices: OfflineNotices,

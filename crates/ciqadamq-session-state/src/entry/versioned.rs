@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccountPolicy, BackendPolicy, Command, DeliveryPolicy, Effects, Identities, Limits, Millis, Operation, PayloadId,
-    Policy, Process, Record, Request, StreamNotice,
+    Policy, Process, Record, Request, SessionId, StreamNotice,
 };
 
 /// The highest cluster version that this build knows.
@@ -126,6 +126,9 @@ pub struct Applied {
     pub mismatches: Vec<Process>,
     /// Only the named process reports each of them.
     pub stream_notices: Vec<(Process, StreamNotice)>,
+    /// The sessions that have got a new or changed subscription, or whose connection was taken over. A node that lacks
+    /// this entry can lose their messages.
+    pub rerouted: Vec<SessionId>,
 }
 
 /// Whether applying an entry reports each [`crate::Notice::QueuedOffline`]. The state is the same either way.

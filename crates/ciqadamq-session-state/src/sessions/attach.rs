@@ -119,11 +119,12 @@ fn take_over(cx: &mut Apply<'_>, attach: &Attach) -> Result<Option<SessionId>, R
         Some((_, Claim::Refuse)) => return Err(Refusal::NotOwner),
         Some((_, claim)) => claim == Claim::Resume && !attach.clean_start && holder.expiry_secs > 0,
     };
-    let id = holder.id;
+    let (id, is_connected) = (holder.id, holder.link.is_some());
     if holder.owner.user() != attach.owner.user() {
         make_room(cx, attach)?;
     }
     close(cx, id, CloseReason::TakenOver);
+    cx.out.rerouted.extend(is_connected.then_some(id));
     if may_resume {
         check_deadlines(cx, id);
     } else {

@@ -15,11 +15,28 @@ use crate::store::{Demand, Quota, Room};
 use crate::types::after;
 use crate::{
     Delivery, DiscardCause, DropReason, LossReason, Millis, Recipient, Refusal, Reply, RetainHandling, Session,
-    SessionId, ShareId, Subscription, SubscriptionKey, retained, store, streams,
+    SessionId, ShareId, State, Subscription, SubscriptionKey, retained, store, streams,
 };
 
 /// How long an undeclared group without members keeps its messages. This covers a worker that reconnects with a clean session.
 pub(super) const MEMBER_WAIT_SECS: u32 = 2;
+
+impl State {
+    /// Whether [`crate::Request::Subscribe`] would change nothing and queue no Retained Message at the log time `now`.
+    pub fn is_redundant_subscription(&self, session: &Session, subscription: &Subscription, now: Millis) -> bool {
+        let Subscription { key, options } = subscription;
+        if !has_subscription(session, subscription) {
+            return false;
+        }
+        if key.share.is_some() {
+            // Joining a group also forgets the ended groups with its filter.
+            return self.ended_groups().iter().all(|ended| ended.filter != key.filter);
+        }
+        let wants_retained = session.is_persistent && options.retain_handling == RetainHandling::Always;
+        let is_retained_due = wants_retained && self.retained(&key.filter, now).next().is_some();
+        !is_retained_due && !streams::lacks_stream(&self.data, &self.index, &key.filter)
+    }
+}
 
 pub(crate) fn subscribe(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscription) -> Outcome {
     let Subscription { key, options } = subscription;
@@ -48,10 +65,11 @@ pub(crate) fn subscribe(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscr
 
 pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscription) {
     let Subscription { key, options } = subscription;
-    let is_unchanged =
-        |session: &Session| session.find(key).is_ok_and(|at| session.subscriptions[at].options == *options);
-    if key.share.is_none() && !cx.data.sessions.get(&id).is_some_and(is_unchanged) {
-        streams::unstream(cx, id, &store::room(cx, Quota::Stored));
+    if !cx.data.sessions.get(&id).is_some_and(|session| has_subscription(session, subscription)) {
+        cx.out.rerouted.push(id);
+        if key.share.is_none() {
+            streams::unstream(cx, id, &store::room(cx, Quota::Stored));
+        }
     }
     let share_id = key.share.is_some().then(|| find_or_create_group(cx, key));
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
@@ -84,6 +102,11 @@ pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: 
     if share.kind().is_backend {
         forget_filter(cx, &key.filter);
     }
+}
+
+/// Whether the session has this subscription with the same options.
+fn has_subscription(session: &Session, Subscription { key, options }: &Subscription) -> bool {
+    session.find(key).is_ok_and(|at| session.subscriptions[at].options == *options)
 }
 
 pub(super) fn find_or_create_group(cx: &mut Apply<'_>, key: &SubscriptionKey) -> ShareId {

@@ -9,6 +9,7 @@ use super::stream::{Readers, Round, Stream};
 use crate::apply::Apply;
 use crate::routes::Subscriber;
 use crate::sessions::reading_work;
+use crate::state::{Data, Index};
 use crate::store::{QueueKind, Room};
 use crate::{
     Broadcast, Delivery, DiscardCause, DropReason, LossReason, Message, PayloadId, Session, SessionId, StreamNotice,
@@ -45,10 +46,15 @@ pub(crate) fn remove_reader(cx: &mut Apply<'_>, id: SessionId, filter: &str) -> 
 }
 
 pub(crate) fn open_stream_if_wide(cx: &mut Apply<'_>, filter: &str) {
-    let threshold = cx.data.policy.stream_subscribers.max(1) as usize;
-    if cx.data.rules.has_streams && cx.index.routes.persistent(filter).nth(threshold - 1).is_some() {
+    if lacks_stream(cx.data, cx.index, filter) {
         open_stream(cx, filter);
     }
+}
+
+/// Whether a filter has enough persistent subscribers for a stream, and no stream yet.
+pub(crate) fn lacks_stream(data: &Data, index: &Index, filter: &str) -> bool {
+    let threshold = data.policy.stream_subscribers.max(1) as usize;
+    data.rules.has_streams && index.routes.persistent(filter).nth(threshold - 1).is_some()
 }
 
 /// A new stream is empty, so every cursor is at its end.

@@ -28,6 +28,7 @@ fn messages_reach_every_node() {
     Cluster::start_default().run_cases(&[
         a_message_published_on_one_node_reaches_devices_on_all,
         a_message_published_on_another_node_right_after_a_suback_arrives,
+        crate::messaging::resubscribing::a_device_repeats_its_subscription_on_any_node_without_a_commit,
         a_shared_subscription_with_members_on_two_nodes_gets_each_message_once,
         a_session_moves_to_another_node_with_its_subscriptions_and_its_queue_in_order,
         nothing_is_lost_while_an_online_session_moves_between_nodes,
