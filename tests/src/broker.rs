@@ -369,7 +369,11 @@ impl Broker {
         if let Some(members) = &self.options.cgroup_members {
             join_cgroup(&mut command, members);
         }
-        self.child = Some(command.spawn().map_err(|e| format!("the broker cannot be started: {e}"))?);
+        let child = match &self.options.zone {
+            Some((zones, node)) => zones.inside(*node, || command.spawn()),
+            None => command.spawn(),
+        };
+        self.child = Some(child.map_err(|e| format!("the broker cannot be started: {e}"))?);
         Ok(from)
     }
 

@@ -1,10 +1,11 @@
-//! Several brokers as one cluster: node `n` on 127.0.0.`n`, all with the same ports.
+//! Several brokers as one cluster: node `n` on 127.0.0.`n`, all with the same ports, or in [`Zones`].
 
 mod links;
 mod members;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,7 @@ use crate::free_addresses;
 use crate::http::HttpError;
 use crate::options::{BrokerOptions, Toml};
 use crate::wait::eventually;
+use crate::zones::Zones;
 
 pub use links::Partition;
 pub use members::Role;
@@ -29,6 +31,8 @@ pub struct Cluster {
     grpc: u16,
     /// Packet filters that partition a node. `None` without the right to use iptables.
     cuts: Option<Cuts>,
+    /// In zones, the relay partitions a node instead.
+    zones: Option<Arc<Zones>>,
 }
 
 impl Cluster {
@@ -45,17 +49,34 @@ impl Cluster {
     #[track_caller]
     pub fn start(nodes: u8, options: impl Fn(u8) -> BrokerOptions) -> Self {
         let mut cluster = Self::prepare(nodes, options);
-        for node in &mut cluster.nodes {
+        cluster.launch();
+        cluster
+    }
+
+    /// Starts all nodes of a prepared cluster, and waits until they are ready.
+    #[track_caller]
+    pub fn launch(&mut self) {
+        for node in &mut self.nodes {
             node.spawn();
         }
-        cluster.wait_ready();
-        cluster
+        self.wait_ready();
     }
 
     /// Configures `nodes` nodes without starting them.
     pub fn prepare(nodes: u8, options: impl Fn(u8) -> BrokerOptions) -> Self {
+        Self::prepare_with(nodes, None, options)
+    }
+
+    /// Configures nodes with this round trip between them, if one is given. Only the calling thread, and the threads
+    /// that it starts later, reach such nodes. They support [`Self::cut_off`], but no [`Partition`] and no [`Detour`].
+    ///
+    /// # Panics
+    /// If a requirement of [`Zones`] is missing.
+    pub fn prepare_with(nodes: u8, round_trip: Option<Duration>, options: impl Fn(u8) -> BrokerOptions) -> Self {
         let ports = free_ports(nodes);
-        let cuts = Cuts::new(&ports[2..], nodes);
+        let zones = round_trip.map(|time| Arc::new(Zones::create(nodes, time).expect("zones need root on Linux")));
+        let cuts = if zones.is_some() { None } else { Cuts::new(&ports[2..], nodes) };
+        let ip = if zones.is_some() { Zones::address } else { ip };
         let token = random_token();
         let list = |port: u16, scheme: &str| {
             let all: Vec<String> = (1..=nodes).map(|n| format!("\"{n}@{scheme}{}:{port}\"", ip(n))).collect();
@@ -65,6 +86,7 @@ impl Cluster {
             let at = ports.map(|port| SocketAddr::from((ip(n), port)));
             let mut options = options(n);
             options.uid = cuts.as_ref().map(|cuts| cuts.uid(n));
+            options.zone = zones.clone().map(|zones| (zones, n));
             if !Self::has_routing_plugin() {
                 options = options.set("plugins.disable", ["rmqtt-cluster-raft"]);
             }
@@ -79,7 +101,12 @@ impl Cluster {
                 .set("cluster.node_api_addrs", list(ports[2], "http://"));
             Broker::at([at[0], at[1], at[2]], &token, options)
         };
-        Self { nodes: (1..=nodes).map(node).collect(), grpc: ports[3], cuts }
+        Self { nodes: (1..=nodes).map(node).collect(), grpc: ports[3], cuts, zones }
+    }
+
+    /// The network of nodes that have a round trip between them.
+    pub fn zones(&self) -> Option<&Zones> {
+        self.zones.as_deref()
     }
 
     /// Whether new clusters run rmqtt-cluster-raft. The variable `CIQADAMQ_NO_ROUTING_PLUGIN` turns it off.
@@ -201,20 +228,27 @@ impl Cluster {
 
     /// Whether nodes can be partitioned. The packet filters identify nodes by their Unix users, which needs root.
     pub fn can_cut(&self) -> bool {
-        self.cuts.is_some()
+        self.cuts.is_some() || self.zones.is_some()
     }
 
-    /// Partitions a node from all others in both directions. Its clients still reach it, but its API does not respond.
+    /// Partitions a node from all others in both directions. Its clients still reach it, but outside zones
+    /// its API does not respond.
     ///
     /// # Panics
     /// Without root and iptables.
     pub fn cut_off(&mut self, n: u8) {
-        self.cuts.as_mut().expect("this test needs root and iptables").cut(n);
+        match &self.zones {
+            Some(zones) => zones.set_partitioned(n, true),
+            None => self.cuts.as_mut().expect("this test needs root and iptables").cut(n),
+        }
     }
 
     /// Ends the partition of a node.
     pub fn mend(&mut self, n: u8) {
-        self.cuts.as_mut().unwrap().mend(n);
+        match &self.zones {
+            Some(zones) => zones.set_partitioned(n, false),
+            None => self.cuts.as_mut().unwrap().mend(n),
+        }
     }
 
     /// Resumes a paused node.

@@ -31,6 +31,8 @@ enum Field {
     DelayedLookups,
     DiskError,
     FailedCalls,
+    FinishedSyncs,
+    FinishedSyncsMicros,
     Starts,
 }
 
@@ -73,8 +75,13 @@ impl Host {
 
     /// Makes a broker with these options run on this host.
     pub fn run(&self, options: BrokerOptions) -> BrokerOptions {
+        self.variables().iter().fold(options, |options, (name, value)| options.env(name, value))
+    }
+
+    /// The environment variables that make any program run on this host.
+    pub fn variables(&self) -> [(&'static str, String); 2] {
         let path = |name| self.dir.path().join(name).display().to_string();
-        options.env("LD_PRELOAD", &path(LIBRARY)).env("HOST_CONTROL_FILE", &path(CONTROL))
+        [("LD_PRELOAD", path(LIBRARY)), ("HOST_CONTROL_FILE", path(CONTROL))]
     }
 
     /// Steps the wall clock to this many seconds after the true time.
@@ -92,6 +99,13 @@ impl Host {
     /// How many syncs have been delayed.
     pub fn delayed_syncs(&self) -> i32 {
         self.read(Field::DelayedSyncs)
+    }
+
+    /// The mean time of the delayed syncs, including the real sync. `None` if none has finished.
+    pub fn mean_sync_time(&self) -> Option<Duration> {
+        // The shim counts a sync after it has added its time.
+        let syncs = self.read(Field::FinishedSyncs).cast_unsigned();
+        Duration::from_micros(self.read(Field::FinishedSyncsMicros).cast_unsigned().into()).checked_div(syncs)
     }
 
     /// The name `test-node-N` resolves to 127.0.0.N. For this node, a lookup fails after 30 s instead.

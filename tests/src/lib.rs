@@ -12,6 +12,7 @@
 //! | [`Detour`] | a TCP proxy that can silently stop forwarding |
 //! | [`slow_link`] | a connection or a TCP proxy with a limited rate |
 //! | [`Partition`], [`Host`], [`damage`] | faults of one node: its links, its wall clock and disk, its files |
+//! | [`Zones`] | a network namespace for each node, with a round trip between them |
 //! | [`Cgroup`] | a memory limit that the kernel enforces |
 //! | [`Front`] | a real HAProxy in front of brokers |
 //! | [`kafka`] | librdkafka's mock cluster, and its clients |
@@ -52,6 +53,7 @@ mod traffic;
 pub mod vault;
 mod wait;
 mod watcher;
+mod zones;
 
 pub use broker::{Account, Broker, Exit, Signal, command, random_token};
 pub use cgroup::Cgroup;
@@ -69,3 +71,4 @@ pub use rest::Rest;
 pub use traffic::Traffic;
 pub use wait::{WAIT, eventually, eventually_within, happens_within};
 pub use watcher::Watcher;
+pub use zones::Zones;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use crate::Cgroup;
+use crate::{Cgroup, Zones};
 
 /// A value in TOML syntax.
 #[derive(Debug, Clone)]
@@ -54,6 +55,8 @@ pub struct BrokerOptions {
     pub(crate) own_token: bool,
     pub(crate) outside_token: Option<String>,
     pub(crate) uid: Option<u32>,
+    /// The zones, and the number of the node whose namespace the process starts in.
+    pub(crate) zone: Option<(Arc<Zones>, u8)>,
     pub(crate) cgroup_members: Option<PathBuf>,
     #[cfg(unix)]
     pub(crate) open_files: Option<u64>,

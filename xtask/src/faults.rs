@@ -29,6 +29,12 @@ pub struct Args {
     /// The broker to test; a week needs one with the feature bridge-kafka [default: a build of this one]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Put this round trip between the nodes, in milliseconds. It needs root on Linux
+    #[arg(long, value_name = "MS", conflicts_with = "week")]
+    round_trip_ms: Option<u16>,
+    /// Run one or two nodes, which the seed chooses, with this binary of an earlier release
+    #[arg(long, value_name = "FILE", conflicts_with = "week")]
+    mixed_with: Option<PathBuf>,
     /// Build with optimisation
     #[arg(long)]
     release: bool,
@@ -37,10 +43,7 @@ pub struct Args {
 /// Runs the tests with their output for each seed, and names the seeds that have failed.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let broker = match &args.binary {
-        Some(binary) => {
-            ensure!(binary.is_file(), "{} is not a file", binary.display());
-            path::absolute(binary)?
-        }
+        Some(binary) => existing(binary)?,
         None => build_shipped_broker(args.release)?,
     };
     let mut command = test_command(args, &broker)?;
@@ -56,6 +59,11 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn existing(binary: &Path) -> anyhow::Result<PathBuf> {
+    ensure!(binary.is_file(), "{} is not a file", binary.display());
+    Ok(path::absolute(binary)?)
+}
+
 fn test_command(args: &Args, broker: &Path) -> anyhow::Result<Command> {
     let mut command = cargo(&["test", "--workspace", "--locked", "--test", "faults"])?;
     command.args(SHIPPED_FEATURES).args(args.release.then_some("--release"));
@@ -63,6 +71,10 @@ fn test_command(args: &Args, broker: &Path) -> anyhow::Result<Command> {
     command.args(["--", "--nocapture", "--test-threads=1", tests]);
     if args.week {
         command.env(tools::KAFKA_CLIENT.variable, tools::KAFKA_CLIENT.provide()?);
+    }
+    command.envs(args.round_trip_ms.map(|ms| ("CIQADAMQ_FAULTS_ROUND_TRIP_MS", ms.to_string())));
+    if let Some(binary) = &args.mixed_with {
+        command.env("CIQADAMQ_FAULTS_MIXED_BIN", existing(binary)?);
     }
     let secs = args.minutes.checked_mul(60).context("that is too long")?;
     command.env("CIQADAMQ_BIN", broker).env("CIQADAMQ_FAULTS_SECS", secs.to_string());

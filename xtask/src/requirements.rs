@@ -18,6 +18,9 @@ pub const CROSS_NODE_HAPROXY_TEST: &str = "nodes::behind_haproxy_";
 /// The ordinary week, on one node and on three.
 pub const WEEK_TESTS: &str = "week::an_ordinary_week_";
 
+/// The tests with a round trip between the nodes, among them one of the load generator.
+const ZONE_TESTS: &str = "nodes_in_zones_";
+
 /// Each requirement with the tests that need it, as substrings of their names.
 const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::PAHO), &["clients::paho_", "libraries::paho_", "::documented_examples_"]),
@@ -131,6 +134,8 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Programs(&["unshare", "perl"]), &["deployment::update::"]),
     (Requirement::Probe(change_owner), &["file_permissions::"]),
     (Requirement::Programs(&["ip"]), &["middleboxes::"]),
+    (Requirement::Probe(tun_device), &[ZONE_TESTS]),
+    (Requirement::Programs(&["cc"]), &[ZONE_TESTS]),
     (
         Requirement::Probe(procfs),
         &[
@@ -239,6 +244,15 @@ fn mount() -> anyhow::Result<()> {
 fn packet_filter() -> anyhow::Result<()> {
     let allowed = is_there(program("iptables")?.args(["-w", "10", "-S", "OUTPUT"]));
     ensure!(allowed, "cannot use iptables (needs root on Linux)");
+    Ok(())
+}
+
+/// Creates the device in a network namespace that ends with the probe.
+fn tun_device() -> anyhow::Result<()> {
+    let ip = program("ip")?;
+    let mut probe = program("unshare")?;
+    probe.arg("--net").arg(ip.get_program()).args(["tuntap", "add", "mode", "tun"]);
+    ensure!(is_there(&mut probe), "cannot create a tun device in a network namespace (needs root on Linux)");
     Ok(())
 }
 

@@ -26,6 +26,8 @@ static struct {
     atomic_int delayed_lookups;
     atomic_int disk_error;
     atomic_int failed_calls;
+    atomic_int finished_syncs;
+    atomic_uint finished_syncs_micros;
     atomic_int starts;
 } unmapped, *control = &unmapped;
 
@@ -57,22 +59,36 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     return result;
 }
 
-static long long monotonic_ms(void) {
+static long long monotonic_micros(void) {
     struct timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
-    return now.tv_sec * 1000LL + now.tv_nsec / 1000000;
+    return now.tv_sec * 1000000LL + now.tv_nsec / 1000;
 }
 
-/* Reads the delay again while it waits, so that the test can release a sync that hangs. */
-static void delay_sync(void) {
+#define NOT_DELAYED (-1)
+#define SYNC_POLL_MICROS 10000
+
+/* Reads the delay again while it waits, so that the test can release a sync that hangs. Returns when the sync began. */
+static long long delay_sync(void) {
     if (control->sync_delay_ms == 0) {
-        return;
+        return NOT_DELAYED;
     }
     control->delayed_syncs++;
-    long long started = monotonic_ms();
-    while (monotonic_ms() - started < control->sync_delay_ms) {
-        usleep(10000);
+    long long started = monotonic_micros();
+    long long left;
+    while ((left = started + control->sync_delay_ms * 1000LL - monotonic_micros()) > 0) {
+        usleep(left < SYNC_POLL_MICROS ? left : SYNC_POLL_MICROS);
     }
+    return started;
+}
+
+/* Records the time of a delayed sync, and passes its result on. */
+static int finish_sync(long long started, int result) {
+    if (started != NOT_DELAYED) {
+        control->finished_syncs_micros += monotonic_micros() - started;
+        control->finished_syncs++;
+    }
+    return result;
 }
 
 /* Whether a call for this path fails now. It then sets errno. */
@@ -123,24 +139,24 @@ ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
 }
 
 int fsync(int file) {
-    delay_sync();
-    return file_fails(IO, EIO, file) ? -1 : syscall(SYS_fsync, file);
+    long long started = delay_sync();
+    return finish_sync(started, file_fails(IO, EIO, file) ? -1 : syscall(SYS_fsync, file));
 }
 
 int fdatasync(int file) {
-    delay_sync();
-    return file_fails(IO, EIO, file) ? -1 : syscall(SYS_fdatasync, file);
+    long long started = delay_sync();
+    return finish_sync(started, file_fails(IO, EIO, file) ? -1 : syscall(SYS_fdatasync, file));
 }
 
 /* sled syncs its log with this call. */
 int sync_file_range(int file, off64_t offset, off64_t bytes, unsigned flags) {
     int (*real)(int, off64_t, off64_t, unsigned) = dlsym(RTLD_NEXT, "sync_file_range");
-    delay_sync();
-    return real(file, offset, bytes, flags);
+    long long started = delay_sync();
+    return finish_sync(started, real(file, offset, bytes, flags));
 }
 
 /* Three lookups in a row take longer than a test waits for a start. */
-#define FAILED_LOOKUP_MS 30000
+#define FAILED_LOOKUP_MICROS 30000000
 
 /* Resolves test-node-N to 127.0.0.N without a name server. */
 int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **found) {
@@ -151,8 +167,8 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
     }
     if (control->unresolved_node == node) {
         control->delayed_lookups++;
-        long long started = monotonic_ms();
-        while (control->unresolved_node == node && monotonic_ms() - started < FAILED_LOOKUP_MS) {
+        long long started = monotonic_micros();
+        while (control->unresolved_node == node && monotonic_micros() - started < FAILED_LOOKUP_MICROS) {
             usleep(100000);
         }
         return EAI_AGAIN;

@@ -87,12 +87,14 @@ fn kill(cluster: &mut Cluster, ledger: &Ledger, nodes: &[u8], pause: Duration) -
 
 /// A node that loses only its sessions rejoins by itself. One that loses its users needs the operator.
 fn lose_disk(cluster: &mut Cluster, ledger: &Ledger, node: u8, random: &mut Random) -> Vec<u8> {
-    let dir = ["data", "data/sessions"][random.below(2) as usize];
+    // Without its last old member, a mixed cluster starts the next version, and the old node could not return.
+    let is_replaced = random.below(2) == 0 && cluster[node].binary.is_none();
+    let dir = if is_replaced { "data" } else { "data/sessions" };
     println!("kill {node} and delete {dir}");
     ledger.disturb(node);
     cluster.destroy(node, dir);
     thread::sleep(random.millis(0, 3000));
-    if dir == "data" {
+    if is_replaced {
         cluster.replace(node, node % 3 + 1);
     } else {
         cluster[node].spawn();

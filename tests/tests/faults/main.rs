@@ -7,15 +7,20 @@
 //! `CIQADAMQ_FAULTS_SEED` sets the seed, which is printed. The same seed repeats a run as far as threads and timing
 //! allow. `CIQADAMQ_FAULTS_SECS` sets the duration. `cargo xtask faults --minutes N --seed S` sets both.
 //!
-//! The [`week`] has no such faults. It runs what honest people do, and takes the same two variables.
+//! `CIQADAMQ_FAULTS_ROUND_TRIP_MS` puts that round trip between the nodes. `CIQADAMQ_FAULTS_MIXED_BIN` names another
+//! binary, which one or two nodes run. The flags are `--round-trip-ms` and `--mixed-with`.
+//!
+//! The [`week`] has no such faults. It runs what honest people do, and takes the seed and the duration.
 #![allow(clippy::unwrap_used)]
 
 mod backlog;
+mod distance;
 mod faults;
 mod ledger;
 mod week;
 mod workload;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -39,7 +44,15 @@ fn nothing_that_was_acknowledged_is_lost_whatever_node_fails() {
     let mut random = Random::new(seed);
     let hosts = [(); 3].map(|()| Host::build());
     let options = Traffic::options().set("mqtt.checkpoint_bytes", backlog::CHECKPOINT_BYTES);
-    let mut cluster = Cluster::start(3, |node| hosts[usize::from(node) - 1].run(options.clone()));
+    let round_trip = env_number("CIQADAMQ_FAULTS_ROUND_TRIP_MS").map(Duration::from_millis);
+    let mut cluster = Cluster::prepare_with(3, round_trip, |node| hosts[usize::from(node) - 1].run(options.clone()));
+    if let Some(zones) = cluster.zones() {
+        println!("the round trip is {:.1?}", zones.measure_round_trip().unwrap());
+    }
+    if let Some(binary) = std::env::var_os("CIQADAMQ_FAULTS_MIXED_BIN") {
+        mix(&mut cluster, binary.as_ref(), seed);
+    }
+    cluster.launch();
     let ledger = Arc::new(Ledger::default());
     let workload = Workload::start(&cluster, &ledger, &mut random);
     let traffic = Traffic::start(cluster.nodes(), &mut random);
@@ -55,4 +68,14 @@ fn nothing_that_was_acknowledged_is_lost_whatever_node_fails() {
     let done = workload.stop();
     println!("{done}");
     ledger.check(&cluster);
+}
+
+/// Gives the binary to one node or two. Six consecutive seeds cover every choice.
+fn mix(cluster: &mut Cluster, binary: &Path, seed: u64) {
+    let choices = [&[1][..], &[2, 3], &[2], &[1, 3], &[3], &[1, 2]];
+    let nodes = choices[seed as usize % choices.len()];
+    println!("{nodes:?} run {}", binary.display());
+    for node in nodes {
+        cluster[*node].binary = Some(binary.into());
+    }
 }
