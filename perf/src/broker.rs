@@ -8,13 +8,14 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use ciqadamq_tests::Zones;
 use clap::ValueEnum;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
 use crate::api::{self, Api};
 use crate::config::{Place, configure};
-use crate::mqtt::Connection;
+use crate::mqtt::{ANSWER, Connection};
 use crate::process::{self, Started};
 use crate::rabbitmq;
 use crate::transport::{Listeners, Transport};
@@ -144,6 +145,10 @@ pub struct Setup {
     pub has_amqp: bool,
     /// the subscribers' transport
     pub transport: Transport,
+    /// the network namespaces of the nodes; `None` puts them on the loopback interface
+    pub zones: Option<Rc<Zones>>,
+    /// where the broker's temporary directory is created
+    pub data: PathBuf,
 }
 
 impl Setup {
@@ -161,6 +166,8 @@ impl Setup {
             cluster: String::new(),
             has_amqp: false,
             transport: Transport::Tcp,
+            zones: None,
+            data: std::env::temp_dir(),
         }
     }
 }
@@ -179,7 +186,8 @@ pub struct Broker {
     commands: Vec<Command>,
     running: Vec<Started>,
     // ended after what runs, which needs it
-    epmd: Option<Started>,
+    epmds: Vec<Started>,
+    zones: Option<Rc<Zones>>,
     dir: TempDir,
 }
 
@@ -191,8 +199,9 @@ impl Broker {
     }
 
     async fn try_start(kind: Kind, setup: &Setup) -> anyhow::Result<Self> {
-        anyhow::ensure!(setup.nodes == 1 || kind.clusters(), "several nodes are made of ciqadamq and rmqttd only");
-        let places = Place::several(setup.nodes)?;
+        let clusters = kind.clusters() || (kind == Kind::Rabbitmq && setup.zones.is_some());
+        anyhow::ensure!(setup.nodes == 1 || clusters, "several nodes are made of ciqadamq and rmqttd only");
+        let places = if setup.zones.is_some() { Place::in_zones(setup.nodes) } else { Place::several(setup.nodes)? };
         let token = users::random();
         let program = kind.program(setup.own.as_deref());
         let mut broker = Self {
@@ -208,11 +217,15 @@ impl Broker {
             places: places.clone(),
             commands: Vec::new(),
             running: Vec::new(),
-            epmd: None,
-            dir: tempfile::Builder::new().prefix("ciqadamq-perf-").tempdir()?,
+            epmds: Vec::new(),
+            zones: setup.zones.clone(),
+            dir: tempfile::Builder::new().prefix("ciqadamq-perf-").tempdir_in(&setup.data)?,
         };
         if kind == Kind::Rabbitmq {
-            broker.epmd = Some(rabbitmq::start_epmd(&places[0]).await?);
+            for (node, place) in places.iter().enumerate() {
+                let epmd = rabbitmq::start_epmd(place, |command| start_on(setup.zones.as_deref(), node, command));
+                broker.epmds.push(epmd.await?);
+            }
             broker.version = rabbitmq::version(&program, broker.dir.path(), &places[0]);
         }
         for node in 0..places.len() {
@@ -227,7 +240,7 @@ impl Broker {
             if kind.is_own() {
                 command.envs(setup.env.iter().map(|(name, value)| (name, value)));
             }
-            broker.launch(&mut command, setup, line[0])?;
+            broker.launch(node, &mut command, setup, line[0])?;
             broker.commands.push(command);
             if kind == Kind::Rmqttd {
                 // Its nodes join the first, or end.
@@ -244,12 +257,12 @@ impl Broker {
         Ok(broker)
     }
 
-    fn launch(&mut self, command: &mut Command, setup: &Setup, program: &Path) -> anyhow::Result<()> {
+    fn launch(&mut self, node: usize, command: &mut Command, setup: &Setup, program: &Path) -> anyhow::Result<()> {
         // What is started has the cores of who starts it.
         if let Some((broker, _)) = &setup.cores {
             process::pin(broker);
         }
-        let child = Started::new(command);
+        let child = start_on(self.zones.as_deref(), node, command);
         if let Some((_, load)) = &setup.cores {
             process::pin(load);
         }
@@ -279,7 +292,7 @@ impl Broker {
 
     /// Starts a killed node, and does not wait for it.
     pub fn start_again(&mut self, node: usize) -> anyhow::Result<()> {
-        self.running[node] = Started::new(&mut self.commands[node])?;
+        self.running[node] = start_on(self.zones.as_deref(), node, &mut self.commands[node])?;
         Ok(())
     }
 
@@ -317,6 +330,21 @@ impl Broker {
         tokio::time::timeout(PROBE, probe).await.unwrap_or(false)
     }
 
+    /// The node that leads our broker's session log. It waits for the end of an election.
+    pub async fn leader(&self) -> anyhow::Result<usize> {
+        let began = Instant::now();
+        while began.elapsed() < ANSWER {
+            for (node, api) in self.apis.iter().enumerate() {
+                let metrics = api.request("GET /metrics", "").await?.body;
+                if metrics.lines().any(|line| line == "ciqadamq_sessions_raft_role{role=\"leader\"} 1") {
+                    return Ok(node);
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        bail!("the session log has no leader")
+    }
+
     /// Its processes.
     pub fn pids(&self) -> Vec<u32> {
         self.nodes().concat()
@@ -341,6 +369,18 @@ impl Broker {
         fs::read_to_string(self.node_dir(node).join("log")).unwrap_or_default()
     }
 
+    /// The end of each node's log, which is deleted with the broker.
+    pub fn last_log_lines(&self) -> String {
+        let mut text = String::from("the nodes' logs end with:");
+        for node in 0..self.places.len() {
+            let log = self.log(node);
+            for line in log.lines().skip(log.lines().count().saturating_sub(10)) {
+                text += &format!("\nnode {}: {line}", node + 1);
+            }
+        }
+        text
+    }
+
     /// Ends it in order; after a while it is killed.
     pub async fn stop(mut self) -> anyhow::Result<()> {
         self.running.iter().for_each(Started::terminate);
@@ -351,6 +391,14 @@ impl Broker {
             }
         }
         Ok(())
+    }
+}
+
+/// Starts a program on the network of a node.
+fn start_on(zones: Option<&Zones>, node: usize, command: &mut Command) -> std::io::Result<Started> {
+    match zones {
+        Some(zones) => zones.inside(node as u8 + 1, || Started::new(command)),
+        None => Started::new(command),
     }
 }
 
@@ -395,7 +443,8 @@ mod tests {
                 places: Vec::new(),
                 commands: Vec::new(),
                 running: vec![child],
-                epmd: None,
+                epmds: Vec::new(),
+                zones: None,
                 dir: tempfile::tempdir().unwrap(),
             };
             let began = Instant::now();

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::Context as _;
+use ciqadamq_tests::Zones;
 
 use crate::broker::{Kind, Setup};
 use crate::transport::Transport;
@@ -29,11 +30,18 @@ impl Place {
     pub fn several(nodes: u8) -> anyhow::Result<Vec<Self>> {
         let ips: Vec<IpAddr> = (1..=nodes).map(|node| Ipv4Addr::new(127, 0, 0, node).into()).collect();
         let ports = free_ports(&ips)?;
-        let place = |ip: &IpAddr| {
-            let [mqtt, ws, tls, api, grpc, raft, amqp] = ports.map(|port| SocketAddr::new(*ip, port));
-            Self { mqtt, ws, tls, api, grpc, raft, amqp }
-        };
-        Ok(ips.iter().map(place).collect())
+        Ok(ips.iter().map(|ip| Self::new(*ip, ports)).collect())
+    }
+
+    /// Nodes in new network namespaces, where every port is free.
+    pub fn in_zones(nodes: u8) -> Vec<Self> {
+        let ports = std::array::from_fn(|index| 10_000 + index as u16);
+        (1..=nodes).map(|node| Self::new(Zones::address(node).into(), ports)).collect()
+    }
+
+    fn new(ip: IpAddr, ports: [u16; 7]) -> Self {
+        let [mqtt, ws, tls, api, grpc, raft, amqp] = ports.map(|port| SocketAddr::new(ip, port));
+        Self { mqtt, ws, tls, api, grpc, raft, amqp }
     }
 
     #[cfg(test)]
@@ -142,7 +150,7 @@ pub fn configure(
             );
             command.arg("-f").arg(write("rmqtt.toml", text)?);
         }
-        Kind::Rabbitmq => rabbitmq::configure(dir, &places[node], command)?,
+        Kind::Rabbitmq => rabbitmq::configure(dir, places, node, token, command)?,
     }
     Ok(())
 }

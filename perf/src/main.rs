@@ -1,4 +1,4 @@
-//! The measurements of this repository: `cargo xtask perf`, `perf-resources`, `perf-connects`, `perf-storms`, `perf-scale`, `perf-soak` and `flamegraph`.
+//! The measurements of this repository: `cargo xtask perf`, `perf-resources`, `perf-connects`, `perf-storms`, `perf-scale`, `perf-zones`, `perf-soak` and `flamegraph`.
 //!
 //! A workspace of its own: what draws charts must not change what the broker is built from. A broker and the load run on this machine,
 //! each on cores of its own where there are two; the results are CSV files, and charts that need no caption.
@@ -24,6 +24,8 @@ mod target;
 mod tls;
 mod transport;
 mod users;
+#[cfg(unix)]
+mod zones;
 
 use std::path::PathBuf;
 
@@ -61,6 +63,9 @@ enum Task {
     PerfRooms(scale::rooms::Args),
     /// What an absence, a lost disk and a purge cost with 5 GB on each of three nodes
     PerfStorage(scale::storage::Args),
+    /// Latencies, a burst and the failover on three nodes with a round trip between them and slow syncs
+    #[cfg(unix)]
+    PerfZones(zones::Args),
     /// Many clients and as many messages as are sustained, for minutes: losses, and memory over time
     PerfSoak(soak::Args),
     /// Where the CPU time goes, as a flame graph
@@ -139,16 +144,13 @@ impl Common {
         let devices_per_user = usize::from(self.devices_per_user);
         Setup {
             own: self.binary.clone(),
-            wrapper: Vec::new(),
             cores: self.cores(),
             devices_per_user,
-            users: clients.div_ceil(devices_per_user),
             env: self.env.clone(),
             nodes: self.nodes,
             mqtt: lines(&self.mqtt),
-            cluster: String::new(),
-            has_amqp: false,
             transport: self.transport(),
+            ..Setup::of(clients.div_ceil(devices_per_user))
         }
     }
 
@@ -231,6 +233,8 @@ fn main() -> anyhow::Result<()> {
                     Task::PerfRehearsal(args) => scale::rehearsal::run(args).await,
                     Task::PerfRooms(args) => scale::rooms::run(args).await,
                     Task::PerfStorage(args) => scale::storage::run(args).await,
+                    #[cfg(unix)]
+                    Task::PerfZones(args) => zones::run(args).await,
                     Task::PerfSoak(args) => soak::run(args).await,
                     Task::Flamegraph(args) => flame::run(args).await,
                 }

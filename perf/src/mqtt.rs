@@ -35,6 +35,8 @@ pub enum Session {
 
 /// One client.
 pub struct Connection {
+    /// The flag of the CONNACK that [`Self::open_with`] has read.
+    pub is_session_present: bool,
     stream: Stream,
     input: Vec<u8>,
     // where the unread packets begin in `input`
@@ -79,7 +81,7 @@ impl Packet<'_> {
 impl Connection {
     /// Wraps a stream on which nothing has been sent yet.
     pub fn new(stream: Stream) -> Self {
-        Self { stream, input: Vec::with_capacity(1024), at: 0 }
+        Self { is_session_present: false, stream, input: Vec::with_capacity(1024), at: 0 }
     }
 
     /// Connects over TCP with a clean session.
@@ -117,7 +119,7 @@ impl Connection {
         frame(0x10, &body, &mut packet);
         let answer = connection.ask(&packet).await?;
         match (answer.kind(), answer.body) {
-            (CONNACK, [_, 0]) => Ok(connection),
+            (CONNACK, [flags, 0]) => Ok(Self { is_session_present: flags & 1 == 1, ..connection }),
             (CONNACK, [_, code]) => {
                 Err(io::Error::other(format!("the broker refused CONNECT with return code {code}")))
             }

@@ -2,11 +2,11 @@
 //! its own that leaves nothing behind.
 
 use std::ffi::OsString;
-use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use anyhow::{Context as _, bail};
 use tokio::net::TcpStream;
@@ -32,7 +32,8 @@ pub fn usual() -> PathBuf {
 fn environment(dir: &Path, place: &Place) -> Vec<(&'static str, OsString)> {
     let port = |addr: SocketAddr| addr.port().to_string().into();
     vec![
-        ("RABBITMQ_NODENAME", format!("perf{}@localhost", place.mqtt.port()).into()),
+        ("RABBITMQ_NODENAME", node_name(place).into()),
+        ("RABBITMQ_USE_LONGNAME", "true".into()),
         ("RABBITMQ_DIST_PORT", port(place.api)),
         ("ERL_EPMD_PORT", port(place.grpc)),
         ("ERL_EPMD_ADDRESS", place.grpc.ip().to_string().into()),
@@ -46,36 +47,62 @@ fn environment(dir: &Path, place: &Place) -> Vec<(&'static str, OsString)> {
     ]
 }
 
-/// Writes what a node needs into its directory and adds the environment.
-pub fn configure(dir: &Path, place: &Place, command: &mut Command) -> anyhow::Result<()> {
+fn node_name(place: &Place) -> String {
+    format!("perf{}@{}", place.mqtt.port(), place.mqtt.ip())
+}
+
+/// Writes what a node needs into its directory and adds the environment. The nodes of a cluster share the `cookie`.
+pub fn configure(dir: &Path, places: &[Place], node: usize, cookie: &str, command: &mut Command) -> anyhow::Result<()> {
+    let place = &places[node];
     let write = |name: &str, text: String| {
         let path = dir.join(name);
         fs::write(&path, text).map(|()| path)
     };
     // Whoever gives no name is its `guest`, who is let in from this machine only.
-    let conf = format!(
+    let mut conf = format!(
         "listeners.tcp = none\nmqtt.listeners.tcp.1 = {}\nmqtt.allow_anonymous = true\nmqtt.exchange = amq.topic\n\
          log.console.level = error\n",
         place.mqtt
     );
+    if places.len() > 1 {
+        conf += &of_cluster(places);
+        command.env("RABBITMQ_ERLANG_COOKIE", cookie);
+    }
     command.envs(environment(dir, place));
     command.env("RABBITMQ_CONFIG_FILE", write("rabbitmq.conf", conf)?);
     command.env("RABBITMQ_ADVANCED_CONFIG_FILE", write("advanced.config", "[].\n".into())?);
     command.env("RABBITMQ_ENABLED_PLUGINS_FILE", write("enabled_plugins", "[rabbitmq_mqtt].\n".into())?);
     // Allowed to read, the script becomes the virtual machine instead of waiting beside it, so the machine ends with us whatever happens
     // to us; what it would read ends at once and would end it, hence `-noinput`.
-    let arguments = "-noinput -kernel inet_dist_use_interface {127,0,0,1}";
+    let interface = place.mqtt.ip().to_string().replace('.', ",");
+    let arguments = format!("-noinput -kernel inet_dist_use_interface {{{interface}}}");
     command.env("RABBITMQ_ALLOW_INPUT", "true").env("RABBITMQ_SERVER_START_ARGS", arguments);
     Ok(())
 }
 
+/// Each persistent session gets a quorum queue with a member on every node. A cluster runs only in zones, where the
+/// clients have another address than the loopback one.
+fn of_cluster(places: &[Place]) -> String {
+    let mut conf = String::from(
+        "mqtt.durable_queue_type = quorum\nloopback_users = none\n\
+         cluster_formation.peer_discovery_backend = classic_config\n",
+    );
+    for (number, place) in (1..).zip(places) {
+        conf += &format!("cluster_formation.classic_config.nodes.{number} = {}\n", node_name(place));
+    }
+    conf
+}
+
 /// Starts Erlang's directory of nodes and waits until it answers. A node that finds none starts one that stays; this one is ours.
-pub async fn start_epmd(place: &Place) -> anyhow::Result<Started> {
+pub async fn start_epmd(
+    place: &Place,
+    start: impl FnOnce(&mut Command) -> io::Result<Started>,
+) -> anyhow::Result<Started> {
     let addr = place.grpc;
     let mut command = Command::new("epmd");
     command.args(["-port", &addr.port().to_string(), "-address", &addr.ip().to_string()]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut epmd = Started::new(&mut command)
+    let mut epmd = start(&mut command)
         .context("`epmd`, which comes with Erlang, cannot be started; install the package `rabbitmq-server`")?;
     let began = Instant::now();
     while TcpStream::connect(addr).await.is_err() {
@@ -124,7 +151,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let place = Place::several(1).unwrap()[0];
         let mut command = Command::new("rabbitmq-server");
-        configure(dir.path(), &place, &mut command).unwrap();
+        configure(dir.path(), &[place], 0, "cookie", &mut command).unwrap();
         let value = |name: &str| {
             let found = command.get_envs().find(|(key, _)| *key == name).and_then(|(_, value)| value);
             found.unwrap_or_else(|| panic!("{name} is missing")).to_str().unwrap().to_owned()

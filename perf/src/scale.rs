@@ -29,6 +29,7 @@ use clap::{ValueEnum, value_parser};
 use crate::broker::Setup;
 use crate::sweep::bar;
 use crate::{lines, variable};
+pub use device::consume;
 use results::{Results, Subject};
 use site::Site;
 
@@ -200,7 +201,7 @@ async fn measure(
     } else {
         measure_offline(args, &mut site, results).await
     };
-    outcome.inspect_err(|_| results.print(&site.last_log_lines()))
+    outcome.inspect_err(|_| results.print(&site.broker.last_log_lines()))
 }
 
 /// The order keeps each scenario from disturbing the later ones: broadcasts come after all that should not see them.

@@ -130,6 +130,9 @@ enum Task {
     /// What an absence, a lost disk and a purge cost with 5 GB on each of three nodes
     #[command(disable_help_flag = true)]
     PerfStorage(perf::Args),
+    /// Latencies, a burst and the failover on three nodes with a round trip between them and slow syncs
+    #[command(disable_help_flag = true)]
+    PerfZones(perf::Args),
     /// Many clients and as many messages as are sustained, for minutes: losses, and memory over time
     #[command(disable_help_flag = true)]
     PerfSoak(perf::Args),
@@ -186,6 +189,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::PerfRehearsal(args) => perf::run("perf-rehearsal", &args),
         Task::PerfRooms(args) => perf::run("perf-rooms", &args),
         Task::PerfStorage(args) => perf::run("perf-storage", &args),
+        Task::PerfZones(args) => perf::run("perf-zones", &args),
         Task::PerfSoak(args) => perf::run("perf-soak", &args),
         Task::Flamegraph(args) => perf::run("flamegraph", &args),
     }

@@ -114,7 +114,8 @@ fn run_all(phases: &Phases, packages: &[Package], with_checks: bool, plan: &Plan
             }
         });
         suite.run(&setup, phases);
-        phases.run("load generator tests", || execute(&mut perf::tests()?));
+        let skips = setup.skipped().flat_map(|pattern| ["--skip", pattern]);
+        phases.run("load generator tests", || execute(perf::tests()?.arg("--").args(skips)));
         if plan.runs(Check::Fuzzers) {
             phases.run("fuzz", || fuzz::run(&fuzz::Args::short()));
         }

@@ -44,7 +44,7 @@ struct Fleet {
 /// Runs the scenario. It fails if a device misses a broadcast or the chat between the other nodes is cut off.
 pub async fn measure(site: &mut Site, results: &mut Results) -> anyhow::Result<()> {
     results.enter("online");
-    let victim = site.leader().await?;
+    let victim = site.broker.leader().await?;
     let survivors = [victim + 1, victim + 2];
     let mut fleet = Fleet {
         inboxes: Rc::new(RefCell::new(Inboxes::new(site.sessions))),

@@ -89,7 +89,7 @@ pub(super) async fn on_chat_site(
     results.begin(Subject { broker: "ciqadamq", version: String::new(), size });
     let mut site = Site::start(&setup, users * DEVICES, userid, &mut results).await?;
     if let Err(error) = work(&mut site, &mut results).await {
-        results.print(&site.last_log_lines());
+        results.print(&site.broker.last_log_lines());
         results.fail(&error);
     }
     progress.finish_and_clear();

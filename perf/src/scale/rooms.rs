@@ -80,7 +80,7 @@ async fn compare(args: &Args, site: &Site, results: &mut Results) -> anyhow::Res
     join_members(site).await?;
     let worker = join_group(site, "push", "$events/offline/+").await?;
     let unpushed = Cell::new(0_usize);
-    let backend = Backend::connect(site.addr(site.leader().await?), &site.backend).await?;
+    let backend = Backend::connect(site.addr(site.broker.leader().await?), &site.backend).await?;
     let mut room = Room { site, backend, userids: (0..site.users).map(userid).collect(), unpushed: &unpushed };
     let scenarios = async {
         results.enter("separate");
@@ -117,7 +117,7 @@ impl Room<'_> {
     async fn measure(&mut self, way: Way, bytes: usize, count: u32, results: &mut Results) -> anyhow::Result<()> {
         let site = self.site;
         site.settle(Duration::from_secs(1), results).await?;
-        let follower = (site.leader().await? + 1) % site.nodes();
+        let follower = (site.broker.leader().await? + 1) % site.nodes();
         let sizes = async || {
             let received = site.metrics().await?.values(RECEIVED_BYTES)?[follower];
             anyhow::Ok((site.stored_bytes().await?, received))

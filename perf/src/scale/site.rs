@@ -176,12 +176,6 @@ impl Site {
         Ok(())
     }
 
-    /// The node that leads the session log.
-    pub async fn leader(&self) -> anyhow::Result<usize> {
-        let roles = self.metrics().await?.values("ciqadamq_sessions_raft_role{role=\"leader\"}")?;
-        roles.iter().position(|role| *role > 0.0).context("the session log has no leader")
-    }
-
     pub async fn metrics(&self) -> anyhow::Result<Metrics> {
         self.metrics_of_first(self.nodes()).await
     }
@@ -201,18 +195,6 @@ impl Site {
         let response = self.broker.apis[0].request("GET /api/v1/store", "").await?;
         let status: serde_json::Value = serde_json::from_str(&response.body)?;
         status["bytes"].as_f64().with_context(|| format!("/api/v1/store returned status {}", response.status))
-    }
-
-    /// The end of each node's log, which is deleted with the broker.
-    pub fn last_log_lines(&self) -> String {
-        let mut text = String::from("the nodes' logs end with:");
-        for node in 0..self.nodes() {
-            let log = self.broker.log(node);
-            for line in log.lines().skip(log.lines().count().saturating_sub(10)) {
-                text += &format!("\nnode {}: {line}", node + 1);
-            }
-        }
-        text
     }
 }
 

@@ -66,7 +66,7 @@ pub async fn run(args: &Args) -> anyhow::Result<()> {
 
 async fn measure(args: &Args, site: &mut Site, results: &mut Results) -> anyhow::Result<()> {
     let mut writer = fill(args, site, results).await?;
-    if site.leader().await? == VICTIM {
+    if site.broker.leader().await? == VICTIM {
         site.broker.kill(VICTIM)?;
         // This returns under a new leader.
         writer.queue_kept(LIVE_BYTES).await?;
@@ -111,7 +111,7 @@ async fn fill(args: &Args, site: &Site, results: &mut Results) -> anyhow::Result
 /// The follower has missed what the other follower has received in the same time.
 async fn absence(site: &mut Site, away: Duration, results: &mut Results) -> anyhow::Result<()> {
     results.enter("absence");
-    let witness = usize::from(site.leader().await? == 0);
+    let witness = usize::from(site.broker.leader().await? == 0);
     let before = site.metrics().await?.values(RECEIVED)?;
     let chat = Chat::start(site, [0, 1]).await?;
     site.broker.kill(VICTIM)?;

@@ -66,7 +66,7 @@ async fn kill_the_leader_during(
     users: Range<usize>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
-    let leader = site.leader().await?;
+    let leader = site.broker.leader().await?;
     let delay = args.time_for(users.len() * usize::from(args.messages) / 4);
     let visits = Visits { patience: PATIENCE, ..Visits::new(args, site, users) };
     let kill = async {

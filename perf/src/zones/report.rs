@@ -1,0 +1,205 @@
+//! The figures of the brokers side by side, with their ratios and targets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::Context as _;
+
+use super::Candidate;
+use crate::table::{median, number};
+
+/// The columns of the CSV file.
+pub const HEAD: [&str; 6] = ["broker", "version", "round_trip_ms", "figure", "value", "p99"];
+
+/// The lines of the table, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Line {
+    RoundTrip,
+    Sync,
+    Quiet,
+    QuietPuback,
+    Steady,
+    SteadyPuback,
+    Burst,
+    BurstPuback,
+    BurstLogin,
+    Resume,
+    ResumeLogin,
+    Failover,
+    Idle,
+}
+
+/// A single value, or the median and the 99th percentile of times in milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Figure {
+    value: f64,
+    p99: Option<f64>,
+}
+
+/// The figures of one broker at one round trip.
+pub struct Column<'a> {
+    pub candidate: &'a Candidate,
+    pub version: String,
+    figures: BTreeMap<Line, Figure>,
+}
+
+/// The figure that another is divided by.
+#[derive(Clone, Copy)]
+enum Reference {
+    /// The same line of the baseline.
+    Baseline,
+    /// The same broker's delivery in a quiet cluster.
+    Quiet,
+}
+
+#[derive(Clone, Copy)]
+enum Target {
+    AtMost(f64),
+    AtLeast(f64),
+}
+
+impl Line {
+    /// The name in the CSV file, and the title in the table.
+    fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::RoundTrip => ("round_trip_ms", "measured round trip, ms"),
+            Self::Sync => ("sync_ms", "measured mean sync, ms"),
+            Self::Quiet => ("quiet_delivery_ms", "quiet: delivery, ms"),
+            Self::QuietPuback => ("quiet_puback_ms", "quiet: PUBACK, ms"),
+            Self::Steady => ("steady_delivery_ms", "2,000 a second: delivery, ms"),
+            Self::SteadyPuback => ("steady_puback_ms", "2,000 a second: PUBACK, ms"),
+            Self::Burst => ("burst_per_s", "burst: messages a second"),
+            Self::BurstPuback => ("burst_puback_ms", "burst: another PUBACK, ms"),
+            Self::BurstLogin => ("burst_login_ms", "burst: a login, ms"),
+            Self::Resume => ("resume_suback_ms", "resume: until SUBACK, ms"),
+            Self::ResumeLogin => ("resume_connack_ms", "resume: until CONNACK, ms"),
+            Self::Failover => ("failover_ms", "failover, ms"),
+            Self::Idle => ("idle_cpu_percent", "idle node, % of a core"),
+        }
+    }
+
+    /// The targets for a baseline assume that it is version 2.5.0.
+    fn comparison(self, round_trip_ms: u16) -> Option<(Reference, Option<Target>)> {
+        Some(match (self, round_trip_ms) {
+            (Self::RoundTrip | Self::Sync, _) => return None,
+            (Self::Quiet | Self::Failover, _) => (Reference::Baseline, Some(Target::AtMost(1.0))),
+            (Self::Steady, _) => (Reference::Quiet, Some(Target::AtMost(1.5))),
+            (Self::Burst, 2) => (Reference::Baseline, Some(Target::AtLeast(2.0))),
+            (Self::Burst, 20) => (Reference::Baseline, Some(Target::AtLeast(5.0))),
+            (Self::BurstPuback, _) => (Reference::Quiet, Some(Target::AtMost(5.0))),
+            (Self::Resume, _) => (Reference::Baseline, Some(Target::AtMost(0.6))),
+            (Self::Idle, _) => (Reference::Baseline, Some(Target::AtMost(0.5))),
+            _ => (Reference::Baseline, None),
+        })
+    }
+}
+
+impl Figure {
+    pub fn single(value: f64) -> Self {
+        Self { value, p99: None }
+    }
+
+    /// With fewer than a hundred times, the 99th percentile is the longest.
+    pub fn of_times(times: impl IntoIterator<Item = Duration>) -> anyhow::Result<Self> {
+        let mut times: Vec<_> = times.into_iter().map(|time| time.as_secs_f64() * 1e3).collect();
+        times.sort_by(f64::total_cmp);
+        let p99 = times.get(times.len() * 99 / 100).copied();
+        Ok(Self { value: median(times).context("the row is too short for a sample; raise --secs")?, p99 })
+    }
+
+    fn text(self) -> String {
+        let digits = |value: f64| format!("{value:.*}", usize::from(value < 100.0) + usize::from(value < 10.0));
+        match self.p99 {
+            Some(p99) => format!("{} ({})", digits(self.value), digits(p99)),
+            None => digits(self.value),
+        }
+    }
+}
+
+impl<'a> Column<'a> {
+    pub fn new(candidate: &'a Candidate) -> Self {
+        Self { candidate, version: String::new(), figures: BTreeMap::new() }
+    }
+
+    pub fn add(&mut self, line: Line, figure: Figure) {
+        self.figures.insert(line, figure);
+    }
+
+    /// The rows of the CSV file.
+    pub fn records(&self, round_trip_ms: u16) -> impl Iterator<Item = Vec<String>> {
+        self.figures.iter().map(move |(line, figure)| {
+            let subject = [self.candidate.name.clone(), self.version.clone(), round_trip_ms.to_string()];
+            [subject, [line.names().0.into(), number(Some(figure.value)), number(figure.p99)]].concat()
+        })
+    }
+
+    fn is_compared(&self) -> bool {
+        self.candidate.kind.is_own() && !self.candidate.is_baseline
+    }
+
+    /// `None` if the run lacks one of the two figures.
+    fn ratio(&self, line: Line, baseline: Option<&Self>, round_trip_ms: u16) -> Option<String> {
+        let (reference, target) = line.comparison(round_trip_ms)?;
+        let (divisor, name) = match reference {
+            Reference::Baseline => (baseline?.figures.get(&line)?, "baseline"),
+            Reference::Quiet => (self.figures.get(&Line::Quiet)?, "quiet"),
+        };
+        let ratio = self.figures.get(&line)?.value / divisor.value;
+        let verdict = |is_met| if is_met { "meets" } else { "MISSES" };
+        let target = match target {
+            Some(Target::AtMost(limit)) => format!(", {} <= {limit}", verdict(ratio <= limit)),
+            Some(Target::AtLeast(limit)) => format!(", {} >= {limit}", verdict(ratio >= limit)),
+            None => String::new(),
+        };
+        Some(format!("{ratio:.2} x {name}{target}"))
+    }
+}
+
+/// A Markdown table with aligned columns.
+pub fn table(columns: &[Column<'_>], round_trip_ms: u16) -> String {
+    let lines: BTreeSet<_> = columns.iter().flat_map(|column| column.figures.keys().copied()).collect();
+    let baseline = columns.iter().find(|column| column.candidate.is_baseline);
+    let cells = |head: &str, cell: &dyn Fn(Line) -> Option<String>| {
+        let body: Vec<_> = lines.iter().map(|line| cell(*line).unwrap_or_default()).collect();
+        let width = body.iter().map(String::len).fold(head.len(), usize::max);
+        let all = [head.to_owned(), "-".repeat(width)].into_iter().chain(body);
+        all.map(|text| format!("| {text:width$} ")).collect::<Vec<_>>()
+    };
+    let mut all = vec![cells("figure", &|line| Some(line.names().1.into()))];
+    for column in columns {
+        all.push(cells(&column.candidate.name, &|line| Some(column.figures.get(&line)?.text())));
+        if column.is_compared() {
+            all.push(cells("ratio", &|line| column.ratio(line, baseline, round_trip_ms)));
+        }
+    }
+    (0..lines.len() + 2).map(|row| all.iter().map(|cells| &*cells[row]).collect::<String>() + "|\n").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::Kind;
+
+    #[test]
+    fn a_figure_is_compared_with_the_baseline_or_with_its_own_quiet_cluster() {
+        let candidate =
+            |name: &str| Candidate { name: name.into(), kind: Kind::Own, binary: None, is_baseline: name == "old" };
+        let (old, new) = (candidate("old"), candidate("new"));
+        let columns = [(&old, [20.0, 80.0, 600.0]), (&new, [25.0, 30.0, 1800.0])].map(|(candidate, values)| {
+            let figures = [Line::Quiet, Line::Steady, Line::Burst].into_iter().zip(values.map(Figure::single));
+            Column { figures: figures.collect(), ..Column::new(candidate) }
+        });
+        let far = table(&columns, 20);
+        for ratio in ["1.25 x baseline, MISSES <= 1 ", "1.20 x quiet, meets <= 1.5", "3.00 x baseline, MISSES >= 5"] {
+            assert!(far.contains(ratio), "{far}");
+        }
+        assert!(table(&columns, 2).contains("3.00 x baseline, meets >= 2"));
+    }
+
+    #[test]
+    fn times_have_a_median_and_a_99th_percentile() {
+        let figure = Figure::of_times((0..=200).rev().map(Duration::from_secs)).unwrap();
+        assert_eq!(figure, Figure { value: 100_000.0, p99: Some(198_000.0) });
+        assert!(Figure::of_times([]).is_err());
+    }
+}
