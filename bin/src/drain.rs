@@ -15,6 +15,7 @@ use ciqadamq_secrets::Secrets;
 use ciqadamq_session_log::SessionLog;
 use ciqadamq_user_store::ReplicatedUsers;
 use prometheus::IntGauge;
+use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 /// How long clients may take to disconnect.
@@ -48,6 +49,7 @@ pub struct Running {
     pub secrets: Arc<Secrets>,
     pub cluster: Option<Arc<Cluster>>,
     pub _monitor: ResourceMonitor,
+    pub _rotation_tasks: Option<JoinSet<()>>,
 }
 
 impl Running {

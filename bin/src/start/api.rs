@@ -27,7 +27,7 @@ impl Node<'_> {
             internal: self.internal.clone(),
             peers: self.peers.clone(),
             cluster: self.parts.clone(),
-            tokens: secrets::tokens(self.config, &self.secrets)?,
+            tokens: secrets::tokens(self.config, &self.secrets, self.rotation.clone())?,
             refresh: rotates.then(|| self.secrets.clone() as _),
             metrics: self.metrics.clone(),
         };

@@ -23,7 +23,10 @@ impl Node<'_> {
             sessions: connections,
             users: self.users.clone(),
             directory: self.users.clone(),
-            credentials: settings::credentials(&self.secrets),
+            credentials: match self.rotation.clone() {
+                Some(rotation) => Arc::new(move || rotation.accepted()),
+                None => settings::credentials(&self.secrets),
+            },
         };
         let tls = self.certificates.api.clone().zip(self.certificates.links.clone());
         let metrics = ClusterMetrics::new(&self.metrics)?;

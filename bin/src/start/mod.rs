@@ -9,6 +9,7 @@ mod hooks;
 #[cfg(feature = "bridge-kafka")]
 mod kafka;
 mod open;
+mod peers;
 mod plugins;
 mod rabbitmq;
 mod secrets;
@@ -25,11 +26,13 @@ use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::Config;
 use ciqadamq_config::settings::has_acl;
 use ciqadamq_core::{AccessRules, ClusterParts, Condition, Health, InternalServices, Peers, Principals};
+use ciqadamq_rotation::Rotation;
 use ciqadamq_secrets::Secrets;
 use ciqadamq_session_log::SessionLog;
 use ciqadamq_user_store::ReplicatedUsers;
 use prometheus::Registry;
 use rmqtt::context::ServerContext;
+use tokio::task::JoinSet;
 
 use crate::drain::Running;
 use crate::restart::lost::{lost, unless};
@@ -49,6 +52,8 @@ struct Node<'a> {
     /// The replicated parts, for the cluster status. Each is added when it is created.
     parts: Arc<ClusterParts>,
     secrets: Arc<Secrets>,
+    rotation: Option<Arc<Rotation>>,
+    rotation_tasks: Option<JoinSet<()>>,
     peers: Arc<dyn Peers>,
     certificates: Arc<Certificates>,
     auth: AuthConfig,
@@ -111,7 +116,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     let gate = gate.map(|gate| connections.serve(gate));
     node.health.set(LISTENERS, Condition::Met);
     let has_retainer = !node.logs_retained();
-    let Node { health, log, users, secrets, rules, certificates, .. } = node;
+    let Node { health, log, users, secrets, rules, certificates, rotation_tasks, .. } = node;
     Ok(Running {
         health,
         connections,
@@ -128,6 +133,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
         reload_failed,
         cluster,
         _monitor: monitor,
+        _rotation_tasks: rotation_tasks,
     })
 }
 

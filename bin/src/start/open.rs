@@ -10,13 +10,12 @@ use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::{Config, settings};
 use ciqadamq_core::{ClusterPart as _, ClusterParts, Condition, Health, InternalServices, NodeId, Principals};
 use ciqadamq_gate::Gate;
-use ciqadamq_peers::HttpPeers;
 use ciqadamq_session_log::{Durability, LogOptions, SessionLog};
 use ciqadamq_session_store::migration::OldStore;
 use ciqadamq_user_store::{ReplicatedUsers, StoreConfig, UserStore};
 use prometheus::Registry;
 
-use super::{LISTENERS, Node, secrets};
+use super::{LISTENERS, Node, peers, secrets};
 use crate::engine;
 
 impl<'a> Node<'a> {
@@ -42,7 +41,8 @@ impl<'a> Node<'a> {
             gate.set_tcp_keepalive(idle).context("mqtt.tcp_keepalive_secs")?;
         }
         let secrets = secrets::load(config, health.clone(), &metrics).await?;
-        let peers = Arc::new(HttpPeers::new(settings::peers(config, &secrets)?)?);
+        let rotation = peers::rotation(config, &secrets);
+        let peers = peers::client(config, &secrets, rotation.clone())?;
         let certificates = Certificates::open(config, gate.as_ref(), peers.clone(), &metrics)?;
         let store = UserStore::open(StoreConfig::at(&config.db.url.path)).context("user store")?;
         let auth = settings::auth(config, secrets.pepper());
@@ -53,6 +53,8 @@ impl<'a> Node<'a> {
         let users = users.context("user store")?;
         ciqadamq_user_store::register_metrics(&users, &metrics)?;
         parts.enter("users", users.clone());
+        // This process now owns the data directory. The probes should end before the API refuses a token that is needed.
+        let rotation_tasks = rotation.clone().map(|rotation| rotation.watch(peers.clone(), health.clone()));
 
         let voters = users.raft().voters;
         let (log, old_store) = open_sessions(config, &voters, health.clone()).await?;
@@ -69,6 +71,8 @@ impl<'a> Node<'a> {
             internal,
             parts,
             secrets,
+            rotation,
+            rotation_tasks,
             peers,
             certificates,
             auth,

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use ciqadamq_config::{Config, settings};
 use ciqadamq_core::{Health, Secret, SecretName, SecretSource as _};
 use ciqadamq_rest::{Credential as TokenKind, Tokens, load_or_create_token_file};
+use ciqadamq_rotation::Rotation;
 use ciqadamq_secrets::Secrets;
 use prometheus::Registry;
 use tracing::{error, info};
@@ -24,13 +25,21 @@ pub(super) async fn load(config: &Config, health: Arc<Health>, metrics: &Registr
 }
 
 /// The API's tokens, which follow the secrets.
-pub(super) fn tokens(config: &Config, secrets: &Secrets) -> anyhow::Result<Arc<Tokens>> {
+pub(super) fn tokens(
+    config: &Config,
+    secrets: &Secrets,
+    rotation: Option<Arc<Rotation>>,
+) -> anyhow::Result<Arc<Tokens>> {
     let management = secrets.current(SecretName::ApiToken).context("there is no management token")?;
     let tokens = Tokens::new(&management, secrets.current(SecretName::ReplToken).as_ref())?;
     let named = config.api.tokens.iter();
     let tokens = named.fold(tokens, |tokens, (name, token)| {
         tokens.with_named(name, &token.scopes, token.userid_pattern.as_ref().map(|pattern| pattern.whole.clone()))
     });
+    let tokens = match rotation {
+        Some(rotation) => tokens.with_retired(move |presented| rotation.admits_retired(presented)),
+        None => tokens,
+    };
     let tokens = Arc::new(match &config.api.read_token {
         Some(token) => tokens.with_read_only(token).context("api.read_token")?,
         None => tokens,

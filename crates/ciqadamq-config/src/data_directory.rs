@@ -5,8 +5,17 @@ use std::path::{self, Path};
 use crate::Config;
 
 /// The files and directories that the node and the official plugins keep beside the user store.
-const ENTRIES: &[&str] =
-    &["sessions", "verifiers", "api-token", "api-url", "http-api-token", "vault-refusal", "retain", "session"];
+const ENTRIES: &[&str] = &[
+    "sessions",
+    "verifiers",
+    "api-token",
+    "api-url",
+    "http-api-token",
+    "token-hashes",
+    "vault-refusal",
+    "retain",
+    "session",
+];
 
 /// The cause and the remedy if the process lacks a permission for its data.
 pub fn permission_remedy(config: &Config) -> Option<String> {

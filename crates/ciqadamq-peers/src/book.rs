@@ -8,6 +8,7 @@ use ciqadamq_core::{Lane, NodeId, Reachability};
 use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 
+use crate::credentials::Preference;
 use crate::pool::Pool;
 
 /// The most concurrent calls to one node in each lane. A further call waits, within its own timeout.
@@ -28,6 +29,7 @@ struct Entry {
 pub(crate) struct Way {
     pub(crate) url: String,
     pub(crate) pool: Pool,
+    pub(crate) preference: Arc<Preference>,
     lanes: Arc<Lanes>,
 }
 
@@ -117,7 +119,7 @@ impl Book {
 impl Entry {
     fn new(url: String, configured: bool) -> Self {
         let lanes = Lanes { vital: Semaphore::new(VITAL_AT_ONCE), common: Semaphore::new(COMMON_AT_ONCE) };
-        let way = Way { url, pool: Pool::default(), lanes: Arc::new(lanes) };
+        let way = Way { url, pool: Pool::default(), preference: Arc::default(), lanes: Arc::new(lanes) };
         Self { way: Arc::new(way), configured, state: State::Unknown }
     }
 }
@@ -131,9 +133,10 @@ impl Way {
         }
     }
 
-    /// The same lanes with an empty pool.
+    /// The same lanes and preference with an empty pool.
     fn renewed(&self, url: &str) -> Arc<Self> {
-        Arc::new(Self { url: url.to_owned(), pool: Pool::default(), lanes: self.lanes.clone() })
+        let (preference, lanes) = (self.preference.clone(), self.lanes.clone());
+        Arc::new(Self { url: url.to_owned(), pool: Pool::default(), preference, lanes })
     }
 }
 

@@ -1,18 +1,18 @@
 //! Sends a call over an idle standing connection, a new one, or as an HTTP request.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, Lane, NodeId, PeerError, Peers, Reachability, Secret, with_causes};
 use parking_lot::RwLock;
-use reqwest::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderValue, UPGRADE};
+use reqwest::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, UPGRADE};
 use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode};
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
 use crate::book::{Book, Way};
+use crate::credentials::{Credential, Preference};
 use crate::frame::{self, Framed, OFFER_HEADER, PROTOCOL, UPGRADE_SERVICE};
 use crate::pool::IDLE;
 use crate::standing::{Exchange, exchange, too_large};
@@ -21,6 +21,8 @@ use crate::standing::{Exchange, exchange, too_large};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most bytes to read from an error response.
 const ERROR_BYTES_MAX: usize = 4096;
+/// A name that no service has. A call to it only tests a credential.
+const NO_SERVICE: &str = "credential-probe";
 
 /// The settings for calling the other nodes.
 pub struct PeersConfig {
@@ -28,7 +30,7 @@ pub struct PeersConfig {
     pub this: NodeId,
     /// The base URL of each node's API. An entry for this node is ignored.
     pub addresses: Vec<(NodeId, String)>,
-    /// Returns the nodes' current credential, and then the previous one while it is still accepted. It is called for
+    /// Returns the nodes' current credential, and then earlier ones that a node may still have. It is called for
     /// each HTTP request. Calls fail while it returns none.
     pub credentials: Arc<dyn Fn() -> Vec<Secret> + Send + Sync>,
     /// PEM certificates of the authorities that sign the nodes' certificates, in addition to the public ones.
@@ -65,8 +67,6 @@ pub struct HttpPeers {
     book: Book,
     client: RwLock<Client>,
     credentials: Arc<dyn Fn() -> Vec<Secret> + Send + Sync>,
-    /// Set after a node has refused the previous credential, so that the current one is tried first.
-    shows_newest: AtomicBool,
 }
 
 impl HttpPeers {
@@ -74,13 +74,7 @@ impl HttpPeers {
     pub fn new(config: PeersConfig) -> Result<Self, PeersError> {
         let client = RwLock::new(client(config.authorities.as_deref())?);
         let book = Book::configured(config.addresses.into_iter().filter(|(node, _)| *node != config.this));
-        Ok(Self {
-            this: config.this,
-            book,
-            client,
-            credentials: config.credentials,
-            shows_newest: AtomicBool::new(false),
-        })
+        Ok(Self { this: config.this, book, client, credentials: config.credentials })
     }
 
     /// Replaces [`PeersConfig::authorities`] for the following calls. An error leaves them as they are.
@@ -91,23 +85,22 @@ impl HttpPeers {
         Ok(())
     }
 
-    /// The `Authorization` headers to try, in order. During a rotation the previous credential comes first, because
-    /// another node may not know the new one yet.
-    fn authorizations(&self) -> Result<Vec<HeaderValue>, PeerError> {
-        let mut credentials = (self.credentials)();
-        if credentials.is_empty() {
-            return Err(PeerError::Unavailable(
-                "the cluster credential (ciqada/repl-token) is not available on this node yet; see its condition \
-                 `secrets`"
-                    .into(),
-            ));
+    /// Asks whether a node accepts `credential`. If it does, the following calls to it begin with that one.
+    pub async fn accepts(&self, node: NodeId, credential: &Secret, timeout: Duration) -> Result<bool, PeerError> {
+        let way = self.book.way(node).ok_or(PeerError::NoAddress(node))?;
+        let shown = vec![Credential::new(credential.clone())?];
+        let request = self.post(&way.url, NO_SERVICE).timeout(timeout);
+        let response = send(request, shown, &way.preference).await?;
+        match response {
+            response if is_credential_accepted(&response) => Ok(true),
+            response if is_credential_refused(&response) => Ok(false),
+            response => Err(PeerError::Unavailable(format!("the response has status {}", response.status()))),
         }
-        if credentials.len() == 1 {
-            self.shows_newest.store(false, Ordering::Relaxed);
-        } else if !self.shows_newest.load(Ordering::Relaxed) {
-            credentials.reverse();
-        }
-        credentials.iter().map(authorization).collect()
+    }
+
+    /// The credentials to try on a node, in order.
+    fn authorizations(&self, way: &Way) -> Result<Vec<Credential>, PeerError> {
+        way.preference.order((self.credentials)())
     }
 
     /// Sends a call as `start` says, and by HTTP if no standing connection takes it.
@@ -123,7 +116,7 @@ impl HttpPeers {
         {
             return outcome;
         }
-        Box::pin(self.request(way, service, self.authorizations()?, body)).await
+        Box::pin(self.request(way, service, self.authorizations(way)?, body)).await
     }
 
     /// Fails only if there is no usable credential.
@@ -133,7 +126,7 @@ impl HttpPeers {
         if fits && let Some(connection) = way.pool.take(now) {
             return Ok(Start::Idle(connection));
         }
-        let shown = self.authorizations()?;
+        let shown = self.authorizations(way)?;
         if fits && way.pool.is_upgrade_offered() {
             // A proxy may swallow the upgrade. The call keeps half of its time for an HTTP request.
             return Ok(Start::Upgrade { shown, deadline: now + deadline.saturating_duration_since(now) / 2 });
@@ -142,13 +135,8 @@ impl HttpPeers {
     }
 
     /// Opens a standing connection. `None` means that the node may still take an HTTP request.
-    async fn connect(
-        &self,
-        way: &Way,
-        shown: Vec<HeaderValue>,
-        deadline: Instant,
-    ) -> Result<Option<Framed>, PeerError> {
-        match timeout_at(deadline, self.upgrade(&way.url, shown)).await.unwrap_or(Err(UpgradeError::Late)) {
+    async fn connect(&self, way: &Way, shown: Vec<Credential>, deadline: Instant) -> Result<Option<Framed>, PeerError> {
+        match timeout_at(deadline, self.upgrade(way, shown)).await.unwrap_or(Err(UpgradeError::Late)) {
             Ok(connection) => Ok(Some(connection)),
             Err(UpgradeError::Request(error @ PeerError::Unreachable(_))) => {
                 way.pool.forget_offer();
@@ -162,9 +150,9 @@ impl HttpPeers {
         }
     }
 
-    async fn upgrade(&self, url: &str, shown: Vec<HeaderValue>) -> Result<Framed, UpgradeError> {
-        let request = self.post(url, UPGRADE_SERVICE).header(CONNECTION, "upgrade").header(UPGRADE, PROTOCOL);
-        let response = self.send(request, shown).await?;
+    async fn upgrade(&self, way: &Way, shown: Vec<Credential>) -> Result<Framed, UpgradeError> {
+        let request = self.post(&way.url, UPGRADE_SERVICE).header(CONNECTION, "upgrade").header(UPGRADE, PROTOCOL);
+        let response = send(request, shown, &way.preference).await?;
         let is_ours = response.headers().get(UPGRADE).is_some_and(|protocol| protocol == PROTOCOL);
         if response.status() != StatusCode::SWITCHING_PROTOCOLS || !is_ours {
             return Err(UpgradeError::Refused(response.status()));
@@ -177,30 +165,14 @@ impl HttpPeers {
         &self,
         way: &Way,
         service: &str,
-        shown: Vec<HeaderValue>,
+        shown: Vec<Credential>,
         body: Vec<u8>,
     ) -> Result<Vec<u8>, PeerError> {
-        let response = self.send(self.post(&way.url, service).body(body), shown).await?;
+        let response = send(self.post(&way.url, service).body(body), shown, &way.preference).await?;
         if response.headers().get_all(OFFER_HEADER).iter().any(|protocol| protocol == PROTOCOL) {
             way.pool.upgrade_offered(Instant::now());
         }
         answer(response).await
-    }
-
-    /// Sends the request with one credential after the other, until the node accepts one.
-    async fn send(&self, request: RequestBuilder, mut shown: Vec<HeaderValue>) -> Result<Response, PeerError> {
-        let last = shown.pop().ok_or_else(|| PeerError::Unavailable("there is no credential".into()))?;
-        for authorization in shown {
-            // Only a request that could not be built has no copy. Sending it reports the reason.
-            let Some(copy) = request.try_clone() else { break };
-            let response = copy.header(AUTHORIZATION, authorization).send().await.map_err(|e| classify(&e))?;
-            if response.status() != StatusCode::UNAUTHORIZED {
-                return Ok(response);
-            }
-            // Try the other credential first from now on. A refusal on every call would be throttled as guessing.
-            self.shows_newest.fetch_xor(true, Ordering::Relaxed);
-        }
-        request.header(AUTHORIZATION, last).send().await.map_err(|e| classify(&e))
     }
 
     fn post(&self, url: &str, service: &str) -> RequestBuilder {
@@ -212,8 +184,8 @@ impl HttpPeers {
 /// How a call tries to reach its node first.
 enum Start {
     Idle(Framed),
-    Upgrade { shown: Vec<HeaderValue>, deadline: Instant },
-    Http { shown: Vec<HeaderValue> },
+    Upgrade { shown: Vec<Credential>, deadline: Instant },
+    Http { shown: Vec<Credential> },
 }
 
 fn client(authorities: Option<&[u8]>) -> Result<Client, PeersError> {
@@ -237,13 +209,32 @@ fn client(authorities: Option<&[u8]>) -> Result<Client, PeersError> {
     builder.build().map_err(|e| PeersError::Client(with_causes(&e)))
 }
 
-fn authorization(credential: &Secret) -> Result<HeaderValue, PeerError> {
-    let mut token = [b"Bearer ", credential.expose()].concat();
-    let header = HeaderValue::from_bytes(&token);
-    token.fill(0);
-    let mut header = header.map_err(|_| PeerError::Refused("the credential is not a valid header value".into()))?;
-    header.set_sensitive(true);
-    Ok(header)
+/// Sends the request with one credential after the other, until the node does not refuse one.
+async fn send(request: RequestBuilder, shown: Vec<Credential>, preference: &Preference) -> Result<Response, PeerError> {
+    let mut refusal = Err(PeerError::Unavailable("there is no credential".into()));
+    for credential in shown {
+        // Only a request that could not be built has no copy. Sending it reports the reason.
+        let Some(copy) = request.try_clone() else { return request.send().await.map_err(|e| classify(&e)) };
+        let response = copy.header(AUTHORIZATION, credential.header.clone()).send().await.map_err(|e| classify(&e))?;
+        if is_credential_accepted(&response) {
+            preference.accepted(credential);
+        }
+        if !is_credential_refused(&response) {
+            return Ok(response);
+        }
+        refusal = Ok(response);
+    }
+    refusal
+}
+
+/// A node throttles only wrong credentials, so the next one may still be right after a 429.
+fn is_credential_refused(response: &Response) -> bool {
+    matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::TOO_MANY_REQUESTS)
+}
+
+/// A node checks the credential before it looks for the service.
+fn is_credential_accepted(response: &Response) -> bool {
+    matches!(response.status(), StatusCode::OK | StatusCode::SWITCHING_PROTOCOLS | StatusCode::NOT_FOUND)
 }
 
 /// Converts an HTTP response into the call's result.
@@ -305,6 +296,10 @@ impl Peers for HttpPeers {
         let outcome = timeout_at(deadline, self.deliver(&way, start, service, body)).await;
         drop(slot);
         let outcome = outcome.unwrap_or_else(|_| Err(PeerError::NoAnswer(format!("timed out after {timeout:?}"))));
+        if matches!(outcome, Err(PeerError::Unreachable(_))) {
+            // A node that starts again reads the newest credential.
+            way.preference.forget();
+        }
         match &outcome {
             Err(PeerError::Unreachable(reason) | PeerError::NoAnswer(reason)) => self.book.failed(node, reason),
             _ => self.book.answered(node),
@@ -313,9 +308,11 @@ impl Peers for HttpPeers {
     }
 
     async fn call_at(&self, url: &str, service: &str, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, PeerError> {
-        let shown = self.authorizations()?;
+        let preference = Preference::default();
+        let shown = preference.order((self.credentials)())?;
         let request = self.post(url, service).body(body);
-        let outcome = tokio::time::timeout(timeout, async { answer(self.send(request, shown).await?).await }).await;
+        let outcome =
+            tokio::time::timeout(timeout, async { answer(send(request, shown, &preference).await?).await }).await;
         outcome.unwrap_or_else(|_| Err(PeerError::NoAnswer(format!("timed out after {timeout:?}"))))
     }
 }

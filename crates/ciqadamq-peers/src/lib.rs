@@ -12,6 +12,7 @@
 
 mod book;
 mod client;
+mod credentials;
 mod frame;
 mod pool;
 mod server;

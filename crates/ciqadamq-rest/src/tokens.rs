@@ -89,12 +89,16 @@ enum Replication {
     Closed,
 }
 
+/// Decides whether a presented token is accepted.
+type Check = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
+
 /// The accepted tokens. The API shares them with the code that rotates them.
 ///
 /// In a cluster every node has its own copy; after a rotation the overlap covers the time until all have the new one.
 pub struct Tokens {
     management: RwLock<Slot>,
     replication: RwLock<Replication>,
+    retired: Option<Check>,
     read_only: Option<Slot>,
     /// A named token has no slot until its value is known.
     named: Vec<(Arc<NamedToken>, RwLock<Option<Slot>>)>,
@@ -111,6 +115,7 @@ impl Tokens {
         Ok(Self {
             management: RwLock::new(Slot::new(management)?),
             replication: RwLock::new(replication),
+            retired: None,
             read_only: None,
             named: Vec::new(),
         })
@@ -122,6 +127,12 @@ impl Tokens {
             return Err(TokenError::Reused);
         }
         Ok(Self { read_only: Some(Slot::new(token)?), ..self })
+    }
+
+    /// Lets `/internal/*` also accept an earlier token for as long as `is_needed` says that other nodes depend on it.
+    #[must_use]
+    pub fn with_retired(self, is_needed: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Self {
+        Self { retired: Some(Box::new(is_needed)), ..self }
     }
 
     /// Adds a named token. It is accepted once [`Tokens::replace_named`] has given it a value that no other token has.
@@ -228,16 +239,16 @@ impl Tokens {
 
     /// Whether `presented` is accepted as `credential`.
     pub fn admits(&self, credential: Credential, presented: &[u8]) -> bool {
-        let presented = digest(presented);
-        let now = Instant::now();
-        if credential == Credential::Replication {
-            match &*self.replication.read() {
-                Replication::Own(slot) => return slot.admits(&presented, now),
-                Replication::Closed => return false,
-                Replication::Management => {}
-            }
+        let (hashed, now) = (digest(presented), Instant::now());
+        if credential == Credential::Management {
+            return self.management.read().admits(&hashed, now);
         }
-        self.management.read().admits(&presented, now)
+        let is_in_force = match &*self.replication.read() {
+            Replication::Own(slot) => slot.admits(&hashed, now),
+            Replication::Management => self.management.read().admits(&hashed, now),
+            Replication::Closed => return false,
+        };
+        is_in_force || self.retired.as_ref().is_some_and(|is_needed| is_needed(presented))
     }
 }
 

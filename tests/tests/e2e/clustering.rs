@@ -13,3 +13,4 @@ pub mod publisher_moves;
 mod quorum_returns;
 pub mod replication;
 mod restarts;
+mod token_rotation;

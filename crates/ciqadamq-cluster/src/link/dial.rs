@@ -55,8 +55,8 @@ pub(crate) async fn authenticated(
 ) -> anyhow::Result<Socket> {
     let addr = address(member, node)?;
     let credentials = (member.deps.credentials)();
-    // During a rotation the other node may know only one of the two.
-    let credential = credentials.iter().rev().nth(failures % credentials.len().max(1));
+    // During a rotation the other node may know only one of them.
+    let credential = credentials.get(failures % credentials.len().max(1));
     let credential = credential.context("the cluster credential is not available yet")?;
     let socket = plain(member, node).await?;
     let mut socket: Socket = match &member.tls {

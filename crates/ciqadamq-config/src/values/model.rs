@@ -297,6 +297,11 @@ impl Db {
         self.data_dir().join("api-url")
     }
 
+    /// The file with the hashes of the tokens that the nodes have used among themselves.
+    pub fn token_hashes_file(&self) -> PathBuf {
+        self.data_dir().join("token-hashes")
+    }
+
     /// The file with the management token of a node that was given none.
     pub fn api_token_file(&self) -> PathBuf {
         self.data_dir().join("api-token")

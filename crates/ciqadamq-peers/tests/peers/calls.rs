@@ -103,8 +103,9 @@ async fn a_refused_connection_is_distinguished_from_a_timeout() {
 async fn a_node_is_called_with_the_credential_that_it_knows() {
     const YES: &str = "HTTP/1.1 200 OK\r\ncontent-length: 3\r\nconnection: close\r\n\r\nyes";
     const NO: &str = "HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
-    for knows in ["Bearer new", "Bearer old"] {
-        let (addr, mut requests) = node_that(move |request| Some(if request.contains(knows) { YES } else { NO })).await;
+    const THROTTLED: &str = "HTTP/1.1 429 Too Many Requests\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+    for (knows, no) in [("Bearer new", NO), ("Bearer old", NO), ("Bearer new", THROTTLED), ("Bearer old", THROTTLED)] {
+        let (addr, mut requests) = node_that(move |request| Some(if request.contains(knows) { YES } else { no })).await;
         let credentials = Arc::new(|| ["new", "old"].map(Secret::new).into());
         let addresses = vec![(2, format!("http://{addr}"))];
         let peers = HttpPeers::new(PeersConfig { this: 1, addresses, credentials, authorities: None }).unwrap();

@@ -113,6 +113,10 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
             "The audit event `login_refused` and the user's failed logins have the details. Correct the client, the \
              provider, the clock or [auth.oidc], which needs a restart."
         }
+        "token-rotation" => {
+            "Give every node the same replication token. A mounted Secret can take two minutes to arrive. The nodes \
+             use the old token meanwhile, for up to 10 minutes or api.token_overlap_secs if that is longer."
+        }
         "reload" => {
             "Correct what `ciqadamq check-config` and the node's log name, and reload. A restart would fail until then."
         }

@@ -1,0 +1,29 @@
+//! The client for calls to other nodes, and the tokens with which the nodes authenticate.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ciqadamq_config::{Config, SecretsProvider, settings};
+use ciqadamq_peers::HttpPeers;
+use ciqadamq_rotation::Rotation;
+use ciqadamq_secrets::Secrets;
+
+/// `None` unless the node has others to wait for, and a token that can change with an overlap.
+pub(super) fn rotation(config: &Config, secrets: &Arc<Secrets>) -> Option<Arc<Rotation>> {
+    let overlap = Duration::from_secs(config.api.token_overlap_secs.into());
+    let rotates = config.secrets.provider() != SecretsProvider::Environment;
+    let open = || Arc::new(Rotation::open(settings::credentials(secrets), overlap, config.db.token_hashes_file()));
+    (config.cluster.enabled && rotates && !overlap.is_zero()).then(open)
+}
+
+pub(super) fn client(
+    config: &Config,
+    secrets: &Arc<Secrets>,
+    rotation: Option<Arc<Rotation>>,
+) -> anyhow::Result<Arc<HttpPeers>> {
+    let mut settings = settings::peers(config, secrets)?;
+    if let Some(rotation) = rotation {
+        settings.credentials = Arc::new(move || rotation.known());
+    }
+    Ok(Arc::new(HttpPeers::new(settings)?))
+}
