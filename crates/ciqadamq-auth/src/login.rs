@@ -64,10 +64,9 @@ pub struct Login<'a> {
 }
 
 impl Login<'_> {
-    /// The user name for the log. A token is a secret, wherever the client has put it.
+    /// The user name for the log.
     fn logged_name(&self) -> &str {
-        let name = self.username.unwrap_or_default();
-        if external::is_token(name) { "(a token)" } else { name }
+        ciqadamq_jwt::redact(self.username.unwrap_or_default())
     }
 
     /// Notes the detail of a refusal. It must not contain the password.

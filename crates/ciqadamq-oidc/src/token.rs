@@ -1,7 +1,6 @@
 //! Parses a JSON Web Token in its compact form (RFC 7515 §7.1).
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ciqadamq_jwt::decode_object;
 use jsonwebtoken::Algorithm;
 use serde_json::Value;
 
@@ -36,13 +35,6 @@ impl<'a> Token<'a> {
     }
 }
 
-/// Whether a password has three parts, of which the first is a header.
-pub(crate) fn is_token(password: &[u8]) -> bool {
-    let mut parts = password.split(|byte| *byte == b'.');
-    let header = parts.next();
-    parts.count() == 2 && header.and_then(decode_object).is_some()
-}
-
 /// `None` unless the value names a supported algorithm with a public key.
 pub(crate) fn algorithm(name: &Value) -> Option<Algorithm> {
     Some(match name.as_str()? {
@@ -57,8 +49,4 @@ pub(crate) fn algorithm(name: &Value) -> Option<Algorithm> {
         "EdDSA" | "Ed25519" => Algorithm::EdDSA,
         _ => return None,
     })
-}
-
-fn decode_object(part: &[u8]) -> Option<Value> {
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok().filter(Value::is_object)
 }

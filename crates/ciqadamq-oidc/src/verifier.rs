@@ -14,7 +14,7 @@ use crate::metrics::Metrics;
 use crate::provider::{Provider, SetupError};
 use crate::refusal::Refusal;
 use crate::refusal_report::RefusalReport;
-use crate::token::{self, Token};
+use crate::token::Token;
 
 /// Verifies the tokens of one provider. Dropping it stops its tasks.
 pub struct Verifier {
@@ -49,7 +49,8 @@ impl Verifier {
 #[async_trait]
 impl TokenVerifier for Verifier {
     fn is_token(&self, password: &[u8]) -> bool {
-        token::is_token(password)
+        // A signed token has three parts. Other kinds are left to the other plugins.
+        ciqadamq_jwt::is_token(password) && ciqadamq_jwt::parts(password).count() == 3
     }
 
     async fn verify(&self, username: &str, token: &[u8]) -> Result<VerifiedToken, TokenRefusal> {

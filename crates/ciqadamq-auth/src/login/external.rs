@@ -4,12 +4,11 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ciqadamq_core::{
     DirectoryError, Principal, Revision, ServiceRefusal, USER_PROPERTIES_MAX, User, UserId, UserQuery, Username,
     host_key,
 };
+use ciqadamq_jwt::claims;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -149,16 +148,6 @@ pub(super) fn principal(username: &str, userid: UserId, client_id: &str, tag: u6
 pub(crate) fn has_expired(token: &[u8]) -> bool {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
     claims(token).and_then(|claims| claims["exp"].as_f64()).is_some_and(|expires_at| expires_at <= now)
-}
-
-/// Whether a text has the claims of a JSON Web Token.
-pub(super) fn is_token(text: &str) -> bool {
-    claims(text.as_bytes()).is_some_and(|claims| claims.is_object())
-}
-
-fn claims(token: &[u8]) -> Option<Value> {
-    let payload = URL_SAFE_NO_PAD.decode(token.split(|byte| *byte == b'.').nth(1)?).ok()?;
-    serde_json::from_slice(&payload).ok()
 }
 
 /// Reads a claim of a token that has been verified.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ciqadamq_core::{Principal, Revision, ServiceRefusal, TokenVerifier};
+use ciqadamq_jwt::is_token;
 
 use super::{Judge, Login, Refusal, external};
 
@@ -48,7 +49,7 @@ impl Judge {
 
     /// Says where a token belongs if it is the user name of a refused login, on a node that accepts tokens.
     pub(super) fn explain_username(&self, login: &Login<'_>) {
-        if self.token_verifier.get().is_some() && login.username.is_some_and(external::is_token) {
+        if self.token_verifier.get().is_some() && login.username.is_some_and(|name| is_token(name.as_bytes())) {
             *login.detail.lock() =
                 Some("the user name is a token; send it as the password, and its sub as the name".into());
         }

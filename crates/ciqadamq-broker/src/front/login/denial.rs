@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 
 use ciqadamq_core::{AUDIT, excerpt};
+use ciqadamq_jwt::{is_token, redact};
 use ciqadamq_protocol::{Violation, code};
 use rmqtt::types::Id;
 use tracing::{debug, warn};
 
 use crate::base::env::{Env, limit_of};
 use crate::base::settings::Settings;
-use crate::front::login::token_times::is_token;
 
 /// A refused CONNECT.
 pub(crate) struct Denial {
@@ -98,8 +98,6 @@ impl Denial {
 
 /// Replaces a user name that is a token, and so a secret.
 fn without_token(id: &Id) -> Id {
-    if !id.username.as_ref().is_some_and(|name| is_token(name.as_bytes())) {
-        return id.clone();
-    }
-    Id::new(id.node_id, id.lid, id.local_addr, id.remote_addr, id.client_id.clone(), Some("(a token)".into()))
+    let Some(name) = id.username.as_ref().filter(|name| is_token(name.as_bytes())) else { return id.clone() };
+    Id::new(id.node_id, id.lid, id.local_addr, id.remote_addr, id.client_id.clone(), Some(redact(name).into()))
 }

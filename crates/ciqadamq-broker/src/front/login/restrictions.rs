@@ -3,12 +3,13 @@
 //! The log makes the same check when it applies `Attach`. This one comes first, so that a refused login does not close the
 //! connection that has its Client Identifier.
 
+use ciqadamq_jwt::is_token;
 use ciqadamq_protocol::code;
 use ciqadamq_session_state::Token;
 
 use crate::front::login::attach::Login;
 use crate::front::login::denial::Denial;
-use crate::front::login::token_times::{is_token, issued_at};
+use crate::front::login::token_times::issued_at;
 use crate::replica::Replica;
 
 /// How far a token's `iat` may be ahead. A later one, such as a time in milliseconds, would outlast every logout.

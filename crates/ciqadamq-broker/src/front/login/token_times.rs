@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ciqadamq_jwt::claims;
 use serde_json::Value;
 
 /// The time claims of a token.
@@ -51,24 +50,10 @@ impl Time {
     }
 }
 
-/// Whether a credential has the header or the claims of a JWT.
-pub(super) fn is_token(credential: &[u8]) -> bool {
-    credential.contains(&b'.') && (0..2).any(|number| part(credential, number).is_some_and(|json| json.is_object()))
-}
-
 /// The `iat` of a token that has been verified, as the time since 1970.
 pub(super) fn issued_at(token: &[u8]) -> Option<Duration> {
     match Time::of(claims(token)?.get("iat")?) {
         Time::At(at) => Some(at),
         Time::Unreadable => None,
     }
-}
-
-fn claims(token: &[u8]) -> Option<Value> {
-    part(token, 1)
-}
-
-fn part(token: &[u8], number: usize) -> Option<Value> {
-    let encoded = token.split(|byte| *byte == b'.').nth(number)?;
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()
 }
