@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{Secret, SecretName};
+use ciqadamq_core::Secret;
 use ciqadamq_permissions::explain_read;
 use zeroize::Zeroizing;
 
+use crate::backend::Backend;
 use crate::error::ReadError;
 use crate::id::SecretId;
-use crate::source::{Found, Pace, Source};
+use crate::source::{Found, Pace};
 use crate::value::{self, BadValue, VALUE_BYTES_MAX};
 
 /// The polling interval. It is short because reading a small file is cheap.
@@ -34,7 +35,10 @@ impl Files {
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self { dir: dir.into() }
     }
+}
 
+#[async_trait]
+impl Backend for Files {
     async fn fetch(&self, id: SecretId) -> Result<Found, ReadError> {
         let dir = self.dir.clone();
         let reading = tokio::task::spawn_blocking(move || read(&dir, &id));
@@ -47,25 +51,6 @@ impl Files {
 
     fn place(&self, id: &SecretId) -> String {
         format!("file {}", self.dir.join(id.short()).display())
-    }
-}
-
-#[async_trait]
-impl Source for Files {
-    async fn read(&self, name: SecretName) -> Result<Found, ReadError> {
-        self.fetch(name.into()).await
-    }
-
-    fn describe(&self, name: SecretName) -> String {
-        self.place(&name.into())
-    }
-
-    async fn read_token(&self, name: &str) -> Result<Found, ReadError> {
-        self.fetch(SecretId::Token(name.into())).await
-    }
-
-    fn describe_token(&self, name: &str) -> String {
-        self.place(&SecretId::Token(name.into()))
     }
 
     fn kind(&self) -> &'static str {
@@ -122,7 +107,8 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use SecretName::{ApiToken, Pepper};
+    use crate::source::Source;
+    use ciqadamq_core::SecretName::{ApiToken, Pepper};
 
     #[tokio::test]
     async fn a_file_is_reread_each_time_without_its_line_ending() {

@@ -6,18 +6,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::SecretName;
 use percent_encoding::utf8_percent_encode;
 use reqwest::header::{ACCEPT, HeaderValue};
 use reqwest::{Method, Request, Url};
 use tokio::sync::Mutex;
 
+use crate::backend::Backend;
 use crate::error::{NOT_CURRENT, NOT_HYPERION, ReadError};
 use crate::http::{Answer, Http, SetupError, UNRESERVED, base, parse_address};
 use crate::id::SecretId;
 use crate::json::{Fields, parse};
 use crate::refusal::{Fingerprint, LastRefusal};
-use crate::source::{Found, Pace, Source};
+use crate::source::{Found, Pace};
 use crate::value::BadValue;
 
 /// By default, hyperion-vault locks an address for 900 s after five 403s within 300 s.
@@ -107,7 +107,10 @@ impl Hyperion {
         let url = format!("{}/v1/secrets/{}", self.base, utf8_percent_encode(&id.to_string(), UNRESERVED));
         Url::parse(&url).map_err(|_| ReadError::Unreachable("its address is not a URL".into()))
     }
+}
 
+#[async_trait]
+impl Backend for Hyperion {
     async fn fetch(&self, id: SecretId) -> Result<Found, ReadError> {
         let mut request = Request::new(Method::GET, self.url(&id)?);
         request.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/json"));
@@ -127,25 +130,6 @@ impl Hyperion {
 
     fn place(&self, id: &SecretId) -> String {
         format!("hyperion-vault at {} (secret {id})", self.base)
-    }
-}
-
-#[async_trait]
-impl Source for Hyperion {
-    async fn read(&self, name: SecretName) -> Result<Found, ReadError> {
-        self.fetch(name.into()).await
-    }
-
-    fn describe(&self, name: SecretName) -> String {
-        self.place(&name.into())
-    }
-
-    async fn read_token(&self, name: &str) -> Result<Found, ReadError> {
-        self.fetch(SecretId::Token(name.into())).await
-    }
-
-    fn describe_token(&self, name: &str) -> String {
-        self.place(&SecretId::Token(name.into()))
     }
 
     fn kind(&self) -> &'static str {
@@ -174,7 +158,7 @@ fn read_answer(id: &SecretId, body: &[u8]) -> Result<Found, ReadError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use SecretName::ApiToken;
+    use ciqadamq_core::SecretName::{self, ApiToken};
 
     fn read(body: &str) -> Result<Found, ReadError> {
         read_answer(&ApiToken.into(), body.as_bytes())

@@ -17,6 +17,7 @@
 //! servers, and a switch that disables certificate checks. Logs and errors never quote a server's response, which may
 //! contain the secret.
 
+mod backend;
 mod claims;
 mod error;
 mod files;

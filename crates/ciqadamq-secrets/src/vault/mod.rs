@@ -18,12 +18,13 @@ use ciqadamq_core::{Secret, SecretName};
 use serde::Deserialize;
 use vaultrs::api::{kv1::requests::GetSecretRequest, kv2::requests::ReadSecretRequest};
 
+use crate::backend::Backend;
 use crate::error::{NOT_KV_1, NOT_KV_2, ReadError};
 use crate::http::{Answer, SetupError};
 use crate::hyperion::AT_LEAST;
 use crate::id::SecretId;
 use crate::json::{Field, Fields, parse};
-use crate::source::{Found, Pace, Source};
+use crate::source::{Found, Pace};
 use crate::value::BadValue;
 
 use call::Api;
@@ -97,7 +98,10 @@ impl Vault {
         }
         Ok(())
     }
+}
 
+#[async_trait]
+impl Backend for Vault {
     async fn fetch(&self, id: SecretId) -> Result<Found, ReadError> {
         // The timeout covers the login, the read and the retry.
         let timeout = self.config.timeout;
@@ -113,25 +117,6 @@ impl Vault {
             api.base,
             config.kv_version.number()
         )
-    }
-}
-
-#[async_trait]
-impl Source for Vault {
-    async fn read(&self, name: SecretName) -> Result<Found, ReadError> {
-        self.fetch(name.into()).await
-    }
-
-    fn describe(&self, name: SecretName) -> String {
-        self.place(&name.into())
-    }
-
-    async fn read_token(&self, name: &str) -> Result<Found, ReadError> {
-        self.fetch(SecretId::Token(name.into())).await
-    }
-
-    fn describe_token(&self, name: &str) -> String {
-        self.place(&SecretId::Token(name.into()))
     }
 
     fn kind(&self) -> &'static str {
