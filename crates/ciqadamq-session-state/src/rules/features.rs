@@ -46,6 +46,8 @@ pub enum Feature {
     Management,
     /// The log takes a [`crate::GroupChange`].
     DeclaredGroups,
+    /// A message that expires in a session is discarded under the name of its source, if that has set its expiry.
+    ExpiryBySource,
 }
 
 impl Feature {
@@ -63,7 +65,7 @@ impl Feature {
             | Self::SnapshotPieces => 4,
             Self::AccountPolicy | Self::Creators | Self::Priorities | Self::NamedRefusals => 5,
             Self::BackendPolicy | Self::UserLists | Self::RefusalBySoleQueue | Self::Management => 6,
-            Self::DeclaredGroups => 7,
+            Self::DeclaredGroups | Self::ExpiryBySource => 7,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Decides what a discard means to the operator.
 
-use ciqadamq_session_state::{Discard, DiscardCause, HolderKind, Limits, Overflow, Session, State};
+use ciqadamq_session_state::{Discard, DiscardCause, Feature, HolderKind, Limits, Overflow, Session, State};
 
 use crate::base::limits::holder::Holder;
 use crate::base::limits::is_limited_by_store;
@@ -60,6 +60,7 @@ fn backend_holder(state: &State, discard: &Discard) -> Option<Holder> {
 /// sender or the declaration says so.
 fn is_expiry_wanted(state: &State, discard: &Discard) -> bool {
     match discard.holder {
+        HolderKind::Session if Feature::ExpiryBySource.is_in(state.version()) => false,
         HolderKind::Session => state.session(&discard.name).is_some_and(is_amqp_consumer),
         HolderKind::Group => Holder::new(discard.holder, &discard.name).is_durable_group(state),
         _ => true,

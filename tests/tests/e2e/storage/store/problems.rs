@@ -13,6 +13,7 @@ use super::{QUOTA_EXCEEDED, queue_details, wait_for_line, wait_for_problem};
 use crate::backends::amqp::site::Site;
 use crate::backends::chat::{leave_session, resume};
 use crate::migrations::rabbitmq::support::login;
+use crate::process::official_plugins::start;
 use crate::storage::backup::run;
 
 #[track_caller]
@@ -193,6 +194,23 @@ fn messages_that_expire_are_a_problem_only_in_the_backends_group() {
     wait_for_line(&broker, &["WARN", "messages discarded", "workers/chat/#"]);
     wait_for_line(&broker, &["INFO", "messages discarded", "phones/chat/ann/#"]);
     assert_eq!(problems(&broker).len(), 1);
+}
+
+#[test]
+fn a_message_that_expires_in_a_clean_worker_that_has_left_its_group_is_a_loss() {
+    const SHARED: &str = "$share/workers/chatsync";
+    let broker = start(BrokerOptions::new(), "rmqtt-shared-subscription", "strategy = 'sticky'");
+    let connect = broker.superuser("root").connect(Version::V5, "worker").receive_maximum(1);
+    let mut worker = broker.connect_when_available(&connect).0;
+    worker.auto_ack = false;
+    worker.subscribe(&[SHARED]);
+    let mut sender = super::backend(&broker);
+    sender.publish_ok("chatsync", "unacknowledged", 1);
+    worker.expect("chatsync", "unacknowledged");
+    sender.publish_burst([Publish::new("chatsync", "waiting", 1).expiring(2)]);
+    assert_eq!(worker.unsubscribe(&[SHARED]), [0]);
+    let lost = || broker.rest.metric("ciqadamq_backend_lost_total", &["expired"]);
+    eventually("the expiry counts as a loss", || (lost() == 1.0).then_some(()));
 }
 
 #[test]
