@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::rc::Rc;
@@ -222,11 +223,12 @@ impl Broker {
             dir: tempfile::Builder::new().prefix("ciqadamq-perf-").tempdir_in(&setup.data)?,
         };
         if kind == Kind::Rabbitmq {
+            let zones = setup.zones.as_deref();
             for (node, place) in places.iter().enumerate() {
-                let epmd = rabbitmq::start_epmd(place, |command| start_on(setup.zones.as_deref(), node, command));
-                broker.epmds.push(epmd.await?);
+                let start = |command: &mut Command| on_network(zones, node, || Started::new(command));
+                broker.epmds.push(rabbitmq::start_epmd(place, start).await?);
             }
-            broker.version = rabbitmq::version(&program, broker.dir.path(), &places[0]);
+            broker.version = on_network(zones, 0, || Ok(rabbitmq::version(&program, broker.dir.path(), &places[0])))?;
         }
         for node in 0..places.len() {
             let dir = broker.node_dir(node);
@@ -262,7 +264,7 @@ impl Broker {
         if let Some((broker, _)) = &setup.cores {
             process::pin(broker);
         }
-        let child = start_on(self.zones.as_deref(), node, command);
+        let child = on_network(self.zones.as_deref(), node, || Started::new(command));
         if let Some((_, load)) = &setup.cores {
             process::pin(load);
         }
@@ -292,7 +294,7 @@ impl Broker {
 
     /// Starts a killed node, and does not wait for it.
     pub fn start_again(&mut self, node: usize) -> anyhow::Result<()> {
-        self.running[node] = start_on(self.zones.as_deref(), node, &mut self.commands[node])?;
+        self.running[node] = on_network(self.zones.as_deref(), node, || Started::new(&mut self.commands[node]))?;
         Ok(())
     }
 
@@ -394,11 +396,11 @@ impl Broker {
     }
 }
 
-/// Starts a program on the network of a node.
-fn start_on(zones: Option<&Zones>, node: usize, command: &mut Command) -> std::io::Result<Started> {
+/// Runs `work`, and the programs that it starts, on the network of a node.
+fn on_network<T>(zones: Option<&Zones>, node: usize, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     match zones {
-        Some(zones) => zones.inside(node as u8 + 1, || Started::new(command)),
-        None => Started::new(command),
+        Some(zones) => zones.inside(node as u8 + 1, work),
+        None => work(),
     }
 }
 
