@@ -45,7 +45,7 @@ pub struct RaftSettings {
     pub check_quorum: bool,
     /// Whether a candidate holds a pre-vote before an election.
     pub pre_vote: bool,
-    /// The length of one tick.
+    /// The length of one tick. The plugin gets several ticks as one where that changes none of the times.
     pub tick: Duration,
     /// The most proposals in one log entry.
     pub proposal_batch_size: u32,
