@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{Forwarding, FrameHandler, NodeId};
+use ciqadamq_ticks::sleep_to_tick;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -75,7 +76,7 @@ impl Forwarder {
     async fn prune(self: Arc<Self>) {
         let mut leaderless = 0;
         loop {
-            sleep(PRUNE_EVERY).await;
+            sleep_to_tick(PRUNE_EVERY).await;
             self.local.expire(Instant::now());
             let Some(table) = &self.table else { continue };
             leaderless = if self.member.has_leader() { 0 } else { leaderless + 1 };

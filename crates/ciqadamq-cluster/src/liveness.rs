@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ciqadamq_core::{ClusterPart, NodeId, Peers, RaftRole};
+use ciqadamq_ticks::sleep_to_tick;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -16,7 +17,8 @@ const EVERY: Duration = Duration::from_millis(250);
 /// The timeout of a probe.
 const ANSWER: Duration = Duration::from_millis(500);
 /// A node counts as dead after this much silence and `DEAD_MISSES` missed probes. The margin is for busy machines.
-const DEAD_AFTER: Duration = Duration::from_millis(1500);
+/// The time is just under six intervals, so that the sixth probe counts even if the last response took a while.
+const DEAD_AFTER: Duration = Duration::from_millis(1450);
 const DEAD_MISSES: u32 = 3;
 /// A node counts as dead after it has reported for this long that it is not a member. Nodes also report that briefly
 /// while the cluster forms.
@@ -241,7 +243,7 @@ impl Liveness {
     /// Probes a node for as long as the process runs.
     pub async fn follow(self: Arc<Self>, node: NodeId) {
         loop {
-            tokio::join!(self.probe(node), tokio::time::sleep(EVERY));
+            tokio::join!(self.probe(node), sleep_to_tick(EVERY));
         }
     }
 

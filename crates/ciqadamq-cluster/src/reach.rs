@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{Condition, NodeId};
+use ciqadamq_ticks::sleep_to_tick;
 use tracing::{info, warn};
 
 use crate::link::{Links, SILENT};
@@ -50,7 +51,7 @@ impl Member {
                 }
                 self.deps.health.set(CONDITION, condition);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            sleep_to_tick(LOOK_EVERY).await;
         }
     }
 }

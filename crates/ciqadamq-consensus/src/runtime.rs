@@ -1,10 +1,12 @@
-//! Everything that differs between two runs on the same input: random numbers, threads and the disk's speed.
+//! Everything that differs between two runs on the same input: random numbers, ticks, threads and the disk's speed.
 //!
 //! The feature `simulation` takes control of these. Monotonic time comes from tokio, which can simulate it.
 
+use std::time::Duration;
 use std::{io, panic, thread};
 
 use tokio::task::{JoinError, JoinHandle};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 #[cfg(feature = "simulation")]
 use crate::simulation;
@@ -54,6 +56,20 @@ pub fn random() -> u64 {
         return number;
     }
     rand::random()
+}
+
+/// The next tick of this period, which [`ciqadamq_ticks`] aligns with those of the other periodic tasks.
+pub fn next_tick(period: Duration) -> Instant {
+    #[cfg(feature = "simulation")]
+    if simulation::is_running() {
+        return Instant::now() + period;
+    }
+    ciqadamq_ticks::next_tick(period)
+}
+
+/// Waits for the [`next_tick`].
+pub fn sleep_to_tick(period: Duration) -> Sleep {
+    sleep_until(next_tick(period))
 }
 
 /// Runs a sync of a file or a directory.

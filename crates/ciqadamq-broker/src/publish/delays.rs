@@ -14,8 +14,8 @@ use ciqadamq_session_log::Payload;
 use ciqadamq_session_state::{
     Audience, ConnectionId, Delay, Delayed, DiscardCause, HolderKind, Inbound, Operation, Owner, Retain, State,
 };
+use ciqadamq_ticks::sleep_to_tick;
 use rmqtt::types::{Publish, QoS};
-use tokio::time::sleep;
 use tracing::debug;
 
 use self::sender::LogSender;
@@ -173,7 +173,7 @@ impl Delays {
             if published.inspect_err(|reason| debug!(%reason, "delayed messages will be published later")).is_err()
                 || is_idle
             {
-                sleep(TICK).await;
+                sleep_to_tick(TICK).await;
             }
         }
     }

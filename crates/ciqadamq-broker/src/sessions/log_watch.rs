@@ -7,7 +7,7 @@ use std::time::Duration;
 use ciqadamq_core::{Condition, Health};
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::CloseReason;
-use tokio::time::sleep;
+use ciqadamq_ticks::sleep_to_tick;
 
 use super::Sessions;
 use crate::base::close::Close;
@@ -73,7 +73,7 @@ impl LogWatch {
                         .map_or(Condition::Met, |reason| condition(reason.to_string())),
                 );
             }
-            sleep(TICK).await;
+            sleep_to_tick(TICK).await;
         }
     }
 }

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_ticks::sleep_to_tick;
 use parking_lot::Mutex;
 use rmqtt::types::ClientId;
 use tokio::time::{Instant, sleep};
@@ -44,7 +45,7 @@ impl Rewrites {
     /// Performs the rewrites when they are due. Runs until it is cancelled.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
-            sleep(CHECK_EVERY).await;
+            sleep_to_tick(CHECK_EVERY).await;
             self.rewrite_due().await;
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use ciqadamq_core::NodeId;
+use ciqadamq_ticks::sleep_to_tick;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
@@ -77,7 +78,7 @@ async fn transfer(member: &Member, node: NodeId, queue: &Queue) -> anyhow::Resul
     let ping = async {
         while queue.progress().elapsed() < SILENT {
             queue.ping();
-            sleep(PING_EVERY).await;
+            sleep_to_tick(PING_EVERY).await;
         }
     };
     tokio::select! {

@@ -8,6 +8,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_ticks::sleep_to_tick;
 use rustix::net::getpeername;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -27,7 +28,7 @@ const SEARCH_COST_RATIO: u32 = 10;
 pub(crate) async fn watch(member: Arc<Member>) {
     let Some(guard) = &member.raft_guard else { return };
     while !member.liveness.own().is_detached() {
-        sleep(CHECK_EVERY).await;
+        sleep_to_tick(CHECK_EVERY).await;
         if !is_leader_agreed(&member) {
             let addrs = guard.raft_addrs().await;
             let search = spawn_blocking(move || limit_connections_to(&addrs));

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use ciqadamq_core::NodeId;
-use futures::future::try_join_all;
+use ciqadamq_ticks::sleep_to_tick;
+use futures::TryStreamExt as _;
+use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
@@ -23,8 +25,8 @@ const PAUSE_PER_FILTER: Duration = Duration::from_micros(100);
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Concurrent proposals.
-const BATCH: usize = 64;
-const BATCH_TIMEOUT: Duration = Duration::from_secs(6);
+const PROPOSALS_MAX: usize = 64;
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(6);
 const REMOVAL_POLL: Duration = Duration::from_millis(10);
 /// The passes in a row that must find a node unused before its routes go. One pass may see outdated reports.
 const ABANDONED_PASSES: u32 = 3;
@@ -55,12 +57,13 @@ impl Reconciler {
             };
             self = this;
             let pause = (PAUSE_PER_FILTER * self.table.filters() as u32).clamp(PAUSE_MIN, PAUSE_MAX);
-            for result in [self.add(&missing).await, self.remove(&obsolete).await] {
+            let added = propose_each(&missing, |filter| self.add(filter)).await;
+            for result in [added, self.remove_all(&obsolete).await] {
                 if let Err(error) = result {
                     debug!(error = format!("{error:#}"), "could not update the routing table; retrying");
                 }
             }
-            sleep(pause).await;
+            if pause == PAUSE_MIN { sleep_to_tick(pause) } else { sleep(pause) }.await;
         }
     }
 
@@ -89,42 +92,60 @@ impl Reconciler {
         (missing, obsolete)
     }
 
-    async fn add(&self, filters: &[Arc<str>]) -> anyhow::Result<()> {
-        for batch in filters.chunks(BATCH) {
-            ensure!(self.member.has_leader(), "no leader");
-            let id = |generation| RouteId { node: self.node, boot: self.boot, generation };
-            let proposals =
-                batch.iter().filter_map(|filter| Some(self.table.add(filter, id(self.filters.in_use(filter)?))));
-            timeout(BATCH_TIMEOUT, try_join_all(proposals)).await.context("no response in time")??;
-            self.member.metrics.unrouted.sub(batch.len() as i64);
+    async fn add(&self, filter: &Arc<str>) -> anyhow::Result<()> {
+        ensure!(self.member.has_leader(), "no leader");
+        if let Some(generation) = self.filters.in_use(filter) {
+            let id = RouteId { node: self.node, boot: self.boot, generation };
+            timeout(PROPOSAL_TIMEOUT, self.table.add(filter, id)).await.context("no response in time")??;
+        }
+        self.member.metrics.unrouted.dec();
+        Ok(())
+    }
+
+    async fn remove(&self, route: &StoredRoute) -> anyhow::Result<()> {
+        ensure!(self.member.has_leader(), "no leader");
+        ensure!(route.id.node == self.node || abandoned_nodes(&self.member)(route.id.node), "a node is up again");
+        self.table.remove(route).await?;
+        let deadline = Instant::now() + PROPOSAL_TIMEOUT;
+        while self.table.contains(&route.filter, route.id) {
+            ensure!(Instant::now() < deadline, "a removal was not applied in time");
+            sleep(REMOVAL_POLL).await;
+        }
+        if self.is_dead(route) {
+            self.member.metrics.routes_removed.inc();
         }
         Ok(())
     }
 
-    async fn remove(&self, routes: &[StoredRoute]) -> anyhow::Result<()> {
-        let mut count = 0;
-        for batch in routes.chunks(BATCH) {
-            ensure!(self.member.has_leader(), "no leader");
-            let is_abandoned = abandoned_nodes(&self.member);
-            ensure!(
-                batch.iter().all(|route| route.id.node == self.node || is_abandoned(route.id.node)),
-                "a node is up again"
-            );
-            try_join_all(batch.iter().map(|route| self.table.remove(route))).await?;
-            let deadline = Instant::now() + BATCH_TIMEOUT;
-            while batch.iter().any(|route| self.table.contains(&route.filter, route.id)) {
-                ensure!(Instant::now() < deadline, "a removal was not applied in time");
-                sleep(REMOVAL_POLL).await;
-            }
-            let dead = batch.iter().filter(|route| (route.id.node, route.id.boot) != (self.node, self.boot)).count();
-            self.member.metrics.routes_removed.inc_by(dead as u64);
-            count += dead;
-        }
+    /// Whether another process has added the route.
+    fn is_dead(&self, route: &StoredRoute) -> bool {
+        (route.id.node, route.id.boot) != (self.node, self.boot)
+    }
+
+    async fn remove_all(&self, routes: &[StoredRoute]) -> anyhow::Result<()> {
+        propose_each(routes, |route| self.remove(route)).await?;
+        let count = routes.iter().filter(|route| self.is_dead(route)).count();
         if count > 0 {
             info!(count, reason = "their node is down, has restarted or has left", "routes removed");
         }
         Ok(())
     }
+}
+
+/// Starts a proposal as soon as another has ended, and stops at the first error. The plugin holds a proposal back until
+/// the next one arrives or its raft ticks, so separate batches would each wait for a tick.
+async fn propose_each<'a, T, F: Future<Output = anyhow::Result<()>>>(
+    items: &'a [T],
+    propose: impl Fn(&'a T) -> F,
+) -> anyhow::Result<()> {
+    let mut running = FuturesUnordered::new();
+    for item in items {
+        if running.len() == PROPOSALS_MAX {
+            running.try_next().await?;
+        }
+        running.push(propose(item));
+    }
+    running.try_collect().await
 }
 
 /// Tests whether this node should remove another node's routes. The lowest serving node of the raft does that, once no live node

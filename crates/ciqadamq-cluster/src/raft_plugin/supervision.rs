@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{Condition, NodeId, RaftRole};
+use ciqadamq_ticks::sleep_to_tick;
 use tracing::{info, warn};
 
 use super::fallback::{self, Fallback};
@@ -49,7 +50,7 @@ impl Member {
 
     async fn pause(&self) {
         let is_settled = self.has_leader() || self.verdict() == RoutingHealth::Direct;
-        tokio::time::sleep(if is_settled { CHECK_EVERY } else { RECHECK_EVERY }).await;
+        sleep_to_tick(if is_settled { CHECK_EVERY } else { RECHECK_EVERY }).await;
     }
 
     /// Whether this node is out of the user directory, and not only waiting for its log to run again.

@@ -14,10 +14,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_core::{NodeId, RaftRole};
+use ciqadamq_ticks::sleep_to_tick;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::Request;
 use tonic::client::Grpc;
 use tonic::codec::ProstCodec;
@@ -31,6 +32,8 @@ use crate::member::Member;
 const PLUGIN: &str = "rmqtt-cluster-raft";
 /// The interval between checks.
 const EVERY: Duration = Duration::from_millis(500);
+/// The interval while nothing suggests a change. Reading the status involves three threads.
+const SETTLED_EVERY: Duration = Duration::from_secs(5);
 /// The timeout of a call to the plugin or to a raft.
 const ANSWER: Duration = Duration::from_secs(2);
 /// The consecutive checks that must find a voter to be a non-member. A node that was just added may appear in this raft
@@ -82,8 +85,15 @@ impl Member {
     /// members.
     pub(crate) async fn keep_voters(self: Arc<Self>, latest: Arc<Mutex<Option<RoutesRaft>>>) {
         let mut strangers: BTreeMap<NodeId, u32> = BTreeMap::new();
+        let mut looked = Instant::now();
         // The voters of a raft that this node has left do not matter.
         while !self.liveness.own().is_detached() {
+            let known = latest.lock().clone();
+            if looked.elapsed() < SETTLED_EVERY && known.is_some_and(|raft| self.is_settled(&raft)) {
+                sleep_to_tick(EVERY).await;
+                continue;
+            }
+            looked = Instant::now();
             let raft = self.look_at_raft().await;
             let seen = raft.as_ref().map(|raft| self.strangers(raft)).unwrap_or_default();
             *latest.lock() = raft.clone();
@@ -103,8 +113,13 @@ impl Member {
                 }
                 strangers.clear();
             }
-            tokio::time::sleep(EVERY).await;
+            sleep_to_tick(EVERY).await;
         }
+    }
+
+    /// Whether a status names the present leader, and the members as voters.
+    fn is_settled(&self, raft: &RoutesRaft) -> bool {
+        raft.leader_id != 0 && raft.leader_id == self.liveness.own().leader && raft.voters() == self.members()
     }
 
     /// The plugin's raft status, or `None` before it runs.

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use ciqadamq_core::NodeId;
+use ciqadamq_ticks::next_tick;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;
 
 use super::local::{LocalFilters, UPDATE_BYTES, Update};
@@ -22,8 +23,9 @@ use crate::link::dial::{RETRY, connect};
 use crate::link::handshake::FILTERS;
 use crate::member::Member;
 
-/// A request is answered after this long even if nothing has changed.
-const RENEW_EVERY: Duration = Duration::from_millis(100);
+/// A request is answered within this time even if nothing has changed. A lease counts from the request, so it must
+/// outlast two of these waits.
+const RENEW_EVERY: Duration = Duration::from_millis(250);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Answers a node's requests until the connection ends.
@@ -36,7 +38,7 @@ pub(crate) async fn serve(filters: &LocalFilters, mut socket: Socket, node: Node
             cursor.confirm(generation);
         }
         // A change only shortens the wait.
-        let _ = timeout(RENEW_EVERY, cursor.changed.notified()).await;
+        let _ = timeout_at(next_tick(RENEW_EVERY), cursor.changed.notified()).await;
         let Some(update) = cursor.next_update() else { return Ok(()) };
         sent = update.complete;
         let body = postcard::to_stdvec(&update)?;
@@ -84,4 +86,27 @@ async fn request(socket: &mut BufReader<Socket>) -> anyhow::Result<Update> {
     let mut body = vec![0; length];
     socket.read_exact(&mut body).await?;
     Ok(postcard::from_bytes(&body)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_idle_feed_responds_four_times_a_second_at_most() {
+        let (near, far) = tokio::io::duplex(64);
+        let filters = LocalFilters::new(1);
+        let mut socket = BufReader::<Socket>::new(Box::new(near));
+        let start = Instant::now();
+        // The first response is the list of filters, and the second can follow it at once.
+        let requests = async {
+            for _ in 0..6 {
+                assert!(request(&mut socket).await.unwrap().complete.is_some());
+            }
+        };
+        tokio::select! {
+            ended = serve(&filters, Box::new(far), 2) => panic!("{ended:?}"),
+            () = requests => assert!(start.elapsed() >= Duration::from_secs(1)),
+        }
+    }
 }

@@ -4,10 +4,11 @@ use ciqadamq_core::{NodeId, PeerError};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use tokio::time::{Instant, Interval, MissedTickBehavior};
+use tokio::time::{Instant, sleep_until};
 
 use super::Host;
 use crate::leadership::{Action, Own, Status, TICK};
+use crate::runtime::next_tick;
 
 /// The node, the time of the probe, and the result.
 type Probed<D> = (NodeId, Instant, Result<Status<D>, PeerError>);
@@ -17,16 +18,15 @@ pub struct Monitor<'a, H: Host> {
     host: &'a H,
     /// Each ends within its time limit, which limits their number.
     probes: FuturesUnordered<BoxFuture<'a, Probed<H::Details>>>,
-    ticks: Interval,
+    tick_at: Instant,
     advanced: Instant,
 }
 
 impl<'a, H: Host> Monitor<'a, H> {
     /// Creates a monitor. The first [`Self::review`] starts the probes.
     pub fn new(host: &'a H) -> Self {
-        let mut ticks = tokio::time::interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { host, probes: FuturesUnordered::new(), ticks, advanced: Instant::now() }
+        let now = Instant::now();
+        Self { host, probes: FuturesUnordered::new(), tick_at: now, advanced: now }
     }
 
     /// Waits for a response, a tick, a request for a review or `other`. Returns whether it was a tick.
@@ -37,7 +37,10 @@ impl<'a, H: Host> Monitor<'a, H> {
             Some((node, asked, result)) = self.probes.next() => {
                 self.host.leadership().record(node, asked, Instant::now(), result);
             }
-            _ = self.ticks.tick() => is_tick = true,
+            () = sleep_until(self.tick_at) => {
+                is_tick = true;
+                self.tick_at = next_tick(TICK);
+            }
             () = self.host.signals().review.notified() => {}
             () = other => {}
         }

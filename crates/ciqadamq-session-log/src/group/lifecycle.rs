@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ciqadamq_consensus::runtime::{Safeguard, blocking, random};
+use ciqadamq_consensus::runtime::{Safeguard, blocking, next_tick, random};
 use ciqadamq_consensus::tasks::openraft_config;
 use ciqadamq_consensus::{Incarnation, Member, Membership, Metrics};
 use ciqadamq_core::{Condition, NodeId};
 use openraft::{CommittedLeaderId, EntryPayload, LogIdOptionExt, SnapshotPolicy};
 use tokio::sync::MutexGuard;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout_at};
 
 use super::machine::Machine;
 use super::network::Network;
@@ -86,7 +86,7 @@ impl Group {
         if must_stop_leading(&raft.metrics().borrow()) {
             drop(self.stop_raft().await);
         }
-        if timeout(TICK, changes.changed()).await.is_ok() {
+        if timeout_at(next_tick(TICK), changes.changed()).await.is_ok() {
             self.signals.request_review();
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ciqadamq_consensus::runtime::blocking;
+use ciqadamq_consensus::runtime::{blocking, sleep_to_tick};
 use tokio::time::{Instant, sleep};
 
 use super::erasure::Erasure;
@@ -35,7 +35,7 @@ impl Group {
     pub(super) async fn maintain_log(self: Arc<Self>) {
         let (mut flushed, mut checked) = (Instant::now(), Instant::now());
         loop {
-            sleep(TICK.min(self.config.flush_every)).await;
+            sleep_to_tick(TICK.min(self.config.flush_every)).await;
             let (group, store) = (self.clone(), self.store());
             let check = is_due(&mut checked, CHECK_EVERY);
             let flush = is_due(&mut flushed, self.config.flush_every) || (check && store.faults.has(Cause::Write));
@@ -73,7 +73,7 @@ impl Group {
         let mut compaction_due = Instant::now();
         let mut repair_due = Instant::now();
         loop {
-            sleep(if self.fault().is_some() { CHECK_EVERY } else { TICK }).await;
+            sleep_to_tick(if self.fault().is_some() { CHECK_EVERY } else { TICK }).await;
             let _checkpointing = self.checkpointing.lock().await;
             let (store, garbage) = (self.store(), self.replica.garbage_bytes.load(Relaxed));
             let is_idle = is_due(&mut sampled, self.config.idle_after)
@@ -177,8 +177,9 @@ impl Group {
     }
 }
 
+/// Rounds to the nearest tick, so that a slightly late wake-up does not lengthen the next period by a whole one.
 fn is_due(last: &mut Instant, period: Duration) -> bool {
-    let is_due = last.elapsed() >= period;
+    let is_due = last.elapsed() + TICK / 2 >= period;
     if is_due {
         *last = Instant::now();
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_consensus::runtime::blocking;
+use ciqadamq_consensus::runtime::{blocking, sleep_to_tick};
 use ciqadamq_consensus::{CAUGHT_UP_WITHIN, Member, Metrics, matched_index};
 use ciqadamq_core::NodeId;
 use ciqadamq_session_state::FORMAT_VERSION;
@@ -25,12 +25,12 @@ impl Group {
         loop {
             let result = self.reconcile().await;
             let pause = match result {
-                Ok(true) => TICK / 10,
-                Ok(false) => TICK,
-                Err(_) => 2 * TICK,
+                Ok(true) => sleep(TICK / 10),
+                Ok(false) => sleep_to_tick(TICK),
+                Err(_) => sleep(2 * TICK),
             };
             *self.obstacle.lock() = result.err();
-            sleep(pause).await;
+            pause.await;
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ciqadamq_consensus::runtime::blocking;
+use ciqadamq_consensus::runtime::{blocking, sleep_to_tick};
 use ciqadamq_core::{Condition, PeerError};
 use ciqadamq_session_state::{Blob, PayloadId};
 use tokio::time::{Instant, sleep};
@@ -39,7 +39,7 @@ impl Group {
     /// files are then verified periodically, at a limited rate.
     pub(super) async fn scrub(self: Arc<Self>) {
         loop {
-            sleep(TICK).await;
+            sleep_to_tick(TICK).await;
             let next = self.replica.payloads.read().next_to_scrub(self.options.scrub_every);
             let Some(segment) = next else { continue };
             let paced_bytes = segment.verified_at().map_or(0, |_| segment.record_bytes());
@@ -56,7 +56,7 @@ impl Group {
         let mut known = BTreeSet::new();
         let mut retry_at = Instant::now();
         loop {
-            sleep(TICK).await;
+            sleep_to_tick(TICK).await;
             let store = self.store();
             let readers = store.faults.unreadable.take();
             let missing = self.replica.payloads.read().missing().len();

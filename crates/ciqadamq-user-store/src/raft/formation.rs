@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ciqadamq_consensus::runtime::sleep_to_tick;
 use ciqadamq_core::{NodeId, PeerError, Reachability};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
@@ -282,7 +283,7 @@ async fn keep_looking(node: &Node) -> NotReady {
     let mut asked = Instant::now();
     let mut lags_since = None;
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep_to_tick(LOOK_EVERY).await;
         if let Some(reason) = node.take_missed() {
             return reason;
         }

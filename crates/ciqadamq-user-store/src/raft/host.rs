@@ -88,7 +88,7 @@ impl Host for Node {
             incarnation: self.incarnation(),
             vote: extent.and_then(|extent| extent.vote).map(|vote| vote.leader_id.into()).unwrap_or_default(),
             last: extent.and_then(|extent| extent.last).map(Into::into),
-            is_unable_to_lead: self.space_problem().is_some(),
+            is_unable_to_lead: !self.has_space(),
             delay,
             ..leadership::Status::default()
         };

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciqadamq_consensus::leadership::{self, Leadership};
-use ciqadamq_consensus::runtime::spawn;
+use ciqadamq_consensus::runtime::{sleep_to_tick, spawn};
 use ciqadamq_consensus::tasks::{Signals, openraft_config};
 use ciqadamq_core::{Condition, Health, NodeId, Peers, UserDirectory};
 use openraft::{
@@ -342,7 +342,7 @@ impl Node {
                 self.miss(NotReady::Paused(pause));
             }
             self.pulse.store(self.begun.elapsed().as_millis() as u64, Ordering::Release);
-            tokio::time::sleep(PULSE).await;
+            sleep_to_tick(PULSE).await;
         }
     }
 

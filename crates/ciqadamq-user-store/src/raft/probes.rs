@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ciqadamq_consensus::leadership::{self, Action, Leadership};
+use ciqadamq_consensus::leadership::{self, Action, Leadership, TICK};
 use ciqadamq_consensus::runtime::random;
 use ciqadamq_consensus::tasks::{Host as _, Monitor, request_campaign};
 use ciqadamq_core::{NodeId, PeerError};
@@ -38,6 +38,8 @@ pub(crate) struct Probes {
     is_vetted: AtomicBool,
     /// A member has said so. It repeats that for as long as this process runs.
     was_told: AtomicBool,
+    /// When the free space was last measured, and whether it was enough.
+    space: Mutex<Option<(Instant, bool)>>,
 }
 
 /// What this node remembers of another member's store.
@@ -60,6 +62,7 @@ impl Probes {
             peers: Mutex::default(),
             is_vetted: AtomicBool::new(false),
             was_told: AtomicBool::new(false),
+            space: Mutex::default(),
         }
     }
 
@@ -104,6 +107,17 @@ impl Node {
         contact.map_or(Duration::ZERO, |contact| leadership.now() - contact.responded)
     }
 
+    /// Whether the disk had enough free space within the last tick. Every probe and every review asks.
+    pub(super) fn has_space(&self) -> bool {
+        let last = *self.probes.space.lock();
+        if let Some((_, has_space)) = last.filter(|(at, _)| at.elapsed() < TICK) {
+            return has_space;
+        }
+        let has_space = self.space_problem().is_none();
+        *self.probes.space.lock() = Some((Instant::now(), has_space));
+        has_space
+    }
+
     fn status(&self) -> Status {
         let own = self.observe();
         let extent = self.extent();
@@ -119,7 +133,7 @@ impl Node {
             vote: extent.and_then(|extent| extent.vote).map(|_| own.status.vote),
             has_leader: own.status.is_leading || follows,
             stands: own.is_voter() && own.status.is_active && !own.status.is_unable_to_lead,
-            has_space: self.space_problem().is_none(),
+            has_space: self.has_space(),
             disk_delay: own.status.delay,
             resignation,
             linked: own.members.voter_ids().filter(is_linked).collect(),

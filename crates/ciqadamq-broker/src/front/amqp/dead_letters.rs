@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use ciqadamq_core::{AnnexReader, Provenance, StoredMessage};
 use ciqadamq_session_state::{Creator, Operation, Referral, Resolution, ShareId, State};
+use ciqadamq_ticks::{next_tick, sleep_to_tick};
 use rmqtt::types::Publish;
-use tokio::time::sleep;
+use tokio::time::timeout_at;
 use tracing::debug;
 
 use crate::base::failure::Failure;
@@ -17,7 +18,10 @@ use crate::base::message::{Message, validate};
 use crate::front::broker::{Broker, Restored};
 use crate::replica::content::Stored;
 
+/// The longest wait after an entry, during which more dead letters can join a batch.
 const TICK: Duration = Duration::from_millis(50);
+/// The longest wait without an entry. A failed proposal or a new leader can also leave work to do.
+const IDLE_TICK: Duration = Duration::from_millis(100);
 /// The most dead letters that share a commit.
 const BATCH: usize = 256;
 /// The most dead letters in a batch from the queues of one creator, however many queues that creator has.
@@ -30,9 +34,16 @@ type Reader = dyn AnnexReader<Publish>;
 /// Resolves the referred dead letters whenever this node is the leader. Runs until it is cancelled.
 pub(crate) async fn resolve_referrals(restored: Restored, reader: Arc<Reader>) {
     let mut last = ShareId::default();
+    let broker = loop {
+        if let Ok(broker) = restored.wait().await {
+            break broker;
+        }
+    };
+    let mut applied = broker.replica().log.applied();
     loop {
-        sleep(TICK).await;
-        let Ok(broker) = restored.get() else { continue };
+        if timeout_at(next_tick(IDLE_TICK), applied.changed()).await.is_ok() {
+            sleep_to_tick(TICK).await;
+        }
         loop {
             let batch = next_batch(broker, &mut last);
             if batch.is_empty() {

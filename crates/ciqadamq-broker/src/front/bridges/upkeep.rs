@@ -9,8 +9,8 @@ use ciqadamq_session_state::{
     Feature, GroupChange, GroupDeclaration, Handle, Operation, Request, Session, SessionIdentity, State,
     SubscriptionKey,
 };
+use ciqadamq_ticks::sleep_to_tick;
 use futures::future::try_join_all;
-use tokio::time::sleep;
 use tracing::debug;
 
 use super::leftovers::{Leftover, Leftovers};
@@ -41,7 +41,7 @@ impl Upkeep {
     /// Runs until it is cancelled.
     pub(super) async fn run(self) {
         loop {
-            sleep(INTERVAL).await;
+            sleep_to_tick(INTERVAL).await;
             self.tend().await;
         }
     }
