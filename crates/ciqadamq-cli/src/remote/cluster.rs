@@ -7,7 +7,7 @@ use super::status::{shown, this_state};
 use super::{Done, Failure};
 use crate::args::ClusterCommand;
 
-const MEMBERS: &str = "/api/v1/cluster/members";
+pub(super) const MEMBERS: &str = "/api/v1/cluster/members";
 
 pub(super) async fn run(api: &Api, command: &ClusterCommand, as_json: bool) -> Result<Done, Failure> {
     match command {

@@ -9,6 +9,7 @@ mod groups;
 mod health;
 mod import;
 mod input;
+mod kubernetes;
 mod output;
 mod pages;
 mod password;
@@ -36,6 +37,7 @@ use self::amqp_queues::QueuesCommand;
 use self::api::Api;
 pub use self::api::local_url;
 use self::groups::GroupsCommand;
+use self::kubernetes::KubernetesCommand;
 use self::presence::PresenceArgs;
 use self::publish::PublishArgs;
 use self::sessions::SessionsCommand;
@@ -149,6 +151,14 @@ pub enum RemoteCommand {
         #[command(subcommand)]
         command: ClusterCommand,
     },
+    /// Run a job of the Helm chart; needs --api and --token-file
+    #[command(after_help = EXIT_CODES)]
+    Kubernetes {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(subcommand)]
+        command: KubernetesCommand,
+    },
     /// Save the users, sessions and retained messages of a running broker; takes the replication token or the scope `backup`
     #[command(after_help = EXIT_CODES)]
     Backup {
@@ -201,6 +211,7 @@ impl RemoteCommand {
             Self::Cluster { api, command } => {
                 run(global, api, async |node| cluster::run(&node, command, api.json).await)
             }
+            Self::Kubernetes { api, command } => finish(block_on(kubernetes::run(global, api, command))),
             Self::Backup { file, api } => backup::backup(global, api, file),
             Self::Restore { file, check, api } => backup::restore(global, api, file, *check),
         }

@@ -64,7 +64,7 @@ fn verdict(node: &ClusterNode) -> &'static str {
 }
 
 /// The problems of a node that may need an operator's attention.
-fn troubles(node: &ClusterNode) -> Vec<String> {
+pub(super) fn troubles(node: &ClusterNode) -> Vec<String> {
     let mut found: Vec<_> = node.error.iter().cloned().collect();
     let Some(state) = &node.state else { return found };
     let unmet = state.conditions.iter().filter(|(_, condition)| *condition != "met");

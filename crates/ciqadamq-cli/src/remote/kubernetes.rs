@@ -1,0 +1,146 @@
+//! `ciqadamq kubernetes`: the commands that the jobs of the Helm chart run.
+//!
+//! Kubernetes' own rolling update cannot keep a quorum, because with pods that start in parallel it deletes a ready pod
+//! while another is not ready. These commands are in the broker's image, so that the chart needs no second one.
+
+mod api_server;
+mod members;
+mod plan;
+
+use std::time::Duration;
+
+use ciqadamq_api::AddMember;
+use clap::Subcommand;
+use tokio::time::{Instant, sleep};
+
+use self::api_server::ApiServer;
+use self::members::Members;
+use self::plan::Step;
+use super::api::{Api, read};
+use super::cluster::MEMBERS;
+use super::{Done, Failure};
+use crate::args::{ApiArgs, Global};
+
+const POLL: Duration = Duration::from_secs(1);
+/// After this time without a response, the check concludes that no pod is ready.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// How long the check repeats a refused request. A new token can take this long to reach all pods.
+const REFUSAL_MAX: Duration = Duration::from_secs(120);
+
+#[derive(Debug, Subcommand)]
+pub enum KubernetesCommand {
+    /// Exit with 1 if a running cluster has a member that would be left without a pod
+    CheckReplicas {
+        /// The intended number of pods
+        replicas: u16,
+    },
+    /// Replace the outdated pods of a StatefulSet one at a time, and add its new pods to the cluster; runs in a pod
+    Rollout {
+        /// The StatefulSet, in the namespace of this pod
+        name: String,
+        /// Fail after this many seconds without progress
+        #[arg(long, value_name = "SECS", default_value_t = 600)]
+        timeout_secs: u32,
+    },
+}
+
+pub(super) async fn run(global: &Global, args: &ApiArgs, command: &KubernetesCommand) -> Result<Done, Failure> {
+    if args.api.is_none() || args.token_file.is_none() {
+        return Err(Failure::Usage("give the service of the ready pods with --api, and a --token-file".into()));
+    }
+    let cluster = Cluster { global, args };
+    match command {
+        KubernetesCommand::CheckReplicas { replicas } => check_replicas(&cluster, u64::from(*replicas)).await,
+        KubernetesCommand::Rollout { name, timeout_secs } => {
+            roll_out(&cluster, name, Duration::from_secs(u64::from(*timeout_secs))).await
+        }
+    }
+}
+
+/// The brokers' API. Each request reads the token again, because it may rotate during a rollout.
+struct Cluster<'a> {
+    global: &'a Global,
+    args: &'a ApiArgs,
+}
+
+impl Cluster<'_> {
+    async fn members(&self) -> Result<Members, Failure> {
+        let view = Api::open(self.global, self.args)?.get("/api/v1/cluster").await?;
+        Members::of(&read(&view)?)
+    }
+
+    async fn add(&self, member: &AddMember) -> Result<(), Failure> {
+        Api::open(self.global, self.args)?.post(MEMBERS, member).await.map(drop)
+    }
+}
+
+async fn check_replicas(cluster: &Cluster<'_>, replicas: u64) -> Result<Done, Failure> {
+    let started = Instant::now();
+    loop {
+        match cluster.members().await {
+            Ok(members) => {
+                return match members.beyond(replicas) {
+                    Some(problem) => Err(Failure::Refused(problem)),
+                    None => Ok("every member keeps its pod".to_owned().into()),
+                };
+            }
+            // The change may be the first installation, or the repair of a cluster that is down.
+            Err(Failure::Unreachable(_)) if started.elapsed() >= SILENCE_MAX => {
+                return Ok("no pod is ready, so there is no quorum to protect".to_owned().into());
+            }
+            Err(failure @ Failure::Usage(_)) => return Err(failure),
+            Err(failure) if started.elapsed() >= REFUSAL_MAX => return Err(failure),
+            Err(_) => sleep(POLL).await,
+        }
+    }
+}
+
+async fn roll_out(cluster: &Cluster<'_>, name: &str, timeout: Duration) -> Result<Done, Failure> {
+    let server = ApiServer::of_this_pod()?;
+    let mut deadline = Instant::now() + timeout;
+    let mut last_obstacle = String::new();
+    loop {
+        match advance(cluster, &server, name).await {
+            Ok(None) => return Ok("all pods are ready and up to date".to_owned().into()),
+            Ok(Some(action)) => {
+                eprintln!("{action}");
+                deadline = Instant::now() + timeout;
+            }
+            Err(obstacle) if Instant::now() >= deadline => {
+                return Err(Failure::Refused(format!(
+                    "stopped after {} s: {obstacle}. The other pods keep running; remove the cause and upgrade again, or \
+                     roll back",
+                    timeout.as_secs()
+                )));
+            }
+            Err(obstacle) if obstacle == last_obstacle => {}
+            Err(obstacle) => {
+                eprintln!("waiting: {obstacle}");
+                last_obstacle = obstacle;
+            }
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Takes the next step and describes it, or returns `None` if the rollout is complete. The error is a reason to wait.
+async fn advance(cluster: &Cluster<'_>, server: &ApiServer, name: &str) -> Result<Option<String>, String> {
+    let set = server.stateful_set(name).await?;
+    let members = cluster.members().await.map_err(|failure| failure.to_string());
+    let action = match plan::next_step(&set, members)? {
+        Step::Finish => return Ok(None),
+        Step::Evict(pod) => {
+            server.evict(pod).await?;
+            format!("evicted {}", pod.name)
+        }
+        Step::Delete(pod) => {
+            server.delete(pod).await?;
+            format!("deleted {}", pod.name)
+        }
+        Step::Add { id, url } => {
+            cluster.add(&AddMember { id, url }).await.map_err(|failure| format!("cannot add node {id}: {failure}"))?;
+            format!("added node {id}")
+        }
+    };
+    Ok(Some(action))
+}

@@ -1,0 +1,49 @@
+//! The cluster's membership, as a ready node reports it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ciqadamq_api::{ClusterNode, ClusterView};
+
+use crate::remote::Failure;
+use crate::remote::status::{this_state, troubles};
+
+#[derive(Debug, Default)]
+pub(super) struct Members {
+    /// The voters of the user directory.
+    pub voters: BTreeSet<u64>,
+    /// The voters and learners of both logs. The session log follows a removal a few seconds later.
+    pub all: BTreeSet<u64>,
+    /// The API of each other node in the configuration.
+    pub urls: BTreeMap<u64, String>,
+    /// The configured nodes that are not ready, with their reasons.
+    pub unready: BTreeMap<u64, String>,
+}
+
+impl Members {
+    pub fn of(view: &ClusterView) -> Result<Self, Failure> {
+        let raft = |name: &str| this_state(view).and_then(|state| state.rafts.get(name));
+        let users = raft("users").filter(|users| !users.voters.is_empty());
+        let users = users.ok_or_else(|| Failure::Refused(format!("node {} knows no members", view.node)))?;
+        let logs = std::iter::once(users).chain(raft("sessions"));
+        let is_unready = |node: &&ClusterNode| !node.state.as_ref().is_some_and(|state| state.ready);
+        Ok(Self {
+            voters: users.voters.iter().copied().collect(),
+            all: logs.flat_map(|log| log.voters.iter().chain(&log.learners)).copied().collect(),
+            urls: view.nodes.iter().filter_map(|node| Some((node.id, node.url.clone()?))).collect(),
+            unready: view.nodes.iter().filter(is_unready).map(|node| (node.id, troubles(node).join("; "))).collect(),
+        })
+    }
+
+    /// The problem and its remedy, if this number of pods leaves a member without one.
+    pub fn beyond(&self, replicas: u64) -> Option<String> {
+        let surplus = self.all.iter().rev().filter(|id| **id > replicas);
+        let commands: Vec<_> = surplus.map(|id| format!("`ciqadamq cluster remove {id}`")).collect();
+        (!commands.is_empty()).then(|| {
+            format!(
+                "the cluster has the members {:?}, but replicas is {replicas}; raise it, or first run {} in pod 1",
+                Vec::from_iter(&self.all),
+                commands.join(" and ")
+            )
+        })
+    }
+}

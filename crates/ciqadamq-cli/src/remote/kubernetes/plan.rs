@@ -1,0 +1,86 @@
+//! Chooses the next step of a rollout. `deploy/kubernetes/rollout.sh` has the same order.
+//!
+//! A node reads the list of nodes at its start, and accepts only a new member that is on that list. The members are
+//! therefore replaced first, while the new pods wait. These are not ready until they are added.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use super::members::Members;
+
+#[derive(Debug)]
+pub(super) struct StatefulSet {
+    pub replicas: u64,
+    /// The number of pods that have been ready for `minReadySeconds`.
+    pub available: u64,
+    /// The pods by their ordinal, which is the node id. Terminating pods are left out.
+    pub pods: BTreeMap<u64, Pod>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Pod {
+    pub name: String,
+    pub uid: String,
+    pub is_outdated: bool,
+    /// Why Kubernetes does not count the pod as ready.
+    pub unready: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step<'a> {
+    /// Stop the pod, if the PodDisruptionBudget allows it.
+    Evict(&'a Pod),
+    /// Stop the pod without asking the budget.
+    Delete(&'a Pod),
+    Add {
+        id: u64,
+        url: String,
+    },
+    Finish,
+}
+
+/// The next step, or the reason to wait.
+pub(super) fn next_step(set: &StatefulSet, members: Result<Members, String>) -> Result<Step<'_>, String> {
+    // A pod that is not ready goes first. It serves nobody, and the change may be its repair.
+    if let Some(pod) = set.pods.values().find(|pod| pod.is_outdated && pod.unready.is_some()) {
+        return Ok(Step::Evict(pod));
+    }
+    let members = members.map_err(|error| (1..=set.replicas).find_map(|id| unready_pod(set, id)).unwrap_or(error))?;
+    if let Some(obstacle) = members.beyond(set.replicas).or_else(|| unready_member(set, &members)) {
+        return Err(obstacle);
+    }
+    let outdated = set.pods.values().rev().find(|pod| pod.is_outdated);
+    let newcomer = (1..=set.replicas).find(|id| !members.voters.contains(id));
+    match (outdated, newcomer) {
+        (None, None) => Ok(Step::Finish),
+        (Some(pod), None) => Ok(Step::Evict(pod)),
+        (Some(_), Some(id)) if members.voters.len() == 2 => Err(format!(
+            "two members cannot restart without losing the quorum; add node {id} with `ciqadamq cluster add`"
+        )),
+        // The budget counts the new pods as disrupted, so it refuses every eviction. No drain can interfere either.
+        (Some(pod), Some(_)) => Ok(Step::Delete(pod)),
+        (None, Some(id)) => match members.urls.get(&id) {
+            Some(url) => Ok(Step::Add { id, url: url.clone() }),
+            None => Err(format!("node {id} is not in the configuration; change the number of pods only with Helm")),
+        },
+    }
+}
+
+fn unready_member(set: &StatefulSet, members: &Members) -> Option<String> {
+    let unready = members.voters.iter().find_map(|id| match (unready_pod(set, *id), members.unready.get(id)) {
+        (Some(of_pod), Some(of_node)) => Some(format!("{of_pod}; {of_node}")),
+        (None, Some(of_node)) => Some(format!("node {id} is not ready: {of_node}")),
+        (of_pod, None) => of_pod,
+    });
+    let is_settling = set.available < members.voters.len() as u64;
+    unready.or_else(|| is_settling.then(|| "a pod has only just become ready".into()))
+}
+
+fn unready_pod(set: &StatefulSet, id: u64) -> Option<String> {
+    match set.pods.get(&id) {
+        Some(pod) => pod.unready.as_ref().map(|reason| format!("pod {} is not ready: {reason}", pod.name)),
+        None => Some(format!("pod {id} is stopping or has not been created")),
+    }
+}
