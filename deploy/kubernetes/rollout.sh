@@ -1,10 +1,14 @@
 #!/bin/sh
-# Replaces the pods that do not have the StatefulSet's current template. Run it after each `kubectl apply`:
+# Replaces the pods that do not have the StatefulSet's current template, and adds new pods to the cluster. Run it after
+# each `kubectl apply`:
 #
 #   deploy/kubernetes/rollout.sh -n mqtt      # the arguments are passed to kubectl
 #
 # It evicts pods instead of deleting them. The API server then enforces the PodDisruptionBudget, and refuses to evict a
 # ready pod while another is not ready. It is safe to interrupt the script and to run it again.
+#
+# A node reads the list of nodes at its start, and accepts only a new member that is on that list. The members are
+# therefore replaced first, while the new pods wait. These are not ready until they are added.
 set -eu
 
 name=ciqadamq
@@ -19,51 +23,97 @@ say() {
   said=$1
 }
 
-# Sets $pod to the next pod to evict, or $obstacle to the reason for waiting. Both are empty when the rollout is complete.
+# Sets $members to the number of members, $newcomer to the first pod that is none, and $orphan to a member without a pod.
+# Every pod counts as a member unless the pod $member says otherwise.
+count_members() {
+  members=$replicas newcomer= orphan=
+  [ -n "$member" ] || return 0
+  voters=$(kubectl "$@" exec "$member" -- ciqadamq cluster status 2>/dev/null | sed -n 's/^users: .*voters \([0-9].*\), learners.*/\1/p' | tr -d ,)
+  [ -n "$voters" ] || return 0
+  members=0
+  for id in $voters; do
+    members=$((members + 1))
+    [ "$id" -le "$replicas" ] || orphan=$id
+  done
+  id=$replicas
+  while [ "$id" -gt 0 ]; do
+    case " $voters " in *" $id "*) ;; *) newcomer=$id ;; esac
+    id=$((id - 1))
+  done
+}
+
+# Sets $step to the function to call next, or $obstacle to the reason for waiting. Both are empty when the rollout is complete.
 inspect() {
   status=$(kubectl "$@" get statefulset "$name" -o jsonpath='{.metadata.namespace}|{.metadata.generation}|{.status.observedGeneration}|{.status.updateRevision}|{.spec.replicas}|{.status.availableReplicas}')
   IFS='|' read -r namespace generation observed wanted replicas available <<END
 $status
 END
-  pod=
+  step=
   obstacle="the StatefulSet controller has not seen the change"
   [ "$generation" = "$observed" ] || return 0
 
   pods=$(kubectl "$@" get pods -l "app.kubernetes.io/name=$name" -o jsonpath="{range .items[*]}{.metadata.name}|$revision|$ready|{.metadata.deletionTimestamp}{\"\\n\"}{end}")
   outdated=$(echo "$pods" | awk -F'|' -v wanted="$wanted" 'NF && $2 != wanted && $4 == ""')
+  obstacle=
   # A pod that is not ready goes first. It serves nobody, and the change may be its repair.
   pod=$(echo "$outdated" | awk -F'|' 'NF && $3 != "True" { print $1; exit }')
-  serving=$(echo "$pods" | awk -F'|' '$3 == "True" && $4 == "" { count++ } END { print count + 0 }')
-  obstacle=
   if [ -n "$pod" ]; then
+    step=evict
     return 0
-  elif [ "$serving" -lt "$replicas" ]; then
-    obstacle="$serving of $replicas pods are ready"
-  elif [ "${available:-0}" -lt "$replicas" ]; then
+  fi
+  pod=$(echo "$outdated" | awk -F'|' 'END { print $1 }')
+  serving=$(echo "$pods" | awk -F'|' '$3 == "True" && $4 == "" { count++ } END { print count + 0 }')
+  member=$(echo "$pods" | awk -F'|' '$3 == "True" && $4 == "" { print $1; exit }')
+  count_members "$@"
+  if [ -n "$orphan" ]; then
+    obstacle="node $orphan is a member and has no pod; raise replicas, or run \`ciqadamq cluster remove $orphan\` in $member"
+  elif [ "$serving" -lt "$members" ]; then
+    obstacle="$serving of $members pods are ready"
+  elif [ "${available:-0}" -lt "$members" ]; then
     obstacle="a pod has only just become ready"
+  elif [ -z "$newcomer" ]; then
+    step=${pod:+evict}
+  elif [ -z "$pod" ]; then
+    step=add
+  elif [ "$members" = 2 ]; then
+    obstacle="two members cannot restart without losing the quorum; add node $newcomer with \`ciqadamq cluster add\`"
   else
-    pod=$(echo "$outdated" | awk -F'|' 'END { print $1 }')
+    step=delete
   fi
 }
 
+# Each step sets $obstacle if it fails.
 evict() {
-  printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$pod" |
-    kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" -f - 2>&1
+  eviction=$(printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$pod")
+  if obstacle=$(echo "$eviction" | kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" -f - 2>&1); then
+    say "evicted $pod"
+  elif echo "$obstacle" | grep -Eq 'TooManyRequests|NotFound|Conflict'; then
+    # Only the budget, or a pod that has just changed, is a reason to try again.
+    return 1
+  else
+    echo "error: cannot evict $pod: $obstacle" >&2
+    exit 1
+  fi
+}
+
+# The budget counts the new pods as disrupted, so it refuses every eviction. No drain can interfere either.
+delete() {
+  obstacle=$(kubectl "$@" delete pod "$pod" --wait=false 2>&1) && say "deleted $pod"
+}
+
+add() {
+  url="http://$name-$newcomer.$name-nodes:8090"
+  obstacle=$(kubectl "$@" exec "$member" -- ciqadamq cluster add "$newcomer" "$url" 2>&1) && say "added node $newcomer"
 }
 
 while true; do
   inspect "$@"
-  if [ -z "$pod$obstacle" ]; then
+  if [ -z "$step$obstacle" ]; then
     echo "all $replicas pods are ready and up to date"
     exit 0
   fi
-  if [ -n "$pod" ] && obstacle=$(evict "$@"); then
-    say "evicted $pod"
+  if [ -n "$step" ] && "$step" "$@"; then
     deadline=$(($(date +%s) + timeout))
-  elif [ -n "$pod" ] && ! echo "$obstacle" | grep -Eq 'TooManyRequests|NotFound|Conflict'; then
-    # Only the budget, or a pod that has just changed, is a reason to try again.
-    echo "error: cannot evict $pod: $obstacle" >&2
-    exit 1
   elif [ "$(date +%s)" -ge "$deadline" ]; then
     echo "error: stopped after $timeout s: $obstacle. Repair the pod or apply the previous version, then run this again" >&2
     exit 1

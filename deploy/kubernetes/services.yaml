@@ -14,6 +14,7 @@ spec:
     - {name: raft, port: 6003}
 ---
 # The service for clients. Local preserves their addresses and skips machines without a ready pod.
+# Its ports are not encrypted, and most clouds give it a public address. Use ClusterIP unless you want that.
 apiVersion: v1
 kind: Service
 metadata:
