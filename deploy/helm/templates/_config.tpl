@@ -1,0 +1,62 @@
+{{/* The broker's configuration: the keys of `config`, and the chart's values for the others. */}}
+{{- define "ciqadamq.config" -}}
+{{- $own := fromToml .Values.config -}}
+{{- with $own.Error }}{{ fail (print "config is not valid TOML: " .) }}{{ end -}}
+{{- include "ciqadamq.refuseKeys" $own -}}
+
+{{- $store := include "ciqadamq.store" . | fromYaml -}}
+{{- $mqtt := dict "msg_max_bytes" (int64 $store.bytes) "msg_max_msgs" (int64 $store.messages) -}}
+{{- /* A changed Secret reaches the pods minutes apart, and the backend needs a time in which all accept both tokens. */ -}}
+{{- $api := dict "token_overlap_secs" 300 -}}
+{{- $config := dict "mqtt" $mqtt "api" $api "db" (dict "url" "sled:///var/lib/ciqadamq/users") -}}
+
+{{- if gt (int .Values.replicas) 1 -}}
+  {{- $name := include "ciqadamq.name" . -}}
+  {{- $grpc := list -}}
+  {{- $raft := list -}}
+  {{- range $id := untilStep 1 (add1 .Values.replicas | int) 1 -}}
+    {{- $grpc = append $grpc (printf "%d@%s-%d.%s-nodes:5363" $id $name $id $name) -}}
+    {{- $raft = append $raft (printf "%d@%s-%d.%s-nodes:6003" $id $name $id $name) -}}
+  {{- end -}}
+  {{- $_ := set $config "cluster" (dict "enabled" true "leader_id" 1 "node_grpc_addrs" $grpc "raft_peer_addrs" $raft) -}}
+{{- end -}}
+
+{{- if .Values.tls.secretName -}}
+  {{- $_ := set $mqtt "tls_addr" "0.0.0.0:8883" -}}
+  {{- $_ := set $mqtt "wss_addr" "0.0.0.0:8443" -}}
+  {{- $_ := set $mqtt "tls_cert" "/run/secrets/ciqadamq-tls/tls.crt" -}}
+  {{- $_ := set $mqtt "tls_key" "/run/secrets/ciqadamq-tls/tls.key" -}}
+{{- end -}}
+
+{{- if .Values.amqp.enabled -}}
+  {{- $_ := set $config "rabbitmq" (dict "amqp_addr" "0.0.0.0:5672") -}}
+  {{- if .Values.tls.secretName }}{{ $_ := set $config.rabbitmq "amqp_tls_addr" "0.0.0.0:5671" }}{{ end -}}
+{{- end -}}
+
+{{- if .Values.prometheus.enabled -}}
+  {{- $_ := set $api "tokens" (dict "prometheus" (dict "scopes" (list "read"))) -}}
+{{- end -}}
+
+{{- mergeOverwrite $config $own | toToml -}}
+{{- end }}
+
+{{/* Refuses the keys with which the pods, the probes or the jobs could not work. */}}
+{{- define "ciqadamq.refuseKeys" -}}
+{{- $own := . -}}
+{{- $refused := dict
+  "the chart derives it from replicas" (list "cluster.enabled" "cluster.node_id" "cluster.leader_id"
+    "cluster.node_grpc_addrs" "cluster.raft_peer_addrs" "cluster.node_api_addrs")
+  "the data belongs on the pod's volume" (list "db.url")
+  "the secrets come from a Secret; see existingSecret" (list "api.token" "api.repl_token" "auth.pepper"
+    "secrets.provider" "secrets.dir")
+  "the probes, the jobs and the nodes use plain HTTP on port 8090" (list "api.tls_cert" "api.internal_addr"
+    "cluster.peer_tls") -}}
+{{- range $reason, $keys := $refused -}}
+  {{- range $key := $keys -}}
+    {{- $path := split "." $key -}}
+    {{- if hasKey (get $own $path._0 | default dict) $path._1 -}}
+      {{- fail (printf "remove %s from config: %s" $key $reason) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}

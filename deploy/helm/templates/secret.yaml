@@ -1,0 +1,31 @@
+{{- /*
+The generated Secret is a hook, so it is no part of the release. An upgrade or a rollback therefore never undoes a
+rotation, and an uninstallation keeps the Secret as it keeps the volumes.
+*/ -}}
+{{- $name := include "ciqadamq.secret" . -}}
+{{- /* A list from a cluster has its metadata, even if it has no items. */ -}}
+{{- $seesCluster := lookup "v1" "ServiceAccount" .Release.Namespace "" -}}
+{{- $secret := lookup "v1" "Secret" .Release.Namespace $name -}}
+{{- if not $seesCluster -}}
+  {{- if not .Values.existingSecret -}}
+    {{- fail "set existingSecret: `helm template`, Argo CD and a client-side dry run cannot see the cluster, so each run would replace the tokens" -}}
+  {{- end -}}
+{{- else if $secret -}}
+  {{- if and .Values.prometheus.enabled (not (dig "data" "api-token-prometheus" "" $secret)) -}}
+    {{- fail (printf "prometheus needs a token; add the key api-token-prometheus to the Secret %s" $name) -}}
+  {{- end -}}
+{{- else if or .Values.existingSecret .Release.IsUpgrade -}}
+  {{- fail (printf "the Secret %s is missing from the namespace %s; create it with the keys api-token, repl-token and pepper, and with the current values if pods are running" $name .Release.Namespace) -}}
+{{- else -}}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}
+  annotations:
+    helm.sh/hook: pre-install
+    helm.sh/hook-weight: "-1"
+data:
+  {{- range list "api-token" "repl-token" "pepper" "api-token-prometheus" }}
+  {{ . }}: {{ randAlphaNum 48 | b64enc }}
+  {{- end }}
+{{- end }}

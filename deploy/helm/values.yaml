@@ -1,0 +1,79 @@
+# docs/operating/helm.md explains the chart.
+
+image:
+  # Required. `cargo xtask image` builds the image; push it to your registry.
+  repository: ""
+  # Empty: the chart's appVersion. The chart needs 2.6.0 or later.
+  tag: ""
+  # Names of Secrets for a private registry.
+  pullSecrets: []
+
+# 1, 3 or 5 nodes. Before you lower it, remove the nodes from the cluster.
+replicas: 3
+
+# Each node's memory, in Mi or Gi and at least 256Mi. It is both the request and the limit.
+memory: 4Gi
+# Each node's CPU request.
+cpu: "1"
+
+volume:
+  # Each node's volume, in Gi or Ti.
+  size: 20Gi
+  # Empty: the cluster's default class.
+  storageClass: ""
+
+# The broker's configuration as TOML, as in `--set-file config=configs/chat.toml`. The chart adds the nodes, the
+# listeners and the store's limits. This text is stored in a ConfigMap, so keep secrets out of it.
+config: ""
+# Refuse `mqtt.msg_max_bytes` and `mqtt.msg_max_msgs` in `config` if a full store might exceed the memory or the volume.
+checkStoreLimits: true
+
+# A Secret of your own with the keys api-token, repl-token and pepper, and api-token-prometheus for `prometheus`.
+# Empty: the first installation generates one, and Helm never changes or deletes it.
+existingSecret: ""
+
+tls:
+  # A Secret with tls.crt and tls.key. It adds MQTT on 8883, WebSocket on 8443, and with `amqp` AMQP on 5671.
+  secretName: ""
+
+# A public address for the TLS ports of MQTT and WebSocket.
+loadBalancer:
+  enabled: false
+  # Also publish 1883 and 8083, where passwords and messages are not encrypted.
+  plainPorts: false
+  # The networks that may connect. Empty: all.
+  sourceRanges: []
+  annotations: {}
+
+# WebSocket at wss://HOST/mqtt.
+ingress:
+  enabled: false
+  host: ""
+  className: ""
+  # The Secret with the host's certificate. Empty: the controller's default certificate.
+  tlsSecretName: ""
+  annotations: {}
+
+# AMQP on port 5672, for backends in the cluster.
+amqp:
+  enabled: false
+
+# A PodMonitor and a PrometheusRule with the shipped alerts. They need the Prometheus Operator.
+prometheus:
+  enabled: false
+  # The labels by which your Prometheus selects the two.
+  labels: {}
+
+# The rollout fails after this time without progress.
+rolloutTimeoutSecs: 600
+
+# Each node needs a machine of its own. Turn this off only for a test cluster.
+onePodPerMachine: true
+nodeSelector: {}
+tolerations: []
+
+# For variables and files that `config` needs, such as a plugin's settings. The chart's jobs get them too, so use only
+# volumes that several machines can mount, such as ConfigMaps and Secrets.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
