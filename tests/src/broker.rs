@@ -109,6 +109,11 @@ impl Broker {
         broker
     }
 
+    /// A handle for the clients of a broker that something else runs.
+    pub fn external(addresses: [SocketAddr; 3], token: &str) -> Self {
+        Self::at(addresses, token, BrokerOptions::new())
+    }
+
     /// Starts the broker with the same configuration, ports and data, and does not wait until it is ready.
     ///
     /// # Panics
@@ -460,8 +465,9 @@ pub enum Signal {
 }
 
 impl Signal {
+    /// Sends the signal to a child process.
     #[cfg(unix)]
-    pub(crate) fn send(self, pid: u32) {
+    pub fn send(self, pid: u32) {
         use nix::sys::signal::{Signal as Unix, kill};
         use nix::sys::wait::{WaitPidFlag, waitpid};
         let signal = match self {
@@ -479,8 +485,9 @@ impl Signal {
         }
     }
 
+    /// Fails, because this system has no signals.
     #[cfg(not(unix))]
-    pub(crate) fn send(self, _: u32) {
+    pub fn send(self, _: u32) {
         panic!("{self:?}: there are no signals here");
     }
 }

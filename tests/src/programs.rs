@@ -83,6 +83,11 @@ pub fn kubernetes_dir() -> Option<PathBuf> {
     env::var_os("CIQADAMQ_KUBERNETES").map(PathBuf::from)
 }
 
+/// `CIQADAMQ_HELM`, or else `helm`.
+pub fn helm() -> Command {
+    env::var_os("CIQADAMQ_HELM").map_or_else(|| find("helm"), Command::new)
+}
+
 /// `CIQADAMQ_MOSQUITTO_PASSWD`, or else `mosquitto_passwd`.
 pub fn mosquitto_passwd() -> Command {
     env::var_os("CIQADAMQ_MOSQUITTO_PASSWD").map_or_else(|| find("mosquitto_passwd"), Command::new)

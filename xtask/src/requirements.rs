@@ -51,7 +51,8 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Programs(&["openssl"]), &["kafka::security::", "memory::shared::tls_"]),
     (Requirement::Tool(tools::OPENBAO), &["openbao::", "scopes::sources::openbao_", "vault_lockout::openbao_"]),
     (Requirement::Tool(tools::VAULT), &["hashicorp_vault::", "kubernetes::the_vault_"]),
-    (Requirement::Tool(tools::KUBERNETES), &["kubernetes::"]),
+    (Requirement::Tool(tools::KUBERNETES), &["deploying::kubernetes::", "deploying::helm::"]),
+    (Requirement::Tool(tools::HELM), &["deploying::helm::", "real_brokers::the_chart_"]),
     (Requirement::Programs(&["ss"]), &["deployment::the_listen_backlog_"]),
     (Requirement::Programs(&["redis-server", "redis-cli"]), &["official_plugins::redis::"]),
     (Requirement::Programs(&["curl"]), &["rabbitmq::listener::the_management_api_serves_https"]),
@@ -157,6 +158,8 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
 const LONG_REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Probe(procfs), &["listings::page_cost_", "oidc::benchmark::"]),
     (Requirement::Probe(memory_cgroup), &["in_a_cgroup"]),
+    (Requirement::Probe(mount), &["real_brokers::"]),
+    (Requirement::Programs(&["ip", "unshare", "nsenter", "chroot", "setpriv"]), &["real_brokers::"]),
 ];
 
 enum Requirement {

@@ -229,6 +229,15 @@ pub const KUBERNETES: Tool = Tool {
     },
 };
 
+/// Helm.
+pub const HELM: Tool = Tool {
+    variable: "CIQADAMQ_HELM",
+    program: None,
+    path: "helm/bin/helm",
+    works: |helm| is_there(Command::new(helm).arg("version")),
+    install: |dir| conda_install(&dir.join("helm"), &["kubernetes-helm=4"]),
+};
+
 /// `mosquitto_passwd`, from Debian's package or else from conda-forge's.
 pub const MOSQUITTO_PASSWD: Tool = Tool {
     variable: "CIQADAMQ_MOSQUITTO_PASSWD",

@@ -6,7 +6,7 @@ mod failover;
 mod faulty_node;
 mod membership;
 #[cfg(target_os = "linux")]
-mod middleboxes;
+pub mod middleboxes;
 pub mod moved;
 pub mod nodes;
 pub mod publisher_moves;

@@ -64,7 +64,7 @@ fn address(cluster: &Cluster, key: &str) -> SocketAddr {
 }
 
 /// Runs a test on a thread that sees only a new loopback interface, as do the processes that it starts.
-fn in_namespace(test: fn()) {
+pub fn in_namespace(test: fn()) {
     let thread = std::thread::spawn(move || {
         // SAFETY: the call takes no pointer, and affects only this thread.
         let result = unsafe { libc::unshare(libc::CLONE_NEWNET) };
@@ -75,6 +75,6 @@ fn in_namespace(test: fn()) {
     thread.join().unwrap();
 }
 
-fn run(program: &str, args: &str) {
+pub fn run(program: &str, args: &str) {
     assert!(programs::find(program).args(args.split(' ')).status().unwrap().success(), "{program} {args}");
 }

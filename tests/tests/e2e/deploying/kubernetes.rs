@@ -1,6 +1,10 @@
 //! The files in `deploy/kubernetes`, against Kubernetes' own API server, controllers and scheduler.
 
 mod control_plane;
+#[cfg(target_os = "linux")]
+mod kubelet;
+#[cfg(target_os = "linux")]
+mod real_brokers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,17 +20,24 @@ use self::control_plane::{ControlPlane, PATIENCE};
 use crate::vaults::hashicorp_vault::write_documented_policy;
 use crate::vaults::secrets::text;
 
-const MANIFESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/kubernetes");
+pub const MANIFESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/kubernetes");
 const PODS: [&str; 3] = ["ciqadamq-1", "ciqadamq-2", "ciqadamq-3"];
 
 /// Applies a copy of the manifests, with one edit of `kustomization.yaml`.
 fn apply(plane: &ControlPlane, old: &str, new: &str) {
+    apply_edited(plane, &[("kustomization.yaml", old, new)]);
+}
+
+/// Applies a copy of the manifests. Each edit has a file, a text in it and the replacement.
+fn apply_edited(plane: &ControlPlane, edits: &[(&str, &str, &str)]) {
     let copy = TempDir::new().unwrap();
     assert!(Command::new("cp").arg("-r").arg(format!("{MANIFESTS}/.")).arg(copy.path()).status().unwrap().success());
-    let path = copy.path().join("kustomization.yaml");
-    let original = fs::read_to_string(&path).unwrap();
-    assert!(original.contains(old), "{old}");
-    fs::write(path, original.replace(old, new)).unwrap();
+    for (file, old, new) in edits {
+        let path = copy.path().join(file);
+        let original = fs::read_to_string(&path).unwrap();
+        assert!(original.contains(old), "{old}");
+        fs::write(path, original.replace(old, new)).unwrap();
+    }
     plane.run(&["-n", "mqtt", "apply", "--validate=strict", "-k", copy.path().to_str().unwrap()], "");
 }
 

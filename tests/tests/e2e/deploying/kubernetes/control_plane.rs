@@ -1,8 +1,8 @@
-//! A real Kubernetes control plane on loopback ports. Its machines exist only as objects, and the test is their kubelet.
+//! A real Kubernetes control plane on local ports. Its machines exist only as objects, and the test is their kubelet.
 
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -26,7 +26,13 @@ pub struct ControlPlane {
 
 impl ControlPlane {
     pub fn start() -> Self {
-        let [api, store, store_peer] = free_addresses();
+        Self::start_with(Ipv4Addr::LOCALHOST, &[])
+    }
+
+    /// Starts the API server at this address, and these further controllers.
+    pub fn start_with(ip: Ipv4Addr, more_controllers: &[&str]) -> Self {
+        let [mut api, store, store_peer] = free_addresses();
+        api.set_ip(ip.into());
         let mut plane = Self { api, token: random_token(), dir: TempDir::new().unwrap(), servers: Vec::new() };
         let key = rcgen::KeyPair::generate().unwrap();
         let config = json!({
@@ -67,10 +73,20 @@ impl ControlPlane {
         let is_up = || plane.kubectl().args(["get", "--raw=/readyz"]).output().unwrap().status.success();
         eventually_within(PATIENCE, "the API server is ready", || is_up().then_some(()));
         let common = "--kubeconfig=kubeconfig --secure-port=0 --leader-elect=false";
-        let controllers = "statefulset,disruption,serviceaccount,persistentvolume-binder";
+        let controllers = ["statefulset", "disruption", "serviceaccount", "persistentvolume-binder"];
+        let controllers = [&controllers, more_controllers].concat().join(",");
         plane.spawn("kube-controller-manager", &format!("{common} --controllers={controllers}"));
         plane.spawn("kube-scheduler", common);
         plane
+    }
+
+    /// Offers the API over plain HTTP, which costs far less than a `kubectl` for each request.
+    #[cfg(target_os = "linux")]
+    pub fn start_proxy(&mut self) -> SocketAddr {
+        let [addr] = free_addresses();
+        self.spawn("kubectl", &format!("proxy --port={}", addr.port()));
+        eventually_within(PATIENCE, "the proxy listens", || std::net::TcpStream::connect(addr).ok());
+        addr
     }
 
     pub fn ca_file(&self) -> PathBuf {

@@ -1,0 +1,168 @@
+//! What the chart in `deploy/helm` renders. `kubernetes/real_brokers.rs` installs it.
+
+mod manifests;
+mod store;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use ciqadamq_tests::programs;
+use serde_json::{Deserializer, Value, json};
+use tempfile::TempDir;
+
+use crate::vaults::secrets::text;
+
+pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm");
+
+/// Objects by `Kind/name`.
+type Objects = BTreeMap<String, Value>;
+
+#[test]
+fn the_chart_passes_the_linter() {
+    for values in [json!({}), every_option()] {
+        let output = helm(&["lint", "--strict"], &values);
+        assert!(output.status.success() && !text(&output).contains("funcMap"), "{}", text(&output));
+    }
+}
+
+#[test]
+fn nothing_is_public_by_default_and_plain_ports_only_on_request() {
+    let objects = render(&json!({}));
+    assert!(
+        objects.values().all(|object| object["kind"] != "Ingress" && object["spec"]["type"].is_null()),
+        "{objects:#?}"
+    );
+
+    let public_ports = |values: &Value| {
+        let ports = render(values)["Service/ciqadamq-public"]["spec"]["ports"].clone();
+        Value::from_iter(ports.as_array().unwrap().iter().map(|port| port["port"].clone()))
+    };
+    assert_eq!(public_ports(&every_option()), json!([8883, 8443]));
+    assert_eq!(public_ports(&json!({"loadBalancer": {"enabled": true, "plainPorts": true}})), json!([1883, 8083]));
+}
+
+#[test]
+fn a_mistake_in_the_values_is_refused_with_its_place() {
+    for (values, expected) in [
+        (json!({"replica": 3}), "'replica' not allowed"),
+        (json!({"tls": {"enabled": true}}), "'enabled' not allowed"),
+        (json!({"replicas": 2}), "must be one of 1, 3, 5"),
+        (json!({"memory": "4G"}), "/memory"),
+        (json!({"memory": "255Mi"}), "memory must be at least 256Mi"),
+        (json!({"volume": {"size": "500Mi"}}), "/volume/size"),
+        (json!({"image": {"repository": ""}}), "set image.repository"),
+        (json!({"existingSecret": ""}), "each run would replace the tokens"),
+        (json!({"loadBalancer": {"enabled": true}}), "loadBalancer needs tls.secretName"),
+        (json!({"ingress": {"enabled": true}}), "ingress needs ingress.host"),
+        (json!({"config": "[mqtt"}), "config is not valid TOML"),
+        (json!({"config": "cluster.enabled = false"}), "remove cluster.enabled from config"),
+        (json!({"config": "[api]\ntoken = 'in a ConfigMap'"}), "remove api.token from config"),
+        (json!({"config": "mqtt.msg_max_bytes = 0"}), "lets the store fill the volume"),
+        (json!({"config": "mqtt.msg_max_bytes = 'large'"}), "`large` is not a size"),
+        (json!({"config": "mqtt.max_connections = 500000"}), "of memory; raise memory"),
+    ] {
+        let refusal = refusal(&values);
+        assert!(refusal.contains(expected), "{values}: {refusal}");
+    }
+}
+
+#[test]
+fn prometheus_gets_the_shipped_alerts_for_the_job_of_its_monitor() {
+    let objects = render(&every_option());
+    let endpoint = &objects["PodMonitor/ciqadamq"]["spec"]["podMetricsEndpoints"][0];
+    assert_eq!(endpoint["relabelings"][0]["replacement"], "mqtt/ciqadamq");
+    let rules = objects["PrometheusRule/ciqadamq"]["spec"]["groups"][0]["rules"].as_array().unwrap();
+    assert_eq!(rules[0]["expr"], r#"up{job="mqtt/ciqadamq"} == 0"#);
+    assert_eq!(rules.len(), include_str!("../../../../deploy/prometheus/alerts.yml").matches("- alert:").count());
+}
+
+fn every_option() -> Value {
+    json!({
+        "image": {"repository": "ciqadamq", "tag": "own", "pullSecrets": ["registry"]},
+        "volume": {"storageClass": "fast"},
+        "tls": {"secretName": "certificate"},
+        "loadBalancer": {"enabled": true, "sourceRanges": ["192.0.2.0/24"], "annotations": {"a": "b"}},
+        "ingress": {"enabled": true, "host": "mqtt.example", "className": "nginx", "tlsSecretName": "web", "annotations": {"a": "b"}},
+        "amqp": {"enabled": true},
+        "prometheus": {"enabled": true, "labels": {"release": "prometheus"}},
+        "nodeSelector": {"pool": "mqtt"},
+        "tolerations": [{"key": "mqtt", "operator": "Exists"}],
+        "extraEnv": [{"name": "RUST_LOG", "value": "warn"}],
+        "extraVolumes": [{"name": "plugins", "configMap": {"name": "plugins"}}],
+        "extraVolumeMounts": [{"name": "plugins", "mountPath": "/etc/plugins"}],
+    })
+}
+
+/// Runs Helm on the chart, with the values that it needs without a cluster, and then these.
+fn helm(args: &[&str], values: &Value) -> Output {
+    let dir = TempDir::new().unwrap();
+    let needed = json!({"image": {"repository": "registry.example/ciqadamq"}, "existingSecret": "ciqadamq"});
+    fs::write(dir.path().join("needed.json"), needed.to_string()).unwrap();
+    fs::write(dir.path().join("values.json"), values.to_string()).unwrap();
+    let mut helm = offline(programs::helm(), dir.path());
+    helm.args(args).args([CHART, "--namespace=mqtt", "--values=needed.json", "--values=values.json"]).output().unwrap()
+}
+
+#[track_caller]
+fn render(values: &Value) -> Objects {
+    let output = helm(&["template", "ciqadamq"], values);
+    assert!(output.status.success(), "{values}: {}", text(&output));
+    parse(&output.stdout)
+}
+
+#[track_caller]
+fn refusal(values: &Value) -> String {
+    let output = helm(&["template", "ciqadamq"], values);
+    assert!(!output.status.success(), "{values} is accepted");
+    text(&output)
+}
+
+fn parse(yaml: &[u8]) -> Objects {
+    let dir = TempDir::new().unwrap();
+    fs::write(dir.path().join("objects.yaml"), yaml).unwrap();
+    let convert = ["patch", "--local", "--filename=objects.yaml", "--type=merge", "--patch={}", "--output=json"];
+    let json = programs::output(kubectl(dir.path()).args(convert));
+    let key = |object: &Value| format!("{}/{}", object["kind"], object["metadata"]["name"]).replace('"', "");
+    Deserializer::from_str(&json).into_iter().map(Result::unwrap).map(|object| (key(&object), object)).collect()
+}
+
+fn kubectl(dir: &Path) -> Command {
+    let own = programs::kubernetes_dir().map(|programs| Command::new(programs.join("kubectl")));
+    offline(own.unwrap_or_else(|| programs::find("kubectl")), dir)
+}
+
+/// Hides the user's clusters from the command.
+fn offline(mut command: Command, dir: &Path) -> Command {
+    command.env_clear().env("HOME", dir).current_dir(dir);
+    command
+}
+
+fn configuration(objects: &Objects) -> &str {
+    let volumes = &objects["StatefulSet/ciqadamq"]["spec"]["template"]["spec"]["volumes"];
+    let name = volumes[0]["configMap"]["name"].as_str().unwrap();
+    objects[&format!("ConfigMap/{name}")]["data"]["ciqadamq.toml"].as_str().unwrap()
+}
+
+/// The output of `check-config --print` in pod 1.
+#[track_caller]
+fn check_config(config: &str) -> String {
+    let dir = TempDir::new().unwrap();
+    let certified = rcgen::generate_simple_self_signed(["mqtt.example".to_owned()]).unwrap();
+    for (name, content) in [
+        ("tls.crt", certified.cert.pem()),
+        ("tls.key", certified.signing_key.serialize_pem()),
+        ("config.toml", config.replace("/run/secrets/ciqadamq-tls/", "").replace("/var/lib/ciqadamq", "data")),
+    ] {
+        // Only the owner can read a temporary file, as a key requires.
+        let file = tempfile::NamedTempFile::new_in(&dir).unwrap();
+        fs::write(&file, content).unwrap();
+        file.persist(dir.path().join(name)).unwrap();
+    }
+    let mut check = ciqadamq_tests::command(dir.path());
+    check.envs([("NODE_ID", "1"), ("SECRETS_PROVIDER", "files"), ("SECRETS_DIR", "/run/secrets/ciqadamq")]);
+    let output = check.args(["check-config", "--print"]).output().unwrap();
+    assert!(output.status.success(), "{}", text(&output));
+    text(&output)
+}

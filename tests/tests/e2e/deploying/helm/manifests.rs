@@ -1,0 +1,52 @@
+//! The chart against the manifests in `deploy/kubernetes`.
+
+use ciqadamq_tests::programs;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::{Objects, check_config, configuration, kubectl, parse, render};
+use crate::deploying::kubernetes::MANIFESTS;
+
+#[test]
+fn the_manifests_agree_with_the_chart() {
+    let dir = TempDir::new().unwrap();
+    let mut manifests = parse(programs::output(kubectl(dir.path()).args(["kustomize", MANIFESTS])).as_bytes());
+    // The manifests have a plain load balancer, and the broker's defaults for the store and for the overlap of tokens.
+    let mut chart = render(&json!({"loadBalancer": {"enabled": true, "plainPorts": true},
+        "config": "[mqtt]\nmsg_max_bytes = '2GB'\nmsg_max_msgs = 2000000\n[api]\ntoken_overlap_secs = 60"}));
+    assert_eq!(check_config(configuration(&manifests)), check_config(configuration(&chart)));
+
+    let public = chart.remove("Service/ciqadamq-public").unwrap();
+    chart.insert("Service/ciqadamq".into(), public);
+    for objects in [&mut manifests, &mut chart] {
+        remove_intended_differences(objects);
+    }
+    assert_eq!(Vec::from_iter(manifests.keys()), Vec::from_iter(chart.keys()));
+    for (name, object) in &manifests {
+        assert_eq!(object["spec"], chart[name]["spec"], "{name}");
+    }
+}
+
+fn remove_intended_differences(objects: &mut Objects) {
+    // The chart has jobs in place of the script.
+    objects
+        .retain(|name, _| !name.starts_with("ConfigMap/") && !name.ends_with("-check") && !name.ends_with("-rollout"));
+    objects.values_mut().for_each(remove_release_label);
+    let pod = &mut objects.get_mut("StatefulSet/ciqadamq").unwrap()["spec"]["template"];
+    // Kustomize puts the configuration's hash into the ConfigMap's name, and the chart into an annotation.
+    pod["metadata"]["annotations"] = Value::Null;
+    pod["spec"]["volumes"][0]["configMap"]["name"] = Value::Null;
+    // The chart reserves all the memory from which it derives the store's limits.
+    pod["spec"]["containers"][0]["resources"]["requests"]["memory"] = Value::Null;
+}
+
+fn remove_release_label(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.remove("app.kubernetes.io/instance");
+            fields.values_mut().for_each(remove_release_label);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_release_label),
+        _ => {}
+    }
+}
