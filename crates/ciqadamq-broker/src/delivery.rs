@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use ciqadamq_codec::{Encoder, from_qos, to_qos};
 use ciqadamq_session_state::{
-    self as state, Audience, Command, Feature, Identities, LossReason, Retain, SessionId, SessionIdentity,
+    self as state, Audience, Command, Feature, Identities, LossReason, Retain, SessionId, SessionIdentity, Submitter,
 };
 use rmqtt::types::{self as engine, QoS, Reason};
 use tokio::task::yield_now;
@@ -229,7 +229,8 @@ impl Dispatcher {
             let message = self.encode(&Message::new(from, publish), &[], retain, Plan::to(audience))?;
             let identities = Identities { session: None, addressee };
             let flush = Flush::now_if(delivery.qos != QoS::AtMostOnce);
-            self.replica.propose_checked(Command::Publish(message), identities, flush).await
+            // A newer message for the session must not overtake this one.
+            self.replica.propose_for(Submitter::Urgent, Command::Publish(message), identities, flush).await
         };
         proposing.await.inspect_err(|failure| self.env.report_unstored(&delivery.message, failure)).ok()
     }

@@ -11,7 +11,7 @@ mod schedule;
 pub(crate) mod streams;
 pub(crate) mod view;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use std::time::Duration;
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
     self as state, Attach, Client, Command, ConnectionId, Detach, Feature, Identities, Node, NodeConfig, Operation,
-    OutboxGuard, ProposeError, Request, SessionIdentity, State, Urgency,
+    OutboxGuard, ProposeError, Request, SessionIdentity, State, Submitter, Urgency,
 };
 use parking_lot::Mutex;
 use rmqtt::types::{HashMap, Publish};
@@ -37,6 +37,8 @@ use crate::replica::notices::{Inbox, Report};
 use crate::replica::streams::Broadcast;
 
 const NODE: NodeConfig = NodeConfig { pending_bytes_max: 16 << 20, retry_millis: 1000 };
+/// Connections take turns once this much waits for the next batch, which is half of a batch.
+const TURNS_FROM_BYTES: usize = 128 << 10;
 /// The longest wait for this replica, or the others, to apply a committed entry.
 const APPLY_WAIT: Duration = Duration::from_secs(10);
 
@@ -79,13 +81,13 @@ struct Inner {
     /// This is a tree, because a hash table would pause the log each time it grows.
     mailboxes: BTreeMap<ConnectionId, Arc<Mailbox>>,
     logins: HashMap<ConnectionId, oneshot::Sender<Result<Attached, Failure>>>,
-    /// The tasks that wait for the result of a proposal, in the order of its sequence number.
-    waiters: VecDeque<(u64, oneshot::Sender<Result<Committed, Failure>>)>,
-    /// QoS 0 messages on their way to offline sessions: the sequence number, and the last id when they were routed.
-    unawaited: VecDeque<(u64, u64)>,
-    /// The proposals of the current entry that a limit of a user or a queue has refused, by sequence number.
+    /// The tasks that wait for the result of a proposal, by its ticket.
+    waiters: HashMap<u64, oneshot::Sender<Result<Committed, Failure>>>,
+    /// QoS 0 messages on their way to offline sessions: the last id when they were routed, by their tickets.
+    unawaited: BTreeMap<u64, u64>,
+    /// The proposals of the current entry that a limit of a user or a queue has refused, by their tickets.
     limits_reached: HashMap<u64, state::DiscardCause>,
-    /// The last proposal that a single node must sync.
+    /// The ticket of the last proposal that a single node must sync.
     sync_until: u64,
 }
 
@@ -121,15 +123,9 @@ impl Flush {
 impl Replica {
     pub(crate) fn new(env: Arc<Env>, log: Arc<SessionLog>) -> Self {
         let (mailboxes, logins, waiters, unawaited, limits_reached) = Default::default();
-        let inner = Inner {
-            node: Node::new(log.process(), NODE),
-            mailboxes,
-            logins,
-            waiters,
-            unawaited,
-            limits_reached,
-            sync_until: 0,
-        };
+        let mut node = Node::new(log.process(), NODE);
+        node.take_turns(TURNS_FROM_BYTES);
+        let inner = Inner { node, mailboxes, logins, waiters, unawaited, limits_reached, sync_until: 0 };
         let (reports, published, will_due, progress, deferred, applied, last_id) = Default::default();
         let (inner, started) = (Mutex::new(inner), Instant::now());
         Self {
@@ -291,14 +287,14 @@ impl Replica {
     ) -> Result<Attached, Failure> {
         let (sender, outcome) = oneshot::channel();
         let version = self.version();
-        let proposed = self.when_there_is_room(flush, |inner| {
+        let proposed = self.when_there_is_room(Submitter::Urgent, flush, |inner| {
             let id = inner.node.connect(version, attach, holder, client)?;
             mailbox.connection.get_or_init(|| id);
             inner.mailboxes.insert(id, mailbox);
             inner.logins.insert(id, sender);
-            Ok(id.0)
+            Ok(id)
         });
-        let id = ConnectionId(proposed.await?);
+        let id = proposed.await?;
         let outcome = timeout(COMMIT_WAIT, outcome).await.unwrap_or(Ok(Err(Failure::TimedOut)));
         outcome.unwrap_or(Err(Failure::NoQuorum)).inspect_err(|_| self.detach(id, Detach::default()))
     }
@@ -334,7 +330,7 @@ impl Replica {
         addressee: Option<SessionIdentity>,
         flush: Flush,
     ) -> Result<Commit, Failure> {
-        self.submit(flush, |node| node.request_checked(id, request, addressee)).await
+        self.submit(Submitter::Connection(id), flush, |node| node.request_checked(id, request, addressee)).await
     }
 
     /// Proposes a change to a session that may be connected elsewhere, or not at all.
@@ -345,21 +341,23 @@ impl Replica {
         flush: Flush,
     ) -> Result<Commit, Failure> {
         let identities = Identities { session: Some(identity), addressee: None };
-        self.propose_checked(Command::Session(handle, request), identities, flush).await
+        self.propose_for(Submitter::Node, Command::Session(handle, request), identities, flush).await
     }
 
     /// Proposes a command that names no session by number.
     pub(crate) async fn propose(&self, command: Command, flush: Flush) -> Result<Commit, Failure> {
-        self.propose_checked(command, Identities::default(), flush).await
+        self.propose_for(Submitter::Node, command, Identities::default(), flush).await
     }
 
-    pub(crate) async fn propose_checked(
+    /// Proposes a command in the turn of `submitter`, with the identities of the sessions that it names.
+    pub(crate) async fn propose_for(
         &self,
+        submitter: Submitter,
         command: Command,
         identities: Identities,
         flush: Flush,
     ) -> Result<Commit, Failure> {
-        self.submit(flush, |node| node.propose_checked(command, identities)).await
+        self.submit(submitter, flush, |node| node.propose_for(submitter, command, identities)).await
     }
 
     /// Proposes a durable operation, with the identity of the session that it names.
@@ -371,28 +369,30 @@ impl Replica {
         if self.version() < operation.version() {
             return Err(Failure::OldVersion(operation.version()));
         }
-        self.submit(Flush::Now, |node| node.propose_operation(operation, Identities { session, addressee: None })).await
+        let identities = Identities { session, addressee: None };
+        self.submit(Submitter::Node, Flush::Now, |node| node.propose_operation(operation, identities)).await
     }
 
     /// Proposes a QoS 0 message that was routed at `last_id`. Nobody waits for its result.
     pub(crate) async fn propose_unawaited(
         &self,
+        submitter: Submitter,
         message: Box<state::Message>,
         identities: Identities,
         last_id: u64,
     ) -> Result<(), Failure> {
-        let proposed = self.when_there_is_room(Flush::Later, |inner| {
-            let sequence = inner.node.propose_checked(Command::Publish(message), identities)?;
-            inner.unawaited.push_back((sequence, last_id));
-            Ok(sequence)
+        let proposed = self.when_there_is_room(submitter, Flush::Later, |inner| {
+            let ticket = inner.node.propose_for(submitter, Command::Publish(message), identities)?;
+            inner.unawaited.insert(ticket, last_id);
+            Ok(())
         });
-        proposed.await.map(drop)
+        proposed.await
     }
 
     /// Whether a message from [`Self::propose_unawaited`] may still be on its way to a session that has since attached
     /// at `epoch`.
     pub(crate) fn has_unawaited_before(&self, epoch: u64) -> bool {
-        self.inner.lock().unawaited.front().is_some_and(|(_, last_id)| *last_id < epoch)
+        self.inner.lock().unawaited.first_key_value().is_some_and(|(_, last_id)| *last_id < epoch)
     }
 
     /// Waits until this replica has all that was committed, or proposed here, before the call.
@@ -446,26 +446,28 @@ impl Replica {
         }
     }
 
-    /// Proposes a change once there is room for it.
+    /// Proposes a change once there is room for `submitter`. `propose` returns the proposal's ticket.
     pub(crate) async fn submit(
         &self,
+        submitter: Submitter,
         flush: Flush,
         propose: impl FnOnce(&mut Node) -> Result<u64, ProposeError>,
     ) -> Result<Commit, Failure> {
         let (sender, outcome) = oneshot::channel();
-        let proposed = self.when_there_is_room(flush, |inner| {
-            let sequence = propose(&mut inner.node)?;
-            inner.waiters.push_back((sequence, sender));
-            Ok(sequence)
+        let proposed = self.when_there_is_room(submitter, flush, |inner| {
+            let ticket = propose(&mut inner.node)?;
+            inner.waiters.insert(ticket, sender);
+            Ok(())
         });
-        proposed.await.map(|_| Commit(outcome))
+        proposed.await.map(|()| Commit(outcome))
     }
 
-    async fn when_there_is_room(
+    async fn when_there_is_room<T>(
         &self,
+        submitter: Submitter,
         flush: Flush,
-        propose: impl FnOnce(&mut Inner) -> Result<u64, ProposeError>,
-    ) -> Result<u64, Failure> {
+        propose: impl FnOnce(&mut Inner) -> Result<T, ProposeError>,
+    ) -> Result<T, Failure> {
         let (mut propose, mut outcome) = (Some(propose), Err(Failure::TimedOut));
         let mut attempt = || {
             if self.is_cut_off() {
@@ -473,10 +475,10 @@ impl Replica {
                 return true;
             }
             let mut inner = self.inner.lock();
-            let Some(propose) = propose.take_if(|_| inner.node.has_room()) else { return false };
+            let Some(propose) = propose.take_if(|_| inner.node.has_room_for(submitter)) else { return false };
             outcome = propose(&mut inner).map_err(|_| state::Refusal::Stale.into());
-            if let (Ok(sequence), Flush::Now) = (&outcome, flush) {
-                inner.sync_until = *sequence;
+            if outcome.is_ok() && flush == Flush::Now {
+                inner.sync_until = inner.node.last_ticket();
             }
             self.schedule(true);
             true

@@ -36,7 +36,7 @@ pub use entry::{
     Request, Retain, SessionIdentity, Token, TopologyChange, UseridChange, VersionedEntry, Will,
 };
 pub use events::{EVENT_PREFIX, LossReason, MessageEvent, MessageEventKind, Presence, PushReason, UserEvent};
-pub use node::{Event, Node, NodeConfig, Outbound, Outbox, OutboxGuard, ProposeError, Urgency};
+pub use node::{Event, Node, NodeConfig, Outbound, Outbox, OutboxGuard, ProposeError, Submitter, Urgency};
 pub use queue::{Delivery, PACKET_IDS};
 pub use retained::Retained;
 pub use routes::{Estimate, Estimator, Matches, Recipient, Route};

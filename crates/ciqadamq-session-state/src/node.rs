@@ -5,6 +5,7 @@ mod outbox;
 mod proposer;
 mod queues;
 mod reports;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
@@ -13,7 +14,9 @@ use std::sync::{Mutex, mpsc};
 use thiserror::Error;
 
 pub use self::outbox::{Outbound, Outbox, OutboxGuard, Urgency};
-use self::proposer::{Proposer, Purpose};
+use self::proposer::{Pending, Proposer, Purpose};
+pub use self::turns::Submitter;
+use self::turns::{Place, Sender};
 use crate::rules::Rules;
 use crate::{
     Attach, Change, Client, CloseReason, Command, ConnectionId, Delay, Detach, DueWill, Effect, Epoch, Handle,
@@ -60,7 +63,8 @@ pub enum Event {
     Close(ConnectionId, CloseReason),
     /// Call [`Node::poll_send`].
     Ready(ConnectionId),
-    /// The result for a sequence number from [`Node::request`] or [`Node::propose`]. Results arrive in order.
+    /// The result for a sequence number from [`Node::request`] or [`Node::propose`]. Results arrive in order,
+    /// except under [`Node::take_turns`].
     Reply(u64, Result<Reply, Refusal>),
     /// Fire hooks and count.
     Notice(Notice),
@@ -134,6 +138,35 @@ impl Node {
         self.proposer.has_room()
     }
 
+    /// Lets the [`Submitter`]s take turns by bytes whenever `from_bytes` of proposals wait for a batch.
+    ///
+    /// A proposal then gets its sequence number only in its turn. The calls that return a sequence number, and
+    /// [`Event::Reply`], give a *ticket* instead, which counts the proposals in the order of their arrival.
+    pub fn take_turns(&mut self, from_bytes: usize) {
+        self.proposer.take_turns(from_bytes);
+    }
+
+    /// The ticket of the proposal with this sequence number, until its result has been taken.
+    pub fn ticket(&self, sequence: u64) -> Option<u64> {
+        self.proposer.ticket(sequence)
+    }
+
+    /// The ticket of the newest proposal.
+    pub fn last_ticket(&self) -> u64 {
+        self.proposer.last_ticket()
+    }
+
+    /// Like [`Self::has_room`]. Under [`Self::take_turns`], a submitter with nothing waiting has a quarter more room.
+    pub fn has_room_for(&self, submitter: Submitter) -> bool {
+        let is_waiting = || matches!(self.place(submitter), Place::Turn(sender) if self.proposer.has_waiting(sender));
+        self.has_room() || (self.proposer.has_reserve() && !is_waiting())
+    }
+
+    /// Whether any proposal is not on its way yet.
+    pub fn has_unsent(&self) -> bool {
+        self.proposer.has_unsent()
+    }
+
     /// The number of proposals that have not been applied.
     pub fn pending(&self) -> usize {
         self.proposer.len()
@@ -203,14 +236,17 @@ impl Node {
         proposal: impl FnOnce(Box<Attach>) -> Result<Operation, Command>,
     ) -> Result<ConnectionId, ProposeError> {
         self.check_room()?;
-        // A takeover would make the old connection's acknowledgements stale.
+        // The login's sequence number is its connection's id, so it cannot wait for a turn. The takeover would make the
+        // old connection's acknowledgements and messages stale, so they go first.
+        let place = Place::Now(holder.map(Sender::Session));
         self.flush_all();
         let purpose = Purpose::Attach(attach.client_id.clone(), SessionIdentity::new(&attach.client_id, &attach.owner));
         let identities = Identities { session: holder, addressee: None };
-        let id = ConnectionId(match proposal(Box::new(attach)) {
-            Ok(operation) => self.proposer.push_operation(operation, identities, purpose),
-            Err(command) => self.proposer.push(command, identities, purpose),
-        });
+        match proposal(Box::new(attach)) {
+            Ok(operation) => self.proposer.push_operation(place, operation, identities, purpose),
+            Err(command) => self.proposer.push(place, command, identities, purpose),
+        };
+        let id = ConnectionId(self.proposer.last_sequence());
         self.attaching.insert(id);
         Ok(id)
     }
@@ -258,8 +294,19 @@ impl Node {
 
     /// Proposes an operation that belongs to no connection, and returns its sequence number. Needs version 3.
     pub fn propose_operation(&mut self, operation: Operation, identities: Identities) -> Result<u64, ProposeError> {
+        self.propose_operation_for(Submitter::Node, operation, identities)
+    }
+
+    /// Like [`Self::propose_operation`], in the turn of `submitter`.
+    pub fn propose_operation_for(
+        &mut self,
+        submitter: Submitter,
+        operation: Operation,
+        identities: Identities,
+    ) -> Result<u64, ProposeError> {
+        let place = self.place(submitter);
         self.check_room()?;
-        Ok(self.proposer.push_operation(operation, identities, Purpose::Command))
+        Ok(self.proposer.push_operation(place, operation, identities, Purpose::Command))
     }
 
     /// Whether the next batch should be sent without waiting for more, because messages wait for its acknowledgements.
@@ -281,9 +328,10 @@ impl Node {
     ) -> Result<u64, ProposeError> {
         let connection = self.connections.get(&id).filter(|connection| connection.is_accepted);
         let (handle, identity) = connection.ok_or(ProposeError::NotAttached)?.session();
+        let place = Place::Turn(Sender::Session(identity));
         self.check_room()?;
         let identities = Identities { session: Some(identity), addressee };
-        Ok(self.proposer.push(Command::Session(handle, request), identities, Purpose::Request(id)))
+        Ok(self.proposer.push(place, Command::Session(handle, request), identities, Purpose::Request(id)))
     }
 
     /// Proposes a command that belongs to no connection, and returns its sequence number.
@@ -293,13 +341,24 @@ impl Node {
 
     /// Like [`Self::propose`], with the identities of the sessions that the command names by number.
     pub fn propose_checked(&mut self, command: Command, identities: Identities) -> Result<u64, ProposeError> {
+        self.propose_for(Submitter::Node, command, identities)
+    }
+
+    /// Like [`Self::propose_checked`], in the turn of `submitter`.
+    pub fn propose_for(
+        &mut self,
+        submitter: Submitter,
+        command: Command,
+        identities: Identities,
+    ) -> Result<u64, ProposeError> {
+        let place = self.place(submitter);
         self.check_room()?;
         let mut purpose = Purpose::Command;
         if let Command::PublishWill { epoch, .. } = command {
             self.proposed_wills.insert(epoch);
             purpose = Purpose::Will(epoch);
         }
-        Ok(self.proposer.push(command, identities, purpose))
+        Ok(self.proposer.push(place, command, identities, purpose))
     }
 
     /// Detaches a connection, and publishes the Will that becomes due by that. The driver has run its hooks already.
@@ -311,12 +370,14 @@ impl Node {
         message: Option<Box<crate::Message>>,
     ) {
         let session = self.session(state, id);
+        let place = self.place(Submitter::Connection(id));
         self.detach(id, detach);
         if let Some(session) = session {
             let (client_id, epoch) = (session.client_id.clone(), session.attach_epoch);
             self.proposed_wills.insert(epoch);
             let identities = message.as_deref().map(|message| state.identities_of(message)).unwrap_or_default();
-            self.proposer.push(Command::PublishWill { client_id, epoch, message }, identities, Purpose::Will(epoch));
+            let command = Command::PublishWill { client_id, epoch, message };
+            self.proposer.push(place, command, identities, Purpose::Will(epoch));
         }
     }
 
@@ -327,7 +388,7 @@ impl Node {
 
     /// The next Will to run through the hooks and propose, with its Client Identifier.
     pub fn poll_will<'a>(&mut self, state: &'a State) -> Option<(Box<str>, &'a DueWill)> {
-        while self.has_room() {
+        while self.has_room_for(Submitter::Urgent) {
             let client_id = self.due_wills.pop_first()?;
             let will = state.data.wills.get(&client_id);
             if let Some(will) = will.filter(|will| !self.proposed_wills.contains(&will.epoch)) {
@@ -361,8 +422,8 @@ impl Node {
         for (_, effect) in effects.into_iter().filter(|(to, _)| *to == process) {
             match effect {
                 Effect::Reply(sequence, outcome) => {
-                    if let Some((_, purpose)) = self.proposer.pop(sequence) {
-                        self.complete(sequence, purpose, outcome, &mut events);
+                    if let Some((_, proposal)) = self.proposer.pop(sequence) {
+                        self.complete(sequence, proposal, outcome, &mut events);
                     }
                 }
                 Effect::Wake(id) => self.wake(state, id, &mut events),
@@ -387,9 +448,9 @@ impl Node {
         });
         self.proposer.check_registration(state);
         let applied = state.data.member(self.process).map_or(0, |member| member.sequence);
-        while let Some((sequence, purpose)) = self.proposer.pop(applied) {
+        while let Some((sequence, proposal)) = self.proposer.pop(applied) {
             let mut outcome = Err(Refusal::Unknown);
-            match &purpose {
+            match &proposal.purpose {
                 Purpose::Attach(client_id, _) => {
                     let own = Some((self.process, ConnectionId(sequence)));
                     if let Some(session) = state.session(client_id).filter(|session| session.connection() == own) {
@@ -404,7 +465,7 @@ impl Node {
                 }
                 _ => {}
             }
-            self.complete(sequence, purpose, outcome, &mut events);
+            self.complete(sequence, proposal, outcome, &mut events);
         }
         for id in self.connections.keys().copied().collect::<Vec<_>>() {
             self.wake(state, id, &mut events);
@@ -429,12 +490,22 @@ impl Node {
         events
     }
 
-    fn check_room(&self) -> Result<(), ProposeError> {
-        if self.has_room() { Ok(()) } else { Err(ProposeError::Full) }
+    fn place(&self, submitter: Submitter) -> Place {
+        match submitter {
+            Submitter::Connection(id) => self.identity(id).map(Sender::Session).map_or(Place::Last, Place::Turn),
+            Submitter::Api => Place::Turn(Sender::Api),
+            Submitter::Plugins => Place::Turn(Sender::Plugins),
+            Submitter::Urgent => Place::Now(None),
+            Submitter::Node => Place::Last,
+        }
     }
 
-    fn complete(&mut self, sequence: u64, purpose: Purpose, outcome: Result<Reply, Refusal>, events: &mut Vec<Event>) {
-        match purpose {
+    fn check_room(&self) -> Result<(), ProposeError> {
+        if self.has_room() || self.proposer.has_reserve() { Ok(()) } else { Err(ProposeError::Full) }
+    }
+
+    fn complete(&mut self, sequence: u64, proposal: Pending, outcome: Result<Reply, Refusal>, events: &mut Vec<Event>) {
+        match proposal.purpose {
             Purpose::Attach(_, identity) => {
                 let id = ConnectionId(sequence);
                 let is_wanted = self.attaching.remove(&id);
@@ -459,9 +530,9 @@ impl Node {
             }
             Purpose::Will(epoch) => {
                 self.proposed_wills.remove(&epoch);
-                events.push(Event::Reply(sequence, outcome));
+                events.push(Event::Reply(proposal.ticket, outcome));
             }
-            Purpose::Request(_) | Purpose::Command => events.push(Event::Reply(sequence, outcome)),
+            Purpose::Request(_) | Purpose::Command => events.push(Event::Reply(proposal.ticket, outcome)),
             Purpose::Rejoin => self.is_rejoining = false,
             Purpose::Internal => {}
         }
@@ -488,7 +559,8 @@ impl Node {
     fn rejoin_if_down(&mut self, state: &State) {
         if !self.is_rejoining && state.data.member(self.process).is_some_and(|member| member.is_down) {
             self.is_rejoining = true;
-            self.proposer.push(Command::Rejoin, Identities::default(), Purpose::Rejoin);
+            self.proposer.number_all();
+            self.proposer.push(Place::Now(None), Command::Rejoin, Identities::default(), Purpose::Rejoin);
         }
     }
 }

@@ -1,5 +1,7 @@
 //! What a client may not do to others, and the limits of a node.
 
+#[cfg(target_os = "linux")]
+mod bursts;
 mod hostile;
 mod limits;
 mod malformed;

@@ -13,6 +13,7 @@ use ciqadamq_protocol::code;
 use ciqadamq_session_log::Payload;
 use ciqadamq_session_state::{
     Audience, ConnectionId, Delay, Delayed, DiscardCause, HolderKind, Inbound, Operation, Owner, Retain, State,
+    Submitter,
 };
 use ciqadamq_ticks::sleep_to_tick;
 use rmqtt::types::{Publish, QoS};
@@ -148,7 +149,8 @@ impl Delays {
         let message = *self.dispatcher.encode(message, &[], Retain::No, Plan::to(Audience::All))?;
         match publisher {
             Some((connection, inbound)) => {
-                replica.submit(flush, |node| node.delay(connection, message, secs, inbound)).await
+                let submitter = Submitter::Connection(connection);
+                replica.submit(submitter, flush, |node| node.delay(connection, message, secs, inbound)).await
             }
             None => {
                 replica

@@ -2,7 +2,7 @@
 
 use ciqadamq_codec::Encoder;
 use ciqadamq_core::{Routing, UserList};
-use ciqadamq_session_state::{ConnectionId, Inbound};
+use ciqadamq_session_state::{ConnectionId, Inbound, Submitter};
 use rmqtt::types::{MsgID, QoS};
 
 use crate::sessions::accounts::Account;
@@ -48,6 +48,15 @@ impl<'a> Origin<'a> {
         match self {
             Self::Mqtt { account, .. } | Self::Amqp { account, .. } => *account,
             Self::Api(_) | Self::Plugin(_) => None,
+        }
+    }
+
+    /// Whose turn the message takes on its way to the log.
+    pub(super) fn submitter(&self) -> Submitter {
+        match self {
+            Self::Mqtt { connection, .. } | Self::Amqp { connection, .. } => Submitter::Connection(*connection),
+            Self::Api(_) => Submitter::Api,
+            Self::Plugin(_) => Submitter::Plugins,
         }
     }
 

@@ -8,7 +8,7 @@ use ciqadamq_core::{ExchangeName, UserList};
 use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{
     self as state, Audience, Command, ConnectionId, Feature, FromAmqp, Identities, KeyedMessage, Operation,
-    Publication, Request, Retain, RoutedMessage, SessionIdentity,
+    Publication, Request, Retain, RoutedMessage, SessionIdentity, Submitter,
 };
 use rmqtt::types::{self as engine, MsgID, QoS};
 
@@ -117,13 +117,15 @@ impl Publisher {
             account.charge_work(routed.work() + self.routing_work(&origin));
         }
         let mut staged = Staged::new(routed, &origin);
+        let submitter = origin.submitter();
         if let Some(plan) = plan {
             self.add_commit(&mut staged, origin, retain, plan).await?;
         }
         if staged.routed.must_follow_log && staged.commit.is_none() && staged.result.is_none() {
             // Wait for the log to deliver the earlier QoS 0 message. A failure is harmless, because without a quorum
             // that message does not arrive either.
-            staged.commit = Box::pin(self.replica.propose(Command::Beat, Flush::Later)).await.ok();
+            let beat = self.replica.propose_for(submitter, Command::Beat, Identities::default(), Flush::Later);
+            staged.commit = Box::pin(beat).await.ok();
         }
         Ok(staged)
     }
@@ -233,7 +235,7 @@ impl Publisher {
         };
         self.attach_stub(message, &mut encoded)?;
         if let Some(last_id) = unawaited {
-            return replica.propose_unawaited(encoded, identities, last_id).await.map(|()| None);
+            return replica.propose_unawaited(origin.submitter(), encoded, identities, last_id).await.map(|()| None);
         }
         if may_be_refused || !users.is_empty() {
             let mut publication = Publication::new(*encoded);
@@ -251,7 +253,7 @@ impl Publisher {
                 self.propose_routed(connection, *encoded, *envelope, identities.addressee, flush).await
             }
             Origin::Api(_) | Origin::Plugin(_) => {
-                replica.propose_checked(Command::Publish(encoded), identities, flush).await
+                replica.propose_for(origin.submitter(), Command::Publish(encoded), identities, flush).await
             }
         };
         commit.map(Some)
@@ -264,20 +266,24 @@ impl Publisher {
         origin: Origin<'_>,
         flush: Flush,
     ) -> Result<Commit, Failure> {
+        let submitter = origin.submitter();
         match origin {
             Origin::Mqtt { connection, inbound, .. } => {
                 publication.inbound = inbound;
-                self.replica.submit(flush, |node| node.publish(connection, publication, None)).await
+                self.replica.submit(submitter, flush, |node| node.publish(connection, publication, None)).await
             }
             Origin::Amqp { connection, envelope, .. } => {
                 let Envelope { routing, expiry_millis, priority, is_confirmed, .. } = *envelope;
                 let flush = Flush::now_if(is_confirmed || publication.message.qos != state::QoS::AtMostOnce);
                 publication.from_amqp = Some(FromAmqp { routing, expiry_millis, priority });
-                self.replica.submit(flush, |node| node.publish(connection, publication, None)).await
+                self.replica.submit(submitter, flush, |node| node.publish(connection, publication, None)).await
             }
             Origin::Api(_) | Origin::Plugin(_) => {
                 let operation = Operation::Publish(None, Box::new(publication));
-                self.replica.submit(flush, |node| node.propose_operation(operation, Identities::default())).await
+                let identities = Identities::default();
+                self.replica
+                    .submit(submitter, flush, |node| node.propose_operation_for(submitter, operation, identities))
+                    .await
             }
         }
     }
@@ -290,15 +296,21 @@ impl Publisher {
         addressee: Option<SessionIdentity>,
         flush: Flush,
     ) -> Result<Commit, Failure> {
+        let submitter = Submitter::Connection(connection);
         if self.replica.has(Feature::Exchanges) {
             let routed = RoutedMessage { message, reaches_sessions, routing, expiry_millis };
             if priority > 0 && self.replica.has(Feature::Priorities) {
                 return self
                     .replica
-                    .submit(flush, |node| node.publish_with_priority(connection, routed, addressee, priority))
+                    .submit(submitter, flush, |node| {
+                        node.publish_with_priority(connection, routed, addressee, priority)
+                    })
                     .await;
             }
-            return self.replica.submit(flush, |node| node.publish_routed(connection, routed, addressee)).await;
+            return self
+                .replica
+                .submit(submitter, flush, |node| node.publish_routed(connection, routed, addressee))
+                .await;
         }
         let is_direct = match routing.address.exchange {
             ExchangeName::Default if addressee.is_none() => true,
@@ -306,7 +318,7 @@ impl Publisher {
             _ => return Err(Failure::OldVersion(Feature::Exchanges.first_version())),
         };
         let keyed = KeyedMessage { message, reaches_sessions, key: routing.address.key, is_direct, expiry_millis };
-        self.replica.submit(flush, |node| node.publish_keyed(connection, keyed)).await
+        self.replica.submit(submitter, flush, |node| node.publish_keyed(connection, keyed)).await
     }
 
     /// Returns what the log must do about a message's RETAIN flag. If a plugin keeps the Retained Messages, this also

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ciqadamq_core::names_event;
 use ciqadamq_session_log::Payload;
-use ciqadamq_session_state::{self as state, Command, Epoch, Owner, State};
+use ciqadamq_session_state::{self as state, Command, Epoch, Owner, State, Submitter};
 use futures::{StreamExt as _, stream};
 use rmqtt::types::{From, Publish};
 use tracing::error;
@@ -138,6 +138,8 @@ impl Wills {
         let replica = self.sessions.replica();
         let identities =
             message.as_ref().map(|will| replica.read(|state| state.identities_of(will))).unwrap_or_default();
-        drop(replica.propose_checked(Command::PublishWill { client_id, epoch, message }, identities, Flush::Now).await);
+        // The client's next login waits for its Will. Its own messages were applied before the Will became due.
+        let command = Command::PublishWill { client_id, epoch, message };
+        drop(replica.propose_for(Submitter::Urgent, command, identities, Flush::Now).await);
     }
 }

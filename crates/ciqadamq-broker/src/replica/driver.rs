@@ -27,14 +27,15 @@ impl Driver for Replica {
             return Changes::default();
         }
         let changes = inner.node.poll_changes(state, self.started.elapsed().as_millis() as u64, bytes_max);
-        if changes.len() < inner.node.pending() {
+        if inner.node.has_unsent() {
             self.schedule.hurry();
         }
+        let is_flushed = |sequence| inner.node.ticket(sequence).is_none_or(|ticket| ticket <= inner.sync_until);
         let needs_sync = changes.iter().any(|change| match change {
             Change::Record(Record::Proposal { sequence, command, .. }, _) => {
-                *sequence <= inner.sync_until || must_be_synced(state, command)
+                is_flushed(*sequence) || must_be_synced(state, command)
             }
-            Change::Operation { sequence, .. } => *sequence <= inner.sync_until,
+            Change::Operation { sequence, .. } => is_flushed(*sequence),
             _ => true,
         });
         Changes::new(changes, needs_sync)
@@ -57,7 +58,9 @@ impl Driver for Replica {
     fn streamed(&self, state: &State, notices: Vec<StreamNotice>) {
         for notice in &notices {
             if let StreamNotice::Refused(sequence, limit) = notice {
-                self.inner.lock().limits_reached.insert(*sequence, limit.cause);
+                let mut inner = self.inner.lock();
+                let ticket = inner.node.ticket(*sequence);
+                inner.limits_reached.extend(ticket.map(|ticket| (ticket, limit.cause)));
             }
         }
         let queued = streams::digest(notices, state, &self.log, self.env.metrics());
@@ -130,7 +133,7 @@ impl Replica {
                 Event::Ready(id) => {
                     inner.mailboxes.get(&id).inspect(|mailbox| mailbox.signal());
                 }
-                Event::Reply(sequence, outcome) => replies.push((sequence, outcome)),
+                Event::Reply(ticket, outcome) => replies.push((ticket, outcome)),
                 Event::Notice(Notice::QueuedOffline(..)) if !self.env.settings().fires_offline_message => {}
                 Event::Notice(notice) => notices.push(notice),
             }
@@ -142,9 +145,9 @@ impl Replica {
         self.wants_stubs.store(state.wants_stubs(), Ordering::Relaxed);
         self.last_id.store(state.last_id(), Ordering::Release);
         self.applied.store(state.applied(), Ordering::Release);
-        for (sequence, outcome) in replies {
+        for (ticket, outcome) in replies {
             // `Refusal` is a released type and reports all limits as `StoreFull`, so the exact limit comes separately.
-            let limit = inner.limits_reached.get(&sequence).copied();
+            let limit = inner.limits_reached.get(&ticket).copied();
             let outcome = outcome.map_err(|refusal| match limit {
                 Some(cause) if refusal == Refusal::StoreFull && is_user_limit(cause) => Failure::UserLimit(cause),
                 _ => Failure::Refused(refusal),
@@ -164,8 +167,8 @@ impl Replica {
                 }
                 _ => {}
             }
-            inner.unawaited.pop_front_if(|(pending, _)| *pending == sequence);
-            if let Some((_, waiter)) = inner.waiters.pop_front_if(|(pending, _)| *pending == sequence) {
+            inner.unawaited.remove(&ticket);
+            if let Some(waiter) = inner.waiters.remove(&ticket) {
                 let committed =
                     |reply| Committed { reply, index: state.applied(), version: state.version(), is_durable };
                 drop(waiter.send(outcome.map(committed)));

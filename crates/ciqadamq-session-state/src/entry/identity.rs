@@ -11,7 +11,7 @@ use crate::{Audience, Message, Owner, Session, State};
 /// A hash of a Client Identifier and the person who holds it: the userid, or the user name if there is none.
 ///
 /// The hash is cryptographic, because clients choose their Client Identifiers.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SessionIdentity([u8; 8]);
 
 impl SessionIdentity {

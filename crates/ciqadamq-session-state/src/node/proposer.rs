@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::turns::{Place, Sender, Turns};
 use crate::{
     Change, Command, ConnectionId, Epoch, Flow, Handle, Identities, NodeConfig, Operation, Process, QueueFlow, Record,
     Request, SessionIdentity, State,
@@ -22,10 +23,12 @@ pub(super) enum Purpose {
 }
 
 #[derive(Debug)]
-struct Pending {
+pub(super) struct Pending {
+    /// Counts the proposals in the order of their arrival. It equals the sequence number unless senders take turns.
+    pub(super) ticket: u64,
+    pub(super) bytes: usize,
+    pub(super) purpose: Purpose,
     change: Change,
-    bytes: usize,
-    purpose: Purpose,
 }
 
 #[derive(Debug)]
@@ -34,8 +37,16 @@ pub(super) struct Proposer {
     config: NodeConfig,
     /// The sequence number before the first pending one.
     applied: u64,
+    /// The proposals that have a sequence number.
     pending: VecDeque<Pending>,
+    turns: Turns,
+    /// New proposals take turns once the unsent ones in `pending` have this many bytes.
+    turns_from: Option<usize>,
+    last_ticket: u64,
+    /// The size of the proposals in `pending` and `turns`.
     bytes: usize,
+    /// The size of the proposals in `pending` that are not on their way.
+    unsent_bytes: usize,
     /// The number of pending proposals that are on their way.
     sent: usize,
     sent_join: Option<Record>,
@@ -52,7 +63,11 @@ impl Proposer {
             config,
             applied: 0,
             pending: VecDeque::new(),
+            turns: Turns::default(),
+            turns_from: None,
+            last_ticket: 0,
             bytes: 0,
+            unsent_bytes: 0,
             sent: 0,
             sent_join: None,
             sent_gap: 0,
@@ -62,11 +77,41 @@ impl Proposer {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.pending.len()
+        self.pending.len() + self.turns.len()
+    }
+
+    pub(super) fn has_unsent(&self) -> bool {
+        self.sent < self.len()
+    }
+
+    pub(super) fn take_turns(&mut self, from_bytes: usize) {
+        self.turns_from = Some(from_bytes);
+    }
+
+    pub(super) fn last_ticket(&self) -> u64 {
+        self.last_ticket
+    }
+
+    pub(super) fn last_sequence(&self) -> u64 {
+        self.applied + self.pending.len() as u64
+    }
+
+    pub(super) fn ticket(&self, sequence: u64) -> Option<u64> {
+        let position = usize::try_from(sequence.checked_sub(self.applied + 1)?).ok()?;
+        Some(self.pending.get(position)?.ticket)
     }
 
     pub(super) fn has_room(&self) -> bool {
         self.bytes < self.config.pending_bytes_max
+    }
+
+    /// Bursts may hold all of the usual room, so a quarter more is kept for the others when senders take turns.
+    pub(super) fn has_reserve(&self) -> bool {
+        self.turns_from.is_some() && self.bytes / 5 < self.config.pending_bytes_max / 4
+    }
+
+    pub(super) fn has_waiting(&self, sender: Sender) -> bool {
+        self.turns.has_proposals_of(sender)
     }
 
     /// Publishers must not crowd out the acknowledgements that empty the queues.
@@ -74,28 +119,69 @@ impl Proposer {
         self.bytes / 2 < self.config.pending_bytes_max
     }
 
-    pub(super) fn push(&mut self, command: Command, identities: Identities, purpose: Purpose) -> u64 {
+    /// Returns the proposal's ticket.
+    pub(super) fn push(&mut self, place: Place, command: Command, identities: Identities, purpose: Purpose) -> u64 {
         let proposal = |process, sequence| Change::Record(Record::Proposal { process, sequence, command }, identities);
-        self.push_change(proposal, purpose)
+        self.push_change(place, proposal, purpose)
     }
 
-    pub(super) fn push_operation(&mut self, operation: Operation, identities: Identities, purpose: Purpose) -> u64 {
-        self.push_change(|process, sequence| Change::Operation { process, sequence, identities, operation }, purpose)
+    pub(super) fn push_operation(
+        &mut self,
+        place: Place,
+        operation: Operation,
+        identities: Identities,
+        purpose: Purpose,
+    ) -> u64 {
+        let proposal = |process, sequence| Change::Operation { process, sequence, identities, operation };
+        self.push_change(place, proposal, purpose)
     }
 
-    fn push_change(&mut self, change: impl FnOnce(Process, u64) -> Change, purpose: Purpose) -> u64 {
-        let sequence = self.applied + self.pending.len() as u64 + 1;
-        let change = change(self.process, sequence);
-        let bytes = change.encoded_len();
-        self.bytes += bytes;
-        self.pending.push_back(Pending { change, bytes, purpose });
-        sequence
+    fn push_change(&mut self, place: Place, change: impl FnOnce(Process, u64) -> Change, purpose: Purpose) -> u64 {
+        self.last_ticket += 1;
+        let ticket = self.last_ticket;
+        // The ticket stands in for the sequence number, which has about the same size.
+        let change = change(self.process, ticket);
+        let proposal = Pending { ticket, bytes: change.encoded_len(), purpose, change };
+        self.bytes += proposal.bytes;
+        let must_wait = !self.turns.is_empty() || self.turns_from.is_some_and(|bytes| self.unsent_bytes >= bytes);
+        match place {
+            _ if !must_wait => self.number(proposal),
+            Place::Turn(sender) => self.turns.push(Some(sender), proposal),
+            Place::Last => self.turns.push(None, proposal),
+            Place::Now(sender) => {
+                let finish = self.turns.finish(sender, proposal.bytes);
+                while let Some(earlier) = self.turns.pop_until(finish) {
+                    self.number(earlier);
+                }
+                self.number(proposal);
+            }
+        }
+        ticket
+    }
+
+    /// Gives a proposal the next sequence number.
+    fn number(&mut self, mut proposal: Pending) {
+        if let Change::Record(Record::Proposal { sequence, .. }, _) | Change::Operation { sequence, .. } =
+            &mut proposal.change
+        {
+            *sequence = self.last_sequence() + 1;
+        }
+        self.unsent_bytes += proposal.bytes;
+        self.pending.push_back(proposal);
+    }
+
+    /// Numbers all proposals that wait for their turn, in the order of their arrival.
+    pub(super) fn number_all(&mut self) {
+        while let Some(proposal) = self.turns.pop_oldest() {
+            self.number(proposal);
+        }
     }
 
     /// Proposes a request whose result nobody waits for.
     pub(super) fn push_request(&mut self, (handle, identity): (Handle, SessionIdentity), request: Request) {
         let identities = Identities { session: Some(identity), addressee: None };
-        self.push(Command::Session(handle, request), identities, Purpose::Internal);
+        let place = Place::Turn(Sender::Session(identity));
+        self.push(place, Command::Session(handle, request), identities, Purpose::Internal);
     }
 
     /// Proposes an operation whose result nobody waits for.
@@ -105,11 +191,12 @@ impl Proposer {
         operation: impl FnOnce(Handle) -> Operation,
     ) {
         let identities = Identities { session: Some(identity), addressee: None };
-        self.push_operation(operation(handle), identities, Purpose::Internal);
+        self.push_operation(Place::Turn(Sender::Session(identity)), operation(handle), identities, Purpose::Internal);
     }
 
     /// Withdraws what pending requests say about window positions, which may hold other messages in a new replica.
     pub(super) fn forget_positions(&mut self) {
+        self.number_all();
         for pending in &mut self.pending {
             match &mut pending.change {
                 Change::Operation { operation: Operation::Yield(_, _, unsent), .. } => *unsent = u64::MAX,
@@ -134,16 +221,21 @@ impl Proposer {
         self.has_joined &= state.data.member(self.process).is_some();
     }
 
-    /// Removes the oldest proposal if its sequence number is at most `applied`.
-    pub(super) fn pop(&mut self, applied: u64) -> Option<(u64, Purpose)> {
+    /// Removes the oldest proposal if its sequence number is at most `applied`, and returns it with that number.
+    pub(super) fn pop(&mut self, applied: u64) -> Option<(u64, Pending)> {
         let oldest = self.pending.pop_front_if(|_| self.applied < applied)?;
         self.applied += 1;
         self.bytes -= oldest.bytes;
-        (self.sent, self.retry_at) = (self.sent.saturating_sub(1), None);
-        Some((self.applied, oldest.purpose))
+        self.retry_at = None;
+        match self.sent {
+            0 => self.unsent_bytes -= oldest.bytes,
+            _ => self.sent -= 1,
+        }
+        Some((self.applied, oldest))
     }
 
     pub(super) fn rewind(&mut self) {
+        self.unsent_bytes += self.pending.range(..self.sent).map(|proposal| proposal.bytes).sum::<usize>();
         (self.sent, self.sent_join, self.retry_at) = (0, None, None);
         self.sent_gap = 0;
     }
@@ -156,19 +248,12 @@ impl Proposer {
         if self.retry_at.is_some_and(|at| at <= now) {
             self.rewind();
         }
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
         let in_log = state.data.member(self.process).map_or(self.applied, |member| member.sequence);
         if in_log < self.applied {
             records = self.fill_gap(in_log);
         } else if self.has_joined {
-            for next in self.pending.range(self.sent..) {
-                bytes += next.bytes;
-                if bytes > bytes_max && !records.is_empty() {
-                    break;
-                }
-                records.push(next.change.clone());
-            }
-            self.sent += records.len();
+            records = self.take_batch(bytes_max);
         } else {
             let replaces = state.data.members.get(&self.process.node).map(|member| member.boot);
             let join = Record::Join { process: self.process, replaces };
@@ -180,6 +265,26 @@ impl Proposer {
             self.retry_at.get_or_insert(now.saturating_add(self.config.retry_millis));
         }
         records
+    }
+
+    /// The next proposals: up to `bytes_max`, or a single larger one.
+    fn take_batch(&mut self, bytes_max: usize) -> Vec<Change> {
+        while self.unsent_bytes < bytes_max.max(1)
+            && let Some(proposal) = self.turns.pop()
+        {
+            self.number(proposal);
+        }
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for next in self.pending.range(self.sent..) {
+            if bytes + next.bytes > bytes_max && !batch.is_empty() {
+                break;
+            }
+            bytes += next.bytes;
+            batch.push(next.change.clone());
+        }
+        self.sent += batch.len();
+        self.unsent_bytes -= bytes;
+        batch
     }
 
     /// Uses up the sequence numbers after `in_log`. This process saw them applied in a history that the cluster has lost.

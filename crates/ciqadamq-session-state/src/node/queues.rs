@@ -4,6 +4,7 @@ use ciqadamq_core::{ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, Qu
 
 use super::Connection;
 use super::proposer::Purpose;
+use super::turns::{Place, Sender};
 use crate::{
     ConnectionId, Delivery, ExchangeCommand, Handle, Identities, KeyedMessage, Management, Node, Operation,
     ProposeError, Publication, QueueCommand, QueueFlow, RoutedMessage, SessionIdentity, ShareId, State, TopologyChange,
@@ -146,8 +147,9 @@ impl Node {
     ) -> Result<u64, ProposeError> {
         let connection = self.connections.get(&id).filter(|connection| connection.is_accepted);
         let (handle, identity) = connection.ok_or(ProposeError::NotAttached)?.session();
+        let place = Place::Turn(Sender::Session(identity));
         self.check_room()?;
         let identities = Identities { session: Some(identity), addressee };
-        Ok(self.proposer.push_operation(operation(handle), identities, Purpose::Request(id)))
+        Ok(self.proposer.push_operation(place, operation(handle), identities, Purpose::Request(id)))
     }
 }

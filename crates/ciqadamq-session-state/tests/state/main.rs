@@ -9,6 +9,7 @@ mod rig;
 mod rooms;
 mod simulation;
 mod stories;
+mod turns;
 mod values;
 mod version_3;
 mod version_4;

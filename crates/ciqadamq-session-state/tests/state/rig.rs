@@ -47,7 +47,7 @@ pub struct Rig {
     pub discards: BTreeMap<(String, &'static str), u64>,
     pub refusals: Vec<(String, &'static str)>,
     pub log: Vec<u8>,
-    events: Vec<Event>,
+    pub events: Vec<Event>,
 }
 
 impl Rig {

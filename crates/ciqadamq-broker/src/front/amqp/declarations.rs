@@ -7,7 +7,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use ciqadamq_core::QueueRequest;
-use ciqadamq_session_state::{Attach, Client, ConnectionId, Detach, Feature, Node};
+use ciqadamq_session_state::{Attach, Client, ConnectionId, Detach, Feature, Node, Submitter};
 use rmqtt::types::Id;
 
 use super::QueueClient;
@@ -40,7 +40,7 @@ impl QueueClient {
             Some(creator) => node.adopt_queue(connection, queue, request.clone(), creator),
             None => node.request_queue(connection, queue, request.clone()),
         };
-        self.broker.replica().submit(flush, propose).await
+        self.broker.replica().submit(Submitter::Connection(connection), flush, propose).await
     }
 
     /// Proposes a declaration through a temporary trusted session. Do not cancel the call, or that session stays

@@ -1,7 +1,7 @@
 //! Checks a change to an exchange, and commits it.
 
 use ciqadamq_core::{ExchangeName, ExchangeRequest, QueueError};
-use ciqadamq_session_state::{Feature, Node, ProposeError, exchange_result};
+use ciqadamq_session_state::{Feature, Node, ProposeError, Submitter, exchange_result};
 
 use crate::base::failure::Failure;
 use crate::front::topology::queue_changes::unavailable;
@@ -32,7 +32,7 @@ pub(crate) async fn change(
     if !replica.has(Feature::Exchanges) {
         return Err(unavailable(Failure::OldVersion(Feature::Exchanges.first_version())));
     }
-    let commit = replica.submit(Flush::Now, |node| propose(node, name.clone(), request.clone()));
+    let commit = replica.submit(Submitter::Node, Flush::Now, |node| propose(node, name.clone(), request.clone()));
     let outcome = match commit.await.map_err(unavailable)?.done().await {
         Ok(committed) => {
             committed.durable().map_err(unavailable)?;
