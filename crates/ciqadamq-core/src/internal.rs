@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -156,6 +157,30 @@ pub trait Peers: Send + Sync {
 
     /// Like [`Self::call`], but addressed to a URL, for a node that is not known yet.
     async fn call_at(&self, url: &str, service: &str, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, PeerError>;
+
+    /// Takes an open connection to a node for a stream of calls to one service. `None` if there is no such connection,
+    /// or if the node takes only one call at a time.
+    fn stream(&self, _node: NodeId, _service: &'static str) -> Option<Box<dyn CallStream>> {
+        None
+    }
+
+    /// The time of the quickest recent call to a node, which is close to the network's round trip.
+    fn round_trip(&self, _node: NodeId) -> Option<Duration> {
+        None
+    }
+}
+
+/// Calls that do not wait for each other's responses. The service gets them in order, and runs each up to its first
+/// wait before it starts the next.
+///
+/// The caller limits their number and their time. Dropping the stream cancels those that have no response yet.
+pub trait CallStream: Send {
+    /// Queues a call of at most [`INTERNAL_BODY_BYTES_MAX`].
+    fn send(&mut self, body: Vec<u8>);
+
+    /// Writes the queued calls, and reads the response to the oldest. After an error, the results of the later calls
+    /// are unknown, and the stream must be dropped.
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<Vec<u8>, PeerError>>;
 }
 
 #[cfg(test)]

@@ -127,8 +127,8 @@ pub use inspection::{
     SharedGroup, Timeline, UserPresence,
 };
 pub use internal::{
-    INTERNAL_BODY_BYTES_MAX, InternalService, InternalServices, Lane, NodeId, PeerError, Peers, Reachability,
-    ServiceError,
+    CallStream, INTERNAL_BODY_BYTES_MAX, InternalService, InternalServices, Lane, NodeId, PeerError, Peers,
+    Reachability, ServiceError,
 };
 pub use line_budget::LineBudgets;
 pub use login_service::{AuthBackends, LoginService, ServiceAction, ServiceRefusal, ServiceRights};

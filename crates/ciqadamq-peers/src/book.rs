@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ciqadamq_core::{Lane, NodeId, Reachability};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 
 use crate::credentials::Preference;
 use crate::pool::Pool;
+use crate::round_trip::RoundTrip;
 
 /// The most concurrent calls to one node in each lane. A further call waits, within its own timeout.
 const VITAL_AT_ONCE: usize = 32;
@@ -30,6 +31,7 @@ pub(crate) struct Way {
     pub(crate) url: String,
     pub(crate) pool: Pool,
     pub(crate) preference: Arc<Preference>,
+    pub(crate) round_trip: Mutex<RoundTrip>,
     lanes: Arc<Lanes>,
 }
 
@@ -119,7 +121,8 @@ impl Book {
 impl Entry {
     fn new(url: String, configured: bool) -> Self {
         let lanes = Lanes { vital: Semaphore::new(VITAL_AT_ONCE), common: Semaphore::new(COMMON_AT_ONCE) };
-        let way = Way { url, pool: Pool::default(), preference: Arc::default(), lanes: Arc::new(lanes) };
+        let (pool, preference, round_trip) = Default::default();
+        let way = Way { url, pool, preference, round_trip, lanes: Arc::new(lanes) };
         Self { way: Arc::new(way), configured, state: State::Unknown }
     }
 }
@@ -136,7 +139,7 @@ impl Way {
     /// The same lanes and preference with an empty pool.
     fn renewed(&self, url: &str) -> Arc<Self> {
         let (preference, lanes) = (self.preference.clone(), self.lanes.clone());
-        Arc::new(Self { url: url.to_owned(), pool: Pool::default(), preference, lanes })
+        Arc::new(Self { url: url.to_owned(), pool: Pool::default(), preference, round_trip: Mutex::default(), lanes })
     }
 }
 

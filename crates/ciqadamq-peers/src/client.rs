@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, Lane, NodeId, PeerError, Peers, Reachability, Secret, with_causes};
+use ciqadamq_core::{
+    CallStream, INTERNAL_BODY_BYTES_MAX, Lane, NodeId, PeerError, Peers, Reachability, Secret, with_causes,
+};
 use parking_lot::RwLock;
 use reqwest::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, UPGRADE};
 use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode};
@@ -13,9 +15,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::book::{Book, Way};
 use crate::credentials::{Credential, Preference};
-use crate::frame::{self, Framed, OFFER_HEADER, PROTOCOL, UPGRADE_SERVICE};
+use crate::frame::{self, Framed, OFFER_HEADER, PIPELINING_HEADER, PROTOCOL, UPGRADE_SERVICE};
 use crate::pool::IDLE;
 use crate::standing::{Exchange, exchange, too_large};
+use crate::stream::StandingStream;
 
 /// The timeout for opening a connection. On a local network, a slower node is effectively down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -157,7 +160,10 @@ impl HttpPeers {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS || !is_ours {
             return Err(UpgradeError::Refused(response.status()));
         }
-        Ok(Framed::new(Box::new(response.upgrade().await?)))
+        let is_pipelining = response.headers().contains_key(PIPELINING_HEADER);
+        let mut connection = Framed::new(Box::new(response.upgrade().await?));
+        connection.is_pipelining = is_pipelining;
+        Ok(connection)
     }
 
     /// Makes a call by HTTP, and notes whether the node offers an upgrade.
@@ -286,7 +292,8 @@ impl Peers for HttpPeers {
         timeout: Duration,
     ) -> Result<Vec<u8>, PeerError> {
         let way = self.book.way(node).ok_or(PeerError::NoAddress(node))?;
-        let deadline = Instant::now() + timeout;
+        let began = Instant::now();
+        let deadline = began + timeout;
         let slot = match timeout_at(deadline, way.slots(lane).acquire()).await {
             Ok(Ok(slot)) => slot,
             _ => return Err(PeerError::Unavailable("too many calls to this node are in progress".into())),
@@ -304,7 +311,25 @@ impl Peers for HttpPeers {
             Err(PeerError::Unreachable(reason) | PeerError::NoAnswer(reason)) => self.book.failed(node, reason),
             _ => self.book.answered(node),
         }
+        if outcome.is_ok() {
+            let now = Instant::now();
+            way.round_trip.lock().note(now, now - began);
+        }
         outcome
+    }
+
+    fn stream(&self, node: NodeId, service: &'static str) -> Option<Box<dyn CallStream>> {
+        let way = self.book.way(node)?;
+        let connection = way.pool.take(Instant::now())?;
+        if !connection.is_pipelining {
+            way.pool.put(connection);
+            return None;
+        }
+        Some(Box::new(StandingStream::new(way, service, connection)))
+    }
+
+    fn round_trip(&self, node: NodeId) -> Option<Duration> {
+        self.book.way(node)?.round_trip.lock().get(Instant::now())
     }
 
     async fn call_at(&self, url: &str, service: &str, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, PeerError> {

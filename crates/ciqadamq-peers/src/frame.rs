@@ -5,11 +5,12 @@
 //! response  body length: u32 | HTTP status: u16 | body, or the text of an error
 //! ```
 //!
-//! Numbers are big-endian. The client sends a call only after it has the response to the one before.
+//! Numbers are big-endian. Responses come in the order of the calls. The client sends a call before it has the response
+//! to the one before only if the server has sent [`PIPELINING_HEADER`].
 
 use std::io;
-use std::pin::pin;
-use std::task::{Context, Waker};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};
 
 use ciqadamq_core::INTERNAL_BODY_BYTES_MAX;
 use reqwest::StatusCode;
@@ -21,6 +22,8 @@ use tokio::task::coop::unconstrained;
 pub const PROTOCOL: &str = "ciqadamq-calls/1";
 /// The response header with which a node offers [`PROTOCOL`].
 pub const OFFER_HEADER: &str = "ciqadamq-upgrade";
+/// The header of the response to an upgrade with which a node says that it takes several calls at a time.
+pub const PIPELINING_HEADER: &str = "ciqadamq-pipelining";
 /// The service name in the upgrade request, `POST /internal/v1/upgrade`.
 ///
 /// Version 2.2 responds to it with 404. On a path that it does not know, it would report the token as wrong.
@@ -55,15 +58,47 @@ pub(crate) fn fits(service: &str, body: &[u8]) -> bool {
     (1..=NAME_BYTES_MAX).contains(&service.len()) && body.len() <= INTERNAL_BODY_BYTES_MAX
 }
 
-/// One end of a standing connection.
+/// A whole call that [`fits`].
+pub(crate) fn call_frame(service: &str, body: &[u8]) -> Vec<u8> {
+    [&head(service.len() as u16, body)[..], service.as_bytes(), body].concat()
+}
+
+fn head(tag: u16, body: &[u8]) -> [u8; HEAD_BYTES] {
+    // The other end refuses any length above the limit, so the exact one does not matter.
+    let body_bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
+    let mut head = [0; HEAD_BYTES];
+    head[..4].copy_from_slice(&body_bytes.to_be_bytes());
+    head[4..].copy_from_slice(&tag.to_be_bytes());
+    head
+}
+
+/// One end of a standing connection. Its reads are cancel safe.
 pub(crate) struct Framed {
+    /// Whether the server takes several calls at a time.
+    pub(crate) is_pipelining: bool,
     stream: BufReader<Box<dyn Stream>>,
+    incoming: Incoming,
     outgoing: Vec<u8>,
+}
+
+/// The frame that is being read.
+#[derive(Default)]
+struct Incoming {
+    head: [u8; HEAD_BYTES],
+    name: Vec<u8>,
+    body: Vec<u8>,
+    /// The number of bytes of all three that have arrived.
+    received: usize,
 }
 
 impl Framed {
     pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
-        Self { stream: BufReader::with_capacity(BUFFER_BYTES, stream), outgoing: Vec::new() }
+        Self {
+            is_pipelining: false,
+            stream: BufReader::with_capacity(BUFFER_BYTES, stream),
+            incoming: Incoming::default(),
+            outgoing: Vec::new(),
+        }
     }
 
     /// Sends a call that [`fits`]. After an error, the other end cannot have received all of it.
@@ -76,25 +111,40 @@ impl Framed {
         self.write(status.as_u16(), &[], body).await
     }
 
-    /// Puts the service name into `name`, and returns the body.
-    pub(crate) async fn read_call(&mut self, name: &mut Vec<u8>) -> Result<Vec<u8>, FrameError> {
+    /// Writes a part of a [`call_frame`], and returns its length.
+    pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    /// Returns the body of the next call. [`Self::service`] then names its service.
+    pub(crate) async fn read_call(&mut self) -> Result<Vec<u8>, FrameError> {
         let (body_bytes, name_bytes) = self.read_head().await?;
         let name_bytes = usize::from(name_bytes);
         if !(1..=NAME_BYTES_MAX).contains(&name_bytes) {
             return Err(FrameError::Malformed);
         }
+        let Incoming { name, received, .. } = &mut self.incoming;
         name.resize(name_bytes, 0);
-        self.stream.read_exact(name).await?;
-        self.read_body(body_bytes).await
+        fill(&mut self.stream, name, HEAD_BYTES, received).await?;
+        self.read_body(HEAD_BYTES + name_bytes, body_bytes).await
+    }
+
+    /// The service of the last call, unless its name is not UTF-8.
+    pub(crate) fn service(&self) -> Option<&str> {
+        str::from_utf8(&self.incoming.name).ok()
     }
 
     pub(crate) async fn read_response(&mut self) -> Result<(StatusCode, Vec<u8>), FrameError> {
         let (body_bytes, status) = self.read_head().await?;
         let status = StatusCode::from_u16(status).map_err(|_| FrameError::Malformed)?;
-        Ok((status, self.read_body(body_bytes).await?))
+        Ok((status, self.read_body(HEAD_BYTES, body_bytes).await?))
     }
 
-    /// Waits until the other end sends something (`true`) or the connection ends (`false`). It is cancel safe.
+    /// Waits until the other end sends something (`true`) or the connection ends (`false`).
     pub(crate) async fn has_input(&mut self) -> bool {
         self.stream.fill_buf().await.is_ok_and(|bytes| !bytes.is_empty())
     }
@@ -111,11 +161,8 @@ impl Framed {
     }
 
     async fn write(&mut self, tag: u16, name: &[u8], body: &[u8]) -> io::Result<()> {
-        // The other end refuses any length above the limit, so the exact one does not matter.
-        let body_bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
         self.outgoing.clear();
-        self.outgoing.extend_from_slice(&body_bytes.to_be_bytes());
-        self.outgoing.extend_from_slice(&tag.to_be_bytes());
+        self.outgoing.extend_from_slice(&head(tag, body));
         self.outgoing.extend_from_slice(name);
         if body.len() <= BUFFER_BYTES {
             self.outgoing.extend_from_slice(body);
@@ -130,9 +177,9 @@ impl Framed {
 
     /// Returns the checked body length, and the name length or status.
     async fn read_head(&mut self) -> Result<(usize, u16), FrameError> {
-        let mut head = [0; HEAD_BYTES];
-        self.stream.read_exact(&mut head).await?;
-        let [length @ .., tag_high, tag_low] = head;
+        let Incoming { head, received, .. } = &mut self.incoming;
+        fill(&mut self.stream, head, 0, received).await?;
+        let [length @ .., tag_high, tag_low] = *head;
         let body_bytes = u32::from_be_bytes(length) as usize;
         if body_bytes > INTERNAL_BODY_BYTES_MAX {
             return Err(FrameError::TooLarge);
@@ -140,9 +187,30 @@ impl Framed {
         Ok((body_bytes, u16::from_be_bytes([tag_high, tag_low])))
     }
 
-    async fn read_body(&mut self, body_bytes: usize) -> Result<Vec<u8>, FrameError> {
-        let mut body = vec![0; body_bytes];
-        self.stream.read_exact(&mut body).await?;
-        Ok(body)
+    /// Reads the body that begins at `start` in its frame, and ends the frame.
+    async fn read_body(&mut self, start: usize, body_bytes: usize) -> Result<Vec<u8>, FrameError> {
+        let Incoming { body, received, .. } = &mut self.incoming;
+        if body.len() != body_bytes {
+            *body = vec![0; body_bytes];
+        }
+        fill(&mut self.stream, body, start, received).await?;
+        *received = 0;
+        Ok(std::mem::take(body))
     }
+}
+
+/// Reads what is missing of the part that begins at `start` in its frame.
+async fn fill(
+    stream: &mut BufReader<Box<dyn Stream>>,
+    part: &mut [u8],
+    start: usize,
+    received: &mut usize,
+) -> io::Result<()> {
+    while *received < start + part.len() {
+        match stream.read(&mut part[*received - start..]).await? {
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            bytes => *received += bytes,
+        }
+    }
+    Ok(())
 }

@@ -5,7 +5,8 @@
 //! The outcome of the last call to each node is recorded as its reachability.
 //!
 //! **Transport.** A call is an HTTP request until the node offers an upgrade. Then it is a frame on a standing connection,
-//! which carries one call at a time and needs no task on the calling side. [`serve_calls`] is the other end.
+//! which needs no task on the calling side. It carries one call at a time, or one ordered stream of calls.
+//! [`serve_calls`] is the other end.
 //!
 //! **Limits.** Each node gets up to 64 concurrent calls, and 32 more in a vital lane that never waits for the others. A
 //! response has at most 8 MiB. The caller's timeout covers every wait.
@@ -15,11 +16,13 @@ mod client;
 mod credentials;
 mod frame;
 mod pool;
+mod round_trip;
 mod server;
 mod standing;
+mod stream;
 
 pub use client::{HttpPeers, PeersConfig, PeersError};
-pub use frame::{OFFER_HEADER, PROTOCOL, Stream, UPGRADE_SERVICE};
+pub use frame::{OFFER_HEADER, PIPELINING_HEADER, PROTOCOL, Stream, UPGRADE_SERVICE};
 pub use server::{CallLimits, Caller, NO_SUCH_SERVICE, serve_calls};
 
 #[cfg(doctest)]

@@ -1,12 +1,15 @@
-//! The serving end of a standing connection: it reads a call, runs its service and writes the response, in one task.
+//! The serving end of a standing connection: it reads calls, runs their services and writes the responses, in one task.
 
+use std::collections::VecDeque;
 use std::future::pending;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_core::{InternalServices, ServiceError};
+use ciqadamq_core::{InternalService, InternalServices, ServiceError};
+use futures::StreamExt as _;
+use futures::stream::FuturesOrdered;
 use reqwest::StatusCode;
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -14,6 +17,9 @@ use crate::frame::{CLOSING, FrameError, Framed, Stream};
 
 /// The error text for an unknown service. Callers recognise older nodes by it.
 pub const NO_SUCH_SERVICE: &str = "this node has no such service";
+
+/// A connection is not read while this many of its calls run.
+const RUNNING_MAX: usize = 64;
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -40,7 +46,7 @@ pub struct CallLimits {
 
 /// Serves the calls on an upgraded connection until it closes, idles, or its token is no longer valid.
 ///
-/// When `stop` completes, a call in progress still gets its response. A caller that disconnects cancels its call.
+/// When `stop` completes, the calls in progress still get their responses. A caller that disconnects cancels its calls.
 // The box keeps the loop's code in this crate. The caller's crate is optimised for size.
 #[inline(never)]
 pub fn serve_calls(
@@ -52,7 +58,16 @@ pub fn serve_calls(
 ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(async move {
         let alarm = Alarm(Box::pin(sleep(limits.idle_timeout)));
-        let mut connection = Connection { framed: Framed::new(stream), services, caller, limits, alarm };
+        let mut connection = Connection {
+            framed: Framed::new(stream),
+            services,
+            caller,
+            limits,
+            alarm,
+            idle_since: Instant::now(),
+            reading_since: None,
+            started: VecDeque::new(),
+        };
         if let Err(error) = connection.serve(stop).await {
             tracing::debug!(peer = connection.caller.address(), %error, "standing connection ended early");
         }
@@ -65,70 +80,109 @@ struct Connection {
     caller: Arc<dyn Caller>,
     limits: CallLimits,
     alarm: Alarm,
+    idle_since: Instant,
+    /// When the first byte of the call that is being read arrived.
+    reading_since: Option<Instant>,
+    /// The same for each running call, oldest first.
+    started: VecDeque<Instant>,
+}
+
+/// What the caller has done.
+enum Input {
+    BeganCall,
+    SentCall(Result<Vec<u8>, FrameError>),
+    Disconnected,
+}
+
+/// What happens when a time limit is reached.
+#[derive(Clone, Copy)]
+enum Timeout {
+    Idle,
+    Reading,
+    Running,
 }
 
 impl Connection {
     async fn serve(&mut self, mut stop: Task) -> io::Result<()> {
-        let mut name = Vec::new();
-        let mut idle_since = Instant::now();
+        let mut running = FuturesOrdered::new();
+        // Calls are still read while the connection is closing, because closing with unread bytes resets it and may lose
+        // a response. They are not run.
+        let mut is_closing = false;
         loop {
+            if is_closing && running.is_empty() && self.reading_since.is_none() {
+                return self.close(CLOSING, "").await;
+            }
+            let (timeout, since, limit) = self.next_timeout();
             tokio::select! {
                 biased;
-                () = &mut stop => return self.close(CLOSING, "").await,
-                has_input = self.framed.has_input() => if !has_input {
-                    return Ok(());
+                Some((status, response)) = running.next() => self.respond(status, response).await?,
+                () = &mut stop, if !is_closing && self.reading_since.is_none() => is_closing = true,
+                input = read(&mut self.framed, self.reading_since.is_some()), if running.len() < RUNNING_MAX => match input {
+                    Input::BeganCall => self.reading_since = Some(Instant::now()),
+                    Input::SentCall(Ok(body)) => match self.caller.admitted_by().filter(|_| !is_closing) {
+                        Some(by) => {
+                            let service = self.framed.service().and_then(|name| self.services.get(name));
+                            self.started.extend(self.reading_since.take());
+                            running.push_back(run(service, body, by, self.caller.clone()));
+                        }
+                        None => (self.reading_since, is_closing) = (None, true),
+                    },
+                    Input::SentCall(Err(error)) => return self.refuse_frame(error).await,
+                    Input::Disconnected => return Ok(()),
                 },
-                () = self.alarm.after(idle_since, self.limits.idle_timeout) => return self.close(CLOSING, "").await,
+                () = self.alarm.after(since, limit) => return self.time_out(timeout, since).await,
             }
-            let started = Instant::now();
-            let read = tokio::select! {
-                biased;
-                read = self.framed.read_call(&mut name) => read,
-                () = self.alarm.after(started, self.limits.request_timeout) => {
-                    let text = format!("the body did not arrive within {} s", self.limits.request_timeout.as_secs_f32());
-                    return self.refuse(StatusCode::REQUEST_TIMEOUT, &text, started).await;
-                }
-            };
-            let body = match read {
-                Ok(body) => body,
-                Err(FrameError::Io(error)) => return Err(error),
-                Err(error @ FrameError::TooLarge) => {
-                    return self.refuse(StatusCode::PAYLOAD_TOO_LARGE, &error.to_string(), started).await;
-                }
-                Err(error @ FrameError::Malformed) => {
-                    return self.refuse(StatusCode::BAD_REQUEST, &error.to_string(), started).await;
-                }
-            };
-            // The call is read first, because closing with unread bytes resets the connection and may lose the response.
-            let Some(by) = self.caller.admitted_by() else { return self.close(CLOSING, "").await };
-            let Some((status, response)) = self.run(&name, body, by, started).await else { return Ok(()) };
+        }
+    }
+
+    /// The time limit that is reached first, its start and its length.
+    fn next_timeout(&self) -> (Timeout, Instant, Duration) {
+        let CallLimits { idle_timeout, request_timeout } = self.limits;
+        // A running call is older than the one that is being read, and is answered first.
+        match (self.started.front(), self.reading_since) {
+            (Some(started), _) => (Timeout::Running, *started, request_timeout.saturating_mul(2)),
+            (None, Some(since)) => (Timeout::Reading, since, request_timeout),
+            (None, None) => (Timeout::Idle, self.idle_since, idle_timeout),
+        }
+    }
+
+    async fn respond(&mut self, status: StatusCode, response: Vec<u8>) -> io::Result<()> {
+        if let Some(started) = self.started.pop_front() {
             self.caller.responded(status.as_u16(), started.elapsed());
-            self.framed.write_response(status, &response).await?;
-            idle_since = Instant::now();
         }
+        self.framed.write_response(status, &response).await?;
+        self.idle_since = Instant::now();
+        Ok(())
     }
 
-    /// Returns `None` if the caller disconnects, or sends more before it has the response.
-    async fn run(&mut self, name: &[u8], body: Vec<u8>, by: &str, started: Instant) -> Option<(StatusCode, Vec<u8>)> {
-        let Some(service) = str::from_utf8(name).ok().and_then(|name| self.services.get(name)) else {
-            return Some((StatusCode::NOT_FOUND, NO_SUCH_SERVICE.into()));
-        };
-        tokio::select! {
-            biased;
-            _ = self.framed.has_input() => None,
-            outcome = service.call_from(body, by, self.caller.address()) => Some(match outcome {
-                Ok(response) => (StatusCode::OK, response),
-                Err(ServiceError::BadRequest(text)) => (StatusCode::BAD_REQUEST, text.into()),
-                Err(ServiceError::Unavailable(text)) => (StatusCode::SERVICE_UNAVAILABLE, text.into()),
-            }),
-            () = self.alarm.after(started, self.limits.request_timeout.saturating_mul(2)) => {
+    async fn time_out(&mut self, timeout: Timeout, since: Instant) -> io::Result<()> {
+        match timeout {
+            Timeout::Idle => self.close(CLOSING, "").await,
+            Timeout::Reading => {
+                let text = format!("the body did not arrive within {} s", self.limits.request_timeout.as_secs_f32());
+                self.refuse(StatusCode::REQUEST_TIMEOUT, &text, since).await
+            }
+            Timeout::Running => {
                 let text = "the request timed out; a requested change may still be applied";
-                Some((StatusCode::GATEWAY_TIMEOUT, text.into()))
+                self.refuse(StatusCode::GATEWAY_TIMEOUT, text, since).await
             }
         }
     }
 
-    /// Refuses a call that was not read to its end, so the start of the next one is unknown.
+    async fn refuse_frame(&mut self, error: FrameError) -> io::Result<()> {
+        let status = match error {
+            FrameError::Io(error) => return Err(error),
+            FrameError::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            FrameError::Malformed => StatusCode::BAD_REQUEST,
+        };
+        // The caller would take a refusal for the result of a call that has run.
+        if !self.started.is_empty() {
+            return Err(io::Error::other(error));
+        }
+        self.refuse(status, &error.to_string(), self.reading_since.unwrap_or_else(Instant::now)).await
+    }
+
+    /// Ends the connection with an error for its oldest call.
     async fn refuse(&mut self, status: StatusCode, text: &str, started: Instant) -> io::Result<()> {
         self.caller.responded(status.as_u16(), started.elapsed());
         self.close(status, text).await
@@ -137,6 +191,31 @@ impl Connection {
     async fn close(&mut self, status: StatusCode, text: &str) -> io::Result<()> {
         self.framed.write_response(status, text.as_bytes()).await?;
         self.framed.shutdown().await
+    }
+}
+
+/// Waits for the first byte of a call, or for the rest of one that has begun. It is cancel safe.
+async fn read(framed: &mut Framed, has_begun: bool) -> Input {
+    if has_begun {
+        Input::SentCall(framed.read_call().await)
+    } else if framed.has_input().await {
+        Input::BeganCall
+    } else {
+        Input::Disconnected
+    }
+}
+
+async fn run(
+    service: Option<Arc<dyn InternalService>>,
+    body: Vec<u8>,
+    by: &'static str,
+    caller: Arc<dyn Caller>,
+) -> (StatusCode, Vec<u8>) {
+    let Some(service) = service else { return (StatusCode::NOT_FOUND, NO_SUCH_SERVICE.into()) };
+    match service.call_from(body, by, caller.address()).await {
+        Ok(response) => (StatusCode::OK, response),
+        Err(ServiceError::BadRequest(text)) => (StatusCode::BAD_REQUEST, text.into()),
+        Err(ServiceError::Unavailable(text)) => (StatusCode::SERVICE_UNAVAILABLE, text.into()),
     }
 }
 

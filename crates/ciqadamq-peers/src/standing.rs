@@ -21,32 +21,40 @@ pub(crate) async fn exchange(pool: &Pool, mut connection: Framed, service: &str,
     }
     let (status, response) = match connection.read_response().await {
         Ok(frame) => frame,
-        Err(FrameError::TooLarge) => return Exchange::Finished(Err(too_large(INTERNAL_BODY_BYTES_MAX))),
-        Err(error) => return Exchange::Finished(Err(PeerError::NoAnswer(with_causes(&error)))),
+        Err(error) => return Exchange::Finished(Err(unreadable(&error))),
     };
-    if status == StatusCode::OK {
-        pool.put(connection);
-        return Exchange::Finished(Ok(response));
+    match status {
+        CLOSING => {
+            // A stop or a rotated token ends the other connections too.
+            pool.close_idle();
+            return Exchange::NotTaken;
+        }
+        StatusCode::OK | StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::SERVICE_UNAVAILABLE => {
+            pool.put(connection);
+        }
+        _ => {}
     }
-    if status == CLOSING {
-        // A stop or a rotated token ends the other connections too.
-        pool.close_idle();
-        return Exchange::NotTaken;
-    }
-    let text = String::from_utf8_lossy(&response).into_owned();
+    Exchange::Finished(outcome(status, response))
+}
+
+/// The result of a call that has this response.
+pub(crate) fn outcome(status: StatusCode, response: Vec<u8>) -> Result<Vec<u8>, PeerError> {
     let error = match status {
-        StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => {
-            pool.put(connection);
-            PeerError::Refused(text)
-        }
-        StatusCode::SERVICE_UNAVAILABLE => {
-            pool.put(connection);
-            PeerError::Unavailable(text)
-        }
-        StatusCode::REQUEST_TIMEOUT | StatusCode::PAYLOAD_TOO_LARGE => PeerError::Refused(text),
-        _ => PeerError::NoAnswer(text),
+        StatusCode::OK => return Ok(response),
+        StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => PeerError::Refused,
+        StatusCode::REQUEST_TIMEOUT | StatusCode::PAYLOAD_TOO_LARGE => PeerError::Refused,
+        StatusCode::SERVICE_UNAVAILABLE => PeerError::Unavailable,
+        _ => PeerError::NoAnswer,
     };
-    Exchange::Finished(Err(error))
+    Err(error(String::from_utf8_lossy(&response).into_owned()))
+}
+
+/// The result of a call whose response could not be read.
+pub(crate) fn unreadable(error: &FrameError) -> PeerError {
+    match error {
+        FrameError::TooLarge => too_large(INTERNAL_BODY_BYTES_MAX),
+        error => PeerError::NoAnswer(with_causes(error)),
+    }
 }
 
 pub(crate) fn too_large(bytes_max: usize) -> PeerError {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ciqadamq_core::Secret;
 use ciqadamq_http::{Takeover, Upgraded};
-use ciqadamq_peers::{CallLimits, Caller, PROTOCOL, UPGRADE_SERVICE, serve_calls};
+use ciqadamq_peers::{CallLimits, Caller, PIPELINING_HEADER, PROTOCOL, UPGRADE_SERVICE, serve_calls};
 use prometheus::{Histogram, IntCounter};
 use salvo::http::header::{CONNECTION, HeaderValue, UPGRADE};
 use salvo::http::{Method, Request, Response, StatusCode};
@@ -44,6 +44,7 @@ pub(crate) fn accept(req: &mut Request, call: &Call, res: &mut Response) -> Answ
     let headers = res.headers_mut();
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static(PROTOCOL));
+    headers.insert(PIPELINING_HEADER, HeaderValue::from_static("1"));
     Ok(Reply::no_content().with_status(StatusCode::SWITCHING_PROTOCOLS))
 }
 

@@ -10,8 +10,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 
-const PATIENCE: Duration = Duration::from_secs(10);
-const OFFER: &[u8] =
+pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const OFFER: &[u8] =
     b"HTTP/1.1 200 OK\r\nciqadamq-upgrade: ciqadamq-calls/1\r\nconnection: close\r\ncontent-length: 4\r\n\r\nhttp";
 const SWITCHING: &[u8] = b"HTTP/1.1 101 X\r\nconnection: upgrade\r\nupgrade: ciqadamq-calls/1\r\n\r\n";
 
@@ -81,7 +81,7 @@ async fn serve(mut tcp: TcpStream, on_upgrade: OnUpgrade, upgrades: Arc<AtomicUs
     }
 }
 
-async fn read_through(tcp: &mut TcpStream, end: &[u8]) -> Option<Vec<u8>> {
+pub async fn read_through(tcp: &mut TcpStream, end: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     while !bytes.ends_with(end) {
         bytes.push(tcp.read_u8().await.ok()?);
