@@ -22,7 +22,7 @@ pub use encoding::{EncodingError, decode, encode, from_bytes, to_bytes};
 pub use members::{CAUGHT_UP_WITHIN, Incarnation, Member, Membership, is_quorum, matched_index};
 pub use metrics::RaftGauges;
 use openraft::{Entry, RaftTypeConfig};
-pub use transport::{Envelope, Request, Transport, rpc_error};
+pub use transport::{Envelope, Request, Transport, reply, rpc_error};
 pub use view::view;
 
 /// openraft's report on one node.

@@ -71,7 +71,8 @@ impl Transport {
         }
     }
 
-    fn envelope<R: Request>(&self, to: Option<(NodeId, Incarnation)>, call: R) -> Result<Vec<u8>, PeerError> {
+    /// Encodes a call for a [`ciqadamq_core::CallStream`].
+    pub fn envelope<R: Request>(&self, to: Option<(NodeId, Incarnation)>, call: R) -> Result<Vec<u8>, PeerError> {
         encode(R::VERSION, &Envelope { from: self.me, to, call }).map_err(PeerError::Refused)
     }
 }
@@ -84,6 +85,7 @@ pub fn rpc_error<E: std::error::Error>(error: PeerError) -> RPCError<NodeId, Mem
     }
 }
 
-fn reply<R: Request>(bytes: &[u8]) -> Result<R::Reply, PeerError> {
+/// Decodes the response to a call.
+pub fn reply<R: Request>(bytes: &[u8]) -> Result<R::Reply, PeerError> {
     decode(R::VERSION, bytes).map_err(|e| PeerError::Refused(format!("its response {e}")))
 }

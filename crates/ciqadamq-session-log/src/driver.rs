@@ -44,7 +44,8 @@ impl From<Changes> for Batch {
 /// after the lock of the state.
 pub trait Driver: Send + Sync {
     /// The next records: up to `bytes_max`, or a single larger one. Called after [`crate::SessionLog::wake`], after an
-    /// apply and every 100 ms, but only while there is a leader and no earlier batch is on its way.
+    /// apply and every 100 ms, but only while there is a leader. Between distant nodes, earlier batches may still be
+    /// on their way; they reach the log first.
     fn poll_records(&self, state: &State, bytes_max: usize) -> Batch;
 
     /// The log calls this in place of [`Self::poll_records`]. Implement it so that replicas can check identities.

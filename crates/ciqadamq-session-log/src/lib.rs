@@ -12,6 +12,7 @@ pub mod inspect;
 mod lease;
 mod log;
 mod metrics;
+mod pipeline;
 mod protocol;
 mod replica;
 mod reroutes;

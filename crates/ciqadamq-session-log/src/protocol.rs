@@ -16,7 +16,7 @@ use crate::terms::Terms;
 use crate::types::{Data, Lineage, Vote, transfer_time};
 
 /// A larger call is sent in parts.
-const PART_BYTES: usize = INTERNAL_BODY_BYTES_MAX - 1024;
+pub(crate) const PART_BYTES: usize = INTERNAL_BODY_BYTES_MAX - 1024;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Call {
@@ -146,7 +146,16 @@ impl Request for Call {
     }
 }
 
+impl MemberCall {
+    /// The encoded size.
+    pub(crate) fn size(&self) -> usize {
+        // Counting fails only for a sequence of unknown length, and a call has none.
+        postcard::serialize_with_flavor(self, postcard::ser_flavors::Size::default()).unwrap_or(0)
+    }
+}
+
 /// Calls one member of the group.
+#[derive(Clone)]
 pub(crate) struct Link {
     /// `None` on a single node, or before the store belongs to a group.
     pub(crate) from: Option<(Transport, Lineage)>,
@@ -158,9 +167,8 @@ impl Link {
     pub(crate) async fn call(&self, call: MemberCall, timeout: Duration) -> Result<Reply, PeerError> {
         let (node, incarnation) = (self.to.0, Some(self.to.1));
         let (transport, lineage) = self.from.as_ref().ok_or(PeerError::NoAddress(node))?;
+        let size = call.size();
         let call = Call::Member(*lineage, call);
-        // Counting fails only for a sequence of unknown length, and a call has none.
-        let size: usize = postcard::serialize_with_flavor(&call, postcard::ser_flavors::Size::default()).unwrap_or(0);
         let limit = |bytes: usize| timeout + transfer_time(bytes);
         if size <= PART_BYTES {
             return transport.call(node, incarnation, call, limit(size)).await;

@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const GROUP: RaftGroupId = RaftGroupId(1);
 /// Work on more bytes than this runs on a blocking thread.
 pub(crate) const INLINE_BYTES_MAX: usize = 32 << 10;
+/// The entries of one call to a follower, unless a single one is larger.
+pub(crate) const APPEND_BYTES_MAX: usize = 1 << 20;
 /// The slowest rate of a disk or a link that time limits allow for.
 const BYTES_PER_MILLI_MIN: usize = 2 << 10;
 /// The approximate cost of an entry's frame, index slot and cache slot.

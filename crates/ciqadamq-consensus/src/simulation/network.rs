@@ -1,19 +1,26 @@
-//! Calls between simulated nodes, with delays and cut links.
+//! Calls between simulated nodes, with delays, cut links and unreliable calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{InternalServices, Lane, NodeId, PeerError, Peers, Reachability, ServiceError};
+use ciqadamq_core::{CallStream, InternalServices, Lane, NodeId, PeerError, Peers, Reachability, ServiceError};
+use futures::future::BoxFuture;
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Process, duration};
+use super::{Process, duration, number};
 
 /// Larger than a probe or a vote, and smaller than a message.
 const SMALL_CALL_BYTES: usize = 400;
+/// While calls are unreliable, each kind of mishap meets one of this many.
+const MISHAP_ODDS: u64 = 25;
 
 /// The links between the nodes 1 to `size`.
 pub struct Network {
@@ -28,10 +35,16 @@ struct State {
     blocked: BTreeSet<(NodeId, NodeId)>,
     /// Only small calls reach these nodes.
     narrowed: BTreeSet<NodeId>,
+    /// Each way takes this much longer.
+    distance: Duration,
+    /// Whether the nodes know the round trip and offer streams.
+    has_streams: bool,
+    is_unreliable: bool,
     recording: Option<Vec<RecordedCall>>,
 }
 
 /// A call that can arrive again later.
+#[derive(Clone)]
 pub struct RecordedCall {
     from: NodeId,
     to: NodeId,
@@ -47,6 +60,24 @@ struct Endpoint {
     services: Weak<InternalServices>,
     /// Since when the calls to each node have failed.
     failing: Mutex<BTreeMap<NodeId, Option<Instant>>>,
+}
+
+/// Calls that arrive in order.
+struct Stream {
+    endpoint: (Arc<Network>, NodeId),
+    to: NodeId,
+    name: &'static str,
+    services: Weak<InternalServices>,
+    /// Closes when the last call has arrived, or is known to be lost.
+    last_arrival: Option<oneshot::Receiver<()>>,
+    responses: FuturesOrdered<BoxFuture<'static, Result<Vec<u8>, PeerError>>>,
+}
+
+/// A call's place in its stream.
+#[derive(Default)]
+struct Order {
+    after: Option<oneshot::Receiver<()>>,
+    arrival: Option<oneshot::Sender<()>>,
 }
 
 impl Network {
@@ -71,6 +102,17 @@ impl Network {
         self.state.lock().listeners.remove(&node);
     }
 
+    /// Adds to the round trip, and lets the nodes use streams.
+    pub fn separate(&self, round_trip: Duration) {
+        let mut state = self.state.lock();
+        (state.distance, state.has_streams) = (round_trip / 2, true);
+    }
+
+    /// Delays, loses and repeats some calls, and loses some responses. A stream's later calls may still arrive.
+    pub fn make_unreliable(&self) {
+        self.state.lock().is_unreliable = true;
+    }
+
     /// Keeps one node from calling another. Calls in the other direction still get their responses.
     pub fn block(&self, from: NodeId, to: NodeId) {
         self.state.lock().blocked.insert((from, to));
@@ -92,6 +134,7 @@ impl Network {
         let mut state = self.state.lock();
         state.blocked.clear();
         state.narrowed.clear();
+        state.is_unreliable = false;
     }
 
     /// Returns the calls that are made until `action` ends.
@@ -103,11 +146,48 @@ impl Network {
 
     /// Delivers a call again. Nobody gets the response.
     pub async fn repeat(&self, call: RecordedCall) {
-        drop(timeout(Duration::from_secs(3), self.exchange(call)).await);
+        drop(timeout(Duration::from_secs(3), self.exchange(call, Order::default())).await);
     }
 
-    async fn exchange(&self, RecordedCall { from, to, name, body }: RecordedCall) -> Result<Vec<u8>, PeerError> {
+    /// Makes a call of the process that has these services.
+    async fn call(
+        self: Arc<Self>,
+        caller: Weak<InternalServices>,
+        call: RecordedCall,
+        order: Order,
+    ) -> Result<Vec<u8>, PeerError> {
+        if !caller.upgrade().is_some_and(|services| self.is_attached(call.from, &services)) {
+            return Err(PeerError::Unreachable("the caller is dead".into()));
+        }
+        if let Some(calls) = &mut self.state.lock().recording {
+            calls.push(call.clone());
+        }
+        if self.has_mishap() {
+            let (network, call, delay) = (self.clone(), call.clone(), duration(0..500));
+            tokio::spawn(async move {
+                sleep(delay).await;
+                network.repeat(call).await;
+            });
+        }
+        if self.has_mishap() {
+            sleep(duration(10..300)).await;
+        }
+        let is_lost = self.has_mishap();
+        let response = if is_lost { None } else { Some(self.exchange(call, order).await) };
+        response.filter(|_| !self.has_mishap()).unwrap_or(Err(PeerError::NoAnswer("connection reset".into())))
+    }
+
+    fn has_mishap(&self) -> bool {
+        self.state.lock().is_unreliable && number(0..MISHAP_ODDS) == 0
+    }
+
+    async fn exchange(&self, call: RecordedCall, order: Order) -> Result<Vec<u8>, PeerError> {
+        let RecordedCall { from, to, name, body } = call;
         self.travel(from, to).await;
+        if let Some(after) = order.after {
+            // Nothing is ever sent on the channel.
+            let _ = after.await;
+        }
         if body.len() > SMALL_CALL_BYTES && self.state.lock().narrowed.contains(&to) {
             std::future::pending().await
         }
@@ -117,6 +197,7 @@ impl Network {
         // As on a real connection, a caller that gives up cancels the handler.
         let mut handler = JoinSet::new();
         handler.spawn(process.run(async move { service.call(body).await }));
+        drop(order.arrival);
         let result = handler.join_next().await.and_then(Result::ok).filter(|_| self.is_attached(to, &services));
         self.travel(from, to).await;
         result.ok_or(PeerError::NoAnswer("connection reset".into()))?.map_err(|error| match error {
@@ -127,7 +208,8 @@ impl Network {
 
     /// A packet on a cut link is lost without a trace, in both directions of its call.
     async fn travel(&self, from: NodeId, to: NodeId) {
-        sleep(duration(1..3)).await;
+        let distance = self.state.lock().distance;
+        sleep(distance + duration(1..3)).await;
         if self.state.lock().blocked.contains(&(from, to)) {
             std::future::pending().await
         }
@@ -166,14 +248,8 @@ impl Peers for Endpoint {
         body: Vec<u8>,
         limit: Duration,
     ) -> Result<Vec<u8>, PeerError> {
-        if !self.services.upgrade().is_some_and(|services| self.network.is_attached(self.node, &services)) {
-            return Err(PeerError::Unreachable("the caller is dead".into()));
-        }
-        let call = |body| RecordedCall { from: self.node, to, name: name.into(), body };
-        if let Some(calls) = &mut self.network.state.lock().recording {
-            calls.push(call(body.clone()));
-        }
-        let result = timeout(limit, self.network.exchange(call(body))).await;
+        let call = RecordedCall { from: self.node, to, name: name.into(), body };
+        let result = timeout(limit, self.network.clone().call(self.services.clone(), call, Order::default())).await;
         let result = result.unwrap_or(Err(PeerError::NoAnswer("timeout".into())));
         let has_failed = matches!(result, Err(PeerError::Unreachable(_) | PeerError::NoAnswer(_)));
         let mut failing = self.failing.lock();
@@ -185,5 +261,41 @@ impl Peers for Endpoint {
     async fn call_at(&self, url: &str, name: &str, body: Vec<u8>, limit: Duration) -> Result<Vec<u8>, PeerError> {
         let node = url.parse().map_err(|_| PeerError::Unreachable("no such address".into()))?;
         self.call(node, name, Lane::Common, body, limit).await
+    }
+
+    fn stream(&self, to: NodeId, name: &'static str) -> Option<Box<dyn CallStream>> {
+        // A real node has no stream while its connections are all in use.
+        let is_offered = self.network.state.lock().has_streams && number(0..20) > 0;
+        let stream = Stream {
+            endpoint: (self.network.clone(), self.node),
+            to,
+            name,
+            services: self.services.clone(),
+            last_arrival: None,
+            responses: FuturesOrdered::new(),
+        };
+        is_offered.then(|| Box::new(stream) as _)
+    }
+
+    fn round_trip(&self, node: NodeId) -> Option<Duration> {
+        let state = self.network.state.lock();
+        (state.has_streams && node != self.node).then(|| 2 * (state.distance + Duration::from_millis(1)))
+    }
+}
+
+impl CallStream for Stream {
+    fn send(&mut self, body: Vec<u8>) {
+        let (network, from) = self.endpoint.clone();
+        let (arrival, arrived) = oneshot::channel();
+        let order = Order { after: self.last_arrival.replace(arrived), arrival: Some(arrival) };
+        let call = RecordedCall { from, to: self.to, name: self.name.into(), body };
+        self.responses.push_back(network.call(self.services.clone(), call, order).boxed());
+    }
+
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<Vec<u8>, PeerError>> {
+        match self.responses.poll_next_unpin(cx) {
+            Poll::Ready(Some(response)) => Poll::Ready(response),
+            _ => Poll::Pending,
+        }
     }
 }

@@ -29,7 +29,11 @@ impl KnownCommit {
 
     /// Notes that the follower has accepted a request with this commit, and has entries up to `last`.
     pub(super) fn accept(&mut self, commit: Option<LogId>, last: Option<LogId>) {
-        self.accepted = commit.min(last);
+        self.accepted = self.accepted.max(commit.min(last));
+    }
+
+    pub(super) fn has(&self, commit: Option<LogId>) -> bool {
+        commit <= self.accepted
     }
 }
 

@@ -1,12 +1,15 @@
 //! The running raft group: the data that its tasks share.
 
+mod appends;
 mod barrier;
+mod batch;
 mod contacts;
 mod divergence;
 mod duties;
 mod early_commit;
 mod erasure;
 mod fetch;
+mod flight;
 mod formation;
 mod host;
 mod install;
@@ -24,6 +27,7 @@ mod repair;
 mod replay;
 mod reserve;
 mod retention;
+mod sequencer;
 mod service;
 #[cfg(test)]
 mod storage_suite;
@@ -31,6 +35,7 @@ mod timekeeping;
 mod transfer;
 mod upgrade;
 mod watchdog;
+mod window;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -59,8 +64,8 @@ use crate::store::{CORRUPT, Opening, Store, set_aside};
 use crate::types::{Raft, Vote};
 use crate::{Availability, ClusterDeps, Driver, Fault, LogConfig, LogOptions, Policies};
 
-/// The limit of batches that wait at the leader. Each node sends one at a time.
-const QUEUED_BATCHES_MAX: usize = 16;
+/// The limit of batches that wait at the leader. Each node's window limits its own, in number and in bytes.
+const QUEUED_BATCHES_MAX: usize = 256;
 const DAMAGE: &str = "session-store-damage";
 
 #[derive(Clone, Copy, PartialEq, Eq)]

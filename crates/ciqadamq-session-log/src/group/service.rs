@@ -15,8 +15,9 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::{Instant, timeout};
 
 use super::Group;
+use super::batch::SizedChanges;
 use super::install::ABANDONED_AFTER;
-use super::proposer::{Queue, SizedChanges};
+use super::sequencer::{Queue, submit};
 use crate::Changes;
 use crate::protocol::{Call, MemberCall, Reply, SnapshotStep};
 use crate::status::split;
@@ -115,6 +116,7 @@ impl Service {
             return Err(invalid("is for another cluster's session log"));
         }
         match call {
+            // An append and a proposal are queued before the first wait, so those of one stream stay in order.
             MemberCall::Append(request) => group.append(&raft, &store, request.into()).await,
             MemberCall::Vote(request) => {
                 Ok(Reply::Vote(respond_to_vote(&*group, &raft, request.into()).await.map_err(unavailable)?.into()))
@@ -123,7 +125,7 @@ impl Service {
                 let changes = Change::decode_all(GROUP, &bytes.0).map_err(invalid)?;
                 let batch = SizedChanges { content: Changes::new(changes, true), bytes: bytes.0.len() };
                 drop(bytes);
-                Ok(Reply::Index(group.submit(&self.queue, batch).await))
+                Ok(Reply::Index(submit(&self.queue, batch).await.ok()))
             }
             MemberCall::Reverted => {
                 store.faults.note_damage("the log lacks entries that this node has acknowledged".into());

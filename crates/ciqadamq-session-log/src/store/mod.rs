@@ -239,6 +239,14 @@ impl Store {
         slots.into_iter().take_while(|slot| !slot.is_cached()).map(Slot::read).collect()
     }
 
+    /// The cached entries from this index on that this node has synced, up to `bytes_max`.
+    pub(crate) fn read_synced(&self, start: u64, bytes_max: usize) -> Vec<Entry> {
+        let entries = self.entries.lock();
+        let end = if self.wal.is_some() { self.written.load(Ordering::Acquire) + 1 } else { u64::MAX };
+        let slots = entries.slots(start..end, bytes_max).into_iter().take_while(Slot::is_cached);
+        slots.map_while(|slot| slot.read().ok()).take_while(|entry| weight(entry) <= bytes_max).collect()
+    }
+
     /// Removes the entries from this index on.
     pub(crate) fn cut(&self, from: u64) -> io::Result<()> {
         self.with_wal(|wal| wal.write(&mut wal.writer.lock(), [Frame::Truncate(from)]).map(drop))?;

@@ -11,10 +11,7 @@ use openraft::{LogState, RaftLogReader, StorageError, StorageIOError, Vote};
 
 use super::Store;
 use super::entries::Slot;
-use crate::types::{Entry, LogId, Types, weight};
-
-/// The entries of one call to a follower, unless a single one is larger.
-const APPEND_BYTES_MAX: usize = 1 << 20;
+use crate::types::{APPEND_BYTES_MAX, Entry, LogId, Types, weight};
 
 type Result<T> = std::result::Result<T, StorageError<NodeId>>;
 

@@ -34,9 +34,15 @@ struct SimulatedDriver {
 
 struct Inner {
     node: Node,
-    /// By sequence number. Each gets the applied index if its proposal has succeeded.
-    waiters: BTreeMap<u64, oneshot::Sender<u64>>,
+    /// Each gets the applied index if its proposal has succeeded.
+    waiters: BTreeMap<Proposal, oneshot::Sender<u64>>,
     open: Vec<ConnectionId>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Proposal {
+    Login(ConnectionId),
+    Ticket(u64),
 }
 
 impl Broker {
@@ -50,7 +56,9 @@ impl Broker {
     ) -> Arc<Self> {
         let health = Arc::new(Health::new());
         let log = SessionLog::open_with(config, options, health.clone()).unwrap();
-        let node = Node::new(log.process(), NodeConfig { pending_bytes_max: 1 << 30, retry_millis: 1000 });
+        let mut node = Node::new(log.process(), NodeConfig { pending_bytes_max: 1 << 30, retry_millis: 1000 });
+        // Proposals take turns as soon as one waits.
+        node.take_turns(1);
         let inner = Mutex::new(Inner { node, waiters: BTreeMap::new(), open: Vec::new() });
         let driver = Arc::new(SimulatedDriver { inner, checks_identities, started: Instant::now() });
         process.clone().run(log.start(driver.clone(), Some(deps))).now_or_never().unwrap().unwrap();
@@ -79,7 +87,7 @@ impl Broker {
         let holder = self.log.state().session(&attach.client_id).map(|held| (held.attach_epoch, held.identity()));
         attach.claim = holder.map(|(epoch, _)| (epoch, Claim::Resume));
         let id = self.driver.inner.lock().node.attach_checked(attach, holder.map(|(_, identity)| identity)).ok()?;
-        let accepted = self.result(id.0).await;
+        let accepted = self.result(Proposal::Login(id)).await;
         if accepted.is_none() {
             self.detach(id);
         }
@@ -94,23 +102,25 @@ impl Broker {
     }
 
     pub async fn subscribe(&self, id: ConnectionId, subscription: Subscription) -> Option<()> {
-        let sequence = self.driver.inner.lock().node.request(id, Request::Subscribe(subscription)).ok()?;
-        let index = self.result(sequence).await?;
+        let ticket = self.driver.inner.lock().node.request(id, Request::Subscribe(subscription)).ok()?;
+        let index = self.result(Proposal::Ticket(ticket)).await?;
         timeout(PATIENCE, self.log.applied_everywhere(index)).await.ok().filter(|()| self.is_running())
     }
 
     /// `Some` is an acknowledgement. A message without subscribers in the replica skips the log.
-    pub async fn publish(&self, message: Message) -> Option<()> {
+    pub async fn publish(&self, message: Message, on_proposal: impl FnOnce()) -> Option<()> {
         self.hold().await?;
         if self.log.state().route(&message.topic, &message.publisher).recipients.is_empty() {
             return Some(());
         }
+        on_proposal();
         self.store(message).await
     }
 
     pub async fn store(&self, message: Message) -> Option<()> {
-        let sequence = self.driver.inner.lock().node.propose(Command::Publish(Box::new(message))).ok()?;
-        self.result(sequence).await.map(drop)
+        let command = Command::Publish(Box::new(message));
+        let ticket = self.driver.inner.lock().node.propose_for(Submitter::Api, command, Identities::default()).ok()?;
+        self.result(Proposal::Ticket(ticket)).await.map(drop)
     }
 
     /// Takes and acknowledges the messages that are ready. `None` if the connection has ended.
@@ -135,9 +145,9 @@ impl Broker {
         Some(())
     }
 
-    async fn result(&self, sequence: u64) -> Option<u64> {
+    async fn result(&self, proposal: Proposal) -> Option<u64> {
         let (sender, result) = oneshot::channel();
-        self.driver.inner.lock().waiters.insert(sequence, sender);
+        self.driver.inner.lock().waiters.insert(proposal, sender);
         self.log.wake();
         timeout(PATIENCE, result).await.ok()?.ok().filter(|_| self.is_running())
     }
@@ -147,19 +157,19 @@ impl SimulatedDriver {
     fn handle(&self, state: &State, events: impl FnOnce(&mut Node) -> Vec<Event>) {
         let mut inner = self.inner.lock();
         for event in events(&mut inner.node) {
-            let (sequence, has_succeeded) = match event {
+            let (proposal, has_succeeded) = match event {
                 Event::Accepted { connection, .. } => {
                     inner.open.push(connection);
-                    (connection.0, true)
+                    (Proposal::Login(connection), true)
                 }
                 Event::Refused(id, _) | Event::Close(id, _) => {
                     inner.open.retain(|open| *open != id);
-                    (id.0, false)
+                    (Proposal::Login(id), false)
                 }
-                Event::Reply(sequence, outcome) => (sequence, outcome.is_ok()),
+                Event::Reply(ticket, outcome) => (Proposal::Ticket(ticket), outcome.is_ok()),
                 Event::Ready(_) | Event::Notice(_) => continue,
             };
-            if let Some(waiter) = inner.waiters.remove(&sequence).filter(|_| has_succeeded) {
+            if let Some(waiter) = inner.waiters.remove(&proposal).filter(|_| has_succeeded) {
                 // The client may have given up.
                 let _ = waiter.send(state.applied());
             }

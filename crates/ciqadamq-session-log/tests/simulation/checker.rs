@@ -27,6 +27,11 @@ pub enum Violation {
         user: User,
         number: u64,
     },
+    /// A message has arrived before an earlier one of its publisher.
+    Overtaken {
+        user: User,
+        number: u64,
+    },
     Stall {
         node: NodeId,
         time: Duration,
@@ -57,18 +62,32 @@ pub struct Ledger {
     /// When each user's device got its SUBACK.
     pub subscribed: BTreeMap<User, Instant>,
     pub acknowledged: Vec<Acknowledged>,
-    pub leaks: Vec<Violation>,
+    /// What the devices have found wrong.
+    pub violations: Vec<Violation>,
     /// The topics of Retained Messages that every node must have at the end.
     pub lasting: Vec<String>,
+    /// The message that its publisher has proposed for the same user just after each one.
+    pub successors: BTreeMap<u64, u64>,
     received: BTreeSet<(User, u64)>,
 }
 
 impl Ledger {
     pub fn receive(&mut self, to: User, meant_for: User, number: u64) {
         if to != meant_for {
-            self.leaks.push(Violation::Leak { to, meant_for });
+            self.violations.push(Violation::Leak { to, meant_for });
         }
-        self.received.insert((to, number));
+        let successor = self.successors.get(&number);
+        let is_overtaken = successor.is_some_and(|successor| self.received.contains(&(to, *successor)));
+        if self.received.insert((to, number)) && is_overtaken {
+            self.violations.push(Violation::Overtaken { user: to, number });
+        }
+    }
+
+    pub fn median_wait(&self) -> Duration {
+        let mut waits: Vec<_> = self.acknowledged.iter().map(|ack| ack.at - ack.published).collect();
+        waits.retain(|wait| !wait.is_zero());
+        waits.sort_unstable();
+        waits.get(waits.len() / 2).copied().unwrap_or_default()
     }
 
     /// The acknowledged messages that were published after their device's SUBACK and have not arrived.

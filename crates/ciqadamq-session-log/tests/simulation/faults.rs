@@ -63,6 +63,10 @@ pub enum Fault {
     LostUsers,
     /// The leader is paused in the middle of a handover, and goes on after the others have replaced it.
     PausedHandover,
+    /// Batches, appends and all other calls are delayed, lost and repeated.
+    UnreliableCalls,
+    /// Like `UnreliableCalls`, and the leader dies and returns meanwhile.
+    UnreliableCallsAndCrash,
 }
 
 /// The nodes that had to go on during a fault, and from when.
@@ -72,7 +76,7 @@ pub struct Survivors {
 }
 
 impl Fault {
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 31] = [
         Self::Crash,
         Self::PowerCut,
         Self::PlannedStop,
@@ -102,6 +106,8 @@ impl Fault {
         Self::LateCalls,
         Self::LostUsers,
         Self::PausedHandover,
+        Self::UnreliableCalls,
+        Self::UnreliableCallsAndCrash,
     ];
 
     /// Whether the fault affects only a minority, so that the other nodes must go on.
@@ -257,6 +263,14 @@ impl Fault {
                     world.all_ready().await;
                     sleep(duration(0..1000)).await;
                 }
+            }
+            Self::UnreliableCalls | Self::UnreliableCallsAndCrash => {
+                world.network.make_unreliable();
+                sleep(duration(500..3000)).await;
+                if self == Self::UnreliableCallsAndCrash {
+                    restart(world, a, || disk::tear_tail(store(a))).await;
+                }
+                sleep(LASTS).await;
             }
             Self::LateCalls => {
                 let calls = world.network.record(stop(world, a)).await;

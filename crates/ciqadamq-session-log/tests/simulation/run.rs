@@ -16,6 +16,8 @@ use crate::world::World;
 
 /// The rate of acknowledgements is measured for this long before the fault, as the baseline.
 const BEFORE_FAULT: Duration = Duration::from_secs(2);
+/// Between distant nodes, a publisher sends this many messages in quick succession, so that their batches overlap.
+const TRAIN_MESSAGES: u32 = 3;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Plan {
@@ -25,6 +27,8 @@ pub struct Plan {
     pub hits_leader: bool,
     pub checks_identities: bool,
     pub checkpoint_bytes: u64,
+    /// What the distance adds to the round trip of 2 to 4 ms. With `None`, nothing overlaps.
+    pub distance: Option<Duration>,
     pub off: Vec<Safeguard>,
 }
 
@@ -36,6 +40,8 @@ pub struct Outcome {
     pub repairs: u64,
     /// The longest time that a healthy node took for an acknowledgement.
     pub longest_wait: Duration,
+    /// The median of the same time, on all nodes before the fault.
+    pub usual_wait: Duration,
     /// A hash of all acknowledgements and their times.
     pub trace: u64,
 }
@@ -46,17 +52,20 @@ impl Plan {
         let fault = Fault::ALL[seed as usize % Fault::ALL.len()];
         let nodes = if fault.is_single() && random.random_ratio(1, 6) { 5 } else { 3 };
         let hits_leader = random.random_ratio(2, 3);
-        Self { seed, nodes, fault, hits_leader, checks_identities: true, checkpoint_bytes: 65_536, off: Vec::new() }
+        let distance = [None, Some(Duration::ZERO), Some(Duration::from_millis(18))][random.random_range(0..3)];
+        let (checks_identities, checkpoint_bytes, off) = (true, 65_536, Vec::new());
+        Self { seed, nodes, fault, hits_leader, checks_identities, checkpoint_bytes, distance, off }
     }
 
     pub fn run(&self) -> Outcome {
         let run = simulation::run(self.seed, &self.off, async {
             let world = World::new(self);
+            self.distance.inspect(|distance| world.network.separate(*distance));
             let mut outcome = Outcome::default();
             if timeout(3 * RECOVERY_TIMEOUT, self.exercise(&world, &mut outcome)).await.is_err() {
                 outcome.violations.push(Violation::NoRecovery(world.describe()));
             }
-            outcome.violations.append(&mut world.ledger.lock().leaks);
+            outcome.violations.append(&mut world.ledger.lock().violations);
             outcome.divergences = world.count("ciqadamq_sessions_divergences_total");
             outcome.mismatches = world.count("ciqadamq_sessions_identity_mismatches_total");
             outcome.repairs = world.count("ciqadamq_sessions_repaired_messages_total");
@@ -76,12 +85,13 @@ impl Plan {
     async fn exercise(&self, world: &Arc<World>, outcome: &mut Outcome) {
         world.ids().for_each(|id| world.start(id));
         world.all_ready().await;
-        let mut workload = Workload::start(world);
+        let mut workload = Workload::start(world, if self.distance.is_some() { TRAIN_MESSAGES } else { 1 });
         sleep(Duration::from_millis(500) + duration(0..500)).await;
         let before = Instant::now();
         sleep(BEFORE_FAULT).await;
 
         let began = Instant::now();
+        outcome.usual_wait = world.ledger.lock().median_wait();
         if let Some(Survivors { nodes, since }) = self.fault.inject(world, self.hits_leader).await {
             world.ledger.lock().check_progress(&nodes, before..began, since..Instant::now(), outcome);
         }

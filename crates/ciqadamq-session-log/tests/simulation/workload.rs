@@ -8,6 +8,8 @@ use std::time::Duration;
 use ciqadamq_core::{NodeId, Revision};
 use ciqadamq_session_log::simulation::{duration, number};
 use ciqadamq_session_state::*;
+use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -16,6 +18,8 @@ use crate::checker::{Acknowledged, User};
 use crate::world::World;
 
 const PUBLISH_PAUSE: Duration = Duration::from_millis(150);
+/// The time between the messages of one train.
+const TRAIN_GAP: Duration = Duration::from_millis(3);
 const RECEIVE_PAUSE: Duration = Duration::from_millis(200);
 /// Large enough that each run has checkpoints.
 const MESSAGE_BYTES: usize = 600;
@@ -38,14 +42,15 @@ struct Shared {
 }
 
 impl Workload {
-    pub fn start(world: &Arc<World>) -> Self {
+    /// Each publisher sends `train` messages to one user at a time.
+    pub fn start(world: &Arc<World>, train: u32) -> Self {
         let shared = Arc::new(Shared {
             world: world.clone(),
             users: AtomicU64::new(0),
             messages: AtomicU64::new(0),
             is_finishing: AtomicBool::new(false),
         });
-        let publishers = world.ids().map(|node| shared.clone().publish(node)).collect();
+        let publishers = world.ids().map(|node| shared.clone().publish(node, train)).collect();
         let delay = |user: u64| if user < 3 { Duration::ZERO } else { duration(2500..9000) };
         let devices = (0..EARLY_DEVICES).map(|number| shared.clone().device(delay(number))).collect();
         Self { shared, publishers, devices }
@@ -68,17 +73,28 @@ impl Workload {
 }
 
 impl Shared {
-    async fn publish(self: Arc<Self>, node: NodeId) {
+    async fn publish(self: Arc<Self>, node: NodeId, train: u32) {
         loop {
             sleep(PUBLISH_PAUSE).await;
             let Some(broker) = self.world.broker(node) else { continue };
             let user = number(0..self.users.load(SeqCst).max(1));
-            let number = self.messages.fetch_add(1, SeqCst);
-            let published = Instant::now();
-            if broker.process.clone().run(broker.publish(message(user, number))).await.is_some() {
-                let ack = Acknowledged { node, user, number, published, at: Instant::now() };
-                self.world.ledger.lock().acknowledged.push(ack);
-            }
+            let last_proposed = Mutex::new(None);
+            let (shared, broker, last_proposed) = (&self, &broker, &last_proposed);
+            let publish = |position: u32| async move {
+                sleep(position * TRAIN_GAP).await;
+                let number = shared.messages.fetch_add(1, SeqCst);
+                let published = Instant::now();
+                let note_order = || {
+                    let predecessor = last_proposed.lock().replace(number);
+                    shared.world.ledger.lock().successors.extend(predecessor.map(|earlier| (earlier, number)));
+                };
+                if broker.publish(message(user, number), note_order).await.is_some() {
+                    let ack = Acknowledged { node, user, number, published, at: Instant::now() };
+                    shared.world.ledger.lock().acknowledged.push(ack);
+                }
+            };
+            let messages = join_all((0..train).map(publish));
+            broker.process.clone().run(messages).await;
         }
     }
 

@@ -42,10 +42,12 @@ pub enum Fault {
     LateCalls,
     /// The leader is paused in the middle of a handover.
     PausedHandover,
+    /// Calls between all nodes are delayed, lost and repeated.
+    UnreliableCalls,
 }
 
 impl Fault {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Crash,
         Self::PlannedStop,
         Self::RewoundDisk,
@@ -64,6 +66,7 @@ impl Fault {
         Self::LostDisk,
         Self::LateCalls,
         Self::PausedHandover,
+        Self::UnreliableCalls,
     ];
 
     /// Whether it affects only a minority, so that the others must go on.
@@ -72,7 +75,7 @@ impl Fault {
     }
 
     pub fn keeps_links(self) -> bool {
-        !(Self::Isolated as u8..=Self::MajorityForgets as u8).contains(&(self as u8))
+        !(Self::Isolated as u8..=Self::MajorityForgets as u8).contains(&(self as u8)) && self != Self::UnreliableCalls
     }
 
     /// A single fault hits one node of three, or two of five. Returns the nodes that had to go on.
@@ -169,6 +172,10 @@ impl Fault {
                 while users.add_member(lost, &lost.to_string()).await.is_err() {
                     sleep(Duration::from_millis(200)).await;
                 }
+            }
+            Self::UnreliableCalls => {
+                world.network.make_unreliable();
+                sleep(LASTS).await;
             }
             Self::LateCalls => {
                 let calls = world.network.record(stop(world, a)).await;

@@ -1,0 +1,153 @@
+//! The leader's side of proposals: it merges the nodes' batches into entries.
+
+use std::io;
+use std::sync::Arc;
+
+use ciqadamq_consensus::runtime::blocking;
+use ciqadamq_consensus::tasks::Host as _;
+use ciqadamq_session_state::{Change, Feature, PreparedEntry, VersionedEntry};
+use futures::future::{BoxFuture, OptionFuture};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
+
+use super::Group;
+use super::batch::SizedChanges;
+use super::window::Window;
+use crate::types::{Data, GROUP};
+use crate::{Changes, Policies};
+
+/// No further batch is merged into an entry that has reached this size.
+const ENTRY_BYTES: usize = 1 << 20;
+
+/// A batch, and a channel for the index of its entry.
+pub(super) type Queued = (SizedChanges, oneshot::Sender<u64>);
+pub(super) type Queue = mpsc::Sender<Queued>;
+
+/// Queues a batch at the leader. The channel closes without an index if the result is unknown.
+pub(super) fn submit(queue: &Queue, batch: SizedChanges) -> oneshot::Receiver<u64> {
+    let (done, index) = oneshot::channel();
+    // A full queue drops `done`.
+    let _ = queue.try_send((batch, done));
+    index
+}
+
+impl Group {
+    /// Writes entries while this node leads.
+    pub(super) async fn sequence(self: Arc<Self>, mut queue: mpsc::Receiver<Queued>) {
+        let (mut batches, mut duties) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut window = Window::default();
+        let mut writing = None;
+        loop {
+            writing.take_if(|_| batches.is_empty());
+            let has_room = batches.len() + duties.len() < window.entries() && writing.is_none();
+            tokio::select! {
+                biased;
+                Some(()) = batches.next() => {}
+                Some(()) = duties.next() => {}
+                Some(()) = OptionFuture::from(writing.as_mut()) => writing = None,
+                () = self.duties.notified(), if has_room && duties.is_empty() => duties.push(self.write_duties()),
+                Some(first) = queue.recv(), if has_room => {
+                    window = self.window(self.config.node);
+                    writing = self.next_entry_written(window);
+                    batches.push(self.write_batches(take_batches(first, &mut queue)));
+                }
+                else => return,
+            }
+        }
+    }
+
+    /// Waits until the next entry is on the disk. openraft syncs each entry by itself, so the batches that arrive
+    /// meanwhile must share the following one. Between near nodes, the small window does that.
+    fn next_entry_written(&self, window: Window) -> Option<BoxFuture<'static, ()>> {
+        let mut metrics = window.overlaps().then(|| self.raft())??.data_metrics();
+        let (last, earliest) = (metrics.borrow().last_log, Instant::now() + window.spacing());
+        let written = async move {
+            // The wait fails only if the raft has stopped, which also ends the entry.
+            drop(metrics.wait_for(|metrics| metrics.last_log != last).await);
+            if Instant::now() < earliest {
+                sleep_until(earliest).await;
+            }
+        };
+        Some(written.boxed())
+    }
+
+    async fn write_batches(&self, (merged, waiting): (SizedChanges, Vec<oneshot::Sender<u64>>)) {
+        let Some(index) = self.write(merged.content, merged.bytes).await else { return };
+        for done in waiting {
+            // A proposer that has given up sends its records again.
+            let _ = done.send(index);
+        }
+    }
+
+    /// The changes that put this node's policies in force.
+    fn policy_changes(&self, version: u16) -> Vec<Change> {
+        let wanted = self.policies();
+        let state = self.replica.state.read();
+        let mut changes = Vec::new();
+        if Feature::Policy.is_in(version) && *state.policy() != wanted.policy {
+            changes.push(Change::Configure(Box::new(wanted.policy.clone())));
+        }
+        if Feature::DeliveryPolicy.is_in(version) && *state.delivery_policy() != wanted.delivery {
+            changes.push(Change::ConfigureDelivery(wanted.delivery));
+        }
+        if Feature::AccountPolicy.is_in(version) && *state.account_policy() != wanted.accounts {
+            changes.push(Change::ConfigureAccounts(wanted.accounts));
+        }
+        if Feature::BackendPolicy.is_in(version) && *state.backend_policy() != wanted.backend {
+            changes.push(Change::ConfigureBackend(wanted.backend));
+        }
+        changes
+    }
+
+    pub(crate) fn policies(&self) -> Arc<Policies> {
+        self.policies.lock().clone()
+    }
+
+    pub(crate) fn change_policies(&self, change: impl FnOnce(&mut Policies)) {
+        change(Arc::make_mut(&mut self.policies.lock()));
+    }
+
+    /// Commits one entry as the leader, and returns its index once it is applied.
+    pub(super) async fn write(&self, Changes { mut changes, needs_sync }: Changes, bytes: usize) -> Option<u64> {
+        let leads = self.current_leader().is_some_and(|leader| leader.vote.node == self.config.node);
+        let raft = self.raft().filter(|_| leads && self.has_room() && !self.leadership().is_handing_over())?;
+        let _lap = self.writes.start(bytes);
+        let version = self.entry_version().await;
+        let needs_sync = needs_sync || self.replica.state.read().may_publish_events(&changes);
+        changes.splice(..0, self.policy_changes(version));
+        let entry = VersionedEntry {
+            version,
+            leader: self.replica.process,
+            time: self.now(),
+            limits: self.config.limits,
+            changes,
+        };
+        let encode = move || PreparedEntry::encode(entry, GROUP, bytes).map(Arc::new).map_err(io::Error::other);
+        let proposed = if bytes > ENTRY_BYTES { blocking(encode).await } else { encode() }.ok()?;
+        self.replica.note_proposed(&proposed);
+        // This ends when the entry is applied or overwritten, or when the raft stops.
+        let written = raft.client_write_ff(Data { bytes: proposed.1.clone(), needs_sync }).await.ok()?;
+        let index = written.await.ok()?.ok()?.log_id.index;
+        if self.replica.has_work() {
+            self.duties.notify_one();
+        }
+        Some(index)
+    }
+}
+
+/// Merges the batches of one entry, and returns the channels for its index.
+fn take_batches(
+    (mut merged, done): Queued,
+    queue: &mut mpsc::Receiver<Queued>,
+) -> (SizedChanges, Vec<oneshot::Sender<u64>>) {
+    let mut waiting = vec![done];
+    while merged.bytes < ENTRY_BYTES
+        && let Ok((next, done)) = queue.try_recv()
+    {
+        merged.append(next);
+        waiting.push(done);
+    }
+    (merged, waiting)
+}
