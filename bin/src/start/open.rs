@@ -54,7 +54,8 @@ impl<'a> Node<'a> {
         ciqadamq_user_store::register_metrics(&users, &metrics)?;
         parts.enter("users", users.clone());
         // This process now owns the data directory. The probes should end before the API refuses a token that is needed.
-        let rotation_tasks = rotation.clone().map(|rotation| rotation.watch(peers.clone(), health.clone()));
+        let rotation_tasks =
+            rotation.clone().map(|rotation| rotation.watch(peers.clone(), peers::members(&users), health.clone()));
 
         let voters = users.raft().voters;
         let (log, old_store) = open_sessions(config, &voters, health.clone()).await?;

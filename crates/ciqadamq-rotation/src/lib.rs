@@ -1,12 +1,14 @@
 //! Keeps a cluster together while a new replication token reaches its nodes.
 //!
 //! **The model.** Each node reads the token from its own file or vault, so the nodes may learn a new one minutes apart.
-//! A node *retires* the token that it has replaced, and asks each other node which token it accepts. Beyond the overlap,
-//! a retired token is valid only while another node *needs* it: that node accepts it, and no newer one. A retired token is
-//! forgotten after ten minutes, or after the overlap if that is longer. A caller cannot extend either time.
+//! A node *retires* the token that it has replaced, and asks each other member which token it accepts. Beyond the overlap,
+//! a retired token is valid only while a running member *needs* it: that member accepts it, and no newer one. A retired
+//! token is forgotten for good when no member needs it, and at the latest after ten minutes, or after the overlap if that
+//! is longer. A caller cannot extend either time.
 //!
-//! **A restart.** The data directory has salted hashes of the tokens. A node that starts with a new token therefore
-//! recognizes the old one when a node that needs it calls, and can then call that node with it.
+//! **A restart.** The data directory has salted hashes of the tokens, and the time at which each ends. A node that starts
+//! with a new token therefore recognizes the old one when a caller presents it. It refuses that call, tries the token on
+//! the members, and accepts it once one of them is seen to need it.
 //!
 //! **Deliberately absent:** a token on disk, and any way to learn a new token from another node. The holder of a leaked
 //! token could use that too.
@@ -56,7 +58,7 @@ impl Rotation {
         joined(listed, tokens.needed())
     }
 
-    /// Whether `presented` is a retired token that another node needs.
+    /// Whether `presented` is a retired token that a member needs.
     pub fn admits_retired(&self, presented: &[u8]) -> bool {
         self.refreshed().0.admit(presented)
     }
@@ -66,7 +68,7 @@ impl Rotation {
         // The source is read under the lock, so that an older reading cannot follow a newer one.
         let mut tokens = self.tokens.lock();
         let listed = (self.source)();
-        tokens.update(listed.first(), Instant::now());
+        tokens.update(&listed, Instant::now());
         (tokens, listed)
     }
 }

@@ -12,17 +12,20 @@ use tracing::warn;
 pub(crate) type Hash = [u8; 32];
 
 /// The content of the file.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) salt: [u8; 16],
-    pub(crate) current: Option<Hash>,
-    /// Each retired token and when it is forgotten, in seconds since 1970. The newest is first.
-    pub(crate) retired: Vec<(Hash, u64)>,
+    /// Each token and when a later process forgets it, in seconds since 1970. The newest is first.
+    pub(crate) tokens: Vec<(Hash, u64)>,
 }
 
 impl Record {
     pub(crate) fn empty() -> Self {
-        Self { salt: rand::random(), current: None, retired: Vec::new() }
+        Self { salt: rand::random(), tokens: Vec::new() }
+    }
+
+    pub(crate) fn hashes(&self) -> Vec<Hash> {
+        self.tokens.iter().map(|(hash, _)| *hash).collect()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The tasks that probe the other nodes during a rotation, report its state and save the hashes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::tokens::Verdict;
+use crate::tokens::{Refusal, Verdict};
 use crate::{Rotation, record};
 
 /// The condition in `/ready`.
@@ -22,81 +23,102 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const PROBE_INTERVAL_WHILE_FAILING: Duration = Duration::from_secs(1);
 /// A node reads its vault before it refuses a token.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often the file notes that the current token is still in force.
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Rotation {
-    /// Follows the rotations until the result is dropped.
+    /// Follows the rotations until the result is dropped. `members` returns the cluster's voters and learners, or none
+    /// while they are unknown.
     #[must_use]
-    pub fn watch(self: Arc<Self>, peers: Arc<HttpPeers>, health: Arc<Health>) -> JoinSet<()> {
+    pub fn watch(
+        self: Arc<Self>,
+        peers: Arc<HttpPeers>,
+        members: impl Fn() -> Vec<NodeId> + Send + 'static,
+        health: Arc<Health>,
+    ) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         tasks.spawn(self.clone().keep_saved());
-        tasks.spawn(self.watch_nodes(peers, health));
+        tasks.spawn(self.watch_nodes(peers, members, health));
         tasks
     }
 
-    async fn watch_nodes(self: Arc<Self>, peers: Arc<HttpPeers>, health: Arc<Health>) {
-        let mut probes = JoinSet::new();
-        let mut reported = String::new();
+    async fn watch_nodes(
+        self: Arc<Self>,
+        peers: Arc<HttpPeers>,
+        members: impl Fn() -> Vec<NodeId>,
+        health: Arc<Health>,
+    ) {
+        let (mut probes, mut probed) = (JoinSet::new(), BTreeSet::new());
+        let (mut last_known, mut reported) = (None, String::new());
         loop {
-            for node in peers.others() {
-                if self.tokens.lock().add_node(node) {
+            last_known = Some(members()).filter(|members| !members.is_empty()).or(last_known);
+            let mut others = BTreeSet::from_iter(peers.others());
+            others.retain(|node| last_known.as_ref().is_none_or(|members| members.contains(node)));
+            self.tokens.lock().set_members(others.clone());
+            for node in others {
+                if probed.insert(node) {
                     probes.spawn(self.clone().watch_node(peers.clone(), node));
                 }
             }
-            let nodes = Vec::from_iter(self.refreshed().0.refusing().iter().map(|node| format!("node {node}")));
-            let nodes = nodes.join(", ");
-            if nodes != reported {
-                report(&health, &nodes);
-                reported = nodes;
+            let warning = self.warning();
+            if warning != reported {
+                report(&health, &warning);
+                reported = warning;
             }
             sleep(TICK).await;
         }
     }
 
+    /// Names the members that refuse the current token. It is empty if none does.
+    fn warning(&self) -> String {
+        let (tokens, _) = self.refreshed();
+        let names = |refusal| {
+            let names = Vec::from_iter(tokens.refusing(refusal).iter().map(|node| format!("node {node}")));
+            (!names.is_empty()).then(|| names.join(", "))
+        };
+        let behind = names(Refusal::Behind).map(|nodes| format!("its new replication token has not reached {nodes}"));
+        let differing = names(Refusal::Differs)
+            .map(|nodes| format!("its replication token differs from that of {nodes}, and either may be outdated"));
+        Vec::from_iter(behind.into_iter().chain(differing)).join("; ")
+    }
+
     async fn watch_node(self: Arc<Self>, peers: Arc<HttpPeers>, node: NodeId) {
-        // The subject and the time of the last probe that has reached the node.
-        let mut last = None::<((u64, usize), Instant)>;
+        // The generation and the time of the last probe that has reached the node.
+        let mut last = None::<(u64, Instant)>;
         loop {
-            if let Some(question) = self.question() {
+            if let Some(question) = self.question(node) {
                 let interval = match peers.reachability(node) {
                     Reachability::Unreachable { .. } => PROBE_INTERVAL_WHILE_FAILING,
                     Reachability::Unknown | Reachability::Reachable => PROBE_INTERVAL,
                 };
-                let subject = (question.generation, question.retired.len());
-                if last.is_none_or(|(asked, at)| asked != subject || at.elapsed() >= interval) {
+                if last.is_none_or(|(asked, at)| asked != question.generation || at.elapsed() >= interval) {
                     let verdict = question.ask(&peers, node).await;
-                    last = (!matches!(verdict, Verdict::Down)).then(|| (subject, Instant::now()));
-                    self.note(node, &question, &verdict);
+                    last = (!matches!(verdict, Verdict::Down)).then(|| (question.generation, Instant::now()));
+                    self.refreshed().0.note(node, &verdict, question.generation);
                 }
             }
             sleep(TICK).await;
         }
     }
 
-    /// `None` unless a rotation is recent.
-    fn question(&self) -> Option<Question> {
+    /// `None` unless `node` is a member and a rotation is in progress.
+    fn question(&self, node: NodeId) -> Option<Question> {
         let (tokens, _) = self.refreshed();
-        let current = tokens.current().filter(|_| tokens.is_rotating())?.clone();
+        let current = tokens.probe_token(node)?.clone();
         Some(Question { generation: tokens.generation(), current, retired: tokens.retired().cloned().collect() })
-    }
-
-    /// Ignores a verdict on a token that is no longer the current one.
-    fn note(&self, node: NodeId, question: &Question, verdict: &Verdict) {
-        let (mut tokens, _) = self.refreshed();
-        if tokens.generation() == question.generation {
-            tokens.note(node, verdict, &question.retired);
-        }
     }
 
     async fn keep_saved(self: Arc<Self>) {
         let warnings = LogBudget::new(1, Duration::from_secs(3600));
-        let mut saved = 0;
+        let mut saved = None::<(Vec<record::Hash>, Instant)>;
         loop {
-            let generation = self.refreshed().0.generation();
-            if generation != saved {
-                let (file, record) = (self.file.clone(), self.tokens.lock().record(Instant::now()));
+            let record = self.refreshed().0.record(Instant::now());
+            let hashes = record.hashes();
+            if saved.as_ref().is_none_or(|(earlier, at)| *earlier != hashes || at.elapsed() >= SAVE_INTERVAL) {
+                let file = self.file.clone();
                 let outcome = spawn_blocking(move || record::save(&file, &record)).await;
                 match outcome.unwrap_or_else(|error| Err(error.into())) {
-                    Ok(()) => saved = generation,
+                    Ok(()) => saved = Some((hashes, Instant::now())),
                     Err(error) if warnings.spend().is_some() => {
                         warn!(path = %self.file.display(), error = with_causes(&error),
                             "the replication token's hash was not saved; do not restart this node during a rotation");
@@ -131,13 +153,12 @@ impl Question {
     }
 }
 
-/// `nodes` names those that refuse the current token.
-fn report(health: &Health, nodes: &str) {
-    if nodes.is_empty() {
+fn report(health: &Health, warning: &str) {
+    if warning.is_empty() {
         info!("no longer waiting for other nodes to get the replication token");
         health.remove(CONDITION);
     } else {
-        info!(nodes, "waiting for other nodes to get the replication token");
-        health.set(CONDITION, Condition::Degraded(format!("its new replication token has not reached {nodes}")));
+        info!(reason = warning, "waiting for all nodes to have the same replication token");
+        health.set(CONDITION, Condition::Degraded(warning.into()));
     }
 }

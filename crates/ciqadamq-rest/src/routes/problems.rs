@@ -15,6 +15,8 @@ const STORE_FULL: &str = "the session store is full";
 /// The parts of the memory alarm's text that name a cause with a remedy of its own.
 const ALARM_BY_OTHERS: &str = "other processes";
 const ALARM_BY_MEMORY_STORE: &str = "all messages in memory";
+/// The part of a call's error that says that the other node runs, but has another replication token.
+const TOKEN_REJECTED: &str = "rejected this node's credential";
 /// The conditions with which a node stays ready, but refuses clients or messages.
 const REFUSING: [&str; 6] = ["connections", "memory", "memory-alarm", "oidc-keys", "open-files", "session-store"];
 
@@ -53,9 +55,14 @@ fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
         remedy,
     };
     let Some(state) = &node.state else {
-        let cause =
-            format!("Node {} does not report its state: {}.", node.id, node.error.as_deref().unwrap_or_default());
-        let remedy = "Start the node, or check its network. If it is gone for good, remove it.";
+        let error = node.error.as_deref().unwrap_or_default();
+        let cause = format!("Node {} does not report its state: {error}.", node.id);
+        let remedy = if error.contains(TOKEN_REJECTED) {
+            "The node runs with another replication token than the node that reports this, and either may be outdated. \
+             Give every member the token that you set last."
+        } else {
+            "Start the node, or check its network. If it is gone for good, remove it."
+        };
         return Some(problem(ProblemSeverity::Critical, cause, remedy.into()));
     };
     let (mut facts, mut remedies, mut refuses) = (Vec::new(), Vec::new(), !state.ready);
@@ -114,8 +121,9 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
              provider, the clock or [auth.oidc], which needs a restart."
         }
         "token-rotation" => {
-            "Give every node the same replication token. A mounted Secret can take two minutes to arrive. The nodes \
-             use the old token meanwhile, for up to 10 minutes or api.token_overlap_secs if that is longer."
+            "Give every member the same replication token, the one that you set last. A mounted Secret can take two \
+             minutes to arrive. The nodes accept an old token while a running member needs it, for up to 10 minutes or \
+             api.token_overlap_secs if that is longer."
         }
         "reload" => {
             "Correct what `ciqadamq check-config` and the node's log name, and reload. A restart would fail until then."

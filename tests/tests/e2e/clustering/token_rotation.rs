@@ -81,9 +81,36 @@ impl Site {
         });
         for n in self.cluster.ids() {
             for token in tokens {
-                eventually_within(PROBED, "the old token is refused", || (!self.accepts(n, token)).then_some(()));
+                self.wait_refused(n, token);
             }
         }
+    }
+
+    #[track_caller]
+    fn wait_refused(&self, n: u8, token: &str) {
+        eventually_within(PROBED, "the old token is refused", || (!self.accepts(n, token)).then_some(()));
+    }
+
+    /// Gives nodes 1 and 2 a new token, and waits until both refuse the old one.
+    #[track_caller]
+    fn rotate_without_node_3(&self, old: &str, new: &str) {
+        for n in [1, 2] {
+            self.give(n, "repl-token", new);
+        }
+        for n in [1, 2] {
+            self.wait_refused(n, old);
+        }
+    }
+
+    /// Waits until the problems that node `n` lists contain `text`, and returns them. The node may be starting.
+    #[track_caller]
+    fn wait_problem(&self, n: u8, text: &str) -> String {
+        let rest = &self.cluster[n].rest;
+        let bearer = format!("Bearer {}", rest.token);
+        eventually_within(PROBED, text, || {
+            let response = request(rest.addr, "GET", "/api/v1/problems", &[("Authorization", &bearer)], None).ok()?;
+            Some(response.text()).filter(|problems| problems.contains(text))
+        })
     }
 
     fn problems(&self) -> String {
@@ -146,6 +173,41 @@ fn a_node_that_restarts_with_the_new_token_joins_the_nodes_that_lack_it() {
     let log = site.cluster[1].log().split_off(before);
     assert!(!log.contains("token_refused") && !log.contains("cluster credential"), "{log}");
     assert!(!site.accepts(1, &old), "a restart revives no token");
+}
+
+#[test]
+fn a_removed_node_that_still_runs_keeps_no_token_valid() {
+    let [old, new] = [(); 2].map(|()| random_token());
+    let site = Site::start("repl-token", &old);
+    site.cluster.order(1, &["cluster", "remove", "3"]);
+    site.rotate_without_node_3(&old, &new);
+    assert!(site.accepts(3, &old));
+    assert!(!site.problems().contains("node 3"), "{}", site.problems());
+}
+
+#[test]
+fn a_node_that_starts_with_an_outdated_file_revives_no_token() {
+    let [first, second, third] = [(); 3].map(|()| random_token());
+    let mut site = Site::start("repl-token", &first);
+    assert_eq!(site.cluster[3].sigterm().code, Some(0));
+    site.rotate_without_node_3(&first, &second);
+    site.cluster[3].spawn();
+    let problems = site.wait_problem(1, "runs with another replication token");
+    assert!(!problems.contains("Start the node"), "{problems}");
+    assert!(!site.accepts(1, &first) && !site.accepts(2, &first));
+
+    // Node 3 is now one rotation behind, and has the hash of the first token.
+    site.cluster.kill(3);
+    site.rotate_without_node_3(&second, &third);
+    site.write(3, "repl-token", &second);
+    site.cluster[3].spawn();
+    let problems = site.wait_problem(3, "differs from that of node 1, node 2, and either may be outdated");
+    assert!(!problems.contains("has not reached"), "{problems}");
+    assert!(!site.accepts(3, &first));
+
+    site.give(3, "repl-token", &third);
+    site.cluster.wait_ready();
+    site.wait_retired(&[&first, &second]);
 }
 
 #[test]
