@@ -6,6 +6,7 @@
 mod api_server;
 mod members;
 mod plan;
+mod scale;
 
 use std::time::Duration;
 
@@ -22,15 +23,17 @@ use super::{Done, Failure};
 use crate::args::{ApiArgs, Global};
 
 const POLL: Duration = Duration::from_secs(1);
-/// After this time without a response, the check concludes that no pod is ready.
+/// After this time without a response, the check asks Kubernetes instead of the brokers.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// How long the check repeats a refused request. A new token can take this long to reach all pods.
 const REFUSAL_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Subcommand)]
 pub enum KubernetesCommand {
-    /// Exit with 1 if a running cluster has a member that would be left without a pod
+    /// Exit with 1 if a running cluster has a member that might be left without a pod; runs in a pod
     CheckReplicas {
+        /// The StatefulSet, in the namespace of this pod
+        name: String,
         /// The intended number of pods
         replicas: u16,
     },
@@ -50,7 +53,9 @@ pub(super) async fn run(global: &Global, args: &ApiArgs, command: &KubernetesCom
     }
     let cluster = Cluster { global, args };
     match command {
-        KubernetesCommand::CheckReplicas { replicas } => check_replicas(&cluster, u64::from(*replicas)).await,
+        KubernetesCommand::CheckReplicas { name, replicas } => {
+            check_replicas(&cluster, name, u64::from(*replicas)).await
+        }
         KubernetesCommand::Rollout { name, timeout_secs } => {
             roll_out(&cluster, name, Duration::from_secs(u64::from(*timeout_secs))).await
         }
@@ -74,7 +79,8 @@ impl Cluster<'_> {
     }
 }
 
-async fn check_replicas(cluster: &Cluster<'_>, replicas: u64) -> Result<Done, Failure> {
+async fn check_replicas(cluster: &Cluster<'_>, name: &str, replicas: u64) -> Result<Done, Failure> {
+    let server = ApiServer::of_this_pod()?;
     let started = Instant::now();
     loop {
         match cluster.members().await {
@@ -84,9 +90,14 @@ async fn check_replicas(cluster: &Cluster<'_>, replicas: u64) -> Result<Done, Fa
                     None => Ok("every member keeps its pod".to_owned().into()),
                 };
             }
-            // The change may be the first installation, or the repair of a cluster that is down.
-            Err(Failure::Unreachable(_)) if started.elapsed() >= SILENCE_MAX => {
-                return Ok("no pod is ready, so there is no quorum to protect".to_owned().into());
+            Err(silence @ Failure::Unreachable(_)) if started.elapsed() >= SILENCE_MAX => {
+                return match server.scale(name).await.and_then(|scale| scale.check_change(replicas)) {
+                    Ok(reason) => Ok(reason.to_owned().into()),
+                    Err(problem) => Err(Failure::Refused(format!(
+                        "cannot tell whether every member keeps its pod: {problem}. Let this job reach the brokers' \
+                         API and Kubernetes' API server. The brokers' API: {silence}"
+                    ))),
+                };
             }
             Err(failure @ Failure::Usage(_)) => return Err(failure),
             Err(failure) if started.elapsed() >= REFUSAL_MAX => return Err(failure),

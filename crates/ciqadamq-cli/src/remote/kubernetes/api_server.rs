@@ -9,6 +9,7 @@ use reqwest::{Certificate, Client, Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::plan::{Pod, StatefulSet};
+use super::scale::Scale;
 use crate::remote::Failure;
 use crate::remote::api::encode;
 
@@ -29,8 +30,7 @@ impl ApiServer {
 
     /// The StatefulSet and its pods.
     pub async fn stateful_set(&self, name: &str) -> Result<StatefulSet, String> {
-        let path = format!("apis/apps/v1/namespaces/{}/statefulsets/{}", self.namespace, encode(name));
-        let set = self.call(Method::GET, &path, None).await?.ok_or(format!("there is no StatefulSet `{name}`"))?;
+        let set = self.get_stateful_set(name).await?.ok_or(format!("there is no StatefulSet `{name}`"))?;
         let status = &set["status"];
         if set["metadata"]["generation"] != status["observedGeneration"] {
             return Err("the StatefulSet controller has not seen the change".into());
@@ -44,6 +44,13 @@ impl ApiServer {
             pods.extend(pod.map(|pod| (id, read_pod(&pod, &status["updateRevision"]))));
         }
         Ok(StatefulSet { replicas, available: status["availableReplicas"].as_u64().unwrap_or(0), pods })
+    }
+
+    /// A StatefulSet that does not exist has no pods.
+    pub async fn scale(&self, name: &str) -> Result<Scale, String> {
+        let set = self.get_stateful_set(name).await?.unwrap_or_default();
+        let count = |value: &Value| value.as_u64().unwrap_or(0);
+        Ok(Scale { replicas: count(&set["spec"]["replicas"]), ready: count(&set["status"]["readyReplicas"]) })
     }
 
     pub async fn evict(&self, pod: &Pod) -> Result<(), String> {
@@ -69,6 +76,11 @@ impl ApiServer {
         let client = authorities.into_iter().fold(builder, reqwest::ClientBuilder::add_root_certificate).build();
         let client = client.map_err(|error| format!("HTTP client cannot be set up: {error}"))?;
         Ok(Self { client, addr: addr.into(), namespace: account_file("namespace")? })
+    }
+
+    async fn get_stateful_set(&self, name: &str) -> Result<Option<Value>, String> {
+        let path = format!("apis/apps/v1/namespaces/{}/statefulsets/{}", self.namespace, encode(name));
+        self.call(Method::GET, &path, None).await
     }
 
     fn pod_path(&self, name: &str) -> String {
@@ -116,6 +128,7 @@ fn read_pod(pod: &Value, wanted_revision: &Value) -> Pod {
         name: text(&metadata["name"]),
         uid: text(&metadata["uid"]),
         is_outdated: metadata["labels"]["controller-revision-hash"] != *wanted_revision,
+        has_machine: pod["spec"]["nodeName"].is_string(),
         unready: (!is_ready).then(|| text(reason.unwrap_or(&status["phase"]))),
     }
 }

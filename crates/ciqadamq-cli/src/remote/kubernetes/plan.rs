@@ -24,6 +24,7 @@ pub(super) struct Pod {
     pub name: String,
     pub uid: String,
     pub is_outdated: bool,
+    pub has_machine: bool,
     /// Why Kubernetes does not count the pod as ready.
     pub unready: Option<String>,
 }
@@ -43,12 +44,16 @@ pub(super) enum Step<'a> {
 
 /// The next step, or the reason to wait.
 pub(super) fn next_step(set: &StatefulSet, members: Result<Members, String>) -> Result<Step<'_>, String> {
+    // A new pod without a machine would take that of the next member that stops.
+    let unplaced = members.as_ref().ok().and_then(|members| unplaced_newcomer(set, members));
+    let is_voter = |id: &u64| members.as_ref().is_ok_and(|members| members.voters.contains(id));
+    let may_stop = |(id, pod): &(&u64, &Pod)| unplaced.is_none() || !pod.has_machine || !is_voter(id);
     // A pod that is not ready goes first. It serves nobody, and the change may be its repair.
-    if let Some(pod) = set.pods.values().find(|pod| pod.is_outdated && pod.unready.is_some()) {
+    if let Some((_, pod)) = set.pods.iter().filter(may_stop).find(|(_, pod)| pod.is_outdated && pod.unready.is_some()) {
         return Ok(Step::Evict(pod));
     }
     let members = members.map_err(|error| (1..=set.replicas).find_map(|id| unready_pod(set, id)).unwrap_or(error))?;
-    if let Some(obstacle) = members.beyond(set.replicas).or_else(|| unready_member(set, &members)) {
+    if let Some(obstacle) = members.beyond(set.replicas).or(unplaced).or_else(|| unready_member(set, &members)) {
         return Err(obstacle);
     }
     let outdated = set.pods.values().rev().find(|pod| pod.is_outdated);
@@ -66,6 +71,12 @@ pub(super) fn next_step(set: &StatefulSet, members: Result<Members, String>) -> 
             None => Err(format!("node {id} is not in the configuration; change the number of pods only with Helm")),
         },
     }
+}
+
+fn unplaced_newcomer(set: &StatefulSet, members: &Members) -> Option<String> {
+    let has_machine = |id: &u64| set.pods.get(id).is_some_and(|pod| pod.has_machine);
+    let id = (1..=set.replicas).find(|id| !members.voters.contains(id) && !has_machine(id))?;
+    Some(format!("the new node {id} has no machine; {}", unready_pod(set, id).unwrap_or_default()))
 }
 
 fn unready_member(set: &StatefulSet, members: &Members) -> Option<String> {

@@ -1,10 +1,12 @@
 use super::*;
 
 /// One letter for each pod: `o` is outdated, `n` is up to date, and `-` is missing. A capital letter is a ready pod.
+/// Without a machine, `p` is up to date and `q` is outdated.
 fn set(pods: &str) -> StatefulSet {
     let pod = |(id, letter): (u64, char)| {
-        let unready = letter.is_lowercase().then(|| "Running".to_owned());
-        (id, Pod { name: format!("pod-{id}"), uid: String::new(), is_outdated: "oO".contains(letter), unready })
+        let (is_outdated, has_machine) = ("oOq".contains(letter), !"pq".contains(letter));
+        let unready = letter.is_lowercase().then(|| if has_machine { "Running" } else { "no room" }.to_owned());
+        (id, Pod { name: format!("pod-{id}"), uid: String::new(), is_outdated, has_machine, unready })
     };
     StatefulSet {
         replicas: pods.len() as u64,
@@ -66,6 +68,21 @@ fn new_pods_are_added_after_all_members_have_their_addresses() {
         ("Onn", 1, "delete pod-1"),
         ("NNn", 2, "add 3"),
         ("OOn", 2, "wait: two members cannot restart"),
+    ]);
+}
+
+#[test]
+fn no_member_gives_up_its_machine_while_a_new_pod_has_none() {
+    assert_steps(&[
+        ("OOOnp", 3, "wait: the new node 5 has no machine; pod pod-5 is not ready: no room"),
+        ("OOO--", 3, "wait: the new node 4 has no machine"),
+        ("Opp", 1, "wait: the new node 2 has no machine"),
+        ("OoOpp", 3, "wait: the new node 4 has no machine"),
+        ("Nnp", 1, "wait: the new node 3 has no machine"),
+        ("OqOpp", 3, "evict pod-2"),
+        ("OOOop", 3, "evict pod-4"),
+        ("OOOqq", 3, "evict pod-4"),
+        ("oOOOp", 5, "evict pod-1"),
     ]);
 }
 
