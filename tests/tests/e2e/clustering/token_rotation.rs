@@ -178,8 +178,12 @@ fn a_node_that_restarts_with_the_new_token_joins_the_nodes_that_lack_it() {
 #[test]
 fn a_removed_node_that_still_runs_keeps_no_token_valid() {
     let [old, new] = [(); 2].map(|()| random_token());
-    let site = Site::start("repl-token", &old);
+    let mut site = Site::start("repl-token", &old);
     site.cluster.order(1, &["cluster", "remove", "3"]);
+    // A removed node restarts itself once, which must not happen during the rotation.
+    site.cluster.kill(3);
+    site.cluster[3].spawn();
+    site.wait_problem(3, "Node 3 reports");
     site.rotate_without_node_3(&old, &new);
     assert!(site.accepts(3, &old));
     assert!(!site.problems().contains("node 3"), "{}", site.problems());
