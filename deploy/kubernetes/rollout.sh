@@ -15,6 +15,7 @@ name=ciqadamq
 timeout=${ROLLOUT_TIMEOUT_SECS:-600}
 revision='{.metadata.labels.controller-revision-hash}'
 ready='{.status.conditions[?(@.type=="Ready")].status}'
+scheduling='{.spec.nodeName}|{.status.conditions[?(@.type=="PodScheduled")].message}'
 said=
 deadline=$(($(date +%s) + timeout))
 
@@ -23,10 +24,20 @@ say() {
   said=$1
 }
 
+# Prints a column of a pod's line in $pods.
+field() {
+  echo "$pods" | awk -F'|' -v pod="$1" -v column="$2" '$1 == pod { print $column }'
+}
+
+is_voter() {
+  case " $voters " in *" $1 "*) ;; *) return 1 ;; esac
+}
+
 # Sets $members to the number of members, $newcomer to the first pod that is none, and $orphan to a member without a pod.
+# Sets $unplaced to the first new node without a machine. It would take that of the next member that stops.
 # Every pod counts as a member unless the pod $member says otherwise.
 count_members() {
-  members=$replicas newcomer= orphan=
+  members=$replicas newcomer= orphan= unplaced=
   [ -n "$member" ] || return 0
   voters=$(kubectl "$@" exec "$member" -- ciqadamq cluster status 2>/dev/null | sed -n 's/^users: .*voters \([0-9].*\), learners.*/\1/p' | tr -d ,)
   [ -n "$voters" ] || return 0
@@ -37,7 +48,10 @@ count_members() {
   done
   id=$replicas
   while [ "$id" -gt 0 ]; do
-    case " $voters " in *" $id "*) ;; *) newcomer=$id ;; esac
+    if ! is_voter "$id"; then
+      newcomer=$id
+      [ -n "$(field "$name-$id" 5)" ] || unplaced=$id
+    fi
     id=$((id - 1))
   done
 }
@@ -52,21 +66,25 @@ END
   obstacle="the StatefulSet controller has not seen the change"
   [ "$generation" = "$observed" ] || return 0
 
-  pods=$(kubectl "$@" get pods -l "app.kubernetes.io/name=$name" -o jsonpath="{range .items[*]}{.metadata.name}|$revision|$ready|{.metadata.deletionTimestamp}{\"\\n\"}{end}")
+  pods=$(kubectl "$@" get pods -l "app.kubernetes.io/name=$name" -o jsonpath="{range .items[*]}{.metadata.name}|$revision|$ready|{.metadata.deletionTimestamp}|$scheduling{\"\\n\"}{end}")
   outdated=$(echo "$pods" | awk -F'|' -v wanted="$wanted" 'NF && $2 != wanted && $4 == ""')
   obstacle=
-  # A pod that is not ready goes first. It serves nobody, and the change may be its repair.
-  pod=$(echo "$outdated" | awk -F'|' 'NF && $3 != "True" { print $1; exit }')
-  if [ -n "$pod" ]; then
-    step=evict
-    return 0
-  fi
-  pod=$(echo "$outdated" | awk -F'|' 'END { print $1 }')
   serving=$(echo "$pods" | awk -F'|' '$3 == "True" && $4 == "" { count++ } END { print count + 0 }')
   member=$(echo "$pods" | awk -F'|' '$3 == "True" && $4 == "" { print $1; exit }')
   count_members "$@"
+  # A pod that is not ready goes first. It serves nobody, and the change may be its repair.
+  for pod in $(echo "$outdated" | awk -F'|' 'NF && $3 != "True" { print $1 }'); do
+    if [ -z "$unplaced" ] || [ -z "$(field "$pod" 5)" ] || ! is_voter "${pod##*-}"; then
+      step=evict
+      return 0
+    fi
+  done
+  pod=$(echo "$outdated" | awk -F'|' 'END { print $1 }')
   if [ -n "$orphan" ]; then
     obstacle="node $orphan is a member and has no pod; raise replicas, or run \`ciqadamq cluster remove $orphan\` in $member"
+  elif [ -n "$unplaced" ]; then
+    reason=$(field "$name-$unplaced" 6)
+    obstacle="the new node $unplaced has no machine${reason:+: $reason}"
   elif [ "$serving" -lt "$members" ]; then
     obstacle="$serving of $members pods are ready"
   elif [ "${available:-0}" -lt "$members" ]; then

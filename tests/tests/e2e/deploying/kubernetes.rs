@@ -128,6 +128,34 @@ fn pods_get_a_machine_each_and_no_rollout_costs_the_quorum() {
     let (has_succeeded, said) = roll_out(&plane, PATIENCE.as_secs(), |pod| image(pod).starts_with("repaired"));
     assert!(has_succeeded && said.matches("evicted").count() == 3, "{said}");
     assert!(pods(&plane).values().all(|pod| is_serving(pod) && image(pod).starts_with("repaired")));
+
+    #[cfg(unix)]
+    grow_without_spare_machines(&plane);
+}
+
+/// A new pod would take the machine of a member that stops, whether that member is ready or not.
+#[cfg(unix)]
+fn grow_without_spare_machines(plane: &ControlPlane) {
+    (4..=5).for_each(|number| plane.add_volume(number));
+    apply_edited(plane, &[("statefulset.yaml", "replicas: 3", "replicas: 5")]);
+    eventually_within(PATIENCE, "the new pods fit on no machine", || {
+        let set = plane.get("statefulset/ciqadamq");
+        let refused = pods(plane).values().filter(|pod| pod["status"].to_string().contains("anti-affinity")).count();
+        (refused == 2 && set["status"]["observedGeneration"] == set["metadata"]["generation"]).then_some(())
+    });
+    // No broker runs here, so a shell function responds to `kubectl exec`.
+    let script = r#"kubectl() {
+        if [ "$3" = exec ]; then echo 'users: leader 1, voters 1, 2, 3, learners none'; else command kubectl "$@"; fi
+    }
+    . "$0""#;
+    for is_ready in [true, false] {
+        plane.set_ready("ciqadamq-2", is_ready);
+        let mut shell = plane.command("sh");
+        shell.args(["-c", script, &format!("{MANIFESTS}/rollout.sh"), "-n", "mqtt"]).env("ROLLOUT_TIMEOUT_SECS", "0");
+        let said = text(&shell.output().unwrap());
+        assert!(said.contains("the new node 4 has no machine: 0/3 nodes are available"), "{said}");
+        assert!(!pods(plane).values().any(is_terminating), "{said}");
+    }
 }
 
 #[test]
