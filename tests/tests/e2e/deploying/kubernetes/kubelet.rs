@@ -130,7 +130,7 @@ impl Shared {
             for pod in pods.iter().filter(|pod| pod["spec"]["nodeName"].is_string()) {
                 let (uid, path) = (string(&pod["metadata"]["uid"]), format!("pods/{}", name(pod)));
                 if is_terminating(pod) {
-                    if running.get_mut(uid).is_none_or(Containers::stop) {
+                    if running.get_mut(uid).is_none_or(|containers| containers.stop(pod)) {
                         running.remove(uid);
                         self.call("DELETE", &path, &json!({"gracePeriodSeconds": 0, "preconditions": {"uid": uid}}));
                     }

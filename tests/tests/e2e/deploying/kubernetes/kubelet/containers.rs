@@ -19,7 +19,7 @@ pub(super) struct Containers {
     probed: Instant,
     failed_probes: u64,
     is_ready: bool,
-    is_stopping: bool,
+    stopping_since: Option<Instant>,
     /// The phase and the readiness that the API server has.
     reported: Option<(&'static str, bool)>,
 }
@@ -37,21 +37,21 @@ impl Containers {
         let processes: Vec<_> = items(&pod["spec"]["containers"]).iter().map(start).collect();
         fs::write(dir.join("pid"), processes[0].id().to_string()).unwrap();
         let probed = Instant::now();
-        Self { processes, address, probed, failed_probes: 0, is_ready: false, is_stopping: false, reported: None }
+        Self { processes, address, probed, failed_probes: 0, is_ready: false, stopping_since: None, reported: None }
     }
 
-    /// Asks the processes to end, and returns whether they have.
-    pub fn stop(&mut self) -> bool {
+    /// Asks the processes to end, and returns whether they have or their grace period is over. A drop kills them.
+    pub fn stop(&mut self, pod: &Value) -> bool {
         let mut have_ended = true;
         for process in &mut self.processes {
             let runs = process.try_wait().unwrap().is_none();
-            if runs && !self.is_stopping {
+            if runs && self.stopping_since.is_none() {
                 Signal::Term.send(process.id());
             }
             have_ended &= !runs;
         }
-        self.is_stopping = true;
-        have_ended
+        let grace = Duration::from_secs(pod["metadata"]["deletionGracePeriodSeconds"].as_u64().unwrap());
+        have_ended || self.stopping_since.get_or_insert_with(Instant::now).elapsed() > grace
     }
 
     /// The pod's status, if it has changed since the last call.
