@@ -23,7 +23,7 @@ volume:
   storageClass: ""
 
 # The broker's configuration as TOML, as in `--set-file config=configs/chat.toml`. The chart adds the nodes, the
-# listeners and the store's limits. This text is stored in a ConfigMap, so keep secrets out of it.
+# listeners and the store's limits. This text is an annotation of each pod, so keep secrets out of it.
 config: ""
 # Refuse `mqtt.msg_max_bytes` and `mqtt.msg_max_msgs` in `config` if a full store might exceed the memory or the volume.
 checkStoreLimits: true
@@ -71,6 +71,13 @@ rolloutTimeoutSecs: 600
 onePodPerMachine: true
 nodeSelector: {}
 tolerations: []
+
+# For the broker's pods. The chart's own labels and annotations win.
+podLabels: {}
+podAnnotations: {}
+# For the pods of the two jobs. Use them to keep out an injected sidecar, with which a job may never end.
+jobPodLabels: {}
+jobPodAnnotations: {}
 
 # For variables and files that `config` needs, such as a plugin's settings. The chart's jobs get them too, so use only
 # volumes that several machines can mount, such as ConfigMaps and Secrets.

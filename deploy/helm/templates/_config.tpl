@@ -47,7 +47,7 @@
   "the chart derives it from replicas" (list "cluster.enabled" "cluster.node_id" "cluster.leader_id"
     "cluster.node_grpc_addrs" "cluster.raft_peer_addrs" "cluster.node_api_addrs")
   "the data belongs on the pod's volume" (list "db.url")
-  "the secrets come from a Secret; see existingSecret" (list "api.token" "api.repl_token" "auth.pepper"
+  "the secrets come from a Secret; see existingSecret" (list "api.token" "api.read_token" "api.repl_token" "auth.pepper"
     "secrets.provider" "secrets.dir")
   "the probes, the jobs and the nodes use plain HTTP on port 8090" (list "api.tls_cert" "api.internal_addr"
     "cluster.peer_tls") -}}
@@ -58,5 +58,13 @@
       {{- fail (printf "remove %s from config: %s" $key $reason) -}}
     {{- end -}}
   {{- end -}}
+{{- end -}}
+{{- range $name, $token := dig "api" "tokens" dict $own -}}
+  {{- if hasKey $token "token" -}}
+    {{- fail (printf "remove api.tokens.%s.token from config: it is the key api-token-%s of the Secret" $name $name) -}}
+  {{- end -}}
+{{- end -}}
+{{- if not (has (dig "api" "addr" "0.0.0.0:8090" $own) (list "0.0.0.0:8090" "[::]:8090")) -}}
+  {{- fail "api.addr in config must be 0.0.0.0:8090 or [::]:8090, where the probes, the jobs and the nodes reach it" -}}
 {{- end -}}
 {{- end }}

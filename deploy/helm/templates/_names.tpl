@@ -1,12 +1,15 @@
 {{/* The name of the StatefulSet, and the prefix of all other objects. Kubernetes appends a hash to it in a label. */}}
 {{- define "ciqadamq.name" -}}
+{{- if not (regexMatch "^[a-z][^.]*$" .Release.Name) -}}
+  {{- fail "the release's name must begin with a letter and have no dot, because the services are named after it" -}}
+{{- end -}}
 {{- $name := contains "ciqadamq" .Release.Name | ternary .Release.Name (print .Release.Name "-ciqadamq") -}}
 {{- $name | trunc 52 | trimSuffix "-" -}}
 {{- end }}
 
-{{/* The labels of the broker's pods. The jobs' pods must not have them, or the services and the budget would count those. */}}
+{{/* The labels of the broker's pods. The manifests' services and budget select every pod with the name `ciqadamq`. */}}
 {{- define "ciqadamq.labels" -}}
-app.kubernetes.io/name: ciqadamq
+app.kubernetes.io/name: ciqadamq-node
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 

@@ -24,9 +24,24 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
+{{/* The labels of a job's pods. With those of the broker's pods, the services and the budget would count them. */}}
+{{- define "ciqadamq.jobLabels" -}}
+{{- $own := dict "app.kubernetes.io/name" "ciqadamq-job" "app.kubernetes.io/instance" .Release.Name -}}
+{{- merge $own .Values.jobPodLabels | toJson -}}
+{{- end }}
+
+{{/*
+Adds the configuration to a pod's annotations, from which the volume `config` reads it. A ConfigMap would change under
+the old pods, whose image and volumes may not fit the new text when their container restarts.
+*/}}
+{{- define "ciqadamq.withConfig" -}}
+{{- merge (dict "ciqadamq/config" (include "ciqadamq.config" .chart)) .annotations | toYaml -}}
+{{- end }}
+
 {{- define "ciqadamq.container" -}}
 {{- $repository := required "set image.repository to the broker's image in your registry" .Values.image.repository -}}
-image: {{ print $repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion -}}
+image: {{ print $repository ":" (kindIs "string" $tag | ternary $tag (int64 $tag)) | quote }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
@@ -55,8 +70,12 @@ securityContext:
 {{- end }}
 {{- end }}
 
-{{/* A node's volumes apart from `data` and `config`. The node refuses a key with the default mode, 0644. */}}
+{{/* A node's volumes apart from `data`. The node refuses a key with the default mode, 0644. */}}
 {{- define "ciqadamq.volumes" -}}
+- name: config
+  downwardAPI:
+    items:
+      - {path: ciqadamq.toml, fieldRef: {fieldPath: "metadata.annotations['ciqadamq/config']"}}
 - name: secrets
   secret: {secretName: {{ include "ciqadamq.secret" . | quote }}, defaultMode: 0440}
 {{- with .Values.tls.secretName }}

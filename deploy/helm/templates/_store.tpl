@@ -7,6 +7,12 @@ apply to a single node, so that it can grow.
 {{- define "ciqadamq.store" -}}
 {{- $own := fromToml .Values.config -}}
 {{- $mqtt := $own.mqtt | default dict -}}
+{{- /* The schema could show only these patterns. */ -}}
+{{- if not (regexMatch "^[1-9][0-9]*[MG]i$" .Values.memory) -}}
+  {{- fail "memory must be a whole number of Mi or Gi, such as 1536Mi or 12Gi" -}}
+{{- else if not (regexMatch "^[1-9][0-9]*[GT]i$" .Values.volume.size) -}}
+  {{- fail "volume.size must be a whole number of Gi or Ti, such as 50Gi" -}}
+{{- end -}}
 {{- $volume := include "ciqadamq.bytes" .Values.volume.size | float64 -}}
 {{- $memory := include "ciqadamq.bytes" .Values.memory | float64 -}}
 {{- $ownLimit := dig "limits" "memory_bytes" 0 $own | include "ciqadamq.bytes" | float64 -}}
@@ -21,9 +27,12 @@ apply to a single node, so that it can grow.
 {{- /*
 The node sheds clients from 75 % of its memory on, and needs 100 MB itself. The store gets two thirds of the rest, and
 80 % of the volume. With one message in 400 bytes, each byte takes up to 0.94 bytes of memory and 3.7 bytes of disk.
+It gives way to mqtt.max_connections, down to a tenth of the rest.
 */ -}}
 {{- $room := subf (mulf $memory 0.75) 100e6 -}}
-{{- $byMemory := divf (mulf $room 2) 3 (addf 0.94 $payloads) -}}
+{{- $connections := mulf 12e3 (dig "max_connections" 0 $mqtt) -}}
+{{- $share := subf $room $connections | maxf (divf $room 10) | minf (divf (mulf $room 2) 3) -}}
+{{- $byMemory := divf $share (addf 0.94 $payloads) -}}
 {{- $byVolume := divf (subf (mulf $volume 0.8) (mulf 4 $checkpoint)) 3.7 -}}
 {{- $bytes := $inMemory | ternary $byMemory (minf $byMemory $byVolume) | floor -}}
 {{- if le $bytes 0.0 }}{{ fail "volume.size must be more than five times mqtt.checkpoint_bytes" }}{{ end -}}
@@ -41,7 +50,7 @@ The node sheds clients from 75 % of its memory on, and needs 100 MB itself. The 
 
 {{- if .Values.checkStoreLimits -}}
   {{- $remedy := "lower mqtt.msg_max_bytes, mqtt.msg_max_msgs or mqtt.max_connections in config, or set checkStoreLimits=false" -}}
-  {{- $needed := addf $peak 100e6 (mulf 12e3 (dig "max_connections" 0 $mqtt)) -}}
+  {{- $needed := addf $peak 100e6 $connections -}}
   {{- if eq $bytes 0.0 -}}
     {{- fail "mqtt.msg_max_bytes = 0 lets the store fill the volume; remove it from config, or set checkStoreLimits=false" -}}
   {{- else if gt $needed $memory -}}

@@ -8,12 +8,28 @@ helm.sh/hook: pre-install,pre-upgrade,pre-rollback
 helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end -}}
 apiVersion: v1
-kind: ConfigMap
+kind: ServiceAccount
 metadata:
   name: {{ $name }}-check
   annotations: {{- include "ciqadamq.checkHook" . | nindent 4 }}
-data:
-  ciqadamq.toml: | {{- include "ciqadamq.config" . | nindent 4 }}
+---
+# If no broker responds, the job asks Kubernetes whether the cluster is down.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}-check
+  annotations: {{- include "ciqadamq.checkHook" . | nindent 4 }}
+rules:
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}-check
+  annotations: {{- include "ciqadamq.checkHook" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-check}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}-check, namespace: {{ quote .Release.Namespace }}}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -25,10 +41,13 @@ metadata:
 spec:
   backoffLimit: 0
   template:
+    metadata:
+      labels: {{ include "ciqadamq.jobLabels" . }}
+      annotations: {{- include "ciqadamq.withConfig" (dict "chart" . "annotations" .Values.jobPodAnnotations) | nindent 8 }}
     spec:
       {{- include "ciqadamq.pod" . | nindent 6 }}
       restartPolicy: Never
-      automountServiceAccountToken: false
+      serviceAccountName: {{ $name }}-check
       containers:
         - name: config
           {{- include "ciqadamq.container" . | nindent 10 }}
@@ -46,6 +65,7 @@ spec:
           args:
             - kubernetes
             - check-replicas
+            - {{ $name }}
             - {{ quote .Values.replicas }}
             {{- include "ciqadamq.apiArgs" . | nindent 12 }}
           resources:
@@ -55,5 +75,4 @@ spec:
             - {name: secrets, mountPath: /run/secrets/ciqadamq, readOnly: true}
       volumes:
         - {name: data, emptyDir: {}}
-        - {name: config, configMap: {name: {{ $name }}-check}}
         {{- include "ciqadamq.volumes" . | nindent 8 }}

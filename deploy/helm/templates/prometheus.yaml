@@ -24,7 +24,17 @@ kind: PrometheusRule
 metadata:
   name: {{ $name }}
   labels: {{ toJson .Values.prometheus.labels }}
-{{- $alerts := .Files.Get "alerts.yml" | replace `job="ciqadamq"` (printf "job=%q" $job) | fromYaml }}
+{{- $alerts := .Files.Get "alerts.yml" | fromYaml }}
+{{- $groups := required "alerts.yml in the chart must be a link to deploy/prometheus/alerts.yml" $alerts.groups }}
+{{- /* Each rule reads only this release's series, and names its job even if the expression drops that label. */}}
+{{- $matcher := printf "{job=%q}" $job }}
+{{- range $groups }}
+  {{- range .rules }}
+    {{- $expr := regexReplaceAll `\bciqadamq_\w+` .expr (print "${0}" $matcher) }}
+    {{- $_ := set . "expr" ($expr | replace `{job="ciqadamq"}` $matcher | replace "}{" ",") }}
+    {{- $_ := set . "labels" (merge (dict "job" $job) (.labels | default dict)) }}
+  {{- end }}
+{{- end }}
 spec:
-  groups: {{- required "alerts.yml in the chart must be a link to deploy/prometheus/alerts.yml" $alerts.groups | toYaml | nindent 4 }}
+  groups: {{- toYaml $groups | nindent 4 }}
 {{- end }}

@@ -41,6 +41,9 @@ spec:
     rules:
       - {action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}
   template:
+    metadata:
+      labels: {{ include "ciqadamq.jobLabels" . }}
+      annotations: {{ toJson .Values.jobPodAnnotations }}
     spec:
       {{- include "ciqadamq.pod" . | nindent 6 }}
       restartPolicy: Never

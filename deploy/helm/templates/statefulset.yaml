@@ -21,9 +21,8 @@ spec:
     matchLabels: {{- include "ciqadamq.labels" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "ciqadamq.labels" . | nindent 8 }}
-      annotations:
-        checksum/config: {{ include "ciqadamq.config" . | sha256sum | quote }}
+      labels: {{- merge (include "ciqadamq.labels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      annotations: {{- include "ciqadamq.withConfig" (dict "chart" . "annotations" .Values.podAnnotations) | nindent 8 }}
     spec:
       {{- include "ciqadamq.pod" . | nindent 6 }}
       # Longer than a drain takes.
@@ -72,11 +71,7 @@ spec:
             requests: {cpu: {{ quote .Values.cpu }}, memory: {{ .Values.memory }}}
             limits: {memory: {{ .Values.memory }}}
           volumeMounts: {{- include "ciqadamq.mounts" . | nindent 12 }}
-      volumes:
-        - name: config
-          configMap:
-            name: {{ $name }}
-        {{- include "ciqadamq.volumes" . | nindent 8 }}
+      volumes: {{- include "ciqadamq.volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -49,22 +49,52 @@ fn a_mistake_in_the_values_is_refused_with_its_place() {
         (json!({"replica": 3}), "'replica' not allowed"),
         (json!({"tls": {"enabled": true}}), "'enabled' not allowed"),
         (json!({"replicas": 2}), "must be one of 1, 3, 5"),
-        (json!({"memory": "4G"}), "/memory"),
+        (json!({"memory": "1.5Gi"}), "memory must be a whole number of Mi or Gi"),
         (json!({"memory": "255Mi"}), "memory must be at least 256Mi"),
-        (json!({"volume": {"size": "500Mi"}}), "/volume/size"),
+        (json!({"volume": {"size": "500Mi"}}), "volume.size must be a whole number of Gi or Ti"),
         (json!({"image": {"repository": ""}}), "set image.repository"),
         (json!({"existingSecret": ""}), "each run would replace the tokens"),
         (json!({"loadBalancer": {"enabled": true}}), "loadBalancer needs tls.secretName"),
         (json!({"ingress": {"enabled": true}}), "ingress needs ingress.host"),
         (json!({"config": "[mqtt"}), "config is not valid TOML"),
         (json!({"config": "cluster.enabled = false"}), "remove cluster.enabled from config"),
-        (json!({"config": "[api]\ntoken = 'in a ConfigMap'"}), "remove api.token from config"),
+        (json!({"config": "[api]\ntoken = 'secret'"}), "remove api.token from config"),
+        (json!({"config": "api.read_token = 'secret'"}), "remove api.read_token from config"),
+        (json!({"config": "api.tokens.shop.token = 'secret'"}), "the key api-token-shop of the Secret"),
+        (json!({"config": "api.addr = '127.0.0.1:8090'"}), "api.addr in config must be 0.0.0.0:8090"),
         (json!({"config": "mqtt.msg_max_bytes = 0"}), "lets the store fill the volume"),
         (json!({"config": "mqtt.msg_max_bytes = 'large'"}), "`large` is not a size"),
         (json!({"config": "mqtt.max_connections = 500000"}), "of memory; raise memory"),
     ] {
         let refusal = refusal(&values);
         assert!(refusal.contains(expected), "{values}: {refusal}");
+    }
+    let refusal = text(&helm(&["template", "2nd"], &json!({})));
+    assert!(refusal.contains("the release's name must begin with a letter"), "{refusal}");
+}
+
+#[test]
+fn a_number_may_be_text_and_a_tag_a_number() {
+    let objects = render(&json!({"replicas": "5", "image": {"tag": 20261231}}));
+    let spec = &objects["StatefulSet/ciqadamq"]["spec"];
+    assert_eq!(spec["replicas"], 5);
+    assert_eq!(spec["template"]["spec"]["containers"][0]["image"], "registry.example/ciqadamq:20261231");
+    assert!(configuration(&objects).contains("5@ciqadamq-5."));
+}
+
+#[test]
+fn the_brokers_and_the_jobs_get_their_own_labels_and_annotations() {
+    let objects = render(&every_option());
+    for (owner, name, sidecar) in [
+        ("StatefulSet/ciqadamq", "ciqadamq-node", "true"),
+        ("Job/ciqadamq-check", "ciqadamq-job", "false"),
+        ("Job/ciqadamq-rollout", "ciqadamq-job", "false"),
+    ] {
+        let metadata = &objects[owner]["spec"]["template"]["metadata"];
+        let labels =
+            json!({"app.kubernetes.io/name": name, "app.kubernetes.io/instance": "ciqadamq", "sidecar": sidecar});
+        assert_eq!(metadata["labels"], labels, "{owner}");
+        assert_eq!(metadata["annotations"]["inject"], sidecar, "{owner}");
     }
 }
 
@@ -76,6 +106,13 @@ fn prometheus_gets_the_shipped_alerts_for_the_job_of_its_monitor() {
     let rules = objects["PrometheusRule/ciqadamq"]["spec"]["groups"][0]["rules"].as_array().unwrap();
     assert_eq!(rules[0]["expr"], r#"up{job="mqtt/ciqadamq"} == 0"#);
     assert_eq!(rules.len(), include_str!("../../../../deploy/prometheus/alerts.yml").matches("- alert:").count());
+    for rule in rules {
+        assert_eq!(rule["labels"]["job"], "mqtt/ciqadamq", "{rule}");
+        for series in rule["expr"].as_str().unwrap().split("ciqadamq_").skip(1) {
+            let matchers = series.trim_start_matches(|letter: char| letter.is_alphanumeric() || letter == '_');
+            assert!(matchers.starts_with(r#"{job="mqtt/ciqadamq""#) && !matchers.contains("}{"), "{rule}");
+        }
+    }
 }
 
 fn every_option() -> Value {
@@ -84,11 +121,15 @@ fn every_option() -> Value {
         "volume": {"storageClass": "fast"},
         "tls": {"secretName": "certificate"},
         "loadBalancer": {"enabled": true, "sourceRanges": ["192.0.2.0/24"], "annotations": {"a": "b"}},
-        "ingress": {"enabled": true, "host": "mqtt.example", "className": "nginx", "tlsSecretName": "web", "annotations": {"a": "b"}},
+        "ingress": {"enabled": true, "host": "*.mqtt.example", "className": "nginx", "tlsSecretName": "web", "annotations": {"a": "b"}},
         "amqp": {"enabled": true},
         "prometheus": {"enabled": true, "labels": {"release": "prometheus"}},
         "nodeSelector": {"pool": "mqtt"},
         "tolerations": [{"key": "mqtt", "operator": "Exists"}],
+        "podLabels": {"sidecar": "true", "app.kubernetes.io/name": "other"},
+        "podAnnotations": {"inject": "true"},
+        "jobPodLabels": {"sidecar": "false", "app.kubernetes.io/name": "ciqadamq-node"},
+        "jobPodAnnotations": {"inject": "false"},
         "extraEnv": [{"name": "RUST_LOG", "value": "warn"}],
         "extraVolumes": [{"name": "plugins", "configMap": {"name": "plugins"}}],
         "extraVolumeMounts": [{"name": "plugins", "mountPath": "/etc/plugins"}],
@@ -139,10 +180,12 @@ fn offline(mut command: Command, dir: &Path) -> Command {
     command
 }
 
+/// The text in a pod's volume `config`. It must be a part of the pod, so that an upgrade cannot change it.
 fn configuration(objects: &Objects) -> &str {
-    let volumes = &objects["StatefulSet/ciqadamq"]["spec"]["template"]["spec"]["volumes"];
-    let name = volumes[0]["configMap"]["name"].as_str().unwrap();
-    objects[&format!("ConfigMap/{name}")]["data"]["ciqadamq.toml"].as_str().unwrap()
+    let pod = &objects["StatefulSet/ciqadamq"]["spec"]["template"];
+    let file = json!({"path": "ciqadamq.toml", "fieldRef": {"fieldPath": "metadata.annotations['ciqadamq/config']"}});
+    assert_eq!(pod["spec"]["volumes"][0], json!({"name": "config", "downwardAPI": {"items": [file]}}));
+    pod["metadata"]["annotations"]["ciqadamq/config"].as_str().unwrap()
 }
 
 /// The output of `check-config --print` in pod 1.

@@ -7,6 +7,8 @@ use tempfile::TempDir;
 use super::{Objects, check_config, configuration, kubectl, parse, render};
 use crate::deploying::kubernetes::MANIFESTS;
 
+const NAME: &str = "app.kubernetes.io/name";
+
 #[test]
 fn the_manifests_agree_with_the_chart() {
     let dir = TempDir::new().unwrap();
@@ -14,7 +16,13 @@ fn the_manifests_agree_with_the_chart() {
     // The manifests have a plain load balancer, and the broker's defaults for the store and for the overlap of tokens.
     let mut chart = render(&json!({"loadBalancer": {"enabled": true, "plainPorts": true},
         "config": "[mqtt]\nmsg_max_bytes = '2GB'\nmsg_max_msgs = 2000000\n[api]\ntoken_overlap_secs = 60"}));
-    assert_eq!(check_config(configuration(&manifests)), check_config(configuration(&chart)));
+    let map = manifests.values().find(|object| object["kind"] == "ConfigMap").unwrap();
+    assert_eq!(check_config(map["data"]["ciqadamq.toml"].as_str().unwrap()), check_config(configuration(&chart)));
+
+    // In a shared namespace, the manifests' services and budget must not select the chart's pods.
+    let pod_name =
+        |objects: &Objects| objects["StatefulSet/ciqadamq"]["spec"]["template"]["metadata"]["labels"][NAME].clone();
+    assert_ne!(pod_name(&manifests), pod_name(&chart));
 
     let public = chart.remove("Service/ciqadamq-public").unwrap();
     chart.insert("Service/ciqadamq".into(), public);
@@ -31,22 +39,25 @@ fn remove_intended_differences(objects: &mut Objects) {
     // The chart has jobs in place of the script.
     objects
         .retain(|name, _| !name.starts_with("ConfigMap/") && !name.ends_with("-check") && !name.ends_with("-rollout"));
-    objects.values_mut().for_each(remove_release_label);
+    objects.values_mut().for_each(use_manifests_labels);
     let pod = &mut objects.get_mut("StatefulSet/ciqadamq").unwrap()["spec"]["template"];
-    // Kustomize puts the configuration's hash into the ConfigMap's name, and the chart into an annotation.
+    // The manifests have the configuration in a ConfigMap, and the chart in an annotation.
     pod["metadata"]["annotations"] = Value::Null;
-    pod["spec"]["volumes"][0]["configMap"]["name"] = Value::Null;
+    pod["spec"]["volumes"][0] = Value::Null;
     // The chart reserves all the memory from which it derives the store's limits.
     pod["spec"]["containers"][0]["resources"]["requests"]["memory"] = Value::Null;
 }
 
-fn remove_release_label(value: &mut Value) {
+fn use_manifests_labels(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             fields.remove("app.kubernetes.io/instance");
-            fields.values_mut().for_each(remove_release_label);
+            if let Some(name) = fields.get_mut(NAME).filter(|name| **name == "ciqadamq-node") {
+                *name = "ciqadamq".into();
+            }
+            fields.values_mut().for_each(use_manifests_labels);
         }
-        Value::Array(items) => items.iter_mut().for_each(remove_release_label),
+        Value::Array(items) => items.iter_mut().for_each(use_manifests_labels),
         _ => {}
     }
 }

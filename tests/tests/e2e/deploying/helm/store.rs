@@ -83,6 +83,13 @@ fn payloads_in_memory_count_against_the_memory() {
 }
 
 #[test]
+fn the_derived_limits_leave_room_for_the_allowed_connections() {
+    let checked = Checked::without_warnings(&json!({"config": "mqtt.max_connections = 200000"}));
+    let of_memory = (checked.peak_memory() + 200_000.0 * 12e3) / checked.memory;
+    assert!((0.7..0.76).contains(&of_memory), "{}", checked.said);
+}
+
+#[test]
 fn the_chat_configuration_keeps_its_limits_and_is_refused_on_a_smaller_node() {
     let checked = Checked::without_warnings(&json!({"config": CHAT, "memory": "12Gi", "volume": {"size": "50Gi"}}));
     assert!(checked.said.contains("store: up to 30000000 messages"), "{}", checked.said);

@@ -136,6 +136,11 @@ fn refuse_mistakes(site: &Site, values: &Value) {
         let refusal = site.upgrade(&with(values, key, value)).unwrap_err();
         assert!(refusal.contains(expected), "{refusal}");
     }
+    // Without this service, the check cannot ask for the members. The next upgrade restores it.
+    site.plane.run(&["-n", "mqtt", "delete", "service", "ciqadamq-api"], "");
+    let refusal = site.upgrade(&with(values, "replicas", json!(1))).unwrap_err();
+    assert!(refusal.contains("3 of 3 pods are ready, and replicas falls to 1"), "{refusal}");
+    site.upgrade(values).unwrap();
     assert_eq!(site.plane.get("statefulset/ciqadamq")["spec"], before);
 }
 

@@ -52,6 +52,12 @@ fn files(kubelet: &Shared, pod: &Value, volume: &Value) -> Vec<(String, Vec<u8>)
         let is_chosen = |key: &str| chosen.is_empty() || chosen.iter().any(|item| item["key"] == key);
         let entries = data(format!("secrets/{secret}")).filter(|(key, _)| is_chosen(key));
         entries.map(|(key, text)| (key, STANDARD.decode(string(&text)).unwrap())).collect()
+    } else if let Some(fields) = volume["downwardAPI"]["items"].as_array() {
+        let annotation = |field: &Value| {
+            let key = string(&field["fieldRef"]["fieldPath"]).split('\'').nth(1).unwrap();
+            (string(&field["path"]).to_owned(), string(&pod["metadata"]["annotations"][key]).into())
+        };
+        fields.iter().map(annotation).collect()
     } else if volume["projected"].is_object() {
         // The API server adds this volume for the service account.
         let account = string(&pod["spec"]["serviceAccountName"]);
