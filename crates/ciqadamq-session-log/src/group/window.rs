@@ -10,6 +10,8 @@ use ciqadamq_core::NodeId;
 use super::Group;
 
 pub(super) const BATCH_BYTES_MAX: usize = 256 << 10;
+/// The most bytes in flight, in batches. More would raise one publisher's rate, and the latency of all others.
+const FULL_BATCHES_MAX: usize = 5;
 /// The most calls that begin within one round trip.
 const OVERLAP_MAX: u32 = 8;
 /// The shortest time between calls that overlap. Each call costs task wake-ups, however little it carries.
@@ -41,7 +43,7 @@ impl Window {
 
     /// A node sends no batch while this many bytes are in flight. Every new proposal waits behind them.
     pub(super) fn batch_bytes(self) -> usize {
-        BATCH_BYTES_MAX + self.overlap() * BATCH_BYTES_MAX / 2
+        BATCH_BYTES_MAX * FULL_BATCHES_MAX.min(1 + self.overlap())
     }
 
     /// The number of the leader's uncommitted entries. It writes one while the others are replicated.
