@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccountPolicy, BackendPolicy, Command, DeliveryPolicy, Effects, Identities, Limits, Millis, Operation, PayloadId,
-    Policy, Process, Record, Request, SessionId, StreamNotice,
+    Policy, Process, Record, Request, Retain, SessionId, StreamNotice,
 };
 
 /// The highest cluster version that this build knows.
@@ -93,6 +93,20 @@ impl Change {
             ),
             _ => true,
         }
+    }
+
+    /// The topic whose Retained Message this change replaces or removes.
+    pub(crate) fn retained_topic(&self) -> Option<&str> {
+        let message = match self {
+            Self::Record(Record::Proposal { command, .. }, _) => match command {
+                Command::Publish(message) | Command::Session(_, Request::Publish(message, _)) => message,
+                Command::PublishWill { message, .. } => message.as_deref()?,
+                _ => return None,
+            },
+            Self::Operation { operation: Operation::Publish(_, publication), .. } => &publication.message,
+            _ => return None,
+        };
+        matches!(message.retain, Retain::Set { .. } | Retain::Clear).then_some(&message.topic)
     }
 
     /// The first version that has this change.

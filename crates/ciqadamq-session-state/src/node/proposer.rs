@@ -28,7 +28,7 @@ pub(super) struct Pending {
     pub(super) ticket: u64,
     pub(super) bytes: usize,
     pub(super) purpose: Purpose,
-    change: Change,
+    pub(super) change: Change,
 }
 
 #[derive(Debug)]
@@ -149,7 +149,7 @@ impl Proposer {
             Place::Turn(sender) => self.turns.push(Some(sender), proposal),
             Place::Last => self.turns.push(None, proposal),
             Place::Now(sender) => {
-                let finish = self.turns.finish(sender, proposal.bytes);
+                let finish = self.turns.finish(sender, &proposal);
                 while let Some(earlier) = self.turns.pop_until(finish) {
                     self.number(earlier);
                 }

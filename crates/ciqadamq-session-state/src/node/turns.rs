@@ -3,6 +3,8 @@
 //! Senders take turns by bytes, as in self-clocked fair queueing: each proposal gets a *finish*, which is the number of
 //! bytes that its sender will have sent with it, and the lowest finish goes first. A quarter of all bytes goes to the
 //! oldest proposals instead, so a large message or a long burst waits at most four times as long as in a plain queue.
+//!
+//! The Retained Messages of one topic keep their order too, whoever sends them, because the last one stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +55,8 @@ pub(super) struct Turns {
     by_finish: BTreeSet<(u64, u64)>,
     /// The finish of each waiting sender's last proposal.
     senders: BTreeMap<Sender, u64>,
+    /// The same for each topic with a waiting Retained Message.
+    retained: BTreeMap<Box<str>, u64>,
     /// The finish of the last proposal that went by its finish. A sender that had nothing waiting starts here.
     clock: u64,
     /// The oldest proposal goes next while this is positive.
@@ -79,17 +83,19 @@ impl Turns {
         self.senders.contains_key(&sender)
     }
 
-    /// The finish that a new proposal of this size would get.
-    pub(super) fn finish(&self, sender: Option<Sender>, bytes: usize) -> u64 {
-        let last = sender.and_then(|sender| self.senders.get(&sender).copied());
-        last.unwrap_or_default().max(self.clock) + bytes as u64
+    /// The finish that a new proposal would get.
+    pub(super) fn finish(&self, sender: Option<Sender>, proposal: &Pending) -> u64 {
+        let of_sender = sender.and_then(|sender| self.senders.get(&sender));
+        let of_topic = proposal.change.retained_topic().and_then(|topic| self.retained.get(topic));
+        of_sender.max(of_topic).map_or(self.clock, |last| self.clock.max(*last)) + proposal.bytes as u64
     }
 
     /// Adds a proposal. Without a sender, it waits until it is the oldest.
     pub(super) fn push(&mut self, sender: Option<Sender>, proposal: Pending) {
-        let turn = sender.map(|sender| (sender, self.finish(Some(sender), proposal.bytes)));
+        let turn = sender.map(|sender| (sender, self.finish(Some(sender), &proposal)));
         if let Some((sender, finish)) = turn {
             self.senders.insert(sender, finish);
+            self.retained.extend(proposal.change.retained_topic().map(|topic| (topic.into(), finish)));
             self.by_finish.insert((finish, proposal.ticket));
         }
         self.by_ticket.insert(proposal.ticket, Waiting { proposal, turn });
@@ -124,6 +130,11 @@ impl Turns {
             self.by_finish.remove(&(finish, ticket));
             if self.senders.get(&sender) == Some(&finish) {
                 self.senders.remove(&sender);
+            }
+            if let Some(topic) = proposal.change.retained_topic()
+                && self.retained.get(topic) == Some(&finish)
+            {
+                self.retained.remove(topic);
             }
         }
         Some(proposal)

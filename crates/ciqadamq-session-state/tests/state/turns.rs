@@ -139,6 +139,20 @@ fn the_end_of_a_connection_and_its_successor_follow_its_messages() {
 }
 
 #[test]
+fn the_last_retained_message_of_a_topic_stays_whoever_has_sent_the_one_before() {
+    let mut turns = Turns::new();
+    let [backend, first, second] = ["backend", "first", "second"].map(|client_id| turns.connect(client_id));
+    turns.publish(backend, "burst", 100, 1000);
+    let set = retained("state", &"x".repeat(10_000));
+    let clear = Message { retain: Retain::Clear, ..retained("state", "") };
+    for (id, message) in [(first, set), (second, clear)] {
+        turns.0.node.request(id, Request::Publish(Box::new(message), None)).unwrap();
+    }
+    assert_eq!(count(&turns.commit_all(), "state"), 2);
+    assert!(turns.0.state().retained_at("state").is_none());
+}
+
+#[test]
 fn a_command_of_the_node_follows_all_earlier_proposals_and_delays_no_later_one() {
     let mut turns = Turns::new();
     let [backend, phone] = ["backend", "phone"].map(|client_id| turns.connect(client_id));

@@ -66,7 +66,7 @@ impl QueueClient {
         let mailbox = Arc::new(Mailbox::new(self.broker.scx().clone(), id));
         let attached = replica.attach(attach, None, Client::new(NonZeroU16::MIN, true), mailbox, Flush::Later).await?;
         let commit = self.propose_request(attached.connection, queue, request, Flush::Now).await;
-        // The log applies a node's proposals in order, so the declaration takes effect before the session ends.
+        // The log applies a session's proposals in order, so the declaration takes effect before the session ends.
         replica.detach(attached.connection, Detach::default());
         commit
     }
