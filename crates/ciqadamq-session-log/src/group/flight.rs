@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::batch::SizedChanges;
+use super::congestion::Congestion;
 use super::sequencer::{Queue, submit};
 use super::window::Window;
 use super::{Group, Leader};
@@ -32,6 +33,9 @@ pub(super) struct Flight<'a> {
     committed: VecDeque<Committed>,
     /// The size of both.
     bytes: usize,
+    congestion: Congestion,
+    /// The window when the last batch was sent.
+    window: Window,
 }
 
 enum Route<'a> {
@@ -44,6 +48,8 @@ struct Sent {
     at: Instant,
     /// 0 for a canary.
     bytes: usize,
+    /// Whether it has left no room for further bytes.
+    has_reached_limit: bool,
 }
 
 struct Committed {
@@ -66,7 +72,22 @@ impl<'a> Flight<'a> {
         } else {
             Route::Remote(Pipeline::new(PROPOSE_TIMEOUT))
         };
-        Self { group, leader, route, uncommitted: VecDeque::new(), committed: VecDeque::new(), bytes: 0 }
+        let (uncommitted, committed, window) = Default::default();
+        Self {
+            group,
+            leader,
+            route,
+            uncommitted,
+            committed,
+            bytes: 0,
+            congestion: Congestion::new(Instant::now()),
+            window,
+        }
+    }
+
+    /// Whether a batch may follow another that is still in flight.
+    pub(super) fn overlaps(&self) -> bool {
+        self.window.overlaps()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -78,34 +99,36 @@ impl<'a> Flight<'a> {
         self.uncommitted.front().map(|sent| sent.bytes)
     }
 
-    /// Whether a further batch may follow those in flight.
-    pub(super) fn has_room(&self, window: Window) -> bool {
+    /// The size limit of the next batch, if one may be sent now.
+    pub(super) fn room(&self) -> Option<usize> {
         let oldest = self.committed.front().map(|batch| &batch.sent).or(self.uncommitted.front());
         let is_open = match &self.route {
             Route::Local(..) => true,
             Route::Remote(pipeline) => pipeline.is_open(),
         };
-        is_open
-            && self.uncommitted.len() + self.committed.len() < window.batches()
-            && self.bytes < window.batch_bytes()
-            && oldest.is_none_or(|sent| sent.at.elapsed() < STALLED_AFTER)
+        let has_place = self.uncommitted.len() + self.committed.len() < self.window.batches();
+        let is_moving = oldest.is_none_or(|sent| sent.at.elapsed() < STALLED_AFTER);
+        self.congestion.room(self.bytes).filter(|_| is_open && has_place && is_moving)
     }
 
     /// The earliest time for the next batch, if that is still to come.
-    pub(super) fn next_start(&self, window: Window) -> Option<Instant> {
-        Some(self.uncommitted.back()?.at + window.spacing()).filter(|start| Instant::now() < *start)
+    pub(super) fn next_start(&self) -> Option<Instant> {
+        Some(self.uncommitted.back()?.at + self.window.spacing()).filter(|start| Instant::now() < *start)
     }
 
-    /// Sends a batch, if [there is room](Self::has_room). `None` if that has failed.
-    pub(super) fn send(&mut self, batch: SizedChanges, window: Window) -> Option<()> {
-        self.uncommitted.push_back(Sent { at: Instant::now(), bytes: batch.bytes });
+    /// Sends a batch, if [there is room](Self::room). `None` if that has failed.
+    pub(super) fn send(&mut self, batch: SizedChanges) -> Option<()> {
+        let now = Instant::now();
+        self.window = self.group.window(self.leader.vote.node);
         self.bytes += batch.bytes;
+        let has_reached_limit = self.congestion.sent(now, self.bytes);
+        self.uncommitted.push_back(Sent { at: now, bytes: batch.bytes, has_reached_limit });
         match &mut self.route {
             Route::Local(queue, indexes) => indexes.push_back(submit(queue, batch)),
             Route::Remote(pipeline) => {
                 let encoded = Change::encode_all(GROUP, self.group.replica.version(), &batch.content.changes).ok()?;
                 let link = self.group.link(self.leader.vote.node, self.leader.incarnation);
-                pipeline.send(&link, MemberCall::Propose(Blob(encoded.into())), window.overlaps()).ok()?;
+                pipeline.send(&link, MemberCall::Propose(Blob(encoded.into())), self.window.overlaps()).ok()?;
             }
         }
         Some(())
@@ -125,7 +148,9 @@ impl<'a> Flight<'a> {
             biased;
             applied = applied => {
                 applied?;
-                self.bytes -= self.committed.pop_front()?.sent.bytes;
+                let Sent { at, bytes, has_reached_limit } = self.committed.pop_front()?.sent;
+                self.bytes -= bytes;
+                self.congestion.applied(at.elapsed(), has_reached_limit, self.window);
                 Some(Progress::Applied)
             }
             index = self.route.next_index() => {

@@ -3,6 +3,7 @@
 mod appends;
 mod barrier;
 mod batch;
+mod congestion;
 mod contacts;
 mod divergence;
 mod duties;

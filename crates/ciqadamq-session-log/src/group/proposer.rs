@@ -9,7 +9,7 @@ use super::batch::SizedChanges;
 use super::flight::{Flight, Progress};
 use super::pacing::{self, Pacing, STEP};
 use super::sequencer::Queue;
-use super::window::{BATCH_BYTES_MAX, Window};
+use super::window::BATCH_BYTES_MAX;
 use super::{Group, Leader, TICK};
 use crate::Driver;
 use crate::lease::LEASE;
@@ -40,10 +40,9 @@ impl Group {
     /// Keeps as many batches in flight as the window allows. Returns when one of them has failed.
     async fn propose_through(&self, leader: Leader, queue: &Queue, pacing: &mut Pacing) -> Option<()> {
         let mut flight = Flight::new(self, leader, queue);
-        let mut window = Window::default();
         loop {
-            let start = flight.next_start(window);
-            let has_room = flight.has_room(window);
+            let start = flight.next_start();
+            let has_room = flight.room().is_some();
             let turn = async move {
                 if let Some(start) = start {
                     sleep_until(start).await;
@@ -57,14 +56,12 @@ impl Group {
                     Progress::Applied => pacing.committed(Instant::now()),
                 },
                 () = turn, if has_room => {
-                    if !flight.has_room(window) || *self.leader.borrow() != Some(leader) {
-                        continue;
-                    }
-                    let pacing = (!window.overlaps()).then_some(&mut *pacing);
-                    let batch = self.next_batch(leader, pacing).await;
+                    let is_followed = *self.leader.borrow() == Some(leader);
+                    let Some(bytes_max) = flight.room().filter(|_| is_followed) else { continue };
+                    let pacing = (!flight.overlaps()).then_some(&mut *pacing);
+                    let batch = self.next_batch(leader, bytes_max, pacing).await;
                     if self.note_proposal(&batch, flight.is_empty()) {
-                        window = self.window(leader.vote.node);
-                        flight.send(batch, window)?;
+                        flight.send(batch)?;
                         // The driver may have more than one batch.
                         self.replica.poll.notify_one();
                     }
@@ -84,11 +81,11 @@ impl Group {
     }
 
     /// Polls the driver for the next batch, which may be empty.
-    async fn next_batch(&self, leader: Leader, pacing: Option<&mut Pacing>) -> SizedChanges {
+    async fn next_batch(&self, leader: Leader, bytes_max: usize, pacing: Option<&mut Pacing>) -> SizedChanges {
         let Some(driver) = self.replica.driver().filter(|_| self.current_leader() == Some(leader)) else {
             return SizedChanges::default();
         };
-        let changes = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX);
+        let changes = driver.poll_changes(&self.replica.state.read(), bytes_max);
         let mut batch = SizedChanges::new(changes);
         if let Some(pacing) = pacing
             && !batch.is_empty()

@@ -18,6 +18,8 @@ const OVERLAP_MAX: u32 = 8;
 const SPACING_MIN: Duration = Duration::from_millis(1);
 /// The leader responds to a batch after two round trips and two syncs.
 const ROUND_TRIPS_PER_BATCH: usize = 3;
+/// The time that a batch may spend in queues and on disks, before fewer bytes are sent.
+const QUEUEING_MAX: Duration = Duration::from_millis(40);
 
 /// The limits for one round trip.
 #[derive(Debug, Clone, Copy, Default)]
@@ -41,9 +43,14 @@ impl Window {
         1 + ROUND_TRIPS_PER_BATCH * self.overlap()
     }
 
-    /// A node sends no batch while this many bytes are in flight. Every new proposal waits behind them.
-    pub(super) fn batch_bytes(self) -> usize {
-        BATCH_BYTES_MAX * FULL_BATCHES_MAX.min(1 + self.overlap())
+    /// The most bytes that one node has in flight, in full batches.
+    pub(super) fn full_batches(self) -> usize {
+        if self.overlaps() { FULL_BATCHES_MAX.min(2 + self.overlap()) } else { 1 }
+    }
+
+    /// A batch that takes longer has waited behind too many bytes.
+    pub(super) fn batch_time(self) -> Duration {
+        self.round_trip * ROUND_TRIPS_PER_BATCH as u32 + QUEUEING_MAX
     }
 
     /// The number of the leader's uncommitted entries. It writes one while the others are replicated.
@@ -90,14 +97,14 @@ mod tests {
     fn near_nodes_send_one_thing_at_a_time() {
         for near in [window(0), window(400)] {
             assert!(!near.overlaps());
-            assert_eq!((near.batches(), near.batch_bytes(), near.entries()), (1, BATCH_BYTES_MAX, 2));
+            assert_eq!((near.batches(), near.full_batches(), near.entries()), (1, 1, 2));
             assert_eq!(near.appends(Duration::ZERO), 1);
         }
     }
 
     #[test]
     fn the_window_stops_growing_with_the_distance() {
-        let limits = |window: Window| (window.batches(), window.batch_bytes(), window.appends(Duration::ZERO));
+        let limits = |window: Window| (window.batches(), window.full_batches(), window.appends(Duration::ZERO));
         assert_eq!(limits(window(20_000)), limits(window(2_000_000)));
     }
 
