@@ -23,11 +23,19 @@ struct Control {
     off: Vec<Safeguard>,
     /// The simulated time of the disk operations of the running work.
     disk_time: Duration,
+    /// The time of work off the async threads that spends none on a disk.
+    work_time: Duration,
 }
 
 /// Starts a simulation on this thread. Files are then written, but not synced.
 pub fn start(seed: u64, off: &[Safeguard]) {
-    CONTROL.set(Some(Control { random: SmallRng::seed_from_u64(seed), off: off.to_vec(), disk_time: Duration::ZERO }));
+    let (disk_time, work_time) = Default::default();
+    CONTROL.set(Some(Control { random: SmallRng::seed_from_u64(seed), off: off.to_vec(), disk_time, work_time }));
+}
+
+/// Makes work off the async threads take this long, unless it spends time on a disk.
+pub fn slow_down_work(time: Duration) {
+    with(|control| control.work_time = time);
 }
 
 /// Makes the current disk operation take this long. Call it from a disk hook.
@@ -61,7 +69,8 @@ pub(crate) fn random() -> Option<u64> {
 pub(crate) async fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     with(|control| control.disk_time = Duration::ZERO);
     let result = work();
-    match with(|control| control.disk_time).filter(|time| !time.is_zero()) {
+    let time = with(|control| if control.disk_time.is_zero() { control.work_time } else { control.disk_time });
+    match time.filter(|time| !time.is_zero()) {
         Some(time) => tokio::time::sleep(time).await,
         None => tokio::task::yield_now().await,
     }

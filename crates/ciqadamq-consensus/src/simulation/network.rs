@@ -35,10 +35,8 @@ struct State {
     blocked: BTreeSet<(NodeId, NodeId)>,
     /// Only small calls reach these nodes.
     narrowed: BTreeSet<NodeId>,
-    /// Each way takes this much longer.
-    distance: Duration,
-    /// Whether the nodes know the round trip and offer streams.
-    has_streams: bool,
+    /// The time that each way to or from a node takes longer. Only a link with such a node has streams.
+    distances: BTreeMap<NodeId, Duration>,
     is_unreliable: bool,
     recording: Option<Vec<RecordedCall>>,
 }
@@ -102,10 +100,15 @@ impl Network {
         self.state.lock().listeners.remove(&node);
     }
 
-    /// Adds to the round trip, and lets the nodes use streams.
-    pub fn separate(&self, round_trip: Duration) {
-        let mut state = self.state.lock();
-        (state.distance, state.has_streams) = (round_trip / 2, true);
+    /// Adds to the round trip between a node and the others, and lets them use streams. A link between two such nodes
+    /// gets the longer time.
+    pub fn separate(&self, node: NodeId, round_trip: Duration) {
+        self.state.lock().distances.insert(node, round_trip / 2);
+    }
+
+    fn distance(&self, from: NodeId, to: NodeId) -> Option<Duration> {
+        let distances = &self.state.lock().distances;
+        distances.get(&from).max(distances.get(&to)).copied()
     }
 
     /// Delays, loses and repeats some calls, and loses some responses. A stream's later calls may still arrive.
@@ -174,7 +177,7 @@ impl Network {
         }
         let is_lost = self.has_mishap();
         let response = if is_lost { None } else { Some(self.exchange(call, order).await) };
-        response.filter(|_| !self.has_mishap()).unwrap_or(Err(PeerError::NoAnswer("connection reset".into())))
+        response.filter(|_| !self.has_mishap()).unwrap_or_else(|| Err(reset()))
     }
 
     fn has_mishap(&self) -> bool {
@@ -200,7 +203,7 @@ impl Network {
         drop(order.arrival);
         let result = handler.join_next().await.and_then(Result::ok).filter(|_| self.is_attached(to, &services));
         self.travel(from, to).await;
-        result.ok_or(PeerError::NoAnswer("connection reset".into()))?.map_err(|error| match error {
+        result.ok_or_else(reset)?.map_err(|error| match error {
             ServiceError::BadRequest(text) => PeerError::Refused(text),
             ServiceError::Unavailable(text) => PeerError::Unavailable(text),
         })
@@ -208,8 +211,7 @@ impl Network {
 
     /// A packet on a cut link is lost without a trace, in both directions of its call.
     async fn travel(&self, from: NodeId, to: NodeId) {
-        let distance = self.state.lock().distance;
-        sleep(distance + duration(1..3)).await;
+        sleep(self.distance(from, to).unwrap_or_default() + duration(1..3)).await;
         if self.state.lock().blocked.contains(&(from, to)) {
             std::future::pending().await
         }
@@ -265,7 +267,7 @@ impl Peers for Endpoint {
 
     fn stream(&self, to: NodeId, name: &'static str) -> Option<Box<dyn CallStream>> {
         // A real node has no stream while its connections are all in use.
-        let is_offered = self.network.state.lock().has_streams && number(0..20) > 0;
+        let is_offered = self.network.distance(self.node, to).is_some() && number(0..20) > 0;
         let stream = Stream {
             endpoint: (self.network.clone(), self.node),
             to,
@@ -278,8 +280,8 @@ impl Peers for Endpoint {
     }
 
     fn round_trip(&self, node: NodeId) -> Option<Duration> {
-        let state = self.network.state.lock();
-        (state.has_streams && node != self.node).then(|| 2 * (state.distance + Duration::from_millis(1)))
+        let one_way = self.network.distance(self.node, node).map(|distance| distance + Duration::from_millis(1));
+        (node != self.node).then(|| 2 * one_way.unwrap_or_default())
     }
 }
 
@@ -289,7 +291,11 @@ impl CallStream for Stream {
         let (arrival, arrived) = oneshot::channel();
         let order = Order { after: self.last_arrival.replace(arrived), arrival: Some(arrival) };
         let call = RecordedCall { from, to: self.to, name: self.name.into(), body };
-        self.responses.push_back(network.call(self.services.clone(), call, order).boxed());
+        // As on a real connection, the call travels while nobody waits for its response.
+        let mut task = JoinSet::new();
+        task.spawn(network.call(self.services.clone(), call, order));
+        let response = async move { task.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(reset())) };
+        self.responses.push_back(response.boxed());
     }
 
     fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<Vec<u8>, PeerError>> {
@@ -298,4 +304,8 @@ impl CallStream for Stream {
             _ => Poll::Pending,
         }
     }
+}
+
+fn reset() -> PeerError {
+    PeerError::NoAnswer("connection reset".into())
 }

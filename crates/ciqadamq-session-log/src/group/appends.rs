@@ -94,17 +94,17 @@ impl Appends {
                 return refusal_of_earlier_call(refusal);
             }
         }
-        let is_ahead = self.confirmed.is_some() && request.prev_log_id < self.last_sent();
-        match request.entries.last().map(|entry| entry.log_id) {
-            Some(last) if is_ahead && request.prev_log_id <= self.confirmed => self.await_entries(&request, last).await,
-            None if is_ahead && request.prev_log_id <= self.confirmed => self.tell_commit(request).await,
-            _ => self.call(request).await,
+        let previous = request.prev_log_id;
+        let is_ahead = self.confirmed.is_some() && previous <= self.confirmed && previous < self.last_sent();
+        if !is_ahead {
+            return self.call(request).await;
         }
-    }
-
-    /// Waits until the follower has the first entry of a request, which was sent before openraft asked for it.
-    async fn await_entries(&mut self, request: &Request, last: LogId) -> Result<Response, PeerError> {
-        while self.confirmed <= request.prev_log_id {
+        if let Some(refusal) = self.tell_commit(request.vote, request.leader_commit).await? {
+            return refusal_of_earlier_call(refusal);
+        }
+        // The later entries serve as a heartbeat. openraft must learn of their arrival without a further round trip.
+        let Some(last) = request.entries.last().map(|entry| entry.log_id) else { return Ok(Response::Success) };
+        while self.confirmed <= previous {
             if let Some(refusal) = self.next_response(request.vote, request.leader_commit).await? {
                 return refusal_of_earlier_call(refusal);
             }
@@ -112,31 +112,39 @@ impl Appends {
         Ok(if self.confirmed < Some(last) { Response::PartialSuccess(self.confirmed) } else { Response::Success })
     }
 
-    /// Handles a request without entries while later entries are on their way, or have arrived. Those serve as the
-    /// heartbeat, and openraft must learn of their arrival without waiting for a further round trip.
-    async fn tell_commit(&mut self, request: Request) -> Result<Response, PeerError> {
-        let is_told = self.calls.iter().any(|call| call.commit.min(call.last) >= request.leader_commit);
-        if is_told || self.known_commit.has(request.leader_commit) {
-            return Ok(Response::Success);
+    /// Sends the commit of a request whose entries have gone ahead, unless they have carried it. `None` is a success.
+    async fn tell_commit(&mut self, vote: Vote<NodeId>, commit: Option<LogId>) -> Result<Option<Response>, PeerError> {
+        let last = self.last_sent();
+        let commit = commit.min(last);
+        if self.known_commit.has(commit) || self.calls.iter().any(|call| call.commit.min(call.last) >= commit) {
+            return Ok(None);
         }
-        if !self.pipeline.is_streaming() {
-            return self.call(request).await;
+        if let Some(refusal) = self.finish_single_call().await? {
+            return Ok(Some(refusal));
         }
-        self.send(request)?;
-        // This writes the call.
+        self.send(Request { vote, prev_log_id: last, entries: Vec::new(), leader_commit: commit })?;
+        // One poll writes a call to a stream, and its response can be read later.
         match self.pipeline.next().now_or_never() {
-            Some(reply) => self.take(reply?)?.map_or(Ok(Response::Success), refusal_of_earlier_call),
-            None => Ok(Response::Success),
+            Some(reply) => self.take(reply?),
+            None => self.finish_single_call().await,
         }
+    }
+
+    /// Waits until no call travels by itself. `None` is a success.
+    async fn finish_single_call(&mut self) -> Result<Option<Response>, PeerError> {
+        while !self.pipeline.is_open() {
+            let reply = self.pipeline.next().await?;
+            if let Some(refusal) = self.take(reply)? {
+                return Ok(Some(refusal));
+            }
+        }
+        Ok(None)
     }
 
     /// Sends a request, and waits for its own response.
     async fn call(&mut self, mut request: Request) -> Result<Response, PeerError> {
-        while !self.pipeline.is_open() {
-            let reply = self.pipeline.next().await?;
-            if let Some(refusal) = self.take(reply)? {
-                return refusal_of_earlier_call(refusal);
-            }
+        if let Some(refusal) = self.finish_single_call().await? {
+            return refusal_of_earlier_call(refusal);
         }
         let is_acknowledged = self.prepare(&mut request) == Some(true);
         let (vote, commit) = (request.vote, request.leader_commit);

@@ -99,6 +99,8 @@ pub(crate) struct Group {
 
     /// Held during a membership change.
     changing: AsyncMutex<()>,
+    /// Held from when the leader begins an entry until the raft has it, so that a small one cannot overtake a large one.
+    proposing: AsyncMutex<()>,
     /// Times the leader's entries from their proposal to their effect.
     writes: Stopwatch,
     contacts: Mutex<contacts::Contacts>,
@@ -167,6 +169,7 @@ impl Group {
             control: AsyncMutex::default(),
             machine: Arc::default(),
             changing: AsyncMutex::default(),
+            proposing: AsyncMutex::default(),
             writes: Stopwatch::default(),
             contacts: Mutex::new(contacts::Contacts::new()),
             barrier: barrier::Barrier::default(),

@@ -114,6 +114,7 @@ impl Group {
         let leads = self.current_leader().is_some_and(|leader| leader.vote.node == self.config.node);
         let raft = self.raft().filter(|_| leads && self.has_room() && !self.leadership().is_handing_over())?;
         let _lap = self.writes.start(bytes);
+        let proposing = self.proposing.lock().await;
         let version = self.entry_version().await;
         let needs_sync = needs_sync || self.replica.state.read().may_publish_events(&changes);
         changes.splice(..0, self.policy_changes(version));
@@ -129,6 +130,7 @@ impl Group {
         self.replica.note_proposed(&proposed);
         // This ends when the entry is applied or overwritten, or when the raft stops.
         let written = raft.client_write_ff(Data { bytes: proposed.1.clone(), needs_sync }).await.ok()?;
+        drop(proposing);
         let index = written.await.ok()?.ok()?.log_id.index;
         if self.replica.has_work() {
             self.duties.notify_one();

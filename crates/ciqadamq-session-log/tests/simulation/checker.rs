@@ -83,13 +83,6 @@ impl Ledger {
         }
     }
 
-    pub fn median_wait(&self) -> Duration {
-        let mut waits: Vec<_> = self.acknowledged.iter().map(|ack| ack.at - ack.published).collect();
-        waits.retain(|wait| !wait.is_zero());
-        waits.sort_unstable();
-        waits.get(waits.len() / 2).copied().unwrap_or_default()
-    }
-
     /// The acknowledged messages that were published after their device's SUBACK and have not arrived.
     pub fn losses(&self) -> impl Iterator<Item = Violation> {
         let is_due = |ack: &&Acknowledged| self.subscribed.get(&ack.user).is_some_and(|at| *at < ack.published);

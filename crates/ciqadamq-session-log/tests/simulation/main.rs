@@ -8,12 +8,11 @@ mod checker;
 #[path = "../support/directory.rs"]
 mod directory;
 mod disk;
+mod distance;
 mod faults;
 mod run;
 mod workload;
 mod world;
-
-use std::time::Duration;
 
 use ciqadamq_session_log::simulation::{Safeguard, try_seeds};
 
@@ -27,7 +26,7 @@ const NO_CHECKPOINTS: u64 = 1 << 30;
 /// The outcomes of one fault under several seeds.
 fn outcomes(fault: Fault, seeds: u64, change: impl Fn(&mut Plan)) -> impl Iterator<Item = Outcome> {
     (0..seeds).map(move |seed| {
-        let mut plan = Plan { fault, nodes: 3, distance: None, ..Plan::new(seed) };
+        let mut plan = Plan { fault, nodes: 3, distances: Vec::new(), ..Plan::new(seed) };
         change(&mut plan);
         plan.run()
     })
@@ -47,16 +46,6 @@ fn faulty_nodes_do_no_harm() {
 fn a_seed_replays_exactly() {
     for seed in 0..Fault::ALL.len() as u64 {
         assert_eq!(Plan::new(seed).run().trace, Plan::new(seed).run().trace, "seed {seed}");
-    }
-}
-
-#[test]
-fn a_message_between_distant_nodes_does_not_wait_for_the_round_trip_of_the_one_before() {
-    // The three messages of a train would take one, two and two round trips if each batch waited for the last.
-    let distance = Duration::from_millis(40);
-    for outcome in outcomes(Fault::UnreliableCalls, 4, |plan| plan.distance = Some(distance)) {
-        assert_eq!(outcome.violations, []);
-        assert!(outcome.usual_wait > distance && outcome.usual_wait < distance * 3 / 2, "{:?}", outcome.usual_wait);
     }
 }
 

@@ -4,6 +4,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_core::NodeId;
 use ciqadamq_session_log::simulation::{self, Safeguard, duration};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -27,8 +28,8 @@ pub struct Plan {
     pub hits_leader: bool,
     pub checks_identities: bool,
     pub checkpoint_bytes: u64,
-    /// What the distance adds to the round trip of 2 to 4 ms. With `None`, nothing overlaps.
-    pub distance: Option<Duration>,
+    /// The nodes that use streams, and what their distance adds to the round trip of 2 to 4 ms.
+    pub distances: Vec<(NodeId, Duration)>,
     pub off: Vec<Safeguard>,
 }
 
@@ -40,8 +41,6 @@ pub struct Outcome {
     pub repairs: u64,
     /// The longest time that a healthy node took for an acknowledgement.
     pub longest_wait: Duration,
-    /// The median of the same time, on all nodes before the fault.
-    pub usual_wait: Duration,
     /// A hash of all acknowledgements and their times.
     pub trace: u64,
 }
@@ -52,15 +51,21 @@ impl Plan {
         let fault = Fault::ALL[seed as usize % Fault::ALL.len()];
         let nodes = if fault.is_single() && random.random_ratio(1, 6) { 5 } else { 3 };
         let hits_leader = random.random_ratio(2, 3);
-        let distance = [None, Some(Duration::ZERO), Some(Duration::from_millis(18))][random.random_range(0..3)];
+        let far = Duration::from_millis(18);
+        let distances = match random.random_range(0..4) {
+            0 => Vec::new(),
+            1 => vec![(random.random_range(1..=nodes), far)],
+            2 => (1..=nodes).map(|node| (node, Duration::ZERO)).collect(),
+            _ => (1..=nodes).map(|node| (node, far)).collect(),
+        };
         let (checks_identities, checkpoint_bytes, off) = (true, 65_536, Vec::new());
-        Self { seed, nodes, fault, hits_leader, checks_identities, checkpoint_bytes, distance, off }
+        Self { seed, nodes, fault, hits_leader, checks_identities, checkpoint_bytes, distances, off }
     }
 
     pub fn run(&self) -> Outcome {
         let run = simulation::run(self.seed, &self.off, async {
             let world = World::new(self);
-            self.distance.inspect(|distance| world.network.separate(*distance));
+            self.distances.iter().for_each(|(node, distance)| world.network.separate(*node, *distance));
             let mut outcome = Outcome::default();
             if timeout(3 * RECOVERY_TIMEOUT, self.exercise(&world, &mut outcome)).await.is_err() {
                 outcome.violations.push(Violation::NoRecovery(world.describe()));
@@ -85,13 +90,12 @@ impl Plan {
     async fn exercise(&self, world: &Arc<World>, outcome: &mut Outcome) {
         world.ids().for_each(|id| world.start(id));
         world.all_ready().await;
-        let mut workload = Workload::start(world, if self.distance.is_some() { TRAIN_MESSAGES } else { 1 });
+        let mut workload = Workload::start(world, if self.distances.is_empty() { 1 } else { TRAIN_MESSAGES });
         sleep(Duration::from_millis(500) + duration(0..500)).await;
         let before = Instant::now();
         sleep(BEFORE_FAULT).await;
 
         let began = Instant::now();
-        outcome.usual_wait = world.ledger.lock().median_wait();
         if let Some(Survivors { nodes, since }) = self.fault.inject(world, self.hits_leader).await {
             world.ledger.lock().check_progress(&nodes, before..began, since..Instant::now(), outcome);
         }

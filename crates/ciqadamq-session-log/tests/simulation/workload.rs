@@ -187,5 +187,9 @@ pub fn lasting(topic: &str) -> Message {
 
 /// A message that makes a checkpoint due.
 pub fn filler() -> Message {
-    Message { topic: "filler".into(), content: [0; 65_536][..].into(), ..retained() }
+    sized(65_536)
+}
+
+pub fn sized(bytes: usize) -> Message {
+    Message { topic: "filler".into(), content: vec![0; bytes][..].into(), ..retained() }
 }
