@@ -7,12 +7,11 @@ use std::time::Duration;
 use ciqadamq_consensus::{CAUGHT_UP_WITHIN, matched_index};
 use ciqadamq_core::{MembersError, NodeId};
 use openraft::ChangeMembers;
-use openraft::error::ClientWriteError;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::formation::not_a_member;
 use super::node::{Node, is_leader};
-use super::types::{Call, ChangeError, Incarnation, Member, Raft, RaftError, Reply};
+use super::types::{Call, ChangeError, Incarnation, Member, Raft, Reply};
 
 /// The timeout of a `Hello` call.
 const HELLO: Duration = Duration::from_secs(2);
@@ -42,12 +41,13 @@ pub(crate) async fn remove(node: &Arc<Node>, id: NodeId) -> Result<(), MembersEr
     }
 }
 
-/// A leader that responds, or `None` for this node. Waits for an election, until which openraft names the dead leader.
+/// A leader that responds, or `None` for this node. Waits for an election, until which openraft names a leader that
+/// is dead or has been removed.
 async fn leader(node: &Node) -> Result<Option<NodeId>, MembersError> {
     node.raft().map_err(|error| MembersError::Unavailable(error.to_string()))?;
     let elected = async {
         loop {
-            match node.metrics().and_then(|metrics| metrics.current_leader) {
+            match node.metrics().and_then(|metrics| metrics.current_leader).filter(|id| node.member(*id).is_some()) {
                 Some(leader) if leader == node.id() => return None,
                 Some(leader) if responds(node, leader).await => return Some(leader),
                 _ => sleep(LEADER_POLL).await,
@@ -126,13 +126,13 @@ pub(crate) async fn add_as_leader(node: &Node, id: NodeId, url: &str) -> Result<
     if known.is_none() {
         let member = Member { url: url.to_owned(), incarnation: hello.incarnation };
         let change = ChangeMembers::AddNodes(BTreeMap::from([(id, member)]));
-        agreed(raft.change_membership(change, true)).await?;
+        change_members(node, &raft, change, true).await?;
     }
     catch_up(&raft, id, hello.incarnation).await?;
     if raft.metrics().borrow().membership_config.voter_ids().any(|voter| voter == id) {
         return Ok(());
     }
-    agreed(raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([id])), true)).await
+    change_members(node, &raft, ChangeMembers::AddVoterIds(BTreeSet::from([id])), true).await
 }
 
 /// Allows only a configured address. A call carries the node credential, which gives access to the password hashes and
@@ -201,7 +201,7 @@ pub(crate) async fn remove_as_leader(node: &Node, id: NodeId) -> Result<(), Chan
     }
     let ids = BTreeSet::from([id]);
     let change = if voters.contains(&id) { ChangeMembers::RemoveVoters(ids) } else { ChangeMembers::RemoveNodes(ids) };
-    agreed(raft.change_membership(change, false)).await?;
+    change_members(node, &raft, change, false).await?;
     // The removed node no longer learns of deleted users, so tell it now. It would otherwise accept logins for a few
     // more seconds.
     if id == node.id() {
@@ -229,10 +229,18 @@ async fn leaves_a_majority(node: &Node, voters: &BTreeSet<NodeId>, id: NodeId) -
 }
 
 /// Waits up to [`AGREE`] for a membership change to commit.
-async fn agreed<T>(
-    change: impl Future<Output = Result<T, RaftError<ClientWriteError<NodeId, Member>>>>,
+async fn change_members(
+    node: &Node,
+    raft: &Raft,
+    change: ChangeMembers<NodeId, Member>,
+    retain: bool,
 ) -> Result<(), ChangeError> {
-    match timeout(AGREE, change).await {
+    // A leader that has removed itself leads until the next election, and openraft panics if it changes the members.
+    let id = node.id();
+    if raft.with_raft_state(move |state| state.membership_state.effective().get_node(&id).is_some()).await != Ok(true) {
+        return Err(ChangeError::Unavailable("the leader changed; try again".into()));
+    }
+    match timeout(AGREE, raft.change_membership(change, retain)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(ChangeError::Unavailable(format!("could not change the membership: {error}"))),
         Err(_) => Err(ChangeError::Unavailable(

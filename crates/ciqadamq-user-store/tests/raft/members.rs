@@ -147,6 +147,16 @@ async fn a_node_that_was_removed_while_down_does_not_serve() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_can_be_removed_right_after_the_leader() {
+    let cluster = Cluster::of_three().await;
+    let [leader, second, last] = cluster.by_role().await;
+    for node in [leader, second] {
+        cluster.users(last).remove_member(node).await.unwrap();
+    }
+    eventually(&|| cluster.nodes[&last].reason(), || cluster.users(last).raft().voters == [last]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_removal_that_would_lose_the_quorum_is_refused() {
     let mut cluster = Cluster::of_three().await;
     cluster.stop(3).await;
