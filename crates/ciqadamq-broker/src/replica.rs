@@ -39,6 +39,8 @@ use crate::replica::streams::Broadcast;
 const NODE: NodeConfig = NodeConfig { pending_bytes_max: 16 << 20, retry_millis: 1000 };
 /// Connections take turns once this much waits for the next batch, which is half of a batch.
 const TURNS_FROM_BYTES: usize = 128 << 10;
+/// The largest message that may use the reserve, while bursts have used up the usual room.
+const RESERVE_MESSAGE_BYTES_MAX: u32 = 64 << 10;
 /// The longest wait for this replica, or the others, to apply a committed entry.
 const APPLY_WAIT: Duration = Duration::from_secs(10);
 
@@ -341,7 +343,7 @@ impl Replica {
         flush: Flush,
     ) -> Result<Commit, Failure> {
         let identities = Identities { session: Some(identity), addressee: None };
-        self.propose_for(Submitter::Node, Command::Session(handle, request), identities, flush).await
+        self.propose_for(Submitter::Session(identity), Command::Session(handle, request), identities, flush).await
     }
 
     /// Proposes a command that names no session by number.
@@ -366,11 +368,31 @@ impl Replica {
         operation: Operation,
         session: Option<SessionIdentity>,
     ) -> Result<Commit, Failure> {
+        self.propose_operation_for(session.map_or(Submitter::Node, Submitter::Session), operation, session).await
+    }
+
+    /// Like [`Self::propose_operation`], in the turn of `submitter`.
+    pub(crate) async fn propose_operation_for(
+        &self,
+        submitter: Submitter,
+        operation: Operation,
+        session: Option<SessionIdentity>,
+    ) -> Result<Commit, Failure> {
         if self.version() < operation.version() {
             return Err(Failure::OldVersion(operation.version()));
         }
         let identities = Identities { session, addressee: None };
-        self.submit(Submitter::Node, Flush::Now, |node| node.propose_operation(operation, identities)).await
+        self.submit(submitter, Flush::Now, |node| node.propose_operation_for(submitter, operation, identities)).await
+    }
+
+    /// Makes a large message wait for the usual room. A few such messages would use up the reserve for logins and chats.
+    pub(crate) async fn wait_if_large(&self, message: &state::Message) -> Result<(), Failure> {
+        let may_proceed = || self.is_cut_off() || self.inner.lock().node.has_room();
+        if message.size.get() <= RESERVE_MESSAGE_BYTES_MAX || Box::pin(self.until(COMMIT_WAIT, may_proceed)).await {
+            Ok(())
+        } else {
+            Err(Failure::TimedOut)
+        }
     }
 
     /// Proposes a QoS 0 message that was routed at `last_id`. Nobody waits for its result.
@@ -397,7 +419,12 @@ impl Replica {
 
     /// Waits until this replica has all that was committed, or proposed here, before the call.
     pub(crate) async fn catch_up(&self) -> Result<Committed, Failure> {
-        self.propose(Command::Beat, Flush::Later).await?.done().await
+        self.catch_up_with(Submitter::Node).await
+    }
+
+    /// Like [`Self::catch_up`], without waiting for the proposals of other submitters.
+    pub(crate) async fn catch_up_with(&self, submitter: Submitter) -> Result<Committed, Failure> {
+        self.propose_for(submitter, Command::Beat, Identities::default(), Flush::Later).await?.done().await
     }
 
     /// Waits until this node has applied an entry and delivered its messages to the clean sessions. Gives up if the

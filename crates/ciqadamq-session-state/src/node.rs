@@ -156,10 +156,10 @@ impl Node {
         self.proposer.last_ticket()
     }
 
-    /// Like [`Self::has_room`]. Under [`Self::take_turns`], a submitter with nothing waiting has a quarter more room.
+    /// Like [`Self::has_room`]. Under [`Self::take_turns`], a submitter with little waiting has a quarter more room.
     pub fn has_room_for(&self, submitter: Submitter) -> bool {
-        let is_waiting = || matches!(self.place(submitter), Place::Turn(sender) if self.proposer.has_waiting(sender));
-        self.has_room() || (self.proposer.has_reserve() && !is_waiting())
+        let is_bursting = || matches!(self.place(submitter), Place::Turn(sender) if self.proposer.is_bursting(sender));
+        self.has_room() || (self.proposer.has_reserve() && !is_bursting())
     }
 
     /// Whether any proposal is not on its way yet.
@@ -493,8 +493,10 @@ impl Node {
     fn place(&self, submitter: Submitter) -> Place {
         match submitter {
             Submitter::Connection(id) => self.identity(id).map(Sender::Session).map_or(Place::Last, Place::Turn),
+            Submitter::Session(identity) => Place::Turn(Sender::Session(identity)),
             Submitter::Api => Place::Turn(Sender::Api),
             Submitter::Plugins => Place::Turn(Sender::Plugins),
+            Submitter::Store => Place::Turn(Sender::Store),
             Submitter::Urgent => Place::Now(None),
             Submitter::Node => Place::Last,
         }

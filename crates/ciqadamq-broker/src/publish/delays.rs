@@ -147,6 +147,7 @@ impl Delays {
         let secs = self.delay_secs(&message.publish);
         let flush = Flush::now_if(message.publish.qos != QoS::AtMostOnce);
         let message = *self.dispatcher.encode(message, &[], Retain::No, Plan::to(Audience::All))?;
+        replica.wait_if_large(&message).await?;
         match publisher {
             Some((connection, inbound)) => {
                 let submitter = Submitter::Connection(connection);
@@ -213,7 +214,7 @@ impl Delays {
                 }
             }
             let operation = Operation::PublishDelayed(delayed, guarded(self.prepare(message)).await);
-            commits.push(self.sessions.replica().propose_operation(operation, None).await?);
+            commits.push(self.sessions.replica().propose_operation_for(Submitter::Store, operation, None).await?);
         }
         for commit in commits {
             commit.done().await?;

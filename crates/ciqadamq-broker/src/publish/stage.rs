@@ -234,6 +234,7 @@ impl Publisher {
             _ => self.dispatcher.encode(message, annex, retain, plan)?,
         };
         self.attach_stub(message, &mut encoded)?;
+        replica.wait_if_large(&encoded).await?;
         if let Some(last_id) = unawaited {
             return replica.propose_unawaited(origin.submitter(), encoded, identities, last_id).await.map(|()| None);
         }

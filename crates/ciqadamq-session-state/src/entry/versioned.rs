@@ -104,6 +104,7 @@ impl Change {
                 _ => return None,
             },
             Self::Operation { operation: Operation::Publish(_, publication), .. } => &publication.message,
+            Self::Operation { operation: Operation::PublishDelayed(_, message), .. } => message.as_deref()?,
             _ => return None,
         };
         matches!(message.retain, Retain::Set { .. } | Retain::Clear).then_some(&message.topic)

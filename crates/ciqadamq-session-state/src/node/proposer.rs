@@ -27,6 +27,8 @@ pub(super) struct Pending {
     /// Counts the proposals in the order of their arrival. It equals the sequence number unless senders take turns.
     pub(super) ticket: u64,
     pub(super) bytes: usize,
+    /// Whether it came while the usual room was used up.
+    is_in_reserve: bool,
     pub(super) purpose: Purpose,
     pub(super) change: Change,
 }
@@ -45,6 +47,8 @@ pub(super) struct Proposer {
     last_ticket: u64,
     /// The size of the proposals in `pending` and `turns`.
     bytes: usize,
+    /// The part of `bytes` that is in the reserve. It takes none of the usual room, or that might never open again.
+    reserve_bytes: usize,
     /// The size of the proposals in `pending` that are not on their way.
     unsent_bytes: usize,
     /// The number of pending proposals that are on their way.
@@ -67,6 +71,7 @@ impl Proposer {
             turns_from: None,
             last_ticket: 0,
             bytes: 0,
+            reserve_bytes: 0,
             unsent_bytes: 0,
             sent: 0,
             sent_join: None,
@@ -102,16 +107,17 @@ impl Proposer {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.bytes < self.config.pending_bytes_max
+        self.bytes - self.reserve_bytes < self.config.pending_bytes_max
     }
 
     /// Bursts may hold all of the usual room, so a quarter more is kept for the others when senders take turns.
     pub(super) fn has_reserve(&self) -> bool {
-        self.turns_from.is_some() && self.bytes / 5 < self.config.pending_bytes_max / 4
+        self.turns_from.is_some() && self.reserve_bytes < self.config.pending_bytes_max / 4
     }
 
-    pub(super) fn has_waiting(&self, sender: Sender) -> bool {
-        self.turns.has_proposals_of(sender)
+    /// Whether so much of a sender waits for its turn that it may not use the reserve.
+    pub(super) fn is_bursting(&self, sender: Sender) -> bool {
+        self.turns_from.is_some_and(|bytes| self.turns.bytes_of(sender) >= bytes)
     }
 
     /// Publishers must not crowd out the acknowledgements that empty the queues.
@@ -141,8 +147,12 @@ impl Proposer {
         let ticket = self.last_ticket;
         // The ticket stands in for the sequence number, which has about the same size.
         let change = change(self.process, ticket);
-        let proposal = Pending { ticket, bytes: change.encoded_len(), purpose, change };
+        let is_in_reserve = !self.has_room() && self.has_reserve();
+        let proposal = Pending { ticket, bytes: change.encoded_len(), is_in_reserve, purpose, change };
         self.bytes += proposal.bytes;
+        if is_in_reserve {
+            self.reserve_bytes += proposal.bytes;
+        }
         let must_wait = !self.turns.is_empty() || self.turns_from.is_some_and(|bytes| self.unsent_bytes >= bytes);
         match place {
             _ if !must_wait => self.number(proposal),
@@ -226,6 +236,9 @@ impl Proposer {
         let oldest = self.pending.pop_front_if(|_| self.applied < applied)?;
         self.applied += 1;
         self.bytes -= oldest.bytes;
+        if oldest.is_in_reserve {
+            self.reserve_bytes -= oldest.bytes;
+        }
         self.retry_at = None;
         match self.sent {
             0 => self.unsent_bytes -= oldest.bytes,

@@ -20,10 +20,14 @@ const FAIR_BYTES_PER_OLDEST: isize = 3;
 pub enum Submitter {
     /// A connection. Its acknowledgements and its end take the same turns.
     Connection(ConnectionId),
+    /// A change to a session from outside. It takes the turns of the session's connections, so no login overtakes it.
+    Session(SessionIdentity),
     /// The messages of the REST API.
     Api,
     /// The messages of all plugins.
     Plugins,
+    /// The stored messages that the node publishes again: delayed messages and dead letters.
+    Store,
     /// The proposal waits for no turn, and no later proposal overtakes it.
     Urgent,
     /// The proposal follows all earlier ones, and later ones may overtake it.
@@ -36,6 +40,7 @@ pub(super) enum Sender {
     Session(SessionIdentity),
     Api,
     Plugins,
+    Store,
 }
 
 /// Where a new proposal goes.
@@ -53,14 +58,20 @@ pub(super) struct Turns {
     by_ticket: BTreeMap<u64, Waiting>,
     /// The finish and ticket of each proposal that has a sender.
     by_finish: BTreeSet<(u64, u64)>,
-    /// The finish of each waiting sender's last proposal.
-    senders: BTreeMap<Sender, u64>,
-    /// The same for each topic with a waiting Retained Message.
+    senders: BTreeMap<Sender, Series>,
+    /// The finish of each topic's last waiting Retained Message.
     retained: BTreeMap<Box<str>, u64>,
     /// The finish of the last proposal that went by its finish. A sender that had nothing waiting starts here.
     clock: u64,
     /// The oldest proposal goes next while this is positive.
     oldest_credit: isize,
+}
+
+/// The waiting proposals of one sender.
+#[derive(Debug, Default)]
+struct Series {
+    bytes: usize,
+    last_finish: u64,
 }
 
 #[derive(Debug)]
@@ -79,13 +90,13 @@ impl Turns {
         self.by_ticket.is_empty()
     }
 
-    pub(super) fn has_proposals_of(&self, sender: Sender) -> bool {
-        self.senders.contains_key(&sender)
+    pub(super) fn bytes_of(&self, sender: Sender) -> usize {
+        self.senders.get(&sender).map_or(0, |series| series.bytes)
     }
 
     /// The finish that a new proposal would get.
     pub(super) fn finish(&self, sender: Option<Sender>, proposal: &Pending) -> u64 {
-        let of_sender = sender.and_then(|sender| self.senders.get(&sender));
+        let of_sender = sender.and_then(|sender| self.senders.get(&sender)).map(|series| &series.last_finish);
         let of_topic = proposal.change.retained_topic().and_then(|topic| self.retained.get(topic));
         of_sender.max(of_topic).map_or(self.clock, |last| self.clock.max(*last)) + proposal.bytes as u64
     }
@@ -94,7 +105,9 @@ impl Turns {
     pub(super) fn push(&mut self, sender: Option<Sender>, proposal: Pending) {
         let turn = sender.map(|sender| (sender, self.finish(Some(sender), &proposal)));
         if let Some((sender, finish)) = turn {
-            self.senders.insert(sender, finish);
+            let series = self.senders.entry(sender).or_default();
+            series.bytes += proposal.bytes;
+            series.last_finish = finish;
             self.retained.extend(proposal.change.retained_topic().map(|topic| (topic.into(), finish)));
             self.by_finish.insert((finish, proposal.ticket));
         }
@@ -128,7 +141,9 @@ impl Turns {
         let Waiting { proposal, turn } = self.by_ticket.remove(&ticket)?;
         if let Some((sender, finish)) = turn {
             self.by_finish.remove(&(finish, ticket));
-            if self.senders.get(&sender) == Some(&finish) {
+            let series = self.senders.entry(sender).or_default();
+            series.bytes -= proposal.bytes;
+            if series.bytes == 0 {
                 self.senders.remove(&sender);
             }
             if let Some(topic) = proposal.change.retained_topic()

@@ -198,3 +198,41 @@ fn bursts_that_use_up_the_room_leave_some_for_others() {
     turns.publish(phone, "picture", 1, ROOM_BYTES / 4);
     assert!(!turns.0.node.has_room_for(Submitter::Urgent));
 }
+
+#[test]
+fn a_full_reserve_does_not_keep_the_usual_room_closed() {
+    let mut turns = Turns::new();
+    let [backend, phone] = ["backend", "phone"].map(|client_id| turns.connect(client_id));
+    while turns.0.node.has_room() {
+        turns.publish(backend, "burst", 1, 1000);
+    }
+    turns.publish(phone, "picture", 1, ROOM_BYTES / 4);
+    assert_eq!(count(&turns.commit(), "picture"), 0);
+    assert!(turns.0.node.has_room_for(Submitter::Connection(backend)));
+}
+
+#[test]
+fn the_reserve_takes_several_small_messages_of_one_sender() {
+    let mut turns = Turns::new();
+    turns.0.node.take_turns(BATCH_BYTES / 2);
+    let [camera, backend] = ["camera", "backend"].map(|client_id| turns.connect(client_id));
+    turns.publish(camera, "picture", 1, ROOM_BYTES);
+    turns.publish(backend, "chat", 5, 1000);
+    assert!(turns.0.node.has_room_for(Submitter::Connection(backend)));
+    turns.publish(backend, "chat", 5, 1000);
+    assert!(!turns.0.node.has_room_for(Submitter::Connection(backend)));
+}
+
+#[test]
+fn a_change_to_a_session_passes_a_burst_and_precedes_its_next_login() {
+    let mut turns = Turns::new();
+    let [backend, phone] = ["backend", "phone"].map(|client_id| turns.connect(client_id));
+    turns.publish(backend, "burst", 100, 1000);
+    let session = Submitter::Session(turns.0.node.identity(phone).unwrap());
+    turns.0.node.detach(phone, Detach::default());
+    turns.0.node.propose_for(session, Command::Beat, Identities::default()).unwrap();
+    turns.attach("phone");
+    let mut batch = turns.commit();
+    batch.retain(|name| !name.starts_with("burst"));
+    assert_eq!(batch, ["detach", "beat", "attach"]);
+}

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{AnnexReader, Provenance, StoredMessage};
-use ciqadamq_session_state::{Creator, Operation, Referral, Resolution, ShareId, State};
+use ciqadamq_session_state::{Creator, Operation, Referral, Resolution, ShareId, State, Submitter};
 use ciqadamq_ticks::{next_tick, sleep_to_tick};
 use rmqtt::types::Publish;
 use tokio::time::timeout_at;
@@ -109,7 +109,7 @@ async fn propose(broker: &Broker, reader: &Reader, batch: Vec<(Referral, Stored)
         match resolve(broker, reader, &referral, &stored).await {
             Ok(resolution) => {
                 let operation = Operation::Resolve(referral.ticket, Box::new(resolution));
-                commits.push(broker.replica().propose_operation(operation, None).await?);
+                commits.push(broker.replica().propose_operation_for(Submitter::Store, operation, None).await?);
             }
             Err(failure) => failed = Some((queue, failure)),
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use ciqadamq_core::{QueueConnection, QueueConnector, QueueLogin, QueueLoginRefusal};
 use ciqadamq_protocol::code;
-use ciqadamq_session_state::Detach;
+use ciqadamq_session_state::{Detach, Submitter};
 use rmqtt::codec::v5;
 use rmqtt::types::{ConnectInfo, Id, Publish, Reason};
 
@@ -109,12 +109,13 @@ impl QueueClient {
         session.mailbox.with(|state| state.has_ended = true);
         broker.subscriptions().remove_routes(&session).await;
         guarded(self.drain_publications()).await;
+        let identity = broker.replica().mailbox(session.connection).map(|(_, identity)| identity);
         broker.replica().detach(session.connection, Detach::default());
         broker.replica().hurry();
         if is_orderly {
             // Wait until the unacknowledged messages are back in their queues, so that the client's next connection
             // finds them. This fails without a quorum, but then the client cannot connect again either.
-            drop(broker.replica().catch_up().await);
+            drop(broker.replica().catch_up_with(identity.map_or(Submitter::Node, Submitter::Session)).await);
         }
         guarded(self.hooks.client_disconnected(close.reason_for_hooks())).await;
         if !session.mailbox.is_superseded() {
