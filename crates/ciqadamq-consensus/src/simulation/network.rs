@@ -13,7 +13,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Process, duration, number};
 
@@ -37,6 +37,8 @@ struct State {
     narrowed: BTreeSet<NodeId>,
     /// The time that each way to or from a node takes longer. Only a link with such a node has streams.
     distances: BTreeMap<NodeId, Duration>,
+    /// The bytes a second that reach a node in large calls, and when its link is free again.
+    bandwidths: BTreeMap<NodeId, (u32, Instant)>,
     is_unreliable: bool,
     recording: Option<Vec<RecordedCall>>,
 }
@@ -109,6 +111,19 @@ impl Network {
     fn distance(&self, from: NodeId, to: NodeId) -> Option<Duration> {
         let distances = &self.state.lock().distances;
         distances.get(&from).max(distances.get(&to)).copied()
+    }
+
+    /// Limits the rate at which large calls reach a node.
+    pub fn limit_bandwidth(&self, node: NodeId, bytes_per_sec: u32) {
+        self.state.lock().bandwidths.insert(node, (bytes_per_sec, Instant::now()));
+    }
+
+    /// When a call has passed the node's link, if that limits it.
+    fn transmit(&self, to: NodeId, bytes: usize) -> Option<Instant> {
+        let mut state = self.state.lock();
+        let (bytes_per_sec, free_at) = state.bandwidths.get_mut(&to).filter(|_| bytes > SMALL_CALL_BYTES)?;
+        *free_at = Instant::now().max(*free_at) + Duration::from_secs(bytes as u64) / *bytes_per_sec;
+        Some(*free_at)
     }
 
     /// Delays, loses and repeats some calls, and loses some responses. A stream's later calls may still arrive.
@@ -193,6 +208,9 @@ impl Network {
         }
         if body.len() > SMALL_CALL_BYTES && self.state.lock().narrowed.contains(&to) {
             std::future::pending().await
+        }
+        if let Some(arrival) = self.transmit(to, body.len()) {
+            sleep_until(arrival).await;
         }
         let listener = self.state.lock().listeners.get(&to).cloned();
         let (services, process) = listener.ok_or(PeerError::Unreachable("connection refused".into()))?;

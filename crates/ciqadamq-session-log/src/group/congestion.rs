@@ -2,25 +2,38 @@
 //!
 //! Every proposal of every node waits behind those bytes, and a leader whose entries wait for too long is replaced. The
 //! limit is therefore one batch at first. As in TCP Vegas, it grows only while that adds little delay.
+//!
+//! A commit needs only a quorum, so its time says nothing about a node with a thinner link. Such a node would lose its
+//! lease, so the limit also falls when the probes show that a node is behind.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::window::{BATCH_BYTES_MAX, Window};
+use crate::lease::LEASE;
 
 /// A limit that has not been reached for this long says nothing about the present.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(1);
+/// A node is behind if it lacks a batch that this node has applied this long ago.
+const LAG_MAX: Duration = Duration::from_millis(150);
+/// After a node was behind, the limit grows by one batch in this time. The probes need that long to show the effect.
+const SLOW_GROWTH: Duration = Duration::from_secs(1);
 
 /// The limit of the bytes in flight.
 pub(super) struct Congestion {
     batches: usize,
     reached_at: Instant,
+    /// When this node had applied which index, during the last [`LEASE`].
+    progress: VecDeque<(Instant, u64)>,
+    /// When another node was last seen to be behind.
+    lagged_at: Option<Instant>,
 }
 
 impl Congestion {
     pub(super) fn new(now: Instant) -> Self {
-        Self { batches: 1, reached_at: now }
+        Self { batches: 1, reached_at: now, progress: VecDeque::new(), lagged_at: None }
     }
 
     /// The size limit of the next batch, unless there is too little room for one.
@@ -41,18 +54,29 @@ impl Congestion {
         is_reached
     }
 
-    /// Notes how long a batch has taken, and whether it had reached the limit.
-    pub(super) fn applied(&mut self, time: Duration, has_reached_limit: bool, window: Window) {
-        let wanted =
-            if time > window.batch_time() { self.batches - 1 } else { self.batches + usize::from(has_reached_limit) };
-        self.batches = wanted.clamp(1, window.full_batches());
+    /// Compares this node's applied index with those of the others. Each comes with the time at which it was asked for.
+    pub(super) fn compare(&mut self, now: Instant, own: u64, mut others: impl Iterator<Item = (Instant, u64)>) {
+        while self.progress.pop_front_if(|(at, _)| *at + LEASE < now).is_some() {}
+        self.progress.push_back((now, own));
+        let is_behind = |(asked, applied): (Instant, u64)| {
+            let first_missing = self.progress.partition_point(|(_, index)| *index <= applied);
+            self.progress.get(first_missing).is_some_and(|(at, _)| *at + LAG_MAX < asked)
+        };
+        if others.any(is_behind) {
+            self.lagged_at = Some(now);
+        }
+    }
+
+    /// Notes that a batch was applied, whether it was late, and whether it had reached the limit.
+    pub(super) fn applied(&mut self, now: Instant, is_late: bool, has_reached_limit: bool, window: Window) {
+        let wanted = if is_late { self.batches - 1 } else { self.batches + usize::from(has_reached_limit) };
+        let regained = self.lagged_at.map_or(wanted, |at| 1 + (now - at).div_duration_f32(SLOW_GROWTH) as usize);
+        self.batches = wanted.min(regained).clamp(1, window.full_batches());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::VecDeque;
-
     use super::*;
 
     const WINDOW: Window = Window { round_trip: Duration::from_millis(20) };
@@ -69,7 +93,7 @@ mod tests {
             most = most.max(in_flight.len());
             let (sent, done, has_reached_limit) = in_flight.pop_front().unwrap();
             *now = done;
-            congestion.applied(done - sent, has_reached_limit, WINDOW);
+            congestion.applied(done, done - sent > WINDOW.batch_time(false), has_reached_limit, WINDOW);
         }
         most
     }
@@ -91,7 +115,7 @@ mod tests {
         for _ in 0..100 {
             now += 2 * WINDOW.round_trip;
             let has_reached_limit = congestion.sent(now, 1000);
-            congestion.applied(2 * WINDOW.round_trip, has_reached_limit, WINDOW);
+            congestion.applied(now, false, has_reached_limit, WINDOW);
         }
         assert_eq!(burst(&mut congestion, &mut now, Duration::from_millis(500)), 1);
     }

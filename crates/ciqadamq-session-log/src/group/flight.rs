@@ -148,9 +148,8 @@ impl<'a> Flight<'a> {
             biased;
             applied = applied => {
                 applied?;
-                let Sent { at, bytes, has_reached_limit } = self.committed.pop_front()?.sent;
-                self.bytes -= bytes;
-                self.congestion.applied(at.elapsed(), has_reached_limit, self.window);
+                let batch = self.committed.pop_front()?;
+                self.note_applied(&batch.sent);
                 Some(Progress::Applied)
             }
             index = self.route.next_index() => {
@@ -162,6 +161,21 @@ impl<'a> Flight<'a> {
                 Some(Progress::Committed)
             }
         }
+    }
+
+    fn note_applied(&mut self, sent: &Sent) {
+        let now = Instant::now();
+        self.bytes -= sent.bytes;
+        if self.overlaps()
+            && let Some(own) = self.group.replica.lease.applied()
+        {
+            let contacts = self.group.contacts.lock();
+            let active = contacts.leadership.responses().filter(|response| response.status.is_active);
+            let others = active.filter_map(|response| Some((response.asked, response.status.applied?)));
+            self.congestion.compare(now, own.index, others);
+        }
+        let is_late = now - sent.at > self.window.batch_time(matches!(self.route, Route::Local(..)));
+        self.congestion.applied(now, is_late, sent.has_reached_limit, self.window);
     }
 }
 

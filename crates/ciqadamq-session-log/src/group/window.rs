@@ -48,9 +48,9 @@ impl Window {
         if self.overlaps() { FULL_BATCHES_MAX.min(2 + self.overlap()) } else { 1 }
     }
 
-    /// A batch that takes longer has waited behind too many bytes.
-    pub(super) fn batch_time(self) -> Duration {
-        self.round_trip * ROUND_TRIPS_PER_BATCH as u32 + QUEUEING_MAX
+    /// A batch that takes longer has waited behind too many bytes. The leader's own batches save a round trip.
+    pub(super) fn batch_time(self, is_leader: bool) -> Duration {
+        self.round_trip * (ROUND_TRIPS_PER_BATCH as u32 - u32::from(is_leader)) + QUEUEING_MAX
     }
 
     /// The number of the leader's uncommitted entries. It writes one while the others are replicated.

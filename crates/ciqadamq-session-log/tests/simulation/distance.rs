@@ -99,3 +99,22 @@ fn the_batches_of_a_far_node_keep_their_order_among_large_messages() {
     let longest = times.into_iter().max().unwrap();
     assert!(longest < 5 * ROUND_TRIP, "{longest:?}");
 }
+
+#[test]
+fn a_burst_does_not_outrun_a_node_with_a_thinner_link() {
+    let times = in_cluster(3, async |world, roles| {
+        roles.iter().for_each(|node| world.network.separate(*node, ROUND_TRIP));
+        // The link carries two full batches in a round trip.
+        world.network.limit_bandwidth(roles[2], 8_000_000);
+        let leader = world.broker(roles[0]).unwrap();
+        let end = Instant::now() + Duration::from_secs(6);
+        let publisher = async |_| {
+            while Instant::now() < end {
+                leader.store(sized(50_000)).await.unwrap();
+            }
+        };
+        tokio::join!(train(world, roles[2], 60, Duration::from_millis(100)), join_all((0..40).map(publisher))).0
+    });
+    // A node that is 1.5 s behind has no lease.
+    assert!(times.iter().all(|time| *time < Duration::from_millis(1200)), "{times:?}");
+}
