@@ -141,8 +141,8 @@ pub struct Applied {
     pub mismatches: Vec<Process>,
     /// Only the named process reports each of them.
     pub stream_notices: Vec<(Process, StreamNotice)>,
-    /// The sessions that have got a new or changed subscription, or whose connection was taken over. A node that lacks
-    /// this entry can lose their messages.
+    /// The sessions that have got a new or changed subscription, whose connection was taken over, or that have just
+    /// moved to another node. A node that lacks this entry can lose or reorder their messages.
     pub rerouted: Vec<SessionId>,
 }
 

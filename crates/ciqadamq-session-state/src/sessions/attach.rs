@@ -11,10 +11,14 @@ use super::session::{Link, Role, Standing};
 use super::wills::store_will;
 use crate::apply::{Apply, Outcome};
 use crate::store::{Quota, window_max};
+use crate::types::after;
 use crate::{
     Attach, Claim, CloseReason, ConnectionId, EndReason, Epoch, Handle, Owner, Refusal, Reply, Session, SessionId,
     SessionIdentity, Token, amqp, events, store, streams, userids,
 };
+
+/// How long a node may still send QoS 0 messages to the node of a connection that has ended. This is twice a lease.
+const STALE_ROUTE_SECS: u32 = 3;
 
 pub(crate) fn attach(
     cx: &mut Apply<'_>,
@@ -119,12 +123,13 @@ fn take_over(cx: &mut Apply<'_>, attach: &Attach) -> Result<Option<SessionId>, R
         Some((_, Claim::Refuse)) => return Err(Refusal::NotOwner),
         Some((_, claim)) => claim == Claim::Resume && !attach.clean_start && holder.expiry_secs > 0,
     };
-    let (id, is_connected) = (holder.id, holder.link.is_some());
+    let has_just_moved = holder.node != cx.out.origin.node && cx.now < after(holder.since, STALE_ROUTE_SECS);
+    let (id, is_rerouted) = (holder.id, holder.link.is_some() || has_just_moved);
     if holder.owner.user() != attach.owner.user() {
         make_room(cx, attach)?;
     }
     close(cx, id, CloseReason::TakenOver);
-    cx.out.rerouted.extend(is_connected.then_some(id));
+    cx.out.rerouted.extend(is_rerouted.then_some(id));
     if may_resume {
         check_deadlines(cx, id);
     } else {

@@ -5,6 +5,7 @@ mod cluster;
 mod greed;
 mod model;
 mod month;
+mod reroutes;
 mod rig;
 mod rooms;
 mod simulation;

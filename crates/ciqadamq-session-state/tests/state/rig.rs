@@ -46,6 +46,7 @@ pub struct Rig {
     /// The traces of discarded messages, and of refusals: the queue's name and the cause.
     pub discards: BTreeMap<(String, &'static str), u64>,
     pub refusals: Vec<(String, &'static str)>,
+    pub rerouted: Vec<SessionId>,
     pub log: Vec<u8>,
     pub events: Vec<Event>,
 }
@@ -76,6 +77,7 @@ impl Rig {
             releases_max: 0,
             discards: BTreeMap::new(),
             refusals: Vec::new(),
+            rerouted: Vec::new(),
             log: Vec::new(),
             events: Vec::new(),
         };
@@ -99,6 +101,7 @@ impl Rig {
         let bytes = entry.encode(GROUP).unwrap();
         let applied = self.store.state.apply_encoded(self.state().applied() + 1, GROUP, &bytes).unwrap();
         self.log.extend(bytes);
+        self.rerouted.extend(&applied.rerouted);
         self.store.take(&applied.effects);
         self.effects_max = self.effects_max.max(applied.effects.addressed.len());
         self.direct.extend(applied.effects.wills.iter().map(|message| text_of(&message.content)));
