@@ -103,7 +103,10 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Programs(&["dpkg-deb", "dpkg-shlibdeps", "git", "xz"]), &["both_packages_"]),
     (Requirement::Tool(tools::CARGO_DEB), &["both_packages_"]),
     (Requirement::Programs(&["cc"]), &["faulty_node::", "compatibility::queues::", "tls_files::expiry::an_early_"]),
-    (Requirement::Programs(&["cc"]), &["nothing_that_was_acknowledged_is_lost_whatever_node_fails"]),
+    (
+        Requirement::Programs(&["cc"]),
+        &["nothing_that_was_acknowledged_is_lost_whatever_node_fails", "overload::bursts::"],
+    ),
     (Requirement::Probe(procfs), &[WEEK_TESTS]),
     (Requirement::Programs(&["prlimit"]), &["disk_full::a_failed_write_changes_nothing_"]),
     (
