@@ -2,7 +2,7 @@
 
 use ciqadamq_session_state::*;
 
-use crate::rig::Rig;
+use crate::rig::{Rig, node};
 use crate::values::*;
 
 #[test]

@@ -322,6 +322,6 @@ impl Rig {
     }
 }
 
-fn node(process: Process) -> Node {
+pub fn node(process: Process) -> Node {
     Node::new(process, NodeConfig { pending_bytes_max: 1 << 24, retry_millis: 1000 })
 }
