@@ -4,7 +4,8 @@
 //! A node *retires* the token that it has replaced, and asks each other member which token it accepts. Beyond the overlap,
 //! a retired token is valid only while a running member *needs* it: that member accepts it, and no newer one. A retired
 //! token is forgotten for good when no member needs it, and at the latest after ten minutes, or after the overlap if that
-//! is longer. A caller cannot extend either time.
+//! is longer. A caller cannot extend either time. A member that needs a token counts as running until it has been
+//! unreachable for a minute.
 //!
 //! **A restart.** The data directory has salted hashes of the tokens, and the time at which each ends. A node that starts
 //! with a new token therefore recognizes the old one when a caller presents it. It refuses that call, tries the token on

@@ -11,6 +11,9 @@ use crate::record::{Hash, Record};
 
 /// The most retired tokens. A further one replaces the oldest.
 const RETIRED_MAX: usize = 8;
+/// How long a member that lacks the current token may be unreachable before it counts as stopped. A dropped token never
+/// returns, so this covers a restart or a short network fault.
+const ABSENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What a probe has found out about another node.
 pub(crate) enum Verdict {
@@ -112,7 +115,29 @@ pub(crate) struct Tokens {
     /// Whether any member has responded to a probe of this process.
     has_contact: bool,
     /// The members that refused the current token when they last responded.
-    refusing: BTreeMap<NodeId, Refusal>,
+    refusing: BTreeMap<NodeId, Refusing>,
+}
+
+/// A member that lacks the current token.
+struct Refusing {
+    reason: Refusal,
+    /// The first probe since its last response that could not reach it.
+    down_since: Option<Instant>,
+}
+
+impl Refusing {
+    fn new(reason: Refusal) -> Self {
+        Self { reason, down_since: None }
+    }
+
+    /// Whether the member's last response still holds after this probe.
+    fn outlasts(&mut self, verdict: &Verdict, now: Instant) -> bool {
+        match verdict {
+            Verdict::Silent => true,
+            Verdict::Down => now < *self.down_since.get_or_insert(now) + ABSENCE_MAX,
+            Verdict::Current | Verdict::Needs(_) | Verdict::RefusesAll => false,
+        }
+    }
 }
 
 impl Tokens {
@@ -207,7 +232,7 @@ impl Tokens {
     }
 
     pub(crate) fn refusing(&self, refusal: Refusal) -> Vec<NodeId> {
-        self.refusing.iter().filter(|(_, other)| **other == refusal).map(|(node, _)| *node).collect()
+        self.refusing.iter().filter(|(_, member)| member.reason == refusal).map(|(node, _)| *node).collect()
     }
 
     /// The retired tokens whose values are known.
@@ -234,15 +259,17 @@ impl Tokens {
     }
 
     /// Applies the result of a probe that began in `generation`.
-    pub(crate) fn note(&mut self, node: NodeId, verdict: &Verdict, generation: u64) {
+    pub(crate) fn note(&mut self, node: NodeId, verdict: &Verdict, generation: u64, now: Instant) {
         if !self.members.contains(&node) || (verdict.is_response() && generation != self.generation) {
             return;
         }
+        // A node that is slow or unreachable for a moment must not lose the token that it is known to need.
+        if self.refusing.get_mut(&node).is_some_and(|member| member.outlasts(verdict, now)) {
+            return;
+        }
         match verdict {
-            // A node that is slow for a moment must not lose the token that it is known to need.
-            Verdict::Silent if self.refusing.contains_key(&node) => return,
-            Verdict::Needs(_) => self.refusing.insert(node, Refusal::Behind),
-            Verdict::RefusesAll => self.refusing.insert(node, Refusal::Differs),
+            Verdict::Needs(_) => self.refusing.insert(node, Refusing::new(Refusal::Behind)),
+            Verdict::RefusesAll => self.refusing.insert(node, Refusing::new(Refusal::Differs)),
             Verdict::Current | Verdict::Down | Verdict::Silent => self.refusing.remove(&node),
         };
         self.has_contact |= verdict.is_response();

@@ -94,7 +94,7 @@ impl Rotation {
                 if last.is_none_or(|(asked, at)| asked != question.generation || at.elapsed() >= interval) {
                     let verdict = question.ask(&peers, node).await;
                     last = (!matches!(verdict, Verdict::Down)).then(|| (question.generation, Instant::now()));
-                    self.refreshed().0.note(node, &verdict, question.generation);
+                    self.refreshed().0.note(node, &verdict, question.generation, Instant::now());
                 }
             }
             sleep(TICK).await;

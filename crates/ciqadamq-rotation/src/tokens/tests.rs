@@ -25,7 +25,7 @@ fn restarted_with_new_token() -> Tokens {
 }
 
 fn note(tokens: &mut Tokens, node: NodeId, verdict: Verdict) {
-    tokens.note(node, &verdict, tokens.generation());
+    tokens.note(node, &verdict, tokens.generation(), Instant::now());
 }
 
 fn needs(value: &str) -> Verdict {
@@ -41,7 +41,7 @@ fn is_gone(tokens: &mut Tokens, value: &str) -> bool {
 
 #[test]
 fn a_retired_token_is_valid_until_no_member_needs_it_and_never_again() {
-    for last in [Verdict::Current, Verdict::Down, Verdict::RefusesAll] {
+    for last in [Verdict::Current, Verdict::RefusesAll] {
         let mut tokens = rotated();
         assert!(tokens.admit(b"old") && !tokens.admit(b"guess"));
         note(&mut tokens, 2, Verdict::Current);
@@ -52,6 +52,22 @@ fn a_retired_token_is_valid_until_no_member_needs_it_and_never_again() {
         assert!(is_gone(&mut restarted(&tokens, "newer"), "old"));
         assert!(is_gone(&mut tokens, "old"));
     }
+}
+
+#[test]
+fn a_needed_token_outlasts_each_short_absence_and_ends_with_a_long_one() {
+    let (mut tokens, start) = (rotated(), Instant::now());
+    note(&mut tokens, 2, Verdict::Current);
+    for since in [start, start + 2 * ABSENCE_MAX] {
+        note(&mut tokens, 3, needs("old"));
+        for now in [since, since + ABSENCE_MAX / 2] {
+            tokens.note(3, &Verdict::Down, tokens.generation(), now);
+            assert!(tokens.admit(b"old"));
+        }
+    }
+    tokens.note(3, &Verdict::Down, tokens.generation(), start + 3 * ABSENCE_MAX);
+    assert!(is_gone(&mut restarted(&tokens, "newer"), "old"));
+    assert!(is_gone(&mut tokens, "old"));
 }
 
 #[test]
@@ -108,7 +124,7 @@ fn only_a_probe_after_the_overlap_shows_that_a_member_has_the_current_token() {
     note(&mut tokens, 2, Verdict::Down);
     note(&mut tokens, 3, Verdict::Current);
     tokens.update(&[Secret::new("new")], Instant::now());
-    tokens.note(3, &Verdict::Current, in_overlap);
+    tokens.note(3, &Verdict::Current, in_overlap, Instant::now());
     assert!(tokens.admit(b"old"));
     note(&mut tokens, 3, Verdict::Current);
     assert!(is_gone(&mut tokens, "old"));

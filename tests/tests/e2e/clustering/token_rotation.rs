@@ -176,6 +176,23 @@ fn a_node_that_restarts_with_the_new_token_joins_the_nodes_that_lack_it() {
 }
 
 #[test]
+fn a_member_that_lacks_the_new_token_rejoins_after_a_short_absence() {
+    let [old, new] = [(); 2].map(|()| random_token());
+    let mut site = Site::start("repl-token", &old);
+    for n in [1, 2] {
+        site.give(n, "repl-token", &new);
+    }
+    site.outlast_overlap();
+    site.cluster.kill(3);
+    // The others probe a failing member every second.
+    thread::sleep(Duration::from_secs(4));
+    site.cluster[3].spawn();
+    site.cluster.wait_ready();
+    site.give(3, "repl-token", &new);
+    site.wait_retired(&[&old]);
+}
+
+#[test]
 fn a_removed_node_that_still_runs_keeps_no_token_valid() {
     let [old, new] = [(); 2].map(|()| random_token());
     let mut site = Site::start("repl-token", &old);
