@@ -34,6 +34,16 @@ impl Members {
         })
     }
 
+    /// The problem and its remedy, if one of these pods reports that an operator has removed its node.
+    pub fn removed(&self, replicas: u64) -> Option<String> {
+        let is_removed =
+            |id: &u64| self.unready.get(id).is_some_and(|why| why.contains("was removed from the cluster"));
+        let id = (1..=replicas).find(is_removed)?;
+        Some(format!(
+            "node {id} was removed from the cluster; lower replicas, or delete its volume claim and its pod to add it again"
+        ))
+    }
+
     /// The problem and its remedy, if this number of pods leaves a member without one.
     pub fn beyond(&self, replicas: u64) -> Option<String> {
         let surplus = self.all.iter().rev().filter(|id| **id > replicas);

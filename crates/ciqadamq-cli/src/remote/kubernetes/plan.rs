@@ -53,7 +53,8 @@ pub(super) fn next_step(set: &StatefulSet, members: Result<Members, String>) -> 
         return Ok(Step::Evict(pod));
     }
     let members = members.map_err(|error| (1..=set.replicas).find_map(|id| unready_pod(set, id)).unwrap_or(error))?;
-    if let Some(obstacle) = members.beyond(set.replicas).or(unplaced).or_else(|| unready_member(set, &members)) {
+    let mismatch = members.beyond(set.replicas).or_else(|| members.removed(set.replicas));
+    if let Some(obstacle) = mismatch.or(unplaced).or_else(|| unready_member(set, &members)) {
         return Err(obstacle);
     }
     let outdated = set.pods.values().rev().find(|pod| pod.is_outdated);

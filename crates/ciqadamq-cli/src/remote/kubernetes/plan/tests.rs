@@ -100,3 +100,12 @@ fn without_a_response_from_the_cluster_only_unready_pods_are_replaced() {
     assert_eq!(step(&set("OOO"), Err("no response".into())), "wait: no response");
     assert_eq!(step(&set("nnn"), Err("no response".into())), "wait: pod pod-1 is not ready: Running");
 }
+
+#[test]
+fn a_removed_node_is_not_added_and_no_member_restarts_for_it() {
+    for pods in ["NNNNn", "OOOOn"] {
+        let unready = [(5, "users: this node was removed from the cluster; to add it again".into())].into();
+        let said = step(&set(pods), Ok(Members { unready, ..members(4) }));
+        assert!(said.starts_with("wait: node 5 was removed from the cluster; lower replicas"), "{said}");
+    }
+}
