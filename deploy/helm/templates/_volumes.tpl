@@ -25,14 +25,15 @@
   {{- $claim := (first .spec.volumeClaimTemplates).spec -}}
   {{- $hasSize := eq (include "ciqadamq.bytes" $claim.resources.requests.storage | int64) $bytes -}}
   {{- $hasClass := eq ($claim.storageClassName | default "") ($.Values.volume.storageClass | default "") -}}
-  {{- if not (and $hasSize $hasClass) -}}
+  {{- /* The claims go first. If their class refuses to grow them, nothing would create the StatefulSet again. */ -}}
+  {{- if not (or $commands (and $hasSize $hasClass)) -}}
     {{- $commands = append $commands (printf "%s delete statefulset %s --cascade=orphan" $kubectl $name) -}}
   {{- end -}}
 {{- end -}}
 
 {{- with $commands -}}
   {{- fail (print "the values of `volume` differ from those in the cluster, and Helm cannot change them. Restore the values, "
-    "or run these commands and then this one again. The pods keep running. An existing volume keeps its class, and "
-    "cannot shrink.\n  " (join "\n  " .)) -}}
+    "or run these commands and then this one again, which may print a further step. The pods keep running. "
+    "An existing volume keeps its class, and cannot shrink.\n  " (join "\n  " .)) -}}
 {{- end -}}
 {{- end }}
