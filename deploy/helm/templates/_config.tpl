@@ -64,7 +64,11 @@
     {{- fail (printf "remove api.tokens.%s.token from config: it is the key api-token-%s of the Secret" $name $name) -}}
   {{- end -}}
 {{- end -}}
-{{- if not (has (dig "api" "addr" "0.0.0.0:8090" $own) (list "0.0.0.0:8090" "[::]:8090")) -}}
-  {{- fail "api.addr in config must be 0.0.0.0:8090 or [::]:8090, where the probes, the jobs and the nodes reach it" -}}
+{{- range $key, $port := dict "api.addr" 8090 "cluster.grpc_laddr" 5363 "cluster.raft_laddr" 6003 -}}
+  {{- $path := split "." $key -}}
+  {{- $allowed := list (print "0.0.0.0:" $port) (print "[::]:" $port) -}}
+  {{- if not (has (dig $path._0 $path._1 (first $allowed) $own) $allowed) -}}
+    {{- fail (printf "%s in config must be %s, where the other pods reach it" $key (join " or " $allowed)) -}}
+  {{- end -}}
 {{- end -}}
 {{- end }}

@@ -19,19 +19,22 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 
 {{/* The ports for clients, by name. */}}
 {{- define "ciqadamq.clientPorts" -}}
-mqtt: 1883
-websocket: 8083
-{{- if .Values.tls.secretName }}
-mqtt-tls: 8883
-websocket-tls: 8443
-{{- end }}
+{{- $mqtt := (include "ciqadamq.config" . | fromToml).mqtt -}}
+{{- include "ciqadamq.ports" (dict "mqtt" (dig "tcp_addr" "0.0.0.0:1883" $mqtt) "mqtt-tls" $mqtt.tls_addr
+  "websocket" (dig "ws_addr" "0.0.0.0:8083" $mqtt) "websocket-tls" $mqtt.wss_addr) -}}
 {{- end }}
 
 {{- define "ciqadamq.amqpPorts" -}}
-{{- if .Values.amqp.enabled }}
-amqp: 5672
-{{- if .Values.tls.secretName }}
-amqp-tls: 5671
+{{- with (include "ciqadamq.config" . | fromToml).rabbitmq -}}
+{{- include "ciqadamq.ports" (dict "amqp" .amqp_addr "amqp-tls" .amqp_tls_addr "management" .management_addr) -}}
+{{- end -}}
+{{- end }}
+
+{{/* Turns listeners' addresses into ports. It leaves out those that are off, or on the loopback interface. */}}
+{{- define "ciqadamq.ports" -}}
+{{- range $name, $addr := . }}
+{{- if and $addr (not (regexMatch `^(127\.|\[::1\])` (toString $addr))) }}
+{{ $name }}: {{ toString $addr | splitList ":" | last | atoi }}
 {{- end }}
 {{- end }}
 {{- end }}

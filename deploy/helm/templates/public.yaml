@@ -29,6 +29,9 @@ spec:
 {{- end }}
 {{- with .Values.ingress }}
 {{- if .enabled }}
+{{- if not (include "ciqadamq.clientPorts" $ | fromYaml).websocket }}
+  {{- fail "ingress needs the listener mqtt.ws_addr, which config turns off" }}
+{{- end }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
