@@ -47,10 +47,10 @@ It gives way to mqtt.max_connections, down to a tenth of the rest.
 {{- $usualDisk := addf (mulf 3 (addf $bytes (mulf $held 28))) (mulf 4 (maxf $checkpoint (mulf 16 (minf $most (mulf $held 3))))) -}}
 {{- $roomsDisk := addf (mulf 3 $held 76) (mulf 4 (maxf $checkpoint (mulf 26 $most))) -}}
 {{- $disk := $inMemory | ternary 0.0 (maxf $usualDisk $roomsDisk) -}}
+{{- $needed := addf $peak 100e6 $connections -}}
 
 {{- if .Values.checkStoreLimits -}}
   {{- $remedy := "lower mqtt.msg_max_bytes, mqtt.msg_max_msgs or mqtt.max_connections in config, or set checkStoreLimits=false" -}}
-  {{- $needed := addf $peak 100e6 $connections -}}
   {{- if eq $bytes 0.0 -}}
     {{- fail "mqtt.msg_max_bytes = 0 lets the store fill the volume; remove it from config, or set checkStoreLimits=false" -}}
   {{- else if gt $needed $memory -}}
@@ -62,6 +62,9 @@ It gives way to mqtt.max_connections, down to a tenth of the rest.
 bytes: {{ int64 $bytes }}
 messages: {{ int64 $messages }}
 devices: {{ divf (subf $room $peak) 15e3 | int64 | max 0 }}
+{{- if and .Values.checkStoreLimits (gt $needed (mulf $memory 0.75)) }}
+wantedMemory: {{ divf $needed 0.75 1073741824 | ceil }}Gi
+{{- end }}
 {{- end }}
 
 {{/* The bytes in a number, or in a size such as "4Gi" or "10GB". The broker's units are powers of 1,024 too. */}}

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{check_config, configuration, every_option, refusal, render};
+use super::{check_config, configuration, every_option, helm, refusal, render};
+use crate::vaults::secrets::text;
 
 const CHAT: &str = include_str!("../../../../../configs/chat.toml");
 const NODE_MEMORY: f64 = 100e6;
@@ -87,6 +88,22 @@ fn the_derived_limits_leave_room_for_the_allowed_connections() {
     let checked = Checked::without_warnings(&json!({"config": "mqtt.max_connections = 200000"}));
     let of_memory = (checked.peak_memory() + 200_000.0 * 12e3) / checked.memory;
     assert!((0.7..0.76).contains(&of_memory), "{}", checked.said);
+}
+
+#[test]
+fn the_notes_warn_if_a_full_node_would_shed_clients() {
+    for (config, memory, warns) in [
+        ("", "4Gi", false),
+        ("mqtt.max_connections = 200000", "4Gi", false),
+        ("mqtt.max_connections = 250000", "4Gi", true),
+        (CHAT, "10Gi", true),
+        (CHAT, "13Gi", false),
+    ] {
+        let values = json!({"config": config, "memory": memory, "volume": {"size": "50Gi"}});
+        let said = text(&helm(&["install", "--dry-run=client", "ciqadamq"], &values));
+        assert!(said.contains("The store holds"), "{said}");
+        assert_eq!(said.contains("sheds clients"), warns, "{said}");
+    }
 }
 
 #[test]
