@@ -16,7 +16,7 @@ timeout=${ROLLOUT_TIMEOUT_SECS:-600}
 revision='{.metadata.labels.controller-revision-hash}'
 ready='{.status.conditions[?(@.type=="Ready")].status}'
 scheduling='{.spec.nodeName}|{.status.conditions[?(@.type=="PodScheduled")].message}'
-said=
+said= voters= removed= has_warned=
 deadline=$(($(date +%s) + timeout))
 
 say() {
@@ -33,13 +33,32 @@ is_voter() {
   case " $voters " in *" $1 "*) ;; *) return 1 ;; esac
 }
 
+# Sets $voters, and $removed to a node that an operator has removed. Both keep their values if the pod $member cannot be asked.
+# A site may not allow `exec` at all, so the script goes on after five failures.
+ask_member() {
+  for try in 1 2 3 4 5; do
+    # The output decides.
+    report=$(kubectl "$@" exec "$member" -- ciqadamq cluster status 2>&1) || true
+    listed=$(echo "$report" | sed -n 's/^users: .*voters \([0-9].*\), learners.*/\1/p' | tr -d ,)
+    if [ -n "$listed" ]; then
+      voters=$listed
+      removed=$(echo "$report" | awk '/^[0-9]/ { id = $1 } /was removed from the cluster/ { print id; exit }')
+      return 0
+    fi
+    [ -z "$voters$has_warned" ] && [ "$try" -lt 5 ] || break
+    sleep 1
+  done
+  [ -n "$has_warned" ] || echo "warning: cannot ask $member for the members, which a change of replicas needs: $report" >&2
+  has_warned=yes
+}
+
 # Sets $members to the number of members, $newcomer to the first pod that is none, and $orphan to a member without a pod.
 # Sets $unplaced to the first new node without a machine. It would take that of the next member that stops.
-# Every pod counts as a member unless the pod $member says otherwise.
+# Every pod counts as a member until a member has said otherwise.
 count_members() {
   members=$replicas newcomer= orphan= unplaced=
   [ -n "$member" ] || return 0
-  voters=$(kubectl "$@" exec "$member" -- ciqadamq cluster status 2>/dev/null | sed -n 's/^users: .*voters \([0-9].*\), learners.*/\1/p' | tr -d ,)
+  ask_member "$@"
   [ -n "$voters" ] || return 0
   members=0
   for id in $voters; do
@@ -82,6 +101,8 @@ END
   pod=$(echo "$outdated" | awk -F'|' 'END { print $1 }')
   if [ -n "$orphan" ]; then
     obstacle="node $orphan is a member and has no pod; raise replicas, or run \`ciqadamq cluster remove $orphan\` in $member"
+  elif [ -n "$removed" ] && [ "$removed" -le "$replicas" ]; then
+    obstacle="node $removed was removed from the cluster; lower replicas, or delete its volume claim and its pod to add it again"
   elif [ -n "$unplaced" ]; then
     reason=$(field "$name-$unplaced" 6)
     obstacle="the new node $unplaced has no machine${reason:+: $reason}"

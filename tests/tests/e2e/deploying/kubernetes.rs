@@ -130,7 +130,35 @@ fn pods_get_a_machine_each_and_no_rollout_costs_the_quorum() {
     assert!(pods(&plane).values().all(|pod| is_serving(pod) && image(pod).starts_with("repaired")));
 
     #[cfg(unix)]
-    grow_without_spare_machines(&plane);
+    {
+        keep_pods_while_the_members_differ(&plane);
+        grow_without_spare_machines(&plane);
+    }
+}
+
+/// Runs the script, and returns its output. No broker runs here, so the shell code `exec` responds to `kubectl exec`.
+#[cfg(unix)]
+fn roll_out_with_exec(plane: &ControlPlane, timeout_secs: u64, exec: &str) -> String {
+    let script = format!(r#"kubectl() {{ if [ "$3" = exec ]; then {exec}; else command kubectl "$@"; fi; }}; . "$0""#);
+    let mut shell = plane.command("sh");
+    shell.args(["-c", &script, &format!("{MANIFESTS}/rollout.sh"), "-n", "mqtt"]);
+    text(&shell.env("ROLLOUT_TIMEOUT_SECS", timeout_secs.to_string()).output().unwrap())
+}
+
+/// Five members have three pods, and only the second `kubectl exec` succeeds.
+#[cfg(unix)]
+fn keep_pods_while_the_members_differ(plane: &ControlPlane) {
+    apply(plane, "newName: registry.example/ciqadamq", "newName: next");
+    let calls = tempfile::NamedTempFile::new().unwrap();
+    let exec = format!(
+        "echo >> {0}; [ $(wc -l < {0}) = 2 ] || {{ echo 'lost connection' >&2; return 1; }}
+        echo 'users: leader 1, voters 1, 2, 3, 4, 5, learners none'",
+        calls.path().display()
+    );
+    let said = roll_out_with_exec(plane, 10, &exec);
+    assert!(said.contains("node 5 is a member and has no pod"), "{said}");
+    assert_eq!(said.matches("lost connection").count(), 1, "{said}");
+    assert!(!pods(plane).values().any(is_terminating), "{said}");
 }
 
 /// A new pod would take the machine of a member that stops, whether that member is ready or not.
@@ -143,16 +171,9 @@ fn grow_without_spare_machines(plane: &ControlPlane) {
         let refused = pods(plane).values().filter(|pod| pod["status"].to_string().contains("anti-affinity")).count();
         (refused == 2 && set["status"]["observedGeneration"] == set["metadata"]["generation"]).then_some(())
     });
-    // No broker runs here, so a shell function responds to `kubectl exec`.
-    let script = r#"kubectl() {
-        if [ "$3" = exec ]; then echo 'users: leader 1, voters 1, 2, 3, learners none'; else command kubectl "$@"; fi
-    }
-    . "$0""#;
     for is_ready in [true, false] {
         plane.set_ready("ciqadamq-2", is_ready);
-        let mut shell = plane.command("sh");
-        shell.args(["-c", script, &format!("{MANIFESTS}/rollout.sh"), "-n", "mqtt"]).env("ROLLOUT_TIMEOUT_SECS", "0");
-        let said = text(&shell.output().unwrap());
+        let said = roll_out_with_exec(plane, 0, "echo 'users: leader 1, voters 1, 2, 3, learners none'");
         assert!(said.contains("the new node 4 has no machine: 0/3 nodes are available"), "{said}");
         assert!(!pods(plane).values().any(is_terminating), "{said}");
     }
