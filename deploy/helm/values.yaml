@@ -5,7 +5,7 @@ image:
   repository: ""
   # Empty: the chart's appVersion. The chart needs 2.6.0 or later.
   tag: ""
-  # Names of Secrets for a private registry.
+  # Names of Secrets for a private registry. The jobs do not get those of the service account `default`.
   pullSecrets: []
 
 # 1, 3 or 5 nodes. Before you lower it, remove the nodes from the cluster.
@@ -15,6 +15,8 @@ replicas: 3
 memory: 4Gi
 # Each node's CPU request.
 cpu: "1"
+# Each node's CPU limit, for a ResourceQuota that requires one. Empty: no limit.
+cpuLimit: ""
 
 volume:
   # Each node's volume, in Gi or Ti.
@@ -27,6 +29,9 @@ volume:
 config: ""
 # Refuse `mqtt.msg_max_bytes` and `mqtt.msg_max_msgs` in `config` if a full store might exceed the memory or the volume.
 checkStoreLimits: true
+# Apply limits that are too small for the stored messages. The store then refuses or deletes messages, as
+# `mqtt.store_overflow` says. Give it with --set, for one upgrade.
+allowStoreOverflow: false
 
 # A Secret of your own with the keys api-token, repl-token and pepper, and api-token-prometheus for `prometheus`.
 # Empty: the first installation generates one, and Helm never changes or deletes it.
@@ -64,10 +69,10 @@ prometheus:
   # The labels by which your Prometheus selects the two.
   labels: {}
 
-# The rollout fails after this time without progress.
+# The rollout fails after this time without progress. The check fails after this time too, but has at least 180 seconds.
 rolloutTimeoutSecs: 600
 
-# Each node needs a machine of its own. Turn this off only for a test cluster.
+# Each node needs a machine of its own, and prefers a zone of its own. Turn this off only for a test cluster.
 onePodPerMachine: true
 nodeSelector: {}
 tolerations: []

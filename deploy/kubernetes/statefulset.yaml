@@ -44,6 +44,14 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: *labels
+      # A zone with most of the nodes takes the quorum with it when it fails.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: ciqadamq
       containers:
         - name: ciqadamq
           image: ciqadamq

@@ -92,3 +92,9 @@ securityContext:
 - --api=http://{{ include "ciqadamq.name" . }}-api:8090
 - --token-file=/run/secrets/ciqadamq/api-token
 {{- end }}
+
+{{/* A ResourceQuota may require each of these. */}}
+{{- define "ciqadamq.jobResources" -}}
+requests: {cpu: 10m, memory: 32Mi}
+limits: {cpu: 250m, memory: 128Mi}
+{{- end }}

@@ -1,8 +1,10 @@
 {{- /*
-Runs before Helm changes anything. It stops an image that does not start, a configuration that this image refuses, and a
-number of replicas that leaves a member without a pod.
+Runs before Helm changes anything. It stops an image that does not start, a configuration that this image refuses, a store
+that is too small for its messages, and a number of replicas that leaves a member without a pod.
 */ -}}
 {{- $name := include "ciqadamq.name" . -}}
+{{- $claims := list -}}
+{{- range $id := untilStep 1 (add1 .Values.replicas | int) 1 }}{{ $claims = append $claims (print "data-" $name "-" $id) }}{{ end -}}
 {{- define "ciqadamq.checkHook" -}}
 helm.sh/hook: pre-install,pre-upgrade,pre-rollback
 helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -13,7 +15,7 @@ metadata:
   name: {{ $name }}-check
   annotations: {{- include "ciqadamq.checkHook" . | nindent 4 }}
 ---
-# If no broker responds, the job asks Kubernetes whether the cluster is down.
+# If no broker responds, the job asks Kubernetes whether the cluster is down, and whether it has data.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -21,6 +23,7 @@ metadata:
   annotations: {{- include "ciqadamq.checkHook" . | nindent 4 }}
 rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: {{ toJson $claims }}, verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -40,6 +43,9 @@ metadata:
     helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
+  # A pod whose image or Secret is missing stays pending. The check itself may wait two minutes for a new token.
+  activeDeadlineSeconds: {{ max 180 .Values.rolloutTimeoutSecs }}
+  ttlSecondsAfterFinished: 86400
   template:
     metadata:
       labels: {{ include "ciqadamq.jobLabels" . }}
@@ -49,30 +55,22 @@ spec:
       restartPolicy: Never
       serviceAccountName: {{ $name }}-check
       containers:
-        - name: config
-          {{- include "ciqadamq.container" . | nindent 10 }}
-          args: [check-config]
-          env:
-            - {name: NODE_ID, value: "1"}
-            {{- include "ciqadamq.env" . | nindent 12 }}
-          resources:
-            requests: {cpu: 10m, memory: 32Mi}
-            # The check compares the settings with its own limit.
-            limits: {memory: {{ .Values.memory }}}
-          volumeMounts: {{- include "ciqadamq.mounts" . | nindent 12 }}
-        - name: replicas
+        - name: check
           {{- include "ciqadamq.container" . | nindent 10 }}
           args:
             - kubernetes
-            - check-replicas
+            - check
             - {{ $name }}
             - {{ quote .Values.replicas }}
+            {{- if .Values.allowStoreOverflow }}
+            - --allow-store-overflow
+            {{- end }}
             {{- include "ciqadamq.apiArgs" . | nindent 12 }}
-          resources:
-            requests: {cpu: 10m, memory: 32Mi}
-            limits: {memory: 128Mi}
-          volumeMounts:
-            - {name: secrets, mountPath: /run/secrets/ciqadamq, readOnly: true}
+          env:
+            - {name: NODE_ID, value: "1"}
+            {{- include "ciqadamq.env" . | nindent 12 }}
+          resources: {{- include "ciqadamq.jobResources" . | nindent 12 }}
+          volumeMounts: {{- include "ciqadamq.mounts" . | nindent 12 }}
       volumes:
         - {name: data, emptyDir: {}}
         {{- include "ciqadamq.volumes" . | nindent 8 }}

@@ -36,6 +36,7 @@ metadata:
     argocd.argoproj.io/hook: Sync
 spec:
   backoffLimit: 0
+  ttlSecondsAfterFinished: 86400
   # A drain of the job's own machine is no failure.
   podFailurePolicy:
     rules:
@@ -57,9 +58,7 @@ spec:
             - {{ $name }}
             - --timeout-secs={{ int .Values.rolloutTimeoutSecs }}
             {{- include "ciqadamq.apiArgs" . | nindent 12 }}
-          resources:
-            requests: {cpu: 10m, memory: 32Mi}
-            limits: {memory: 128Mi}
+          resources: {{- include "ciqadamq.jobResources" . | nindent 12 }}
           volumeMounts:
             - {name: secrets, mountPath: /run/secrets/ciqadamq, readOnly: true}
       volumes:

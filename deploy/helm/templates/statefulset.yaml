@@ -1,10 +1,14 @@
 {{- $name := include "ciqadamq.name" . -}}
+{{- $store := include "ciqadamq.store" . | fromYaml -}}
 {{- include "ciqadamq.checkVolumes" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "ciqadamq.labels" . | nindent 4 }}
+  annotations:
+    # The next check compares its limits with these if no broker responds.
+    ciqadamq/store-limits: "[{{ int64 $store.messages }}, {{ int64 $store.bytes }}]"
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ .Values.replicas }}
@@ -35,6 +39,13 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {{- include "ciqadamq.labels" . | nindent 18 }}
+      # A zone with most of the nodes takes the quorum with it when it fails.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "ciqadamq.labels" . | nindent 14 }}
       {{- end }}
       containers:
         - name: ciqadamq
@@ -69,7 +80,11 @@ spec:
             failureThreshold: 2
           resources:
             requests: {cpu: {{ quote .Values.cpu }}, memory: {{ .Values.memory }}}
-            limits: {memory: {{ .Values.memory }}}
+            limits:
+              memory: {{ .Values.memory }}
+              {{- with .Values.cpuLimit }}
+              cpu: {{ quote . }}
+              {{- end }}
           volumeMounts: {{- include "ciqadamq.mounts" . | nindent 12 }}
       volumes: {{- include "ciqadamq.volumes" . | nindent 8 }}
   volumeClaimTemplates:

@@ -7,16 +7,19 @@ mod api_server;
 mod members;
 mod plan;
 mod scale;
+mod store;
 
 use std::time::Duration;
 
-use ciqadamq_api::AddMember;
+use ciqadamq_api::{AddMember, Store};
+use ciqadamq_config::load_strictly;
 use clap::Subcommand;
 use tokio::time::{Instant, sleep};
 
 use self::api_server::ApiServer;
 use self::members::Members;
 use self::plan::Step;
+use self::store::NewStore;
 use super::api::{Api, read};
 use super::cluster::MEMBERS;
 use super::{Done, Failure};
@@ -30,12 +33,16 @@ const REFUSAL_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Subcommand)]
 pub enum KubernetesCommand {
-    /// Exit with 1 if a running cluster has a member that might be left without a pod; runs in a pod
-    CheckReplicas {
+    /// Exit with 1 if the configuration is invalid, its store is too small for the stored messages, or a member might be
+    /// left without a pod; runs in a pod
+    Check {
         /// The StatefulSet, in the namespace of this pod
         name: String,
         /// The intended number of pods
         replicas: u16,
+        /// Accept a store that is too small, although it may then refuse or delete messages
+        #[arg(long)]
+        allow_store_overflow: bool,
     },
     /// Replace the outdated pods of a StatefulSet one at a time, and add its new pods to the cluster; runs in a pod
     Rollout {
@@ -53,8 +60,12 @@ pub(super) async fn run(global: &Global, args: &ApiArgs, command: &KubernetesCom
     }
     let cluster = Cluster { global, args };
     match command {
-        KubernetesCommand::CheckReplicas { name, replicas } => {
-            check_replicas(&cluster, name, u64::from(*replicas)).await
+        KubernetesCommand::Check { name, replicas, allow_store_overflow } => {
+            // The warnings would describe the limits of the job's container, which is smaller than a node's.
+            let loaded =
+                load_strictly(&global.overrides()).map_err(|problems| Failure::Refused(problems.to_string()))?;
+            let store = (!allow_store_overflow).then(|| NewStore::of(&loaded.config));
+            check(&cluster, &Change { name, replicas: u64::from(*replicas), store }).await
         }
         KubernetesCommand::Rollout { name, timeout_secs } => {
             roll_out(&cluster, name, Duration::from_secs(u64::from(*timeout_secs))).await
@@ -74,29 +85,66 @@ impl Cluster<'_> {
         Members::of(&read(&view)?)
     }
 
+    async fn state(&self) -> Result<(Members, Store), Failure> {
+        let members = self.members().await?;
+        let store = Api::open(self.global, self.args)?.get("/api/v1/store?limit=1").await?;
+        Ok((members, read(&store)?))
+    }
+
     async fn add(&self, member: &AddMember) -> Result<(), Failure> {
         Api::open(self.global, self.args)?.post(MEMBERS, member).await.map(drop)
     }
 }
 
-async fn check_replicas(cluster: &Cluster<'_>, name: &str, replicas: u64) -> Result<Done, Failure> {
+/// The intended state of a StatefulSet.
+struct Change<'a> {
+    name: &'a str,
+    replicas: u64,
+    /// `None` if the store may overflow.
+    store: Option<NewStore>,
+}
+
+impl Change<'_> {
+    fn check_with_brokers(&self, members: &Members, running: &Store) -> Result<&'static str, String> {
+        if let Some(problem) = members.beyond(self.replicas) {
+            return Err(problem);
+        }
+        if let Some(store) = &self.store {
+            store.check_usage(running)?;
+        }
+        Ok("every member keeps its pod")
+    }
+
+    async fn check_without_brokers(&self, server: &ApiServer) -> Result<&'static str, String> {
+        let verdict = server.scale(self.name).await.and_then(|scale| scale.check_change(self.replicas));
+        let reason = verdict.map_err(|problem| {
+            format!(
+                "cannot tell whether every member keeps its pod: {problem}. Let this job reach the brokers' API and \
+                 Kubernetes' API server"
+            )
+        })?;
+        if let Some(store) = &self.store
+            && server.has_volume(self.name, self.replicas).await?
+        {
+            store.check_limits(server.store_limits(self.name).await?)?;
+        }
+        Ok(reason)
+    }
+}
+
+async fn check(cluster: &Cluster<'_>, change: &Change<'_>) -> Result<Done, Failure> {
     let server = ApiServer::of_this_pod()?;
     let started = Instant::now();
     loop {
-        match cluster.members().await {
-            Ok(members) => {
-                return match members.beyond(replicas) {
-                    Some(problem) => Err(Failure::Refused(problem)),
-                    None => Ok("every member keeps its pod".to_owned().into()),
-                };
+        match cluster.state().await {
+            Ok((members, store)) => {
+                let reason = change.check_with_brokers(&members, &store).map_err(Failure::Refused)?;
+                return Ok(reason.to_owned().into());
             }
             Err(silence @ Failure::Unreachable(_)) if started.elapsed() >= SILENCE_MAX => {
-                return match server.scale(name).await.and_then(|scale| scale.check_change(replicas)) {
+                return match change.check_without_brokers(&server).await {
                     Ok(reason) => Ok(reason.to_owned().into()),
-                    Err(problem) => Err(Failure::Refused(format!(
-                        "cannot tell whether every member keeps its pod: {problem}. Let this job reach the brokers' \
-                         API and Kubernetes' API server. The brokers' API: {silence}"
-                    ))),
+                    Err(problem) => Err(Failure::Refused(format!("{problem}. The brokers' API: {silence}"))),
                 };
             }
             Err(failure @ Failure::Usage(_)) => return Err(failure),

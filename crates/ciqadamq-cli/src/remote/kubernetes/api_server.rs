@@ -1,7 +1,10 @@
 //! Calls Kubernetes' API server with the service account of this pod.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::Ipv6Addr;
 use std::time::Duration;
 use std::{env, fs};
 
@@ -18,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct ApiServer {
     client: Client,
-    addr: SocketAddr,
+    base_url: String,
     namespace: String,
 }
 
@@ -53,6 +56,24 @@ impl ApiServer {
         Ok(Scale { replicas: count(&set["spec"]["replicas"]), ready: count(&set["status"]["readyReplicas"]) })
     }
 
+    /// The limits in messages and bytes that the chart has noted on the StatefulSet, if that exists.
+    pub async fn store_limits(&self, name: &str) -> Result<Option<[u64; 2]>, String> {
+        let set = self.get_stateful_set(name).await?.unwrap_or_default();
+        Ok(serde_json::from_str(&text(&set["metadata"]["annotations"]["ciqadamq/store-limits"])).ok())
+    }
+
+    /// Whether any of these pods has a volume claim. The claims outlive the StatefulSet.
+    pub async fn has_volume(&self, name: &str, replicas: u64) -> Result<bool, String> {
+        for id in 1..=replicas {
+            let path =
+                format!("api/v1/namespaces/{}/persistentvolumeclaims/data-{}-{id}", self.namespace, encode(name));
+            if self.call(Method::GET, &path, None).await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     pub async fn evict(&self, pod: &Pod) -> Result<(), String> {
         let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod.name},
             "deleteOptions": not_its_successor(pod)});
@@ -64,10 +85,10 @@ impl ApiServer {
     }
 
     fn open() -> Result<Self, String> {
-        let host = env::var("KUBERNETES_SERVICE_HOST").ok().and_then(|host| host.parse::<IpAddr>().ok());
+        let host = env::var("KUBERNETES_SERVICE_HOST").ok().filter(|host| !host.is_empty());
         let port = env::var("KUBERNETES_SERVICE_PORT").ok().and_then(|port| port.parse::<u16>().ok());
-        let addr =
-            host.zip(port).ok_or("KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT name no IP address and port")?;
+        let (host, port) =
+            host.zip(port).ok_or("KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT name no host and port")?;
         let authorities = Certificate::from_pem_bundle(account_file("ca.crt")?.as_bytes());
         let authorities = authorities.map_err(|error| format!("`{ACCOUNT}/ca.crt`: {error}"))?;
         // No proxy and no other host may see the token.
@@ -75,7 +96,7 @@ impl ApiServer {
         let builder = builder.use_rustls_tls().tls_built_in_root_certs(false).timeout(TIMEOUT);
         let client = authorities.into_iter().fold(builder, reqwest::ClientBuilder::add_root_certificate).build();
         let client = client.map_err(|error| format!("HTTP client cannot be set up: {error}"))?;
-        Ok(Self { client, addr: addr.into(), namespace: account_file("namespace")? })
+        Ok(Self { client, base_url: base_url(&host, port), namespace: account_file("namespace")? })
     }
 
     async fn get_stateful_set(&self, name: &str) -> Result<Option<Value>, String> {
@@ -91,7 +112,7 @@ impl ApiServer {
     async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Option<Value>, String> {
         // The kubelet renews the token.
         let mut request =
-            self.client.request(method, format!("https://{}/{path}", self.addr)).bearer_auth(account_file("token")?);
+            self.client.request(method, format!("{}/{path}", self.base_url)).bearer_auth(account_file("token")?);
         if let Some(body) = body {
             request = request.json(&body);
         }
@@ -105,6 +126,11 @@ impl ApiServer {
             _ => Err(format!("Kubernetes responded with {status}: {}", text(&body["message"]))),
         }
     }
+}
+
+/// Some providers give the API server's name instead of its address.
+fn base_url(host: &str, port: u16) -> String {
+    if host.parse::<Ipv6Addr>().is_ok() { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") }
 }
 
 fn account_file(name: &str) -> Result<String, String> {

@@ -27,6 +27,8 @@ use super::control_plane::ControlPlane;
 use super::{is_serving, is_terminating};
 use crate::clustering::middleboxes::run;
 
+/// A name in the API server's certificate. Some providers give the pods a name instead of an address.
+const API_SERVER_NAME: &str = "kubernetes.default.svc";
 /// The test's address on the pods' network.
 pub const HOST: Ipv4Addr = Ipv4Addr::new(10, 84, 0, 254);
 const TICK: Duration = Duration::from_millis(500);
@@ -148,7 +150,7 @@ impl Shared {
 
     /// Writes the pods' `/etc/hosts`. The name of an ordinary service leads straight to one of its ready pods.
     fn publish_names(&self, pods: &[Value]) {
-        let mut hosts = "127.0.0.1 localhost\n".to_owned();
+        let mut hosts = format!("127.0.0.1 localhost\n{} {API_SERVER_NAME}\n", self.api_server.ip());
         for service in items(&self.get("services")["items"]) {
             let spec = &service["spec"];
             let selector = spec["selector"].as_object().unwrap();

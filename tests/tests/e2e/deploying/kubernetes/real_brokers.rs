@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
-use ciqadamq_tests::{Random, Traffic, eventually, random_token};
+use ciqadamq_tests::{Random, Traffic, Version, eventually, random_token};
 use serde_json::{Value, json};
 
 use self::site::Site;
@@ -72,6 +72,49 @@ fn the_chart_loses_no_message_through_changes_rotation_a_drain_and_growth() {
 
 #[test]
 #[ignore = "takes two minutes"]
+fn no_change_of_the_chart_shrinks_the_store_below_its_messages() {
+    in_namespace(|| {
+        let site = Site::start();
+        let config = "[mqtt]\nstore_overflow = 'drop_oldest'\n";
+        let large = json!({"image": {"repository": "ciqadamq"}, "replicas": 1, "memory": "256Mi", "config": config});
+        // The derived limit is 11 MB instead of 71 MB.
+        let small = with(&large, "config", format!("{config}max_connections = 8000").into());
+        site.upgrade(&small).unwrap();
+        site.upgrade(&large).unwrap();
+
+        let node = site.nodes(1).remove(0);
+        let account = node.superuser("backend");
+        let mut publisher = node.client(&account, Version::V5, "publisher");
+        let payload = "x".repeat(100_000);
+        for device in ["a", "b", "c", "d", "e"] {
+            let (mut phone, _) = node.connect(&account.connect(Version::V5, device).persistent(3600)).accepted();
+            phone.subscribe(&[device]);
+            phone.disconnect();
+            for _ in 0..30 {
+                publisher.publish_ok(device, &payload, 1);
+            }
+        }
+        publisher.disconnect();
+
+        let assert_refused = |outcome: Result<String, String>, expected: &str| {
+            let refusal = outcome.unwrap_err();
+            assert!(refusal.contains(expected), "{refusal}");
+        };
+        assert_refused(site.upgrade(&small), "mqtt.msg_max_bytes falls to");
+        site.plane.run(&["-n", "mqtt", "delete", "service", "ciqadamq-api"], "");
+        assert_refused(site.upgrade(&small), "no broker reports the store's usage");
+        site.upgrade(&large).unwrap();
+        assert_refused(site.helm(&["rollback", "ciqadamq", "1"]), "mqtt.msg_max_bytes falls to");
+        site.helm(&["uninstall", "ciqadamq", "--cascade=foreground", "--wait"]).unwrap();
+        assert_refused(site.upgrade(&small), "no broker reports the store's usage");
+        site.upgrade(&with(&large, "allowStoreOverflow", true.into())).unwrap();
+        assert_eq!(node.rest.get("/api/v1/store").json()["messages"], 150);
+        println!("an upgrade, a rollback and an installation with a smaller store are refused: 150 messages are kept");
+    });
+}
+
+#[test]
+#[ignore = "takes two minutes"]
 fn the_manifests_grow_to_five_nodes_with_one_apply_and_the_script() {
     in_namespace(|| {
         let site = Site::start();
@@ -97,10 +140,16 @@ fn the_manifests_grow_to_five_nodes_with_one_apply_and_the_script() {
         site.check_members(5);
         site.check_step("grow to five", 2, &traffic);
 
-        // A restart would now leave two of five members.
+        site.shell("kubectl -n mqtt exec ciqadamq-1 -- ciqadamq cluster remove 5").unwrap();
+        let refusal = site.shell(&script.replace("=120", "=20")).unwrap_err();
+        assert!(refusal.contains("node 5 was removed from the cluster; lower replicas"), "{refusal}");
+        site.check_members(4);
+        site.check_step("leave a removed node out", 4, &traffic);
+
+        // A restart would now leave two of four members.
         apply_edited(&site.plane, &own_edits);
         let refusal = site.shell(&script.replace("=120", "=5")).unwrap_err();
-        assert!(refusal.contains("node 5 is a member and has no pod") && !refusal.contains("evicted"), "{refusal}");
+        assert!(refusal.contains("node 4 is a member and has no pod") && !refusal.contains("evicted"), "{refusal}");
         site.check_step("scale down without a removal", 3, &traffic);
         traffic.finish();
     });
@@ -134,7 +183,8 @@ fn refuse_mistakes(site: &Site, values: &Value) {
         ("existingSecret", json!("absent"), "the Secret absent is missing"),
     ] {
         let refusal = site.upgrade(&with(values, key, value)).unwrap_err();
-        assert!(refusal.contains(expected), "{refusal}");
+        // The StatefulSet must stay until the claims have grown, which their class may refuse.
+        assert!(refusal.contains(expected) && !refusal.contains("delete statefulset"), "{refusal}");
     }
     // Without this service, the check cannot ask for the members. The next upgrade restores it.
     site.plane.run(&["-n", "mqtt", "delete", "service", "ciqadamq-api"], "");

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use ciqadamq_tests::{Signal, command, programs, request};
 use serde_json::{Value, json};
 
-use super::{Shared, fixed_address, items, name, ordinal, string, volumes};
+use super::{API_SERVER_NAME, Shared, fixed_address, items, name, ordinal, string, volumes};
 
 pub(super) struct Containers {
     processes: Vec<Child>,
@@ -121,8 +121,8 @@ fn spawn(kubelet: &Shared, pod: &Value, container: &Value, volumes: &BTreeMap<St
         let access = if mount["readOnly"] == true { "ro" } else { "rw" };
         mounts += &format!(" {}:{}:{access}", volumes[string(&mount["name"])].display(), string(&mount["mountPath"]));
     }
-    let server = kubelet.api_server;
-    let mut variables = format!("KUBERNETES_SERVICE_HOST={} KUBERNETES_SERVICE_PORT={}", server.ip(), server.port());
+    let port = kubelet.api_server.port();
+    let mut variables = format!("KUBERNETES_SERVICE_HOST={API_SERVER_NAME} KUBERNETES_SERVICE_PORT={port}");
     for variable in items(&container["env"]) {
         let field = variable["valueFrom"]["fieldRef"]["fieldPath"].as_str();
         let label = field.map(|field| &pod["metadata"]["labels"][field.split('\'').nth(1).unwrap()]);

@@ -1,0 +1,68 @@
+//! Judges new limits of the store by the messages that it holds.
+//!
+//! The chart derives the limits from other values, so they can fall without the operator's intent. A store above its
+//! limits refuses publishers, or with `drop_oldest` deletes acknowledged messages.
+
+#[cfg(test)]
+mod tests;
+
+use ciqadamq_api::Store;
+use ciqadamq_config::{Config, settings};
+
+const KEYS: [&str; 2] = ["mqtt.msg_max_msgs", "mqtt.msg_max_bytes"];
+
+/// The store of the new configuration.
+#[derive(Debug)]
+pub(super) struct NewStore {
+    /// Messages and bytes. 0 means no limit.
+    limits: [u64; 2],
+    drops_oldest: bool,
+}
+
+impl NewStore {
+    pub fn of(config: &Config) -> Self {
+        let limits = settings::session_log(config).limits;
+        // The default is to refuse.
+        let drops_oldest = config.mqtt.store_overflow != Config::default().mqtt.store_overflow;
+        Self { limits: [limits.store_messages, limits.store_bytes], drops_oldest }
+    }
+
+    /// Refuses a change that leaves too little room for the messages of the running store.
+    pub fn check_usage(&self, store: &Store) -> Result<(), String> {
+        let starts_dropping = self.drops_oldest && store.overflow != "drop_oldest";
+        let running = [(store.messages, store.messages_max), (store.bytes, store.bytes_max)];
+        for ((key, new), (used, old)) in KEYS.into_iter().zip(self.limits).zip(running) {
+            // Large queues stop growing at three quarters. The rest is also room for the traffic during the rollout.
+            let problem = if falls(old, new) && used > new - new / 4 {
+                format!("{key} falls to {new}, and the store holds {used}, which is more than three quarters of that")
+            } else if starts_dropping && new != 0 && used > new {
+                format!("{key} is {new}, and the store holds {used}")
+            } else {
+                continue;
+            };
+            let result = if self.drops_oldest { "delete acknowledged messages" } else { "refuse publishers" };
+            return Err(format!(
+                "{problem}, so it could {result}. The limit follows memory, volume.size and mqtt.max_connections \
+                 unless config sets it. Raise it, wait until the queues are shorter, or set allowStoreOverflow=true"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Judges the change for a store whose usage is unknown, by its previous limits if those are known.
+    pub fn check_limits(&self, previous: Option<[u64; 2]>) -> Result<(), String> {
+        let may_fall = previous.unwrap_or_default().into_iter().zip(self.limits).any(|(old, new)| falls(old, new));
+        // A store that refuses messages loses none, and the change may be the repair.
+        if may_fall && self.drops_oldest {
+            return Err("no broker reports the store's usage, and the volumes may hold more than the new limits, so \
+                 the store could delete acknowledged messages. Use mqtt.store_overflow = \"refuse\" until the cluster \
+                 runs, or set allowStoreOverflow=true"
+                .into());
+        }
+        Ok(())
+    }
+}
+
+fn falls(old: u64, new: u64) -> bool {
+    new != 0 && (old == 0 || new < old)
+}
