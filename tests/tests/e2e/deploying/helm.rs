@@ -48,6 +48,13 @@ fn a_mistake_in_the_values_is_refused_with_its_place() {
     for (values, expected) in [
         (json!({"replica": 3}), "'replica' not allowed"),
         (json!({"tls": {"enabled": true}}), "'enabled' not allowed"),
+        (json!({"amqp": null}), "amqp'"),
+        (json!({"tls": null}), "tls'"),
+        (json!({"config": "cluster.raft_laddr = '0.0.0.0:6004'"}), "cluster.raft_laddr in config must be 0.0.0.0:6003"),
+        (
+            json!({"config": "mqtt.ws_addr = ''", "ingress": {"enabled": true, "host": "a"}}),
+            "ingress needs the listener",
+        ),
         (json!({"replicas": 2}), "must be one of 1, 3, 5"),
         (json!({"memory": "1.5Gi"}), "memory must be a whole number of Mi or Gi"),
         (json!({"memory": "255Mi"}), "memory must be at least 256Mi"),
@@ -112,6 +119,62 @@ fn prometheus_gets_the_shipped_alerts_for_the_job_of_its_monitor() {
             let matchers = series.trim_start_matches(|letter: char| letter.is_alphanumeric() || letter == '_');
             assert!(matchers.starts_with(r#"{job="mqtt/ciqadamq""#) && !matchers.contains("}{"), "{rule}");
         }
+    }
+}
+
+#[test]
+fn the_services_and_the_policy_follow_the_configured_listeners() {
+    let objects = render(&json!({"config": include_str!("../../../../configs/rabbitmq.toml")}));
+    let container = &objects["StatefulSet/ciqadamq"]["spec"]["template"]["spec"]["containers"][0];
+    let has = |owner: &Value, port: Value| owner["ports"].as_array().unwrap().contains(&port);
+    for (service, rule, name, port) in [
+        ("Service/ciqadamq", 0, "websocket", 15675),
+        ("Service/ciqadamq-amqp", 2, "amqp", 5672),
+        ("Service/ciqadamq-amqp", 2, "management", 15672),
+    ] {
+        assert!(has(container, json!({"name": name, "containerPort": port})), "{name}");
+        assert!(has(&objects[service]["spec"], json!({"name": name, "port": port, "targetPort": name})), "{name}");
+        assert!(has(&objects["NetworkPolicy/ciqadamq"]["spec"]["ingress"][rule], json!({"port": name})), "{name}");
+    }
+
+    let objects = render(&json!({"config": "mqtt.ws_addr = ''\nrabbitmq.management_addr = '127.0.0.1:15672'"}));
+    assert_eq!(objects["Service/ciqadamq"]["spec"]["ports"].as_array().unwrap().len(), 1);
+    assert!(!objects.contains_key("Service/ciqadamq-amqp"));
+}
+
+#[test]
+fn the_jobs_take_little_of_a_quota_and_do_not_stay() {
+    let objects = render(&json!({"memory": "12Gi", "cpuLimit": 4}));
+    let limits = |owner: &str| {
+        let containers = objects[owner]["spec"]["template"]["spec"]["containers"].as_array().unwrap();
+        Value::from_iter(containers.iter().map(|container| container["resources"]["limits"].clone()))
+    };
+    assert_eq!(limits("StatefulSet/ciqadamq"), json!([{"cpu": "4", "memory": "12Gi"}]));
+    for job in ["Job/ciqadamq-check", "Job/ciqadamq-rollout"] {
+        assert_eq!(limits(job), json!([{"cpu": "250m", "memory": "128Mi"}]));
+        assert!(objects[job]["spec"]["ttlSecondsAfterFinished"].is_u64());
+    }
+    assert_eq!(objects["Job/ciqadamq-check"]["spec"]["activeDeadlineSeconds"], 600);
+}
+
+#[test]
+fn the_pods_prefer_different_zones() {
+    let objects = render(&json!({}));
+    let spec = &objects["StatefulSet/ciqadamq"]["spec"];
+    let spread = json!([{"topologyKey": "topology.kubernetes.io/zone", "maxSkew": 1,
+        "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": spec["selector"]}]);
+    assert_eq!(spec["template"]["spec"]["topologySpreadConstraints"], spread);
+}
+
+/// Helm reuses only the values of a successful revision, and `helm install` refuses the name of a failed one.
+#[test]
+fn the_manuals_commands_also_work_after_a_failed_revision() {
+    let manual = fs::read_to_string(format!("{CHART}/../../docs/operating/helm.md")).unwrap();
+    let commands = Vec::from_iter(manual.lines().filter(|line| line.starts_with("helm ")));
+    assert!(!commands.is_empty());
+    for command in commands {
+        assert!(command.starts_with("helm upgrade --install ") && command.contains(" -f "), "{command}");
+        assert!(!command.contains("reuse-values") && !command.contains("--set"), "{command}");
     }
 }
 
