@@ -459,6 +459,8 @@ impl Replica {
     /// Fails everything that waits for the log. The proposals stay, and may still be applied.
     pub(crate) fn give_up(&self) {
         let mut inner = self.inner.lock();
+        // Their publishers send them again, possibly as other clients, and an old copy must not follow a newer message.
+        inner.node.settle_order();
         inner.waiters.clear();
         inner.logins.clear();
         self.progress.notify_waiters();

@@ -146,6 +146,11 @@ impl Node {
         self.proposer.take_turns(from_bytes);
     }
 
+    /// Puts all proposals that wait for a turn before any later one.
+    pub fn settle_order(&mut self) {
+        self.proposer.number_all();
+    }
+
     /// The ticket of the proposal with this sequence number, until its result has been taken.
     pub fn ticket(&self, sequence: u64) -> Option<u64> {
         self.proposer.ticket(sequence)

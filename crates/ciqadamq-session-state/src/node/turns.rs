@@ -1,6 +1,6 @@
 //! Decides the order of the proposals that do not fit the next batch.
 //!
-//! Senders take turns by bytes, as in self-clocked fair queueing: each proposal gets a *finish*, which is the number of
+//! Senders take turns by bytes, as in fair queueing: each proposal gets a *finish*, which is the number of
 //! bytes that its sender will have sent with it, and the lowest finish goes first. A quarter of all bytes goes to the
 //! oldest proposals instead, so a large message or a long burst waits at most four times as long as in a plain queue.
 //!
@@ -61,7 +61,8 @@ pub(super) struct Turns {
     senders: BTreeMap<Sender, Series>,
     /// The finish of each topic's last waiting Retained Message.
     retained: BTreeMap<Box<str>, u64>,
-    /// The finish of the last proposal that went by its finish. A sender that had nothing waiting starts here.
+    /// The latest start of a proposal that went by its finish. A sender that had nothing waiting starts here. From the
+    /// finish of a picture, it would follow all other pictures of that size.
     clock: u64,
     /// The oldest proposal goes next while this is positive.
     oldest_credit: isize,
@@ -128,7 +129,7 @@ impl Turns {
     pub(super) fn pop_until(&mut self, limit: u64) -> Option<Pending> {
         let (finish, ticket) = *self.by_finish.first().filter(|(finish, _)| *finish <= limit)?;
         let proposal = self.remove(ticket)?;
-        self.clock = finish;
+        self.clock = self.clock.max(finish - proposal.bytes as u64);
         self.oldest_credit += proposal.bytes as isize;
         Some(proposal)
     }

@@ -236,3 +236,24 @@ fn a_change_to_a_session_passes_a_burst_and_precedes_its_next_login() {
     batch.retain(|name| !name.starts_with("burst"));
     assert_eq!(batch, ["detach", "beat", "attach"]);
 }
+
+#[test]
+fn a_login_does_not_wait_for_all_pictures_of_one_size() {
+    let mut turns = Turns::new();
+    let cameras: Vec<_> = (10..30).map(|number| turns.connect(&format!("camera-{number}"))).collect();
+    cameras.iter().for_each(|camera| _ = turns.publish(*camera, "picture", 1, 2 * BATCH_BYTES));
+    (0..3).for_each(|_| _ = turns.commit());
+    turns.attach("phone");
+    let all = turns.commit_all();
+    assert!(position(&all, "attach") <= 1, "{all:?}");
+}
+
+#[test]
+fn no_message_overtakes_those_whose_order_is_settled() {
+    let mut turns = Turns::new();
+    let [old, new] = ["old", "new"].map(|client_id| turns.connect(client_id));
+    turns.publish(old, "old", 100, 1000);
+    turns.0.node.settle_order();
+    turns.publish(new, "new", 1, 100);
+    assert_eq!(position(&turns.commit_all(), "new/0"), 100);
+}
