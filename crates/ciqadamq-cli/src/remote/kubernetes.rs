@@ -28,6 +28,8 @@ use crate::args::{ApiArgs, Global};
 const POLL: Duration = Duration::from_secs(1);
 /// After this time without a response, the check asks Kubernetes instead of the brokers.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// How long the check waits for the session log to follow a `cluster remove` that has just returned.
+const REMOVAL_MAX: Duration = Duration::from_secs(30);
 /// How long the check repeats a refused request. A new token can take this long to reach all pods.
 const REFUSAL_MAX: Duration = Duration::from_secs(120);
 
@@ -137,6 +139,7 @@ async fn check(cluster: &Cluster<'_>, change: &Change<'_>) -> Result<Done, Failu
     let started = Instant::now();
     loop {
         match cluster.state().await {
+            Ok((members, _)) if members.is_removing && started.elapsed() < REMOVAL_MAX => sleep(POLL).await,
             Ok((members, store)) => {
                 let reason = change.check_with_brokers(&members, &store).map_err(Failure::Refused)?;
                 return Ok(reason.to_owned().into());

@@ -13,6 +13,8 @@ pub(super) struct Members {
     pub voters: BTreeSet<u64>,
     /// The voters and learners of both logs. The session log follows a removal a few seconds later.
     pub all: BTreeSet<u64>,
+    /// Whether the session log still has a node that the user directory has removed.
+    pub is_removing: bool,
     /// The API of each other node in the configuration.
     pub urls: BTreeMap<u64, String>,
     /// The configured nodes that are not ready, with their reasons.
@@ -26,9 +28,11 @@ impl Members {
         let users = users.ok_or_else(|| Failure::Refused(format!("node {} knows no members", view.node)))?;
         let logs = std::iter::once(users).chain(raft("sessions"));
         let is_unready = |node: &&ClusterNode| !node.state.as_ref().is_some_and(|state| state.ready);
+        let all: BTreeSet<_> = logs.flat_map(|log| log.voters.iter().chain(&log.learners)).copied().collect();
         Ok(Self {
             voters: users.voters.iter().copied().collect(),
-            all: logs.flat_map(|log| log.voters.iter().chain(&log.learners)).copied().collect(),
+            is_removing: all.iter().any(|id| !users.voters.contains(id) && !users.learners.contains(id)),
+            all,
             urls: view.nodes.iter().filter_map(|node| Some((node.id, node.url.clone()?))).collect(),
             unready: view.nodes.iter().filter(is_unready).map(|node| (node.id, troubles(node).join("; "))).collect(),
         })
