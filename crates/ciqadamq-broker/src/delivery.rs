@@ -185,7 +185,7 @@ impl Dispatcher {
     /// Hands a message to connections of this node. If a connection has ended, a QoS 0 message is queued for its
     /// session through the log instead.
     async fn deliver_to(&self, message: &Arc<Message>, targets: Vec<Target>) {
-        let (template, mut all) = (message.delivery(self.env.settings().listener.message_expiry_interval), Vec::new());
+        let (template, mut all) = (message.delivery(self.env.listener().message_expiry_interval), Vec::new());
         for Target { session, connection: (process, id), qos, retain, subscription_ids: ids, identity } in targets {
             let delivery = Delivery {
                 qos: from_qos(qos),

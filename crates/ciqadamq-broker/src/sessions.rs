@@ -205,7 +205,7 @@ impl Sessions {
 
     /// rmqtt's object for a session that has no connection on this node.
     pub(crate) fn engine_of(&self, view: &View) -> Option<EngineSession> {
-        let (mut info, listener) = (view.info(), self.env.settings().listener.clone());
+        let (mut info, listener) = (view.info(), self.env.listener().clone());
         if let ConnectInfo::V5(_, connect) = &mut info {
             connect.session_expiry_interval_secs = view.expiry_secs;
         }

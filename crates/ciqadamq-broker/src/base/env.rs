@@ -10,7 +10,7 @@ use ciqadamq_core::{AUDIT, LineBudgets, excerpt};
 use ciqadamq_protocol::{Violation, code};
 use futures::FutureExt as _;
 use rmqtt::context::ServerContext;
-use rmqtt::types::{Id, ListenerId, NodeId};
+use rmqtt::types::{Id, ListenerConfig, ListenerId, NodeId};
 use tracing::warn;
 
 use crate::base::failure::Failure;
@@ -32,6 +32,10 @@ pub(crate) const AMQP_LISTENER: ListenerId = ciqadamq_core::AMQP_LISTENER;
 pub(crate) struct Env {
     scx: ServerContext,
     settings: ArcSwap<Settings>,
+    /// This setting and the next never change. They are kept outside the guard, because each delivery reads them a
+    /// dozen times.
+    listener: ListenerConfig,
+    queue_bytes_max: usize,
     metrics: Arc<Metrics>,
     recorder: Recorder,
     faults: Faults,
@@ -39,13 +43,15 @@ pub(crate) struct Env {
     log_budget: LineBudgets,
 }
 
-impl_send_sync!(Env: scx, settings, metrics, recorder, faults, memory, log_budget);
+impl_send_sync!(Env: scx, settings, listener, queue_bytes_max, metrics, recorder, faults, memory, log_budget);
 
 impl Env {
     pub(crate) fn new(scx: ServerContext, settings: Settings, metrics: Arc<Metrics>) -> Self {
         let recorder = Recorder::new(scx.node.id());
         Self {
             scx,
+            listener: settings.listener.clone(),
+            queue_bytes_max: settings.queue_bytes_max,
             settings: ArcSwap::from_pointee(settings),
             memory: Memory::new(metrics.buffered_bytes.clone()),
             metrics,
@@ -67,6 +73,14 @@ impl Env {
     /// The current settings. Do not hold them across an await: a thread has only a few guards that are cheap.
     pub(crate) fn settings(&self) -> Guard<Arc<Settings>> {
         self.settings.load()
+    }
+
+    pub(crate) fn listener(&self) -> &ListenerConfig {
+        &self.listener
+    }
+
+    pub(crate) fn queue_bytes_max(&self) -> usize {
+        self.queue_bytes_max
     }
 
     /// Puts new settings in force, and returns the previous ones.

@@ -59,8 +59,7 @@ impl Maintenance {
 
     /// Frees expired direct messages without waiting for their clients to take them.
     pub(crate) async fn sweep_mailboxes(self: Arc<Self>) {
-        let interval =
-            (self.env.settings().listener.message_expiry_interval / 4).clamp(SWEEP_INTERVAL_MIN, SWEEP_INTERVAL_MAX);
+        let interval = (self.env.listener().message_expiry_interval / 4).clamp(SWEEP_INTERVAL_MIN, SWEEP_INTERVAL_MAX);
         loop {
             sleep(interval).await;
             let now = self.sessions.replica().log.now();

@@ -64,7 +64,7 @@ impl Replay {
             }
             let mut direct = Vec::new();
             for message in messages {
-                let delivery = message.replay_to(&subscription, self.env.settings().listener.message_expiry_interval);
+                let delivery = message.replay_to(&subscription, self.env.listener().message_expiry_interval);
                 if session.is_persistent && delivery.qos != QoS::AtMostOnce {
                     let queued =
                         self.dispatcher.queue_in_log(session.handle.session, Some(session.identity), &delivery);

@@ -52,7 +52,7 @@ impl Plugin for ConnectionPlugin {
     async fn start(&mut self) -> Result<()> {
         let scx = self.env.scx();
         for id in [TCP_LISTENER, OTHER_LISTENER, AMQP_LISTENER] {
-            scx.listen_cfgs.insert(id, self.env.settings().listener.clone());
+            scx.listen_cfgs.insert(id, self.env.listener().clone());
         }
         *scx.extends.shared_mut().await = Box::new(self.adapter.clone());
         info!(plugin = NAME, "started");

@@ -308,7 +308,7 @@ impl Client {
     }
 
     fn is_output_full(&self) -> bool {
-        self.socket.output_bytes() > RESPONSE_BYTES_MAX + self.broker.settings().listener.max_packet_size as usize
+        self.socket.output_bytes() > RESPONSE_BYTES_MAX + self.broker.env().listener().max_packet_size as usize
     }
 
     /// Counts work, and yields at the end of a turn.

@@ -26,7 +26,7 @@ impl Routing {
     /// The clean sessions on this node that have subscribed to a message.
     pub(crate) async fn local_subscribers(&self, message: &Arc<Message>) -> Subscribers {
         let table = self.sessions.table();
-        let template = message.delivery(self.env.settings().listener.message_expiry_interval);
+        let template = message.delivery(self.env.listener().message_expiry_interval);
         let search = LocalSearch { table, horizon: table.next_serial(), template };
         match self.cached_subscribers(&search) {
             Some(subscribers) => subscribers,

@@ -23,7 +23,7 @@ struct FixedExpiry {
 pub(super) async fn session(broker: &Broker, expiry: Duration) -> Result<EngineSession, Failure> {
     let view = View { node: broker.scx().node.id(), ..View::default() };
     let plain = broker.sessions().engine_of(&view).ok_or_else(|| Failure::other("the node is starting"))?;
-    let listener = broker.settings().listener.clone();
+    let listener = broker.env().listener().clone();
     let session = EngineSession::new(
         plain.id.clone(),
         plain.scx.clone(),

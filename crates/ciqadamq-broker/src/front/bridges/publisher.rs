@@ -97,7 +97,7 @@ impl BridgePublisher {
         }
         let pair_bytes: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
         let bytes = publish.topic.len() + pair_bytes + publish.payload.len();
-        if bytes > broker.settings().listener.max_packet_size as usize {
+        if bytes > broker.env().listener().max_packet_size as usize {
             return Err(Unpublishable::Size);
         }
         publish.properties = Some(pairs.into());

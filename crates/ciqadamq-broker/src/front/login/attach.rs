@@ -122,7 +122,7 @@ impl Logins {
         }
         let slot = predecessor.as_ref().map(|session| session.slot.clone());
         let slot = slot.or_else(|| self.slots.take(login.caller.is_trusted()).map(Arc::new));
-        let listener = self.env.settings().listener.clone();
+        let listener = self.env.listener().clone();
         let attempt = Attempt {
             env: &self.env,
             sessions: &self.sessions,
@@ -359,7 +359,7 @@ impl Attempt<'_> {
             login.info.id().clone(),
             self.env.scx().clone(),
             usize::MAX,
-            self.env.settings().listener.clone(),
+            self.env.listener().clone(),
             self.fitter.clone(),
             login.auth_info.clone(),
             self.fitter.max_inflight(),

@@ -50,7 +50,7 @@ async fn run_hooks(
     mut info: ConnectInfo,
     departure: impl Future<Output = ()>,
 ) -> Result<Login, Denial> {
-    let (scx, listener) = (broker.scx(), broker.settings().listener.clone());
+    let (scx, listener) = (broker.scx(), broker.env().listener().clone());
     let arrival = broker.logins().next_arrival();
     if scx.busy_check_enable && scx.node.sys_is_busy() {
         return Err(Denial::unavailable("the node is overloaded"));

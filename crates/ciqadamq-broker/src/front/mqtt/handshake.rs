@@ -34,7 +34,7 @@ struct ConnectRequest {
 /// Authenticates the client and attaches it to its session, or refuses it.
 pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<Client>> {
     let Accepted { stream, first_bytes, peer, local, transport, .. } = accepted;
-    let listener = broker.settings().listener.clone();
+    let listener = broker.env().listener().clone();
     let config = Config {
         max_packet_size: listener.max_packet_size,
         receive_max: listener.max_inflight,

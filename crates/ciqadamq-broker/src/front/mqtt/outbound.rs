@@ -105,7 +105,7 @@ impl Client {
         let unused = self.broker.unused_hooks();
         Window {
             quota,
-            bytes_max: env.settings().queue_bytes_max,
+            bytes_max: env.queue_bytes_max(),
             message_bytes_max: self.message_bytes_max(),
             keeps_sent: !(unused.delivery && unused.undelivered),
         }

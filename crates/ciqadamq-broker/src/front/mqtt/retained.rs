@@ -22,7 +22,7 @@ impl Client {
             let page = cursor.next_page(state, now, limit);
             page.into_iter().map(|delivery| Stored::new(&replica.log, delivery)).collect()
         });
-        let expiry_max = self.broker.settings().listener.message_expiry_interval;
+        let expiry_max = self.broker.env().listener().message_expiry_interval;
         let page = Box::pin(self.load(&stored)).await?.into_iter().flatten().map(|delivery| {
             let (from, mut publish, _) = delivery.to_retained(now);
             publish.retain = true;

@@ -42,7 +42,7 @@ impl Client {
         if let Some(skew) = skew {
             return Box::pin(self.send_with_hooks(next, now, skew)).await;
         }
-        let expiry_max = self.broker.settings().listener.message_expiry_interval;
+        let expiry_max = self.broker.env().listener().message_expiry_interval;
         let expiry = expiry(next, remaining_lifetime(delivery, expiry_max, now), expiry_max, now)?;
         self.write_publish(next, &delivery.message.publish, delivery.retain, expiry)?;
         self.broker.recorder().sent_publish_with(&self.engine.id, || as_sent(next).1);
@@ -51,7 +51,7 @@ impl Client {
 
     async fn send_with_hooks(&mut self, next: &Outbound, now: Millis, skew: Millis) -> Result<(), Dropped> {
         let (from, mut publish) = as_sent(next);
-        let expiry_max = self.broker.settings().listener.message_expiry_interval;
+        let expiry_max = self.broker.env().listener().message_expiry_interval;
         let extension = next.delivery.extension(expiry_max);
         let mut remaining = self.check_expiry(&from, &mut publish, skew + extension).await;
         if remaining.is_expiry()

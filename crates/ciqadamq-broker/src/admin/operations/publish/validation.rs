@@ -50,7 +50,7 @@ pub(super) fn check(broker: &Broker, request: PublishRequest, can_retain: bool) 
         return Err(Fault::Field("topic", "starts with $delayed/, which only MQTT clients can use"));
     }
     let size = HEADER_BYTES + topic.len() + payload.len() + check_properties(&properties)?;
-    if size > broker.settings().listener.max_packet_size as usize {
+    if size > broker.env().listener().max_packet_size as usize {
         return Err(Fault::Field("payload", "makes the message larger than mqtt.max_packet_size"));
     }
     if retain && !can_retain {
