@@ -4,6 +4,7 @@ use std::convert::Infallible;
 
 use anyhow::anyhow;
 use ciqadamq_cli::Global;
+use ciqadamq_config::reload::always_applies;
 use ciqadamq_config::{Config, changed_keys, load, quotas, settings};
 use ciqadamq_core::Condition;
 use prometheus::{IntGauge, Registry};
@@ -53,9 +54,7 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
     if running.rules.replace(&rules) {
         running.connections.remove_forbidden_subscriptions().await;
     }
-    let is_reloaded =
-        |key| key == "log" || key != "acl.enabled" && str::starts_with(key, "acl.") || tls.keys.contains(&key);
-    changed.retain(|key| !is_reloaded(*key) && !quotas::KEYS.contains(key));
+    changed.retain(|key| !always_applies(key) && !tls.keys.contains(key));
     if !changed.is_empty() {
         warn!(keys = changed.join(", "), "changed keys need a restart");
     }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
-use ciqadamq_config::{CertificateFile, Config};
+use ciqadamq_config::{CertificateFile, Config, reload};
 use ciqadamq_core::file_text;
 use ciqadamq_gate::{ClientTls, Gate, ServerTls, tls_config};
 use ciqadamq_peers::HttpPeers;
@@ -174,10 +174,10 @@ impl Group {
 
     fn keys(self) -> &'static [&'static str] {
         match self {
-            Self::Mqtt => &["mqtt.tls_cert", "mqtt.tls_key", "mqtt.tls_client_ca"],
-            Self::Api => &["api.tls_cert", "api.tls_key"],
-            Self::Rabbitmq => &["rabbitmq.management_tls_cert", "rabbitmq.management_tls_key"],
-            Self::PeerCa => &["cluster.peer_ca"],
+            Self::Mqtt => reload::MQTT_TLS,
+            Self::Api => reload::API_TLS,
+            Self::Rabbitmq => reload::MANAGEMENT_TLS,
+            Self::PeerCa => reload::PEER_TLS,
         }
     }
 

@@ -11,6 +11,7 @@ pub mod data_directory;
 pub mod official;
 pub mod plugins;
 pub mod quotas;
+pub mod reload;
 pub mod settings;
 mod system_limits;
 pub mod thresholds;

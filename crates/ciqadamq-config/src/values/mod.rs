@@ -19,6 +19,8 @@ mod oidc;
 mod print;
 mod problem;
 mod read;
+#[cfg(test)]
+mod reference;
 mod salvage;
 #[cfg(test)]
 mod tests;
