@@ -62,8 +62,7 @@ impl Features {
 pub fn run(args: &Args) -> anyhow::Result<()> {
     // Without `dpkg-shlibdeps`, cargo-deb only warns and omits the package's library dependencies.
     ensure!(args.no_deb || locate("dpkg-shlibdeps").is_some(), "the .deb needs dpkg-dev; install it or use --no-deb");
-    // Only tracked files: `deploy/` may also hold the operator's `.env` and keys.
-    let documents = output(Command::new("git").args(["ls-files", "-z"]).args(DOCUMENTATION).current_dir(root()))?;
+    let documents = documents()?;
     let binary = match &args.binary {
         Some(binary) => path::absolute(binary)?,
         None if args.target.is_some() => arm::build("release", &args.features)?.binary,
@@ -96,9 +95,9 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     fs::remove_dir_all(&stage).with_context(|| stage.display().to_string())
 }
 
-fn fill(tree: &Path, binary: &Path, documents: &str) -> anyhow::Result<()> {
+fn fill(tree: &Path, binary: &Path, documents: &[String]) -> anyhow::Result<()> {
     copy(&root().join("deploy/systemd/ciqadamq.service"), &tree.join("lib/systemd/system/ciqadamq.service"))?;
-    for document in documents.split_terminator('\0') {
+    for document in documents {
         copy(&root().join(document), &tree.join("share/doc/ciqadamq").join(document))?;
     }
     for (shell, path) in COMPLETIONS {
@@ -142,12 +141,21 @@ fn output(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
+/// The paths of the documentation. They are only tracked files, because `deploy/` may also hold the operator's `.env`
+/// and keys.
+pub fn documents() -> anyhow::Result<Vec<String>> {
+    let paths = output(Command::new("git").args(["ls-files", "-z"]).args(DOCUMENTATION).current_dir(root()))?;
+    Ok(paths.split_terminator('\0').map(Into::into).collect())
+}
+
+/// Copies a file, and creates its directory.
+pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     create_parent(to)?;
     fs::copy(from, to).map(drop).with_context(|| format!("cannot copy {} to {}", from.display(), to.display()))
 }
 
-fn write(path: &Path, text: &str) -> anyhow::Result<()> {
+/// Writes a file, and creates its directory.
+pub fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     create_parent(path)?;
     fs::write(path, text).with_context(|| path.display().to_string())
 }

@@ -53,7 +53,8 @@ fn clippy() -> anyhow::Result<()> {
     execute(own.args(perf::package()?).args(["--", "-D", "warnings"]))
 }
 
-/// The lints and formatting of the console, the API reference page and the chat example, and the types of the last two.
+/// The lints and formatting of the manual's test, the console, the API reference page and the chat example, and the
+/// types of the last two.
 ///
 /// A test checks the console's types, because they come from the OpenAPI document of a running broker.
 fn console() -> anyhow::Result<()> {
@@ -67,6 +68,7 @@ fn console() -> anyhow::Result<()> {
     };
     let check = |source: &Path| execute(Command::new(bin.join("tsc")).current_dir(source)).and(style(source));
     let rest = root().join("crates/ciqadamq-rest");
+    style(&root().join("tests/clients/manual"))?;
     style(&rest.join("console")).and(check(&rest.join("src/docs"))).and(check(&chat::install()?))
 }
 

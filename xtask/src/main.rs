@@ -10,6 +10,7 @@ mod chat;
 mod cluster;
 mod cross;
 mod dist;
+mod docs;
 mod e2e;
 mod faults;
 mod features;
@@ -55,6 +56,8 @@ enum Task {
     Chat,
     /// Build and run the tests, and install the tools that they need
     Test(test::Args),
+    /// Build the manual with its search in target/manual/html, and check its links
+    Docs,
     /// Build a tarball and a Debian package in target/dist
     Dist(dist::Args),
     /// Build for 64-bit ARM Linux and run the quick start under QEMU; type-check for macOS and Windows
@@ -158,6 +161,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Run(args) => run::run(&args),
         Task::Chat => chat::run(),
         Task::Test(args) => test::run(&args),
+        Task::Docs => docs::run(),
         Task::Dist(args) => dist::run(&args),
         Task::Cross(args) => cross::run(&args),
         Task::Notices(features) => notices::run(&features),

@@ -21,6 +21,9 @@ pub const WEEK_TESTS: &str = "week::an_ordinary_week_";
 /// The tests with a round trip between the nodes, among them one of the load generator.
 const ZONE_TESTS: &str = "nodes_in_zones_";
 
+/// The test that builds the manual and searches it.
+const MANUAL_TEST: &str = "chromium_finds_a_key_in_the_manual";
+
 /// Each requirement with the tests that need it, as substrings of their names.
 const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::PAHO), &["clients::paho_", "libraries::paho_", "::documented_examples_"]),
@@ -95,8 +98,10 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Programs(&["nginx", "openssl"]), &["nginx::nginx_"]),
     (Requirement::Programs(&["promtool"]), &["alerts::promtool_", "dashboard::promtool_"]),
     (Requirement::Programs(&["openssl"]), &["tls_files::", "devices::tls::", "amqp::listener::tls_"]),
-    (Requirement::Programs(&["chromium"]), &["console::chromium_", "example::chromium_"]),
-    (Requirement::Tool(tools::BROWSER_MODULES), &["console::chromium_", "example::chromium_"]),
+    (Requirement::Programs(&["chromium"]), &["console::chromium_", "example::chromium_", MANUAL_TEST]),
+    (Requirement::Tool(tools::BROWSER_MODULES), &["console::chromium_", "example::chromium_", MANUAL_TEST]),
+    (Requirement::Tool(tools::MDBOOK), &[MANUAL_TEST]),
+    (Requirement::Programs(&["git"]), &[MANUAL_TEST]),
     (Requirement::Tool(tools::CONSOLE_TYPES), &["console::typescript_"]),
     (Requirement::Tool(tools::GENERATOR_PYTHON), &["a_generated_client_"]),
     (Requirement::Tool(tools::SCHEMATHESIS), &["console::schemathesis_"]),

@@ -238,6 +238,18 @@ pub const HELM: Tool = Tool {
     install: |dir| conda_install(&dir.join("helm"), &["kubernetes-helm=4"]),
 };
 
+/// mdBook, from conda-forge or else from its crate. A program on `PATH` may be too old for `docs/book.toml`.
+pub const MDBOOK: Tool = Tool {
+    variable: "CIQADAMQ_MDBOOK",
+    program: None,
+    path: "mdbook/bin/mdbook",
+    works: |mdbook| is_there(Command::new(mdbook).arg("--version")),
+    install: |dir| match locate("micromamba") {
+        Some(_) => conda_install(&dir.join("mdbook"), &["mdbook=0.5.2"]),
+        None => cargo_install_unoptimised(&dir.join("mdbook"), "mdbook@0.5.2", &[]),
+    },
+};
+
 /// `mosquitto_passwd`, from Debian's package or else from conda-forge's.
 pub const MOSQUITTO_PASSWD: Tool = Tool {
     variable: "CIQADAMQ_MOSQUITTO_PASSWD",
