@@ -61,8 +61,9 @@ pub(super) struct Turns {
     senders: BTreeMap<Sender, Series>,
     /// The finish of each topic's last waiting Retained Message.
     retained: BTreeMap<Box<str>, u64>,
-    /// The latest start of a proposal that went by its finish. A sender that had nothing waiting starts here. From the
-    /// finish of a picture, it would follow all other pictures of that size.
+    /// The middle of the latest proposal that went by its finish. A sender that had nothing waiting starts here. From the
+    /// finish of a picture, it would follow all other pictures of that size. At the start, the clock would stand still
+    /// among senders that have one message each.
     clock: u64,
     /// The oldest proposal goes next while this is positive.
     oldest_credit: isize,
@@ -129,7 +130,7 @@ impl Turns {
     pub(super) fn pop_until(&mut self, limit: u64) -> Option<Pending> {
         let (finish, ticket) = *self.by_finish.first().filter(|(finish, _)| *finish <= limit)?;
         let proposal = self.remove(ticket)?;
-        self.clock = self.clock.max(finish - proposal.bytes as u64);
+        self.clock = self.clock.max(finish - proposal.bytes as u64 / 2);
         self.oldest_credit += proposal.bytes as isize;
         Some(proposal)
     }

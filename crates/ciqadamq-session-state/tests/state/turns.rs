@@ -257,3 +257,21 @@ fn no_message_overtakes_those_whose_order_is_settled() {
     turns.publish(new, "new", 1, 100);
     assert_eq!(position(&turns.commit_all(), "new/0"), 100);
 }
+
+#[test]
+fn a_larger_message_passes_a_burst_while_single_messages_fill_the_batches() {
+    let mut turns = Turns::new();
+    let phones: Vec<_> = (0..40).map(|number| turns.connect(&format!("phone-{number}"))).collect();
+    let [backend, writer] = ["backend", "writer"].map(|client_id| turns.connect(client_id));
+    turns.publish(backend, "burst", 200, 4000);
+    (0..phones.len()).for_each(|number| _ = turns.publish(phones[number], &number.to_string(), 1, 1000));
+    turns.publish(writer, "letter", 1, 1500);
+    let has_letter = (0..10).any(|_| {
+        let batch = turns.commit();
+        for number in batch.iter().filter_map(|topic| topic.strip_suffix("/0")?.parse::<usize>().ok()) {
+            turns.publish(phones[number], &number.to_string(), 1, 1000);
+        }
+        count(&batch, "letter") == 1
+    });
+    assert!(has_letter);
+}
