@@ -30,9 +30,13 @@ pub(super) struct Pass {
 /// The passes that have been issued, oldest first.
 #[derive(Default)]
 pub(super) struct Passes {
-    issued: Vec<(Instant, Weak<Pass>)>,
+    /// Each with its time and its bytes.
+    issued: Vec<(Instant, usize, Weak<Pass>)>,
     /// When a pass was last returned too early for a stalled receiver.
     returned: Option<Instant>,
+    /// The bytes of such passes that have not been issued again. They stay open even if the reserve is overdrawn, as it is
+    /// after its last pass or a fall of the budget.
+    kept_bytes: usize,
     /// These three are as of the last review.
     reserve_bytes: usize,
     open_bytes: usize,
@@ -57,23 +61,30 @@ impl Passes {
     /// Forgets the passes that have ended, and sizes the reserve. Returns the bytes that are being written with a pass.
     pub(super) fn review(&mut self, budget_bytes: usize, now: Instant) -> usize {
         let is_young = |issued: &Instant| now.saturating_duration_since(*issued) < PATIENCE;
-        if self.issued.iter().any(|(issued, pass)| pass.strong_count() == 0 && is_young(issued)) {
-            self.returned = Some(now);
+        if self.returned.is_some_and(|at| now.saturating_duration_since(at) >= KEPT_FOR) {
+            self.kept_bytes = 0;
         }
-        let held = self.issued.iter().filter_map(|(_, pass)| pass.upgrade());
+        for (issued, bytes, pass) in &self.issued {
+            if pass.strong_count() == 0 && is_young(issued) {
+                self.returned = Some(now);
+                self.kept_bytes += bytes;
+            }
+        }
+        let held = self.issued.iter().filter_map(|(_, _, pass)| pass.upgrade());
         let valid: Vec<_> = held.filter(|pass| pass.is_valid(now)).collect();
-        self.issued = valid.iter().map(|pass| (pass.issued, Arc::downgrade(pass))).collect();
+        self.issued = valid.iter().map(|pass| (pass.issued, pass.bytes, Arc::downgrade(pass))).collect();
         let age = valid.first().map_or(Duration::ZERO, |oldest| now.saturating_duration_since(oldest.issued));
         // A head start lets several small messages go at once.
         let open_part = (age + USE_WITHIN).div_duration_f64(OPENING + USE_WITHIN).min(1.0);
         self.reserve_bytes = budget_bytes / BUDGET_DIVISOR;
         self.open_bytes = (self.reserve_bytes as f64 * open_part) as usize;
         self.taken_bytes = valid.iter().map(|pass| pass.bytes).sum();
+        self.kept_bytes = self.kept_bytes.min(budget_bytes.saturating_sub(self.taken_bytes));
         valid.iter().filter(|pass| pass.is_used()).map(|pass| pass.bytes).sum()
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.taken_bytes < self.open_bytes
+        self.taken_bytes < self.open_bytes || self.kept_bytes > 0
     }
 
     /// Whether the room is kept for messages that began to wait later than this one.
@@ -88,8 +99,9 @@ impl Passes {
             return None;
         }
         let pass = Arc::new(Pass { issued: now, bytes, is_used: AtomicBool::new(false) });
-        self.issued.push((now, Arc::downgrade(&pass)));
+        self.issued.push((now, bytes, Arc::downgrade(&pass)));
         self.taken_bytes += bytes;
+        self.kept_bytes = self.kept_bytes.saturating_sub(bytes);
         Some(pass)
     }
 }
@@ -127,6 +139,17 @@ mod tests {
         passes.review(BUDGET, at(12));
         assert!(passes.is_kept_from(start, at(13)) && !passes.is_kept_from(at(12), at(13)));
         assert!(!passes.is_kept_from(start, at(15)));
+    }
+
+    #[test]
+    fn a_reader_keeps_its_room_although_a_stalled_receiver_has_overdrawn_the_reserve() {
+        let (mut passes, now) = (Passes::default(), Instant::now());
+        passes.review(BUDGET, now);
+        let [of_reader, _of_stalled] = [MB / 2, MB].map(|bytes| passes.issue(bytes, now).unwrap());
+        drop(of_reader);
+        passes.review(BUDGET / 4, now);
+        assert!(passes.issue(MB / 2, now).is_some());
+        assert!(!passes.has_room());
     }
 
     #[test]
