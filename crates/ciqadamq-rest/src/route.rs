@@ -73,7 +73,9 @@ impl Route {
     }
 
     pub(crate) fn router(&self) -> Router {
-        self.operations.iter().map(Operation::router).fold(Router::with_path(self.path), Router::push)
+        // salvo logs a warning for a filter on the root.
+        let router = if self.path == "/" { Router::new() } else { Router::with_path(self.path) };
+        self.operations.iter().map(Operation::router).fold(router, Router::push)
     }
 }
 

@@ -42,3 +42,9 @@ fn each_line_of_a_configuration_error_has_a_priority() {
     assert!(log.contains("auth.pepper") && log.contains("auth.hash_queue"), "{log}");
     assert!(log.lines().all(|line| line.starts_with("<3>")), "{log}");
 }
+
+#[test]
+fn a_start_logs_no_warning_of_the_http_library() {
+    let log = Broker::start_default().log();
+    assert!(log.contains("REST API listens") && !log.contains("salvo"), "{log}");
+}
