@@ -175,7 +175,7 @@ pub enum UsersCommand {
         /// The application's user id, which appears in topics
         #[arg(long)]
         userid: String,
-        /// Create a backend account, which bypasses the ACL
+        /// Create a backend login, which bypasses the ACL
         #[arg(long)]
         superuser: bool,
         /// Also allow subscriptions to the admin prefixes

@@ -15,7 +15,7 @@ use super::{Done, Failure};
 
 #[derive(Debug, Subcommand)]
 pub enum GroupsCommand {
-    /// List the groups with their members, backlogs and declarations
+    /// List the groups with their members, queues and declarations
     List,
     /// Make a group keep its messages until it is deleted, also without members; an existing group keeps what it has
     Declare {

@@ -18,7 +18,7 @@ use super::text::{cell, messages, optional, time};
 pub struct MessagesArgs {
     /// Client id, or with --group the group's NAME/FILTER
     clientid: String,
-    /// List the backlog of a shared group
+    /// List the queue of a shared group
     #[arg(long)]
     group: bool,
     /// Also show the payloads; takes the management token or the scope `admin`, and is audited

@@ -29,11 +29,11 @@ pub enum SessionsCommand {
     Purge {
         /// Client id, or with --group the group's NAME/FILTER
         clientid: String,
-        /// Discard the backlog of a shared group
+        /// Discard the queue of a shared group
         #[arg(long)]
         group: bool,
     },
-    /// List the groups of shared subscriptions, with their members and backlog
+    /// List the groups of shared subscriptions, with their members and queues
     Groups,
     /// Disconnect a client and delete its session and queue, without publishing its Will
     Kick {

@@ -97,6 +97,7 @@ fn row(Setting { key, value }: &Setting) -> String {
     let default = match fixed_default(key) {
         Some(default) => format!("`{default}`"),
         None if DERIVED_DEFAULTS.contains(&key.path) => "see above".into(),
+        None if value.starts_with("\"openssl ") => format!("not set; generate one with `{}`", value.trim_matches('"')),
         None if *value == r#""""# => "not set".into(),
         None => format!("not set; for example `{value}`"),
     };

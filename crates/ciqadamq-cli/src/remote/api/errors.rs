@@ -14,7 +14,10 @@ const REMEDIES: [(&str, &str); 6] = [
     ("no such session", "`ciqadamq sessions list` shows the client ids"),
     ("no such queue", "`ciqadamq queues list` shows the names; for a shared group, add --group"),
     ("no such member", "`ciqadamq cluster status` shows the node ids"),
-    ("no such path", "give --api without a path such as /api/v1, and use the node's version of ciqadamq"),
+    (
+        "no such path",
+        "give --api without a path such as /api/v1, and use the node's version of ciqadamq or upgrade the node",
+    ),
 ];
 
 /// What OpenSSL and rustls say about a plain HTTP response.

@@ -49,16 +49,26 @@ impl Setting {
 }
 
 impl Block {
-    /// The comment without its variables. Indented lines keep their layout.
+    /// The comment without its variables. Indented lines become a list if each defines a term, and otherwise code.
     pub(super) fn markdown(&self) -> String {
         let lines: Vec<_> = self.comments.iter().copied().filter(|line| !names_variable(line)).collect();
         let is_indented = |line: &str| line.starts_with(' ');
         let parts = lines.chunk_by(|a, b| is_indented(a) == is_indented(b)).map(|part| {
             let text = part.join("\n");
-            if is_indented(&text) { format!("```text\n{text}\n```") } else { prose(&text) }
+            if !is_indented(&text) {
+                return prose(&text);
+            }
+            let items: Option<Vec<_>> = part.iter().copied().map(definition).collect();
+            items.map_or_else(|| format!("```text\n{text}\n```"), |items| items.join("\n"))
         });
         parts.collect::<Vec<_>>().join("\n\n")
     }
+}
+
+/// The list item for a line with two columns.
+fn definition(line: &str) -> Option<String> {
+    let (term, meaning) = line.trim().split_once("  ")?;
+    Some(format!("- `{term}`: {}", prose(meaning.trim())))
 }
 
 fn names_variable(comment: &str) -> bool {
