@@ -209,7 +209,7 @@ impl QueueConnection<Publish> for QueueClient {
     fn read_bytes_max(&self) -> u32 {
         let memory = self.broker.env().memory();
         let (lane, mailbox) = (self.session.lane(), &self.session.mailbox);
-        let bytes_max = memory.message_bytes_max(lane, mailbox);
+        let bytes_max = mailbox.with(|state| memory.message_bytes_max(lane, state));
         if bytes_max < u32::MAX
             && let Some(next) = self.unread.values().find(|delivery| delivery.size > bytes_max)
         {

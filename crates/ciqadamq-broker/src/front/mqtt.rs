@@ -192,18 +192,20 @@ impl Client {
 
     /// Returns whether messages can be sent, and the request to close if there is one.
     fn poll_session(&self, cx: &Context<'_>) -> (bool, Option<Box<Close>>) {
-        let (window, is_writable) = (self.window(), self.socket.is_writable());
+        let is_writable = self.socket.is_writable();
         if self.session.is_revoked() {
             return (false, Some(Close::revoked()));
         }
         let mut too_large = None;
         let polled = self.session.mailbox.with(|state| {
+            // Most polls find the queue empty, and need no window.
+            let window = (is_writable && state.queue.has_waiting()).then(|| self.window(state));
             let can_send =
                 is_writable && state.close.is_none() && state.subscribing == 0 && self.logged.can_send(state, window);
             state.is_blocked = !can_send && state.queue.counts().0 > 0;
             if !can_send {
                 state.waker.get_or_insert_with(|| cx.waker().clone());
-                if is_writable && window.message_bytes_max < u32::MAX {
+                if let Some(window) = window.filter(|window| window.message_bytes_max < u32::MAX) {
                     too_large = state.queue.next_payload().filter(|(_, size)| *size > window.message_bytes_max);
                 }
             }
@@ -217,7 +219,7 @@ impl Client {
 
     /// Enforces the deadlines that have passed, and returns whether the timer fired.
     fn poll_timer(&mut self, cx: &mut Context<'_>) -> Flow<bool> {
-        let stall = self.socket.stall_deadline(self.broker.settings().stall_timeout);
+        let stall = self.socket.stall_deadline(|| self.broker.settings().stall_timeout);
         let (keep_alive, silence) = (self.socket.mqtt.keep_alive_deadline(), self.pacer.deadline());
         let deadlines = [
             keep_alive.into_iter().chain(silence).min().map(|at| self.socket.instant(at)),

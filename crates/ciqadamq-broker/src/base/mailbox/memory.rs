@@ -22,9 +22,9 @@ use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::time::{sleep, timeout};
 
-use crate::base::mailbox::Mailbox;
 use crate::base::mailbox::passes::Passes;
 use crate::base::mailbox::payloads::{Claim, Payloads};
+use crate::base::mailbox::{Mailbox, State};
 use crate::base::message::{PayloadKey, tie};
 
 /// A stored message is in memory this many times while it is read and decoded.
@@ -108,6 +108,7 @@ impl Memory {
 
     /// Records the size of a connection's buffers, apart from shared payloads. Small buffers are not counted. Only the
     /// connection's own task calls this.
+    #[inline]
     pub(crate) fn set_buffered(&self, mailbox: &Mailbox, bytes: usize, direction: Direction) {
         let counted = if bytes > SMALL_BYTES { bytes } else { 0 };
         let output = if direction == Direction::Output { counted } else { 0 };
@@ -150,15 +151,13 @@ impl Memory {
 
     /// The size of the largest message that a connection may write now. A large message overtakes those that wait only if
     /// it is shared or has a pass.
-    pub(crate) fn message_bytes_max(&self, lane: Lane, mailbox: &Mailbox) -> u32 {
+    pub(crate) fn message_bytes_max(&self, lane: Lane, mailbox: &State) -> u32 {
         if self.is_within(lane, LARGE_EIGHTHS) && self.waiters(lane).is_empty() {
             return u32::MAX;
         }
         let unshared = if self.is_within(lane, MEDIUM_EIGHTHS) { MEDIUM_BYTES } else { SMALL_BYTES as u32 };
-        mailbox.with(|state| {
-            let granted = state.claim.as_ref().filter(|claim| self.grants(lane, claim));
-            granted.map_or(unshared, |claim| claim.message_bytes.max(unshared))
-        })
+        let granted = mailbox.claim.as_ref().filter(|claim| self.grants(lane, claim));
+        granted.map_or(unshared, |claim| claim.message_bytes.max(unshared))
     }
 
     pub(crate) fn has_waiting_receivers(&self) -> bool {

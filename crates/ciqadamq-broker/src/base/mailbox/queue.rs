@@ -88,6 +88,15 @@ impl Queue {
         self.waiting.front()
     }
 
+    /// Whether a message or a cursor waits.
+    pub(crate) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty() || self.has_cursor()
+    }
+
+    pub(crate) fn has_cursor(&self) -> bool {
+        self.cursors.is_some()
+    }
+
     /// The number of messages that wait, and the number in flight.
     pub(crate) fn counts(&self) -> (usize, usize) {
         (self.waiting.len(), self.in_flight.len())

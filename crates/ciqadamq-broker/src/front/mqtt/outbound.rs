@@ -59,7 +59,7 @@ enum Acknowledged {
 }
 
 /// The bytes that a batch may still take.
-struct Budget {
+pub(super) struct Budget {
     /// Counted by the size that messages have in their queue.
     queued: usize,
     /// Counted by the approximate size of messages on the wire.
@@ -67,8 +67,12 @@ struct Budget {
 }
 
 impl Budget {
+    pub(super) fn bytes(&self) -> usize {
+        self.queued.min(self.encoded)
+    }
+
     fn is_spent(&self) -> bool {
-        self.queued == 0 || self.encoded == 0
+        self.bytes() == 0
     }
 
     fn spend(&mut self, queued: u32, encoded: usize) {
@@ -87,9 +91,11 @@ impl Logged {
         self.is_due |= self.next.is_some();
     }
 
-    pub(super) fn can_send(&self, mailbox: &State, window: Window) -> bool {
-        let has_direct = self.is_behind(&mailbox.queue) && mailbox.queue.can_pop(window);
-        mailbox.is_signalled || self.is_due || has_direct || mailbox.queue.can_read_cursor(window)
+    /// `window` may be `None` if nothing waits in the mailbox's queue.
+    pub(super) fn can_send(&self, mailbox: &State, window: Option<Window>) -> bool {
+        let queue = &mailbox.queue;
+        let has_direct = |window| self.is_behind(queue) && queue.can_pop(window) || queue.can_read_cursor(window);
+        mailbox.is_signalled || self.is_due || window.is_some_and(has_direct)
     }
 
     /// Whether the first direct message is older than all that waits in the log.
@@ -99,14 +105,14 @@ impl Logged {
 }
 
 impl Client {
-    pub(super) fn window(&self) -> Window {
+    pub(super) fn window(&self, mailbox: &State) -> Window {
         let quota = if self.pacer.room() > 0 { self.socket.mqtt.send_quota() } else { 0 };
         let env = self.broker.env();
         let unused = self.broker.unused_hooks();
         Window {
             quota,
             bytes_max: env.queue_bytes_max(),
-            message_bytes_max: self.message_bytes_max(),
+            message_bytes_max: env.memory().message_bytes_max(self.session.lane(), mailbox),
             keeps_sent: !(unused.delivery && unused.undelivered),
         }
     }
@@ -116,12 +122,15 @@ impl Client {
         let began = self.socket.now();
         let batch_bytes = self.socket.wire.batch_bytes(began);
         if !self.session.is_persistent {
-            let budget = self.budget(batch_bytes);
-            self.read_retained(budget.queued.min(budget.encoded)).await?;
+            self.read_retained(batch_bytes).await?;
         }
-        let (batch, has_logged) = match self.take_direct(self.budget(batch_bytes)) {
+        let (window, direct) = self.session.mailbox.with(|state| {
+            let window = self.window(state);
+            (window, self.take_direct(state, window, batch_bytes))
+        });
+        let (batch, has_logged) = match direct {
             Some(batch) => (batch, false),
-            None => (self.take_merged(self.budget(batch_bytes)).await?, true),
+            None => (self.take_merged(window, batch_bytes).await?, true),
         };
         // Sending counts less than publishing, so that one subscriber keeps up with several publishers.
         self.work += batch.len() / super::FAN_OUT_DISCOUNT;
@@ -227,44 +236,37 @@ impl Client {
         }
     }
 
-    fn message_bytes_max(&self) -> u32 {
-        self.broker.env().memory().message_bytes_max(self.session.lane(), &self.session.mailbox)
-    }
-
-    fn budget(&self, batch_bytes: usize) -> Budget {
+    pub(super) fn budget(&self, batch_bytes: usize, window: Window) -> Budget {
         let encoded = match self.pacer.room() {
             // The pacer has no room, so only QoS 0 messages can be sent, and it does not limit those.
             0 => batch_bytes,
             room => batch_bytes.min(room),
         };
-        let queued = BATCH_BYTES.min(self.message_bytes_max() as usize);
+        let queued = BATCH_BYTES.min(window.message_bytes_max as usize);
         Budget { queued, encoded }
     }
 
     /// The next direct messages. `None` if the log must be asked too.
-    fn take_direct(&self, mut budget: Budget) -> Option<Vec<Outbound>> {
-        let mut window = self.window();
-        let mut batch = Vec::new();
-        self.session.mailbox.with(|state| {
-            if state.is_signalled || self.logged.is_due || self.logged.next.is_some() {
-                return None;
-            }
-            batch.reserve_exact(state.queue.counts().0.min(BATCH));
-            while !budget.is_spent()
-                && state.subscribing == 0
-                && let Some(next) = state.queue.pop(window)
-            {
-                budget.spend_direct(&next.delivery);
-                window.quota -= usize::from(next.packet_id.is_some());
-                batch.push(next);
-            }
-            Some(batch)
-        })
+    fn take_direct(&self, state: &mut State, mut window: Window, batch_bytes: usize) -> Option<Vec<Outbound>> {
+        if state.is_signalled || self.logged.is_due || self.logged.next.is_some() {
+            return None;
+        }
+        let mut budget = self.budget(batch_bytes, window);
+        let mut batch = Vec::with_capacity(state.queue.counts().0.min(BATCH));
+        while !budget.is_spent()
+            && state.subscribing == 0
+            && let Some(next) = state.queue.pop(window)
+        {
+            budget.spend_direct(&next.delivery);
+            window.quota -= usize::from(next.packet_id.is_some());
+            batch.push(next);
+        }
+        Some(batch)
     }
 
     /// The next direct and logged messages, oldest first.
-    async fn take_merged(&mut self, budget: Budget) -> Flow<Vec<Outbound>> {
-        let (order, stored) = self.merge(budget);
+    async fn take_merged(&mut self, window: Window, batch_bytes: usize) -> Flow<Vec<Outbound>> {
+        let (order, stored) = self.merge(window, self.budget(batch_bytes, window));
         Ok(arrange(order, self.load(&stored).await?))
     }
 
@@ -298,9 +300,8 @@ impl Client {
 
     /// Takes the next direct and logged messages, and returns their order and the logged ones. Also writes the PUBRELs
     /// that are due.
-    fn merge(&mut self, mut budget: Budget) -> (Vec<Next>, Vec<Stored>) {
+    fn merge(&mut self, mut window: Window, mut budget: Budget) -> (Vec<Next>, Vec<Stored>) {
         let has_room = self.pacer.room() > 0;
-        let mut window = self.window();
         let mut taken = 0;
         let mut too_large = None;
         let mut order = Vec::new();

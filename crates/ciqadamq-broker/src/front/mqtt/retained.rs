@@ -9,11 +9,13 @@ use crate::replica::content::Stored;
 
 impl Client {
     /// Reads one page of Retained Messages into the mailbox. Does nothing unless a cursor is first in the queue.
-    pub(super) async fn read_retained(&mut self, page_bytes: usize) -> Flow {
-        let window = self.window();
-        let Some(mut cursor) = self.session.mailbox.with(|state| state.queue.take_cursor(window)) else {
-            return Ok(());
-        };
+    pub(super) async fn read_retained(&mut self, batch_bytes: usize) -> Flow {
+        let taken = self.session.mailbox.with(|state| {
+            let window = state.queue.has_cursor().then(|| self.window(state))?;
+            Some((state.queue.take_cursor(window)?, window))
+        });
+        let Some((mut cursor, window)) = taken else { return Ok(()) };
+        let page_bytes = self.budget(batch_bytes, window).bytes();
         let messages = if cursor.qos() == QoS::AtMostOnce { usize::MAX } else { window.quota };
         let limit = PageLimit { messages, bytes: page_bytes, message_bytes: window.message_bytes_max };
         let replica = self.broker.replica();

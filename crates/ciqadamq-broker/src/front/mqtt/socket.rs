@@ -88,7 +88,12 @@ impl Socket {
     }
 
     /// Writes as much output as the socket takes.
+    #[inline]
     pub(super) fn flush(&mut self, cx: &mut Context<'_>) {
+        // A full socket may still have to flush what it has taken.
+        if self.output_bytes() == 0 && !self.wire.is_full() {
+            return;
+        }
         if self.is_broken || matches!(self.poll_write(cx), Poll::Ready(Err(_))) {
             self.discard_output();
         }
@@ -121,8 +126,10 @@ impl Socket {
         self.mqtt.touch(self.now());
     }
 
-    pub(super) fn stall_deadline(&self, timeout: Duration) -> Option<Instant> {
-        self.wire.stalled_since().filter(|_| !timeout.is_zero()).map(|since| since + timeout)
+    pub(super) fn stall_deadline(&self, timeout: impl FnOnce() -> Duration) -> Option<Instant> {
+        let since = self.wire.stalled_since()?;
+        let timeout = timeout();
+        (!timeout.is_zero()).then(|| since + timeout)
     }
 
     /// Sends the remaining output, with a DISCONNECT or refusing CONNACK for `code`, and closes the sending side.
