@@ -66,10 +66,10 @@ impl<K: Ord + Clone, T> Changed<K, T> {
 }
 
 /// A value's tally before and after a change. `None` if it did not exist.
-pub(crate) struct Difference<K, T> {
-    pub(crate) key: K,
-    pub(crate) before: Option<T>,
-    pub(crate) after: Option<T>,
+pub(crate) struct Difference<'a, K, T> {
+    pub(crate) key: &'a K,
+    pub(crate) before: Option<&'a T>,
+    pub(crate) after: Option<&'a T>,
 }
 
 impl<K: Ord + Clone, V: Counted> Tracked<K, V> {
@@ -110,20 +110,21 @@ impl<K: Ord + Clone, V: Counted> Tracked<K, V> {
         &mut self,
         timers: &mut Timers,
         timer: impl Fn(&K) -> Timer,
-        mut visit: impl FnMut(Difference<K, V::Tally>),
+        mut visit: impl FnMut(Difference<'_, K, V::Tally>),
     ) {
         if self.changed.tallies.is_empty() {
             return;
         }
-        for (key, before) in self.changed.tallies.drain(..) {
-            let (before, deadline) = before.unzip();
-            let value = self.table.get(&key);
-            timers.change(|| timer(&key), deadline, value.map(Counted::deadline));
+        for (key, before) in &self.changed.tallies {
+            let (before, deadline) = before.as_ref().map(|(tally, deadline)| (tally, *deadline)).unzip();
+            let value = self.table.get(key);
+            timers.change(|| timer(key), deadline, value.map(Counted::deadline));
             let after = value.map(Counted::tally);
-            if before != after {
-                visit(Difference { key, before, after });
+            if before != after.as_ref() {
+                visit(Difference { key, before, after: after.as_ref() });
             }
         }
+        self.changed.tallies.clear();
         if !self.changed.later.is_empty() {
             self.changed = Changed::default();
         }

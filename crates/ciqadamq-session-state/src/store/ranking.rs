@@ -237,11 +237,11 @@ impl Ranking {
         self.history_bytes.get(&user).copied().unwrap_or(0)
     }
 
-    pub(crate) fn change(&mut self, id: &QueueId, before: Option<Holding>, after: Option<Holding>) {
-        let significant = |holding: Holding| {
+    pub(crate) fn change(&mut self, id: &QueueId, before: Option<&Holding>, after: Option<&Holding>) {
+        let significant = |holding: &Holding| {
             let is_notable = self.limits.is_some_and(|limits| holding.sent.share(&limits) >= NOTABLE_WINDOW);
             let sent = if is_notable && holding.user.is_some() { holding.sent } else { Usage::default() };
-            Some(Holding { sent, ..holding }).filter(|_| holding.load.messages + sent.messages > 0)
+            (holding.load.messages + sent.messages > 0).then_some(Holding { sent, ..*holding })
         };
         let before = before.and_then(significant);
         let after = after.and_then(significant);

@@ -65,13 +65,13 @@ impl Counts {
     pub(crate) fn of(data: &Data) -> Self {
         let mut counts = Self { by_node: BTreeMap::new(), ranking: Ranking::new(data.limits, data.rules) };
         for (id, session) in data.sessions.iter() {
-            counts.change_session(Difference { key: *id, before: None, after: Some(session.tally()) });
+            counts.change_session(Difference { key: id, before: None, after: Some(&session.tally()) });
         }
         for (id, share) in data.shares.iter() {
-            counts.ranking.change(&QueueId::Share(*id), None, share.tally());
+            counts.ranking.change(&QueueId::Share(*id), None, share.tally().as_ref());
         }
         for (filter, stream) in data.streams.by_filter.iter() {
-            counts.change_stream(Difference { key: filter.clone(), before: None, after: Some(stream.tally()) });
+            counts.change_stream(Difference { key: filter, before: None, after: Some(&stream.tally()) });
         }
         counts
     }
@@ -84,16 +84,16 @@ impl Counts {
     pub(crate) fn change_share(
         &mut self,
         input: &mut Owned<Input, ByStore>,
-        change: Difference<ShareId, Option<Holding>>,
+        Difference { key, before, after }: Difference<'_, ShareId, Option<Holding>>,
     ) {
-        self.ranking.change(&QueueId::Share(change.key), change.before.flatten(), change.after.flatten());
-        if Holding::has_moved(change.before, change.after) {
-            input.edit().note_change(change.key);
+        self.ranking.change(&QueueId::Share(*key), before.and_then(Option::as_ref), after.and_then(Option::as_ref));
+        if Holding::has_moved(before.copied(), after.copied()) {
+            input.edit().note_change(*key);
         }
     }
 
-    pub(crate) fn change_session(&mut self, Difference { key, before, after }: Difference<SessionId, Tally>) {
-        match (&before, &after) {
+    pub(crate) fn change_session(&mut self, Difference { key, before, after }: Difference<'_, SessionId, Tally>) {
+        match (before, after) {
             (Some(before), Some(after)) if before.node == after.node => {
                 self.change_node(after.node, &before.totals, &after.totals);
             }
@@ -102,8 +102,8 @@ impl Counts {
                 before.inspect(|before| self.change_node(before.node, &before.totals, &Totals::default()));
             }
         }
-        let holding = |tally: Option<Tally>| tally?.holding;
-        self.ranking.change(&QueueId::Session(key), holding(before), holding(after));
+        let [before, after] = [before, after].map(|tally| tally?.holding.as_ref());
+        self.ranking.change(&QueueId::Session(*key), before, after);
     }
 
     fn change_node(&mut self, node: NodeId, removed: &Totals, added: &Totals) {
@@ -117,11 +117,11 @@ impl Counts {
 
     pub(crate) fn change_stream(
         &mut self,
-        Difference { key, before, after }: Difference<Box<str>, [Option<Holding>; 2]>,
+        Difference { key, before, after }: Difference<'_, Box<str>, [Option<Holding>; 2]>,
     ) {
-        let lanes = before.unwrap_or_default().into_iter().zip(after.unwrap_or_default());
+        let lanes = before.unwrap_or(&[None; 2]).iter().zip(after.unwrap_or(&[None; 2]));
         for (lane, (before, after)) in lanes.enumerate().filter(|(_, (before, after))| before != after) {
-            self.ranking.change(&QueueId::Lane(Box::new((key.clone(), lane))), before, after);
+            self.ranking.change(&QueueId::Lane(Box::new((key.clone(), lane))), before.as_ref(), after.as_ref());
         }
     }
 }
