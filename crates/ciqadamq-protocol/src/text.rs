@@ -28,7 +28,9 @@ pub(crate) fn is_topic_name(text: &str) -> bool {
 }
 
 fn is_disallowed(text: &str) -> bool {
-    text.chars().any(is_disallowed_character)
+    // Most strings are printable ASCII, which needs no decoding.
+    let is_printable = text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+    !is_printable && text.chars().any(is_disallowed_character)
 }
 
 fn replace_disallowed(text: &mut ByteString) {
