@@ -132,7 +132,12 @@ impl Suite {
                 }
             }
         }
-        tests.env("CIQADAMQ_BIN", broker_binary(false)?).envs(setup.env.iter().cloned());
+        // Long checks may measure a release build. All other tests must run the code that has just been built.
+        let broker = match env::var_os("CIQADAMQ_BIN").filter(|_| self.long) {
+            Some(named) => std::path::absolute(named)?,
+            None => broker_binary(false)?,
+        };
+        tests.env("CIQADAMQ_BIN", broker).envs(setup.env.iter().cloned());
         // Tests run in parallel here, so they cannot share an external cluster.
         tests.env_remove("CIQADAMQ_NODES");
         Ok(tests)
