@@ -29,7 +29,6 @@ use crate::base::mailbox::Mailbox;
 use crate::base::mailbox::queue::{BATCH, Mark};
 use crate::base::mailbox::retained::Cursor;
 use crate::base::message::{Delivery, DropCause, Message, seconds};
-use crate::base::settings::Settings;
 use crate::delivery::backlog::Backlog;
 use crate::delivery::cluster::Cluster;
 use crate::delivery::cluster::remote::{Header, Remote, decode_frame};
@@ -86,7 +85,7 @@ impl Dispatcher {
         retain: Retain,
         plan: Plan,
     ) -> Result<Box<state::Message>, Failure> {
-        let mut encoded = encode(&self.env.settings(), encoder, message, annex, retain, plan)?;
+        let mut encoded = encode(&self.env, encoder, message, annex, retain, plan)?;
         if self.replica.has(Feature::MessageExpiry) {
             // Pass the publisher's own expiry. The log applies the configured limit, because that limit holds for
             // sessions and not for named queues.
@@ -318,7 +317,7 @@ impl Dispatcher {
 
 /// The log's form of a message, with this node's limit on its expiry.
 pub(crate) fn encode(
-    settings: &Settings,
+    env: &Env,
     encoder: &Encoder,
     message: &Message,
     annex: &[u8],
@@ -331,7 +330,7 @@ pub(crate) fn encode(
         qos: to_qos(message.publish.qos),
         retain,
         publisher: (*message.from.client_id).into(),
-        expiry_secs: seconds(message.lifetime(settings.listener.message_expiry_interval)),
+        expiry_secs: seconds(message.lifetime(env.listener().message_expiry_interval)),
         size: content.len().try_into().ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MAX),
         content: content[..].into(),
         audience: plan.audience,

@@ -67,7 +67,7 @@ impl RetainStorage for RetainedMessages {
         }
         let nobody = Plan::to(Audience::Only(Default::default(), Vec::new()));
         let command = Command::Publish(encode(
-            &self.env.settings(),
+            &self.env,
             &Encoder::default(),
             &message,
             &[],

@@ -13,7 +13,6 @@ use tokio::time::timeout;
 
 use crate::base::env::Env;
 use crate::base::message::{Message, seconds};
-use crate::base::settings::Settings;
 use crate::delivery::encode;
 use crate::delivery::routing::Plan;
 use crate::sessions::parked::Parked;
@@ -49,10 +48,10 @@ impl Rebuilt {
             }
             for sent in engine.out_inflight().write().await.to_inflight_messages() {
                 let stage = if sent.status == MomentStatus::UnComplete { Stage::Received } else { Stage::Sent };
-                session.queue.push(add_message(&env.settings(), &mut steps, sent.from, sent.publish, stage)?);
+                session.queue.push(add_message(env, &mut steps, sent.from, sent.publish, stage)?);
             }
             while let Some((from, publish)) = engine.deliver_queue().pop() {
-                session.queue.push(add_message(&env.settings(), &mut steps, from, publish, Stage::Queued)?);
+                session.queue.push(add_message(env, &mut steps, from, publish, Stage::Queued)?);
             }
             steps.push(Import::Session(session));
         }
@@ -61,7 +60,7 @@ impl Rebuilt {
 }
 
 fn add_message(
-    settings: &Settings,
+    env: &Env,
     steps: &mut Vec<Import>,
     from: From,
     publish: Publish,
@@ -77,8 +76,8 @@ fn add_message(
         subscription_ids: ids.map(|id| id.get()).collect(),
     };
     let message = Message::new(from, publish);
-    let expires_at = message.expires_at(settings.listener.message_expiry_interval);
-    let message = *encode(settings, &Encoder::default(), &message, &[], Retain::No, Plan::to(Audience::All))?;
+    let expires_at = message.expires_at(env.listener().message_expiry_interval);
+    let message = *encode(env, &Encoder::default(), &message, &[], Retain::No, Plan::to(Audience::All))?;
     steps.push(Import::Message { number: delivery.number, message, expires_at });
     Ok(delivery)
 }
