@@ -11,7 +11,8 @@ use crate::base::message::Message;
 use crate::delivery::routing::Routed;
 use crate::replica::{Commit, Committed};
 
-/// A message that is routed, and proposed if it needs the log.
+/// A message that is routed, and proposed if it needs the log. It is always boxed, because it moves through a dozen
+/// futures before it is complete.
 pub(crate) struct Staged {
     pub(crate) routed: Routed,
     /// The pending commit. When it completes, its outcome moves to `result`.
@@ -49,18 +50,18 @@ pub(crate) enum Outcome {
 }
 
 impl Staged {
-    pub(super) fn new(routed: Routed, origin: &Origin<'_>) -> Self {
-        Self {
+    pub(super) fn new(routed: Routed, origin: &Origin<'_>) -> Box<Self> {
+        Box::new(Self {
             is_best_effort: origin.is_best_effort(routed.message.publish.qos) && !routed.is_retained,
             routed,
             commit: None,
             result: None,
-        }
+        })
     }
 
     /// A message that has no recipients now, because it is delayed or repeated.
-    pub(crate) fn unrouted(message: Arc<Message>, commit: Option<Commit>) -> Self {
-        Self { routed: Routed::nowhere(message), commit, result: None, is_best_effort: false }
+    pub(crate) fn unrouted(message: Arc<Message>, commit: Option<Commit>) -> Box<Self> {
+        Box::new(Self { routed: Routed::nowhere(message), commit, result: None, is_best_effort: false })
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -71,8 +72,8 @@ impl Staged {
 impl Publisher {
     /// Waits for a message's commit if necessary, and hands the message to its direct recipients. Call it in the order
     /// of the sender's messages.
-    pub(crate) async fn complete(&self, staged: Staged, order: &mut Order) -> Outcome {
-        let Staged { mut routed, commit, mut result, is_best_effort } = staged;
+    pub(crate) async fn complete(&self, staged: Box<Staged>, order: &mut Order) -> Outcome {
+        let Staged { mut routed, commit, mut result, is_best_effort } = *staged;
         if let Some(commit) = commit {
             result = Some(Box::pin(commit.done()).await);
         }

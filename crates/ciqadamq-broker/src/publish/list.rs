@@ -62,7 +62,7 @@ impl Publisher {
         message: &Arc<Message>,
         list: &UserList,
         origin: Origin<'_>,
-    ) -> Result<Staged, Failure> {
+    ) -> Result<Box<Staged>, Failure> {
         if list.userids().is_empty() {
             return Ok(Staged::unrouted(message.clone(), None));
         }

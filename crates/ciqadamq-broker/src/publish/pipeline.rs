@@ -26,7 +26,7 @@ pub(crate) struct Pipeline<R> {
 
 /// What a response waits for.
 pub(crate) enum Entry {
-    Message(Staged),
+    Message(Box<Staged>),
     /// The commit of a change to the session that is not a message.
     Commit(Commit),
     /// The result of such a commit, or `None` for a response that waits only for the earlier entries.

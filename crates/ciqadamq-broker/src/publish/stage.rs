@@ -38,7 +38,7 @@ impl Publisher {
         list: Option<&UserList>,
         origin: Origin<'_>,
         follows_commit: bool,
-    ) -> Result<Staged, Failure> {
+    ) -> Result<Box<Staged>, Failure> {
         let staged = self.try_stage(message, list, origin, follows_commit).await;
         staged.inspect_err(|failure| self.env.report_unstored(message, failure))
     }
@@ -88,7 +88,7 @@ impl Publisher {
         list: Option<&UserList>,
         origin: Origin<'_>,
         follows_commit: bool,
-    ) -> Result<Staged, Failure> {
+    ) -> Result<Box<Staged>, Failure> {
         if matches!(origin, Origin::Api(_)) && self.env.memory().has_alarm() && !clears_retained(&message.publish) {
             return Err(Failure::MemoryAlarm);
         }

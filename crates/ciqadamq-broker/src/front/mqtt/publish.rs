@@ -124,7 +124,7 @@ impl Client {
         message: &Arc<Message>,
         list: Option<&UserList>,
         ack: Option<Ack>,
-    ) -> Result<Staged, Failure> {
+    ) -> Result<Box<Staged>, Failure> {
         let replica = self.broker.replica();
         let publish = &message.publish;
         // The protocol machine detects repeats on one connection. A persistent session must also detect them across

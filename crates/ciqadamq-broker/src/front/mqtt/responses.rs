@@ -45,7 +45,7 @@ impl Client {
     }
 
     /// Delivers and acknowledges a message after its commit and after all earlier messages.
-    pub(super) async fn submit(&mut self, staged: Staged, ack: Option<Ack>) -> Flow {
+    pub(super) async fn submit(&mut self, staged: Box<Staged>, ack: Option<Ack>) -> Flow {
         self.work += staged.routed.count / FAN_OUT_DISCOUNT;
         let response = ack.map_or(Response::None, Response::Acknowledge);
         if staged.is_waiting() || !self.pipeline.is_empty() {
@@ -110,7 +110,7 @@ impl Client {
         })
     }
 
-    async fn complete_message(&mut self, staged: Staged, response: Response) -> Flow<Response> {
+    async fn complete_message(&mut self, staged: Box<Staged>, response: Response) -> Flow<Response> {
         let message = staged.routed.message.clone();
         match self.broker.publisher().complete(staged, &mut self.pipeline.order).await {
             Outcome::Published(_) | Outcome::Duplicate | Outcome::Unstored(_) => Ok(response),
