@@ -1,6 +1,7 @@
 //! Applies a changed configuration at SIGHUP.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use anyhow::anyhow;
 use ciqadamq_cli::Global;
@@ -10,12 +11,23 @@ use ciqadamq_core::Condition;
 use prometheus::{IntGauge, Registry};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use crate::drain::Running;
 
 /// The condition of `/ready` that exists while the last reload has failed.
 const CONDITION: &str = "reload";
+const REPAIR_POLL: Duration = Duration::from_secs(1);
+
+/// The result of a reload.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Applied,
+    /// Everything else is applied.
+    CertificateRefused,
+    Failed,
+}
 
 /// Registers the gauge that shows whether the last reload failed.
 pub fn failure_gauge(registry: &Registry) -> prometheus::Result<IntGauge> {
@@ -26,16 +38,32 @@ pub fn failure_gauge(registry: &Registry) -> prometheus::Result<IntGauge> {
 
 /// Reloads at each request, until it is cancelled. `started` is the configuration that the process began with.
 pub async fn run(requests: &Notify, global: &Global, started: &Config, running: &Running) -> Infallible {
+    let mut outcome = Outcome::Applied;
     loop {
-        requests.notified().await;
-        if let Err(error) = reload(global.clone(), started, running).await {
-            report(running, Some("the last reload failed, and the previous configuration stays in use"));
+        tokio::select! {
+            () = requests.notified() => {}
+            () = clear_when_repaired(running), if outcome == Outcome::CertificateRefused => requests.notified().await,
+        }
+        outcome = reload(global.clone(), started, running).await.unwrap_or_else(|error| {
+            report(running, Outcome::Failed);
             error!(error = format!("{error:#}"), "configuration not reloaded; the previous one stays in use");
+            Outcome::Failed
+        });
+    }
+}
+
+/// Ends the report of a refused certificate. The node loads repaired files by itself, without a further reload.
+async fn clear_when_repaired(running: &Running) {
+    loop {
+        sleep(REPAIR_POLL).await;
+        let certificates = running.certificates.clone();
+        if let Ok(false) = spawn_blocking(move || certificates.has_refused_files()).await {
+            return report(running, Outcome::Applied);
         }
     }
 }
 
-async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::Result<()> {
+async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::Result<Outcome> {
     let config =
         spawn_blocking(move || load(&global.overrides())).await?.map_err(|problems| anyhow!("{problems}"))?.config;
     let rules = settings::access_rules(&config)?;
@@ -58,16 +86,19 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
     if !changed.is_empty() {
         warn!(keys = changed.join(", "), "changed keys need a restart");
     }
-    report(
-        running,
-        tls.has_failed.then_some("the last reload refused a certificate, and the previous one stays in use"),
-    );
+    let outcome = if tls.has_failed { Outcome::CertificateRefused } else { Outcome::Applied };
+    report(running, outcome);
     info!("configuration reloaded");
-    Ok(())
+    Ok(outcome)
 }
 
-/// `/ready` needs no token, so `failure` must not quote the configuration.
-fn report(running: &Running, failure: Option<&str>) {
+/// `/ready` needs no token, so the report must not quote the configuration.
+fn report(running: &Running, outcome: Outcome) {
+    let failure = match outcome {
+        Outcome::Applied => None,
+        Outcome::CertificateRefused => Some("the last reload refused a certificate, and the previous one stays in use"),
+        Outcome::Failed => Some("the last reload failed, and the previous configuration stays in use"),
+    };
     running.reload_failed.set(failure.is_some().into());
     match failure {
         Some(failure) => running.health.set(CONDITION, Condition::Degraded(failure.into())),

@@ -50,6 +50,8 @@ struct Watched {
     /// Those of the paths that hold certificates.
     certificates: Vec<CertificateFile>,
     in_use: Dates,
+    /// Whether the last attempt to load the files has failed.
+    is_refused: bool,
     /// When files that were refused for their dates are tried again.
     retry_at: Option<SystemTime>,
     /// The fingerprints at the last attempt to load, and at the last poll.
@@ -91,7 +93,16 @@ impl Certificates {
                 in_use.mark_reported(SystemTime::now());
                 this.metrics.set_dates(group.keys(), &in_use);
                 this.metrics.set_failed(group.keys()[0], false);
-                let watched = Watched { group, paths, certificates, in_use, retry_at: None, tried, polled: tried };
+                let watched = Watched {
+                    group,
+                    paths,
+                    certificates,
+                    in_use,
+                    is_refused: false,
+                    retry_at: None,
+                    tried,
+                    polled: tried,
+                };
                 this.watched.lock().push(watched);
             }
         }
@@ -117,12 +128,18 @@ impl Certificates {
         reloaded
     }
 
+    /// Whether the latest version of some files is not in use. Blocks.
+    pub fn has_refused_files(&self) -> bool {
+        self.watched.lock().iter().any(|watched| watched.is_refused)
+    }
+
     /// Loads a group of files again. Returns whether the new files are in use.
     fn refresh(&self, watched: &mut Watched) -> bool {
         watched.tried = fingerprint(&watched.paths);
         let key = watched.group.keys()[0];
         let outcome = self.renew(watched);
-        self.metrics.set_failed(key, outcome.is_err());
+        watched.is_refused = outcome.is_err();
+        self.metrics.set_failed(key, watched.is_refused);
         match &outcome {
             Ok(()) => info!(key, "certificates reloaded"),
             Err(error) => {

@@ -66,8 +66,13 @@ fn renewed_files_are_picked_up_and_bad_ones_are_not() {
     assert!(is_trusted(&broker, addr));
     install(broker.dir(), &renewed[..1]);
     assert!(!is_trusted(&broker, addr));
+    let has_failed_reload = || broker.rest.metric("ciqadamq_config_reload_failed", &[]) == 1.0;
+    logged(&broker, "configuration reloaded", || broker.signal(Signal::Hangup));
+    assert!(has_failed_reload());
     logged(&broker, "certificates reloaded", || install(broker.dir(), &renewed));
     assert!(is_trusted(&broker, addr));
+    eventually("the repair ends the report", || (!has_failed_reload()).then_some(()));
+    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
 
     let [ca, (_, cert), key] = issue();
     install(broker.dir(), &[ca, ("moved", cert), key]);
