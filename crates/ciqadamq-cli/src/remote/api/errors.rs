@@ -72,6 +72,7 @@ pub(super) fn refusal(status: StatusCode, text: &str) -> Failure {
     };
     Failure::Refused(match REMEDIES.iter().find(|(problem, _)| error.starts_with(problem)) {
         Some((problem, remedy)) => format!("{problem}; {remedy}"),
+        None if status == StatusCode::METHOD_NOT_ALLOWED => format!("{error}; this command needs a newer node"),
         None => error,
     })
 }
