@@ -5,7 +5,7 @@ use ciqadamq_session_state::{DiscardCause, HolderKind, Millis};
 
 use super::Facts;
 use super::findings::{Finding, Kind};
-use super::words::{duration, label, load, protection};
+use super::words::{duration, has_group_commands, label, load, protection};
 use crate::admin::monitor::backlogs::QueueSample;
 
 /// A queue without a consumer is reported only when its first message is this old. A client that polls with `basic.get`
@@ -37,7 +37,11 @@ pub(super) fn unserved(facts: &Facts<'_>) -> Vec<Finding> {
             let (missing, step, removal) = if queue.holder.is_group_of_bridge() {
                 ("connected bridge", "Check that a node runs the bridge, and read that node's log.", None)
             } else if queue.holder.is(HolderKind::Group) {
-                let removal = "If nobody needs it, `ciqadamq groups delete` deletes the group and its messages.";
+                let removal = if has_group_commands(facts.state) {
+                    "If nobody needs it, `ciqadamq groups delete` deletes the group and its messages."
+                } else {
+                    "If nobody needs the group, delete the sessions of its members."
+                };
                 ("connected worker", "Start a worker.", Some(removal))
             } else {
                 let removal = "If nobody needs it, `ciqadamq queues delete` deletes the queue and its messages.";

@@ -1,7 +1,7 @@
 //! The phrases that several kinds of problem share.
 
 use ciqadamq_core::excerpt;
-use ciqadamq_session_state::{HolderKind, State, Usage};
+use ciqadamq_session_state::{Feature, HolderKind, State, Usage};
 
 use crate::base::limits::holder::Holder;
 use crate::base::limits::{count_messages, size};
@@ -13,13 +13,15 @@ pub(super) const CHECK_SENDER: &str = "A quota holds back only its own user, unt
 pub(super) const SERVE_LARGEST: &str =
     "Serve the largest queues. Purging one makes room too, but deletes its messages.";
 
-/// How to keep a holder from losing messages while nobody reads it. `None` if that is done.
+/// How to keep a holder from losing messages while nobody reads it. `None` if that is done, or cannot be done yet.
 pub(super) fn protection(state: &State, holder: &Holder) -> Option<&'static str> {
-    if holder.is(HolderKind::Session) {
-        Some("To lose no messages, subscribe through $share to a group that `ciqadamq groups declare` has declared.")
-    } else if holder.is(HolderKind::Queue) {
+    if holder.is(HolderKind::Queue) {
         let is_rejecting = state.effective_declaration(state.queue_id(&holder.name)?)?.settings.rejects_publish;
         (!is_rejecting).then_some("To lose no messages, set its overflow to reject-publish, by argument or policy.")
+    } else if !has_group_commands(state) {
+        None
+    } else if holder.is(HolderKind::Session) {
+        Some("To lose no messages, subscribe through $share to a group that `ciqadamq groups declare` has declared.")
     } else if !holder.is(HolderKind::Group) || holder.is_durable_group(state) {
         None
     } else if holder.is_group_of_bridge() {
@@ -27,6 +29,11 @@ pub(super) fn protection(state: &State, holder: &Holder) -> Option<&'static str>
     } else {
         Some("To lose no messages, declare the group with `ciqadamq groups declare`.")
     }
+}
+
+/// Whether the cluster version in force allows declaring and deleting groups.
+pub(super) fn has_group_commands(state: &State) -> bool {
+    Feature::DeclaredGroups.is_in(state.version())
 }
 
 pub(super) fn label(holder: &Holder) -> String {

@@ -43,7 +43,26 @@ fn a_new_password_that_ends_a_group_is_one_problem_with_the_later_messages() {
     let parts = ["discarded 100 messages", "3 messages reached no backend", "groups declare"];
     expect_problem(&broker, "discarded", GROUP, &parts);
     assert_eq!(only_problem(&broker)["severity"], "critical");
-    assert!(run(&broker, "status", 1).starts_with("[critical] discarded: The group workers/chatsync"));
+    let status = run(&broker, "status", 1);
+    assert!(
+        status.starts_with("discarded: The group workers/chatsync") && status.contains(" [critical]\n"),
+        "{status}"
+    );
+}
+
+#[test]
+fn cluster_version_6_gets_a_remedy_that_it_can_follow() {
+    let broker = Broker::start(BrokerOptions::new().set("cluster.version_max", 6));
+    leave_session(&broker, &broker.superuser("root"), "worker", &[SHARED]);
+    broker.client(&broker.user("ann"), Version::V5, "phone").publish_ok("chatsync", "private", 1);
+    expect_problem(&broker, "no_consumer", GROUP, &["delete the sessions of its members"]);
+    let status = run(&broker, "status", 1);
+    assert!(!status.contains("groups declare") && !status.contains("groups delete"), "{status}");
+
+    run(&broker, "sessions kick worker", 0);
+    wait_for_end_of_group(&broker);
+    let listed = broker.rest.get("/api/v1/problems");
+    assert!(!listed.text().contains("groups declare"), "{}", listed.text());
 }
 
 #[test]
