@@ -126,7 +126,8 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
              api.token_overlap_secs if that is longer."
         }
         "reload" => {
-            "Correct what `ciqadamq check-config` and the node's log name, and reload. A restart would fail until then."
+            "Correct what `ciqadamq check-config` and the node's log name. Then reload, which ends this warning. \
+             Do not restart the node while `check-config` fails."
         }
         _ => "Read the node's log and its /ready.",
     }

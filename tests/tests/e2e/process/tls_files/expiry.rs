@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ciqadamq_tests::{Broker, BrokerOptions, Host, free_addresses, programs};
+use ciqadamq_tests::{Broker, BrokerOptions, Host, Signal, eventually, free_addresses, programs};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
 use super::serving::install;
@@ -85,11 +85,15 @@ fn an_early_renewal_waits_for_its_date_and_the_end_is_logged() {
     let (broker, addr) = start(host.run(BrokerOptions::new()), &current);
     let next = issue(10, 100);
     logged(&broker, "that is not valid before", || install(broker.dir(), &next.files));
+    logged(&broker, "configuration reloaded", || broker.signal(Signal::Hangup));
+    let has_failed_reload = || broker.rest.metric("ciqadamq_config_reload_failed", &[]) == 1.0;
+    assert!(has_failed_reload());
     assert_in_use(&broker, addr, &current);
 
     let go_to_day = |day: i64| host.set_clock_offset((day * DAY) as i32);
     logged(&broker, "certificates reloaded", || go_to_day(11));
     assert_in_use(&broker, addr, &next);
+    eventually("the report of the reload ends", || (!has_failed_reload()).then_some(()));
     logged(&broker, "a certificate in use expires soon", || go_to_day(90));
     logged(&broker, "a certificate in use is not valid", || go_to_day(101));
     assert_eq!(broker.log().matches("a certificate in use").count(), 2);

@@ -66,19 +66,17 @@ fn renewed_files_are_picked_up_and_bad_ones_are_not() {
     assert!(is_trusted(&broker, addr));
     install(broker.dir(), &renewed[..1]);
     assert!(!is_trusted(&broker, addr));
-    let has_failed_reload = || broker.rest.metric("ciqadamq_config_reload_failed", &[]) == 1.0;
-    logged(&broker, "configuration reloaded", || broker.signal(Signal::Hangup));
-    assert!(has_failed_reload());
+    logged(&broker, "configuration not reloaded", || broker.signal(Signal::Hangup));
     logged(&broker, "certificates reloaded", || install(broker.dir(), &renewed));
     assert!(is_trusted(&broker, addr));
-    eventually("the repair ends the report", || (!has_failed_reload()).then_some(()));
-    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+    assert!(run(&broker, "status", 1).contains("Then reload"), "the failed reload has applied no other edit");
 
     let [ca, (_, cert), key] = issue();
     install(broker.dir(), &[ca, ("moved", cert), key]);
     fs::write(broker.config(), fs::read_to_string(broker.config()).unwrap().replace("\"cert\"", "\"moved\"")).unwrap();
     logged(&broker, "configuration reloaded", || broker.signal(Signal::Hangup));
     assert!(is_trusted(&broker, addr) && !broker.log().contains("need a restart"));
+    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
     exchange(&[0xc0, 0], &[0xd0, 0]);
     client.kill().unwrap();
     client.wait().unwrap();
