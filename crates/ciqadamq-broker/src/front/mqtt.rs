@@ -206,7 +206,7 @@ impl Client {
             if !can_send {
                 state.waker.get_or_insert_with(|| cx.waker().clone());
                 if let Some(window) = window.filter(|window| window.message_bytes_max < u32::MAX) {
-                    too_large = state.queue.next_payload().filter(|(_, size)| *size > window.message_bytes_max);
+                    too_large = self.logged.direct_awaiting_memory(&state.queue, window);
                 }
             }
             (can_send, state.close.clone())

@@ -174,15 +174,20 @@ impl OutboxGuard<'_> {
         Some(Outbound::Publish { delivery: slot.delivery.clone(), packet_id, dup: slot.position < link.start })
     }
 
-    /// The oldest message that the connection has yet to send, in its window or behind it.
+    /// The payload of [`Self::next_delivery`].
     pub fn next_payload(&self) -> Option<PayloadId> {
+        self.next_delivery().map(|delivery| delivery.payload)
+    }
+
+    /// The oldest message that the connection has yet to send, in its window or behind it.
+    pub fn next_delivery(&self) -> Option<&Delivery> {
         let session = self.session;
         if let Some(slot) = session.window.first_from(self.progress.unsent) {
-            return Some(slot.delivery.payload);
+            return Some(&slot.delivery);
         }
         let lanes = self.state.data.streams.unread_lanes(session);
         let unread = next_in(&lanes, session.cursor).map(|broadcast| &broadcast.delivery);
-        session.backlog.items().front().into_iter().chain(unread).map(|delivery| delivery.payload).min()
+        session.backlog.items().front().into_iter().chain(unread).min_by_key(|delivery| delivery.payload)
     }
 
     /// Quadruples a full window, up to `max`, if the connection has sent all of it.

@@ -164,14 +164,20 @@ impl Memory {
         self.receivers.iter().any(|waiters| !waiters.is_empty())
     }
 
-    /// Signals the connection when it may be able to write a message that exceeds [`Self::message_bytes_max`].
+    /// Signals the connection when it may be able to write a message that exceeds [`Self::message_bytes_max`]. Call it
+    /// only for a message that the client could take now, because an unused pass keeps its room from others.
     pub(crate) fn wait_for_turn(&self, lane: Lane, mailbox: &Arc<Mailbox>, key: PayloadKey, message_bytes: u32) {
         let may_go_on = mailbox.with(|state| {
-            // A claim that is granted stays until its message is written.
-            if state.claim.as_ref().is_some_and(|claim| claim.key == key || self.grants(lane, claim)) {
-                return false;
+            match state.claim.as_mut().filter(|claim| !claim.has_expired()) {
+                // A message counts for a few more bytes in the queue than in the log.
+                Some(claim) if claim.key == key => {
+                    claim.message_bytes = message_bytes;
+                    self.grants(lane, claim)
+                }
+                // A claim that is granted stays until its message is written.
+                Some(claim) if self.grants(lane, claim) => false,
+                _ => self.grants(lane, state.claim.insert(Box::new(self.payloads.claim(key, message_bytes)))),
             }
-            self.grants(lane, state.claim.insert(Box::new(self.payloads.claim(key, message_bytes))))
         });
         if may_go_on {
             mailbox.signal();
@@ -184,6 +190,8 @@ impl Memory {
     /// if others still wait.
     pub(crate) fn limit_buffers(&self, bytes_max: usize) -> Option<usize> {
         self.output_max.store(bytes_max, Ordering::Relaxed);
+        // This comes first, because resumed receivers leave the line, and the latest return to it last.
+        self.issue_passes(bytes_max);
         let mut last_search = self.last_search.lock();
         let is_search_due = last_search.is_none_or(|at| at.elapsed() >= SEARCH_EVERY);
         let mut has_waiters = false;
@@ -191,13 +199,11 @@ impl Memory {
             if self.is_within(lane, RESUME_EIGHTHS) {
                 self.waiters(lane).signal_all();
             } else if is_search_due {
-                self.waiters(lane).signal_if(|mailbox| {
-                    mailbox.with(|state| state.claim.as_ref().is_none_or(|claim| self.grants(lane, claim)))
-                });
+                let is_due = |claim: &Claim| claim.has_expired() || self.grants(lane, claim);
+                self.waiters(lane).signal_if(|mailbox| mailbox.with(|state| state.claim.as_deref().is_none_or(is_due)));
                 has_waiters |= !self.waiters(lane).is_empty();
             }
         }
-        self.issue_passes(bytes_max);
         if !has_waiters {
             return None;
         }
@@ -345,3 +351,6 @@ impl Waiters {
         result
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -14,7 +14,7 @@ use crate::base::mailbox::progress::{MEASURE_EVERY, PATIENCE};
 const BUDGET_DIVISOR: usize = 4;
 /// The reserve opens in this time, by which the first stalled holder of a pass is disconnected.
 const OPENING: Duration = PATIENCE.saturating_add(MEASURE_EVERY);
-/// A pass expires unless it is used in this time. Its message may be gone, or its client's window may be full.
+/// A pass expires unless it is used in this time. Its message may be gone, or may wait for a commit.
 const USE_WITHIN: Duration = Duration::from_secs(1);
 /// A returned pass is kept this long for a message that has just begun to wait. Its receiver reads, and would otherwise
 /// lose the room to a stalled one before each further message.

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use prometheus::IntGauge;
@@ -34,7 +35,7 @@ pub(super) struct Claim {
     pub(super) key: PayloadKey,
     /// The size of the payload's message.
     pub(super) message_bytes: u32,
-    /// A claim gets at most one pass, and keeps it after it has expired.
+    /// A claim gets at most one pass. If that expires, the connection needs a new claim.
     pub(super) pass: Option<Arc<Pass>>,
 }
 
@@ -86,6 +87,10 @@ impl Payloads {
 }
 
 impl Claim {
+    pub(super) fn has_expired(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| !pass.is_valid(Instant::now()))
+    }
+
     pub(super) fn receivers(&self) -> Receivers {
         self.payloads.receivers.lock().get(&self.key).copied().unwrap_or_default()
     }

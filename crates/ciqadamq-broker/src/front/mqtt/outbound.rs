@@ -3,7 +3,6 @@
 use std::num::NonZeroU16;
 
 use ciqadamq_codec::to_qos;
-use ciqadamq_session_log::SessionLog;
 use ciqadamq_session_state::{self as state, Decline, Feature, PACKET_IDS, PayloadId};
 use ciqadamq_transfer::SMALL_BYTES;
 use rmqtt::types::{HashMap, QoS};
@@ -93,9 +92,17 @@ impl Logged {
 
     /// `window` may be `None` if nothing waits in the mailbox's queue.
     pub(super) fn can_send(&self, mailbox: &State, window: Option<Window>) -> bool {
-        let queue = &mailbox.queue;
-        let has_direct = |window| self.is_behind(queue) && queue.can_pop(window) || queue.can_read_cursor(window);
-        mailbox.is_signalled || self.is_due || window.is_some_and(has_direct)
+        mailbox.is_signalled || self.is_due || window.is_some_and(|window| self.can_send_direct(&mailbox.queue, window))
+    }
+
+    /// The key and the size of the next direct message, if only the memory holds it back.
+    pub(super) fn direct_awaiting_memory(&self, queue: &Queue, window: Window) -> Option<(PayloadKey, u32)> {
+        let too_large = queue.next_payload().filter(|(_, size)| *size > window.message_bytes_max);
+        too_large.filter(|_| self.can_send_direct(queue, Window { message_bytes_max: u32::MAX, ..window }))
+    }
+
+    fn can_send_direct(&self, queue: &Queue, window: Window) -> bool {
+        self.is_behind(queue) && queue.can_pop(window) || queue.can_read_cursor(window)
     }
 
     /// Whether the first direct message is older than all that waits in the log.
@@ -312,7 +319,8 @@ impl Client {
             session.mailbox.with(|mailbox| {
                 mailbox.is_signalled = false;
                 logged.is_due = loop {
-                    logged.next = outbox.as_ref().and_then(|outbox| outbox.next_payload());
+                    let next_logged = outbox.as_ref().and_then(|outbox| outbox.next_delivery());
+                    logged.next = next_logged.map(|next| next.payload);
                     window.quota = if has_room { socket.mqtt.send_quota().saturating_sub(taken) } else { 0 };
                     if budget.is_spent() || mailbox.subscribing > 0 {
                         break true;
@@ -325,7 +333,7 @@ impl Client {
                         order.push(Next::Direct(next));
                         continue;
                     }
-                    too_large = logged.next.and_then(|next| exceeding(&broker.replica().log, next, window));
+                    too_large = next_logged.and_then(|next| awaiting_memory(next, window));
                     if too_large.is_some() {
                         break false;
                     }
@@ -394,13 +402,10 @@ fn arrange(order: Vec<Next>, loaded: impl IntoIterator<Item = Option<Delivery>>)
     batch.collect()
 }
 
-/// The key and the size of a message in the log, if it must wait for memory. The log is asked only if there is a limit.
-fn exceeding(log: &SessionLog, id: PayloadId, window: Window) -> Option<(PayloadKey, u32)> {
-    if window.message_bytes_max == u32::MAX {
-        return None;
-    }
-    let size = log.payload(id)?.size().try_into().unwrap_or(u32::MAX);
-    (size > window.message_bytes_max).then_some((PayloadKey::Stored(id), size))
+/// The key and the size of a message in the log, if the client could take it and the memory cannot.
+fn awaiting_memory(next: &state::Delivery, window: Window) -> Option<(PayloadKey, u32)> {
+    let has_quota = window.quota > 0 || next.qos == state::QoS::AtMostOnce;
+    (next.size > window.message_bytes_max && has_quota).then_some((PayloadKey::Stored(next.payload), next.size))
 }
 
 fn is_logged(packet_id: NonZeroU16) -> bool {
