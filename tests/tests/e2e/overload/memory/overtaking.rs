@@ -43,8 +43,8 @@ fn a_picture_overtakes_stalled_receivers() {
         });
         running.map(|story| story.join().unwrap())
     });
-    let has_overtaken = disconnects.iter().all(|(_, shed)| *shed < STALLED as f64 / 2.0);
-    assert!(has_overtaken, "the phones have waited for these disconnects: {disconnects:?}");
+    println!("the phones have waited for these disconnects: {disconnects:?}");
+    assert!(disconnects.iter().all(|(_, shed)| *shed < STALLED as f64 / 2.0));
 }
 
 fn retained_picture(chat: &mut Chat) {

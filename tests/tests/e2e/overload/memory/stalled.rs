@@ -202,7 +202,8 @@ fn serve_a_room(node: &Native, size: Size) {
         assert!(messages.iter().all(|expected| member.message_within(TURN_WAIT).unwrap().payload == *expected));
     }
     let shed = shed_connections(node) - shed_before;
-    assert!(shed < size.receivers as f64 / 2.0, "the room has waited for {shed} disconnects");
+    println!("the room has waited for {shed} disconnects");
+    assert!(shed < size.receivers as f64 / 2.0);
 }
 
 /// Waits until the node disconnects stalled receivers, and closes the rest. The node would take 10 s for each budget.
