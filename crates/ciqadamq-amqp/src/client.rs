@@ -194,7 +194,10 @@ impl AmqpClient {
     /// A message is read from the store only when the socket and the node's memory have room for it.
     fn may_deliver(&mut self) -> bool {
         let Some(session) = self.session.as_ref().filter(|_| !self.wire.is_full()) else { return false };
-        self.amqp.limit_deliveries(session.read_bytes_max());
+        // The question puts the connection in the line for memory, where a paused consumer would delay others.
+        if self.amqp.has_deliverable_message() {
+            self.amqp.limit_deliveries(session.read_bytes_max());
+        }
         self.amqp.may_deliver()
     }
 

@@ -286,6 +286,14 @@ impl Connection {
         self.delivery_bytes_max = bytes_max;
     }
 
+    /// Whether a message of any size waits for a consumer that has room.
+    pub(crate) fn has_deliverable_message(&self) -> bool {
+        let Consumers { ready, queues, all, .. } = &self.consumers;
+        let with_messages = ready.iter().filter_map(|id| queues.get(id)).filter(|queue| !queue.waiting.is_empty());
+        let mut consumers = with_messages.flat_map(|queue| &queue.consumers).filter_map(|serial| all.get(serial));
+        self.consumers.has_room() && consumers.any(|consumer| consumer.room(&self.channels) > 0)
+    }
+
     /// Whether [`Self::next_deliveries`] should be called.
     pub(crate) fn may_deliver(&self) -> bool {
         self.output_bytes() < self.batch_bytes() && self.consumers.next_ready(self.delivery_bytes_max).is_some()

@@ -223,6 +223,19 @@ fn credit_follows_the_prefetch_and_a_closed_channel_returns_its_messages() {
 }
 
 #[test]
+fn a_message_that_waits_for_memory_is_deliverable_unless_its_channel_is_paused() {
+    let mut peer = Peer::running();
+    peer.consume(2, found());
+    assert!(!peer.0.has_deliverable_message());
+    peer.0.limit_deliveries(0);
+    assert!(peer.assign(&[10]).is_empty());
+    for active in [false, true] {
+        peer.channel(channel::AMQPMethod::Flow(channel::Flow { active }));
+        assert_eq!(peer.0.has_deliverable_message(), active);
+    }
+}
+
+#[test]
 fn a_missing_queue_and_an_unknown_delivery_tag_close_only_the_channel() {
     let mut peer = Peer::running();
     peer.consume(0, Err(QueueError::NotFound));
