@@ -205,9 +205,7 @@ impl Client {
             state.is_blocked = !can_send && state.queue.counts().0 > 0;
             if !can_send {
                 state.waker.get_or_insert_with(|| cx.waker().clone());
-                if let Some(window) = window.filter(|window| window.message_bytes_max < u32::MAX) {
-                    too_large = self.logged.direct_awaiting_memory(&state.queue, window);
-                }
+                too_large = window.and_then(|window| self.logged.awaiting_memory(&state.queue, None, window));
             }
             (can_send, state.close.clone())
         });

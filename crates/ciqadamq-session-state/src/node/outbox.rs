@@ -136,6 +136,11 @@ impl OutboxGuard<'_> {
     ///
     /// Call it after [`crate::Event::Ready`], and when the socket or the quota has room again.
     pub fn poll_send(&mut self, has_quota: bool) -> Option<Outbound> {
+        self.poll_send_if(has_quota, |_| true)
+    }
+
+    /// Like [`Self::poll_send`], but a PUBLISH that has quota also waits unless `may_send` accepts its message.
+    pub fn poll_send_if(&mut self, has_quota: bool, may_send: impl FnOnce(&Delivery) -> bool) -> Option<Outbound> {
         let window = &self.session.window;
         let link = self.session.link.as_ref()?;
         let progress = &mut *self.progress;
@@ -157,7 +162,7 @@ impl OutboxGuard<'_> {
             slot = window.first_from(progress.unsent)?;
         }
         let packet_id = (slot.delivery.qos != QoS::AtMostOnce).then(|| slot.packet_id());
-        if packet_id.is_some() && !has_quota {
+        if packet_id.is_some() && !has_quota || !may_send(&slot.delivery) {
             return None;
         }
         if link.must_bind(slot) {
@@ -174,20 +179,15 @@ impl OutboxGuard<'_> {
         Some(Outbound::Publish { delivery: slot.delivery.clone(), packet_id, dup: slot.position < link.start })
     }
 
-    /// The payload of [`Self::next_delivery`].
-    pub fn next_payload(&self) -> Option<PayloadId> {
-        self.next_delivery().map(|delivery| delivery.payload)
-    }
-
     /// The oldest message that the connection has yet to send, in its window or behind it.
-    pub fn next_delivery(&self) -> Option<&Delivery> {
+    pub fn next_payload(&self) -> Option<PayloadId> {
         let session = self.session;
         if let Some(slot) = session.window.first_from(self.progress.unsent) {
-            return Some(&slot.delivery);
+            return Some(slot.delivery.payload);
         }
         let lanes = self.state.data.streams.unread_lanes(session);
         let unread = next_in(&lanes, session.cursor).map(|broadcast| &broadcast.delivery);
-        session.backlog.items().front().into_iter().chain(unread).min_by_key(|delivery| delivery.payload)
+        session.backlog.items().front().into_iter().chain(unread).map(|delivery| delivery.payload).min()
     }
 
     /// Quadruples a full window, up to `max`, if the connection has sent all of it.

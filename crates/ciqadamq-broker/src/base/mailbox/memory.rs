@@ -176,7 +176,13 @@ impl Memory {
                 }
                 // A claim that is granted stays until its message is written.
                 Some(claim) if self.grants(lane, claim) => false,
-                _ => self.grants(lane, state.claim.insert(Box::new(self.payloads.claim(key, message_bytes)))),
+                _ => {
+                    // The place in the line belongs to a message, which may have expired or been purged.
+                    if state.claim.as_ref().is_none_or(|claim| claim.key != key) {
+                        state.progress.end_wait();
+                    }
+                    self.grants(lane, state.claim.insert(Box::new(self.payloads.claim(key, message_bytes))))
+                }
             }
         });
         if may_go_on {

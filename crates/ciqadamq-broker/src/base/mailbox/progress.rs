@@ -32,7 +32,7 @@ impl Progress {
     pub(crate) fn note_filled(&mut self, now: Instant) {
         self.filled_at = Some(now);
         self.moved_at = Some(now);
-        self.waiting_since = None;
+        self.end_wait();
     }
 
     /// Takes a figure of [`ciqadamq_core::QueueConnection::report_buffers`].
@@ -45,6 +45,10 @@ impl Progress {
 
     pub(crate) fn note_waiting(&mut self, now: Instant) {
         self.waiting_since.get_or_insert(now);
+    }
+
+    pub(super) fn end_wait(&mut self) {
+        self.waiting_since = None;
     }
 
     pub(crate) fn waiting_since(&self) -> Option<Instant> {

@@ -95,10 +95,23 @@ impl Logged {
         mailbox.is_signalled || self.is_due || window.is_some_and(|window| self.can_send_direct(&mailbox.queue, window))
     }
 
-    /// The key and the size of the next direct message, if only the memory holds it back.
-    pub(super) fn direct_awaiting_memory(&self, queue: &Queue, window: Window) -> Option<(PayloadKey, u32)> {
-        let too_large = queue.next_payload().filter(|(_, size)| *size > window.message_bytes_max);
-        too_large.filter(|_| self.can_send_direct(queue, Window { message_bytes_max: u32::MAX, ..window }))
+    /// The key and the size of the next message, if only the memory holds it back. That is the first direct message, or
+    /// else the one that the log has `offered`.
+    pub(super) fn awaiting_memory(
+        &self,
+        queue: &Queue,
+        offered: Option<&state::Delivery>,
+        window: Window,
+    ) -> Option<(PayloadKey, u32)> {
+        if window.message_bytes_max == u32::MAX {
+            return None;
+        }
+        let next = if self.can_send_direct(queue, Window { message_bytes_max: u32::MAX, ..window }) {
+            queue.next_payload()
+        } else {
+            offered.map(|next| (PayloadKey::Stored(next.payload), next.size))
+        };
+        next.filter(|(_, size)| *size > window.message_bytes_max)
     }
 
     fn can_send_direct(&self, queue: &Queue, window: Window) -> bool {
@@ -128,11 +141,11 @@ impl Client {
     pub(super) async fn send_queued(&mut self) -> Flow {
         let began = self.socket.now();
         let batch_bytes = self.socket.wire.batch_bytes(began);
-        if !self.session.is_persistent {
-            self.read_retained(batch_bytes).await?;
-        }
+        let largest_read = if self.session.is_persistent { 0 } else { self.read_retained(batch_bytes).await? };
         let (window, direct) = self.session.mailbox.with(|state| {
-            let window = self.window(state);
+            let mut window = self.window(state);
+            // A message that has been read takes its memory already. In the queue, it would not count against the budget.
+            window.message_bytes_max = window.message_bytes_max.max(largest_read);
             (window, self.take_direct(state, window, batch_bytes))
         });
         let (batch, has_logged) = match direct {
@@ -319,8 +332,7 @@ impl Client {
             session.mailbox.with(|mailbox| {
                 mailbox.is_signalled = false;
                 logged.is_due = loop {
-                    let next_logged = outbox.as_ref().and_then(|outbox| outbox.next_delivery());
-                    logged.next = next_logged.map(|next| next.payload);
+                    logged.next = outbox.as_ref().and_then(|outbox| outbox.next_payload());
                     window.quota = if has_room { socket.mqtt.send_quota().saturating_sub(taken) } else { 0 };
                     if budget.is_spent() || mailbox.subscribing > 0 {
                         break true;
@@ -333,11 +345,11 @@ impl Client {
                         order.push(Next::Direct(next));
                         continue;
                     }
-                    too_large = next_logged.and_then(|next| awaiting_memory(next, window));
-                    if too_large.is_some() {
-                        break false;
-                    }
-                    match outbox.as_mut().and_then(|outbox| outbox.poll_send(window.quota > 0)) {
+                    let has_memory = |next: &state::Delivery| {
+                        too_large = logged.awaiting_memory(&mailbox.queue, Some(next), window);
+                        too_large.is_none()
+                    };
+                    match outbox.as_mut().and_then(|outbox| outbox.poll_send_if(window.quota > 0, has_memory)) {
                         Some(state::Outbound::Release(packet_id)) => {
                             broker.recorder().sent(&engine.id, || format!("PUBREL id={packet_id}"));
                             socket.mqtt.release(packet_id);
@@ -400,12 +412,6 @@ fn arrange(order: Vec<Next>, loaded: impl IntoIterator<Item = Option<Delivery>>)
         Next::Logged(packet_id, dup) => Some(Outbound { delivery: loaded.next()??, packet_id, dup }),
     });
     batch.collect()
-}
-
-/// The key and the size of a message in the log, if the client could take it and the memory cannot.
-fn awaiting_memory(next: &state::Delivery, window: Window) -> Option<(PayloadKey, u32)> {
-    let has_quota = window.quota > 0 || next.qos == state::QoS::AtMostOnce;
-    (next.size > window.message_bytes_max && has_quota).then_some((PayloadKey::Stored(next.payload), next.size))
 }
 
 fn is_logged(packet_id: NonZeroU16) -> bool {

@@ -8,13 +8,14 @@ use crate::base::message::Message;
 use crate::replica::content::Stored;
 
 impl Client {
-    /// Reads one page of Retained Messages into the mailbox. Does nothing unless a cursor is first in the queue.
-    pub(super) async fn read_retained(&mut self, batch_bytes: usize) -> Flow {
+    /// Reads one page of Retained Messages into the mailbox, if a cursor is first in the queue. Returns the size of the
+    /// largest message, or 0.
+    pub(super) async fn read_retained(&mut self, batch_bytes: usize) -> Flow<u32> {
         let taken = self.session.mailbox.with(|state| {
             let window = state.queue.has_cursor().then(|| self.window(state))?;
             Some((state.queue.take_cursor(window)?, window))
         });
-        let Some((mut cursor, window)) = taken else { return Ok(()) };
+        let Some((mut cursor, window)) = taken else { return Ok(0) };
         let page_bytes = self.budget(batch_bytes, window).bytes();
         let messages = if cursor.qos() == QoS::AtMostOnce { usize::MAX } else { window.quota };
         let limit = PageLimit { messages, bytes: page_bytes, message_bytes: window.message_bytes_max };
@@ -32,9 +33,10 @@ impl Client {
             message.stored_as = delivery.message.stored_as;
             message.replay_to(cursor.subscription(), expiry_max)
         });
-        let page = page.collect();
+        let page: Vec<_> = page.collect();
+        let largest = page.iter().map(|delivery| delivery.size).max().unwrap_or(0);
         let rest = (!cursor.is_done()).then_some(cursor);
         self.session.mailbox.with(|state| state.queue.put_page(page, rest));
-        Ok(())
+        Ok(largest)
     }
 }

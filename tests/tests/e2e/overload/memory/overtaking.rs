@@ -20,11 +20,12 @@ const ACK_DELAY: Duration = Duration::from_secs(4);
 
 type Story = fn(&mut Chat);
 
-const STORIES: [(&str, Session, Story); 5] = [
+const STORIES: [(&str, Session, Story); 6] = [
     ("retained", CLEAN, retained_picture),
     ("late-ack-clean", CLEAN, picture_behind_a_late_acknowledgement),
     ("late-ack-persistent", PERSISTENT, picture_behind_a_late_acknowledgement),
     ("mixed-qos", PERSISTENT, smaller_qos_0_picture_behind_a_stored_one),
+    ("order", PERSISTENT, text_behind_a_qos_0_picture),
     ("qos-2", PERSISTENT, picture_behind_a_qos_2_exchange),
 ];
 
@@ -70,6 +71,17 @@ fn smaller_qos_0_picture_behind_a_stored_one(chat: &mut Chat) {
     chat.backend.send_publish(&chat.message(PICTURE_BYTES / 2, 0));
     assert!(chat.backend.ping());
     for bytes in [16, PICTURE_BYTES, PICTURE_BYTES / 2] {
+        chat.expect(bytes);
+    }
+}
+
+/// The first two texts hold the picture back until the last one is stored.
+fn text_behind_a_qos_0_picture(chat: &mut Chat) {
+    chat.subscribe();
+    chat.backend.publish_burst([chat.message(16, 1), chat.message(17, 1)]);
+    chat.backend.send_publish(&chat.message(PICTURE_BYTES, 0));
+    chat.backend.publish_burst([chat.message(18, 1)]);
+    for bytes in [16, 17, PICTURE_BYTES, 18] {
         chat.expect(bytes);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Read as _};
 use std::net::TcpStream;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::{Publish, Value, id};
@@ -114,6 +115,17 @@ pub fn with_own_messages(node: &Native, devices: usize, bytes: usize) -> (Vec<Ph
     };
     let logins: Vec<_> = (0..devices).map(prepare).collect();
     (logins.iter().map(|login| Phone::new(resume(node, login))).collect(), content)
+}
+
+/// Reads until each phone has the picture or is disconnected, or the time is over.
+pub fn read_all(phones: &mut [Phone], picture: &[u8], limit: Duration) {
+    let began = Instant::now();
+    let is_waiting = |phone: &Phone| !phone.has_message() && !phone.is_disconnected;
+    while phones.iter().any(is_waiting) && began.elapsed() < limit {
+        let next = Instant::now() + TICK;
+        phones.iter_mut().filter(|phone| is_waiting(phone)).for_each(|phone| phone.read(picture, BYTES_PER_SEC));
+        thread::sleep(next.saturating_duration_since(Instant::now()));
+    }
 }
 
 /// Resumes a session. Reads only the CONNACK, so that the messages behind it stay in the socket.

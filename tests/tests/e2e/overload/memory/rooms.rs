@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Cgroup, Version, WAIT, eventually};
 
-use super::phones::{BYTES_PER_SEC, CLEAN, PERSISTENT, Phone, Room, Session, TICK, with_own_messages};
+use super::phones::{BYTES_PER_SEC, CLEAN, PERSISTENT, Phone, Room, Session, TICK, read_all, with_own_messages};
 use super::{clean, connect, limited, options, payload, persistent, shed_connections, subscriber};
 use crate::backends::amqp::native::Native;
 
@@ -42,17 +42,6 @@ fn send_a_picture_to_200_phones(session: Session) {
     read_all(&mut room.phones, &picture, 8 * WAIT);
     assert_eq!(shed_connections(&node), 0.0);
     assert!(room.phones.into_iter().all(|phone| phone.has_message() && phone.ping()));
-}
-
-/// Reads until each phone has the picture or is disconnected, or the time is over.
-fn read_all(phones: &mut [Phone], picture: &[u8], limit: Duration) {
-    let began = Instant::now();
-    let is_waiting = |phone: &Phone| !phone.has_message() && !phone.is_disconnected;
-    while phones.iter().any(is_waiting) && began.elapsed() < limit {
-        let next = Instant::now() + TICK;
-        phones.iter_mut().filter(|phone| is_waiting(phone)).for_each(|phone| phone.read(picture, BYTES_PER_SEC));
-        thread::sleep(next.saturating_duration_since(Instant::now()));
-    }
 }
 
 /// A benchmark. It prints its times, and asserts only that no phone is lost.

@@ -71,3 +71,15 @@ async fn a_receiver_whose_pass_has_expired_gets_another_for_the_message_that_it_
         assert!(claim.pass.as_ref().unwrap().is_valid(asked));
     }
 }
+
+#[tokio::test]
+async fn a_message_keeps_its_place_and_does_not_inherit_that_of_a_removed_one() {
+    let waiting = Waiting::new().await;
+    let place = || waiting.mailbox.with(|state| state.progress.waiting_since()).unwrap();
+    let first = place();
+    waiting.give_pass(Instant::now() - Duration::from_secs(2));
+    waiting.ask(PICTURE, BYTES);
+    assert_eq!(place(), first);
+    waiting.ask(PayloadKey::InMemory(2), BYTES);
+    assert!(place() > first);
+}
