@@ -160,18 +160,26 @@ fn a_leader_keeps_its_store_and_quorum_if_the_log_kept_for_an_absent_node_is_dam
         config.idle_after = Duration::from_millis(100);
     });
     let [leader, _, late] = cluster.roles();
+    let log = cluster.dir(leader).join("raft/log");
     cluster[leader].put("stored", &[1; STORED_BYTES]);
-    eventually(|| size(&cluster.dir(leader).join("raft/log")) == 128 << 10);
+    eventually(|| size(&log) == 128 << 10);
     cluster.kill(late);
-    // The first two rounds each fill a log file.
-    for text in ["in a sealed file", "second round", "in the current file", "fourth round", "the last entry"] {
+    let store = |text: &str| {
         let topic = text.to_uppercase();
         cluster[leader].put(&topic, &padded(text));
         eventually(|| contains(&cluster.dir(leader).join("raft/checkpoint"), &topic));
-    }
+    };
+    // These rounds each fill a log file. The next file has room for all the other rounds.
+    ["in a sealed file", "second round"].into_iter().for_each(store);
+    // The log goes on in a full file until the next one is prepared, which can take longer than a checkpoint.
+    eventually(|| {
+        cluster[leader].put("probe", b"after the rotation");
+        let newest = files(&log).pop().unwrap();
+        contains(&newest, "after the rotation") && !contains(&newest, "second round")
+    });
+    ["in the current file", "fourth round", "the last entry"].into_iter().for_each(store);
     cluster[leader].put("c", b"after the checkpoint");
     cluster.kill(leader);
-    let log = cluster.dir(leader).join("raft/log");
     assert!(contains(files(&log).last().unwrap(), "in the current file"));
     ["in a sealed file", "in the current file", "the last entry"]
         .iter()
