@@ -108,6 +108,7 @@ impl Monitor {
             limit_bytes: usage.memory_bytes_max,
             output_bytes: self.connections.env.memory().output_bytes() as u64,
             connections: self.connections.count() as u64,
+            has_waiting_receivers: self.connections.env.memory().has_waiting_receivers(),
         };
         let verdict = self.pressure.review(sample, now);
         usage.has_memory_alarm = verdict.has_alarm;

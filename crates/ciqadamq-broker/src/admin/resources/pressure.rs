@@ -30,6 +30,10 @@ const LIMIT_MIN_PERCENT: u64 = 75;
 const RELEASE_TIME: Duration = Duration::from_secs(2);
 /// The fastest growth that the measurements must keep up with.
 const GROWTH_BYTES_PER_MILLI: u64 = 4 << 20;
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// While receivers wait for the buffers, a fast one gets one large message for each measurement.
+const PAUSE_MAX_WHILE_WAITING: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(super) struct Pressure {
@@ -49,6 +53,7 @@ pub(super) struct Sample {
     /// The part of the used memory that the connections' output takes.
     pub(super) output_bytes: u64,
     pub(super) connections: u64,
+    pub(super) has_waiting_receivers: bool,
 }
 
 pub(super) struct Countermeasures {
@@ -71,7 +76,7 @@ impl Pressure {
     }
 
     pub(super) fn review(&mut self, sample: Sample, now: Instant) -> Countermeasures {
-        let Sample { used_bytes: used, limit_bytes, output_bytes, connections } = sample;
+        let Sample { used_bytes: used, limit_bytes, output_bytes, connections, has_waiting_receivers } = sample;
         let limit = if limit_bytes == 0 { u64::MAX } else { limit_bytes };
         let percent = self.one_percent_of(limit);
 
@@ -92,6 +97,8 @@ impl Pressure {
         }
 
         let buffer_room = (BUFFER_TO_PERCENT * percent).saturating_sub(used.saturating_sub(output_bytes));
+        let time_to_limit = Duration::from_millis(limit.saturating_sub(used) / GROWTH_BYTES_PER_MILLI);
+        let pause_max = if has_waiting_receivers { PAUSE_MAX_WHILE_WAITING } else { PAUSE_MAX };
         Countermeasures {
             has_alarm: self.has_alarm,
             refuses_untrusted: is_at_cap || is_exhausted,
@@ -99,7 +106,7 @@ impl Pressure {
             buffered_bytes_max: buffer_room.clamp(BUFFERS_MIN_PERCENT * percent, BUFFERS_MAX_PERCENT * percent),
             excess_bytes: sheds.then(|| used - SHED_TO_PERCENT * percent),
             kept_bytes: KEPT_PERCENT * percent,
-            pause: Duration::from_millis((limit.saturating_sub(used) / GROWTH_BYTES_PER_MILLI).clamp(10, 1000)),
+            pause: time_to_limit.clamp(PAUSE_MIN, pause_max),
         }
     }
 
@@ -125,7 +132,13 @@ mod tests {
 
     /// A node with a limit of 1,000 MB.
     fn using(megabytes: u64) -> Sample {
-        Sample { used_bytes: megabytes * MB, limit_bytes: 1000 * MB, output_bytes: 0, connections: 0 }
+        Sample {
+            used_bytes: megabytes * MB,
+            limit_bytes: 1000 * MB,
+            output_bytes: 0,
+            connections: 0,
+            has_waiting_receivers: false,
+        }
     }
 
     #[test]
@@ -178,5 +191,14 @@ mod tests {
             Pressure::default().review(sample, Instant::now()).buffered_bytes_max / MB
         });
         assert_eq!(budgets, [250, 100, 100, 40]);
+    }
+
+    #[test]
+    fn a_large_node_measures_often_only_while_receivers_wait() {
+        let pauses = [false, true].map(|has_waiting_receivers| {
+            let sample = Sample { limit_bytes: 16_000 * MB, has_waiting_receivers, ..using(5000) };
+            Pressure::default().review(sample, Instant::now()).pause.as_millis()
+        });
+        assert_eq!(pauses, [1000, 100]);
     }
 }
