@@ -259,9 +259,9 @@ impl Memory {
         waiting.sort_by_cached_key(|mailbox| Reverse(mailbox.with(|state| state.progress.waiting_since())));
         for mailbox in waiting {
             let pass = mailbox.with(|state| {
-                let is_kept = state.progress.waiting_since().is_some_and(|since| passes.is_kept_from(since, now));
-                let claim = state.claim.as_mut().filter(|claim| claim.pass.is_none() && !is_kept)?;
-                claim.pass = passes.issue(claim.message_bytes as usize, now);
+                let waiting_since = state.progress.waiting_since().unwrap_or(now);
+                let claim = state.claim.as_mut().filter(|claim| claim.pass.is_none())?;
+                claim.pass = passes.issue(claim.message_bytes as usize, waiting_since, now);
                 claim.pass.clone()
             });
             if pass.is_some() {

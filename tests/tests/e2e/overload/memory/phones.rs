@@ -28,7 +28,7 @@ pub struct Phone {
     client: Client,
     socket: TcpStream,
     last_read: Instant,
-    received_bytes: usize,
+    pub received_bytes: usize,
     /// The length of the PUBLISH, once its first bytes have arrived.
     packet_bytes: Option<usize>,
     pub is_disconnected: bool,

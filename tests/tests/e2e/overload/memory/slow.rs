@@ -1,6 +1,7 @@
 //! A client that makes progress keeps its connection, however long others wait for the memory of its buffers.
 
 use std::thread;
+use std::time::{Duration, Instant};
 
 use ciqadamq_tests::amqp::{self, Login, Queue};
 use ciqadamq_tests::mqtt::{self, Publish, kind};
@@ -8,7 +9,7 @@ use ciqadamq_tests::slow_link::{self, Bottleneck};
 use ciqadamq_tests::{Client, Version, WAIT, eventually, eventually_within};
 
 use super::phones::{self, PERSISTENT, Phone, Room, TICK, with_own_messages};
-use super::{assert_peak_within_limit, clean, connect, limited, payload, shed_connections, subscriber};
+use super::{assert_peak_within_limit, clean, connect, limited, options, payload, shed_connections, subscriber};
 use crate::backends::amqp::native::Native;
 
 #[test]
@@ -89,4 +90,34 @@ fn a_long_wait_for_the_budget_spares_a_room_and_is_a_problem_until_it_ends() {
 
     drop(viewers);
     eventually("the problem ends", || (!is_listed()).then_some(()));
+}
+
+#[test]
+fn a_line_of_slow_phones_leaves_room_for_a_fast_reader() {
+    /// The reserve opens fully in this time.
+    const OPENING: Duration = Duration::from_secs(13);
+    // With less memory, the budget would depend on the size of the build.
+    let node = Native::start(options().set("limits.memory_bytes", 512 << 20));
+    let mut backend = connect(&node, &clean(&node, "backend"));
+    let device = node.broker.user("reader").connect(Version::V5, "reader").keep_alive(0);
+    let mut reader = subscriber(&node, &device, "chat/reader/m");
+    let (mut viewers, video) = with_own_messages(&node, 145, 1_000_000);
+    let mut watch = || {
+        viewers.iter_mut().for_each(|viewer| viewer.read(&video, phones::BYTES_PER_SEC / 5));
+        assert!(viewers.iter().all(|viewer| viewer.received_bytes < 700_000), "the reader waits for the videos");
+    };
+    let began = Instant::now();
+    while began.elapsed() < OPENING {
+        watch();
+        thread::sleep(TICK);
+    }
+
+    for picture in (0..3).map(|number| payload(0, number, 200_000)) {
+        backend.publish_burst([Publish::new("chat/reader/m", &picture, 1)]);
+        while !reader.message_within(TICK).is_ok_and(|message| message.payload == picture) {
+            watch();
+        }
+    }
+    assert!(!viewers.iter().all(Phone::has_begun), "no video waits");
+    assert_eq!(shed_connections(&node), 0.0);
 }

@@ -32,7 +32,7 @@ impl Waiting {
 
     /// Gives the claim a pass that was issued at this time, so that no test depends on its own speed.
     fn give_pass(&self, issued: Instant) {
-        let pass = self.memory.passes.lock().issue(BYTES as usize, issued).unwrap();
+        let pass = self.memory.passes.lock().issue(BYTES as usize, issued, issued).unwrap();
         self.mailbox.with(|state| state.claim.as_mut().unwrap().pass = Some(pass));
     }
 
