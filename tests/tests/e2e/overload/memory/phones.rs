@@ -42,6 +42,11 @@ impl Phone {
         Self { client, socket, last_read, received_bytes: 0, packet_bytes: None, is_disconnected: false }
     }
 
+    /// Keeps the kernel from growing the socket's buffer until it takes the whole message from the broker.
+    pub fn limit_receive_buffer(&self) {
+        rustix::net::sockopt::set_socket_recv_buffer_size(&self.socket, 96 * 1024).unwrap();
+    }
+
     /// Reads what the link has carried since the last call, and compares it with the message's payload.
     pub fn read(&mut self, payload: &[u8], bytes_per_sec: usize) {
         let elapsed = std::mem::replace(&mut self.last_read, Instant::now()).elapsed().min(CATCH_UP);

@@ -102,6 +102,7 @@ fn a_line_of_slow_phones_leaves_room_for_a_fast_reader() {
     let device = node.broker.user("reader").connect(Version::V5, "reader").keep_alive(0);
     let mut reader = subscriber(&node, &device, "chat/reader/m");
     let (mut viewers, video) = with_own_messages(&node, 145, 1_000_000);
+    viewers.iter().for_each(Phone::limit_receive_buffer);
     let mut watch = || {
         viewers.iter_mut().for_each(|viewer| viewer.read(&video, phones::BYTES_PER_SEC / 5));
         assert!(viewers.iter().all(|viewer| viewer.received_bytes < 700_000), "the reader waits for the videos");
