@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::time::{sleep, timeout};
 
-use crate::base::mailbox::passes::Passes;
+use crate::base::mailbox::passes::{Passes, Request};
 use crate::base::mailbox::payloads::{Claim, Payloads};
 use crate::base::mailbox::{Mailbox, State};
 use crate::base::message::{PayloadKey, tie};
@@ -258,10 +258,12 @@ impl Memory {
         let mut waiting: Vec<_> = self.receivers.iter().flat_map(Waiters::all).collect();
         waiting.sort_by_cached_key(|mailbox| Reverse(mailbox.with(|state| state.progress.waiting_since())));
         for mailbox in waiting {
+            let receiver = Arc::as_ptr(&mailbox).addr();
             let pass = mailbox.with(|state| {
                 let waiting_since = state.progress.waiting_since().unwrap_or(now);
                 let claim = state.claim.as_mut().filter(|claim| claim.pass.is_none())?;
-                claim.pass = passes.issue(claim.message_bytes as usize, waiting_since, now);
+                claim.pass =
+                    passes.issue(Request { receiver, bytes: claim.message_bytes as usize, waiting_since }, now);
                 claim.pass.clone()
             });
             if pass.is_some() {

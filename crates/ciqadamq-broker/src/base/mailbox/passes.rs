@@ -5,8 +5,10 @@
 //! take it at once, and are disconnected as fast as they take it. A fast receiver returns its pass at once.
 //!
 //! A slow receiver keeps its pass for long and stays connected. The messages in the line therefore leave a part of the
-//! reserve to *new* messages, which have just begun to wait. Each further message of a fast receiver is new.
+//! reserve to *new* messages, which have just begun to wait. A receiver that has returned its pass quickly is *fast*. Fast
+//! receivers have an extra reserve, so that they do not lose their room to a slow one between two messages.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -23,31 +25,47 @@ const NEW_FOR: Duration = Duration::from_secs(3);
 const OPENING: Duration = PATIENCE.saturating_add(MEASURE_EVERY);
 /// A pass expires unless it is used in this time. Its message may be gone, or may wait for a commit.
 const USE_WITHIN: Duration = Duration::from_secs(1);
-/// The room of a returned pass is kept this long for new messages. Its receiver reads, and would otherwise lose the room
-/// to a stalled one before each further message.
-const KEPT_FOR: Duration = Duration::from_secs(3);
+/// The extra reserve of the fast receivers is the reserve divided by this.
+const EXTRA_DIVISOR: usize = 4;
+/// A receiver is fast if it returns its pass in this time.
+const FAST_WITHIN: Duration = Duration::from_secs(3);
+/// It then counts as fast until its next pass, but at most for this time.
+const FAST_FOR: Duration = Duration::from_secs(60);
 
 /// The right to write one message. It takes its part of the reserve until it is dropped.
 pub(super) struct Pass {
     issued: Instant,
-    bytes: usize,
     is_used: AtomicBool,
 }
 
-/// The passes that have been issued, oldest first.
+/// A message that waits for a pass.
+#[derive(Clone, Copy)]
+pub(super) struct Request {
+    /// Identifies the connection.
+    pub(super) receiver: usize,
+    pub(super) bytes: usize,
+    pub(super) waiting_since: Instant,
+}
+
 #[derive(Default)]
 pub(super) struct Passes {
-    /// Each with its time and its bytes.
-    issued: Vec<(Instant, usize, Weak<Pass>)>,
-    /// The room of the passes that were returned too early for a stalled receiver, each with the time of its return. It
-    /// stays open even if the reserve is overdrawn, as it is after its last pass or a fall of the budget.
-    kept: Vec<(Instant, usize)>,
-    /// The sum of `kept`.
-    kept_bytes: usize,
-    /// These three are as of the last review.
+    /// Oldest first.
+    issued: Vec<Issued>,
+    /// The fast receivers, each with the time at which it returned its pass.
+    fast: HashMap<usize, Instant>,
+    /// These four are as of the last review.
     reserve_bytes: usize,
     open_bytes: usize,
     taken_bytes: usize,
+    taken_extra_bytes: usize,
+}
+
+struct Issued {
+    at: Instant,
+    request: Request,
+    /// Whether the pass takes its room from the extra reserve.
+    is_extra: bool,
+    pass: Weak<Pass>,
 }
 
 impl Pass {
@@ -67,60 +85,56 @@ impl Pass {
 impl Passes {
     /// Forgets the passes that have ended, and sizes the reserve. Returns the bytes that are being written with a pass.
     pub(super) fn review(&mut self, budget_bytes: usize, now: Instant) -> usize {
-        let is_young = |issued: &Instant| now.saturating_duration_since(*issued) < PATIENCE;
-        self.kept.retain(|(returned, _)| now.saturating_duration_since(*returned) < KEPT_FOR);
-        let returned = self.issued.iter().filter(|(issued, _, pass)| pass.strong_count() == 0 && is_young(issued));
-        self.kept.extend(returned.map(|(_, bytes, _)| (now, *bytes)));
-        self.kept_bytes = self.kept.iter().map(|(_, bytes)| bytes).sum();
-        let held = self.issued.iter().filter_map(|(_, _, pass)| pass.upgrade());
-        let valid: Vec<_> = held.filter(|pass| pass.is_valid(now)).collect();
-        self.issued = valid.iter().map(|pass| (pass.issued, pass.bytes, Arc::downgrade(pass))).collect();
-        let age = valid.first().map_or(Duration::ZERO, |oldest| now.saturating_duration_since(oldest.issued));
+        let since = |at: Instant| now.saturating_duration_since(at);
+        self.fast.retain(|_, returned| since(*returned) < FAST_FOR);
+        self.issued.retain(|issued| {
+            let pass = issued.pass.upgrade();
+            if pass.is_none() && since(issued.at) < FAST_WITHIN {
+                self.fast.insert(issued.request.receiver, now);
+            }
+            pass.is_some_and(|pass| pass.is_valid(now))
+        });
+        let age = self.issued.iter().find(|issued| !issued.is_extra).map_or(Duration::ZERO, |oldest| since(oldest.at));
         // A head start lets several small messages go at once.
         let open_part = (age + USE_WITHIN).div_duration_f64(OPENING + USE_WITHIN).min(1.0);
         self.reserve_bytes = budget_bytes / BUDGET_DIVISOR;
         self.open_bytes = (self.reserve_bytes as f64 * open_part) as usize;
-        self.taken_bytes = valid.iter().map(|pass| pass.bytes).sum();
-        self.reduce_kept((self.taken_bytes + self.kept_bytes).saturating_sub(budget_bytes));
-        valid.iter().filter(|pass| pass.is_used()).map(|pass| pass.bytes).sum()
+        self.taken_bytes = self.bytes_of(|issued| !issued.is_extra);
+        self.taken_extra_bytes = self.bytes_of(|issued| issued.is_extra);
+        self.bytes_of(|issued| issued.pass.upgrade().is_some_and(|pass| pass.is_used()))
     }
 
-    /// Whether a new message can get a pass.
+    /// `false` if no request can get a pass now.
     pub(super) fn has_room(&self) -> bool {
-        self.taken_bytes < self.open_bytes || self.kept_bytes > 0
+        self.taken_bytes < self.open_bytes || !self.fast.is_empty()
     }
 
-    /// `None` if the reserve has no room now for a message that has waited so long, or is smaller than the message.
-    pub(super) fn issue(&mut self, bytes: usize, waiting_since: Instant, now: Instant) -> Option<Arc<Pass>> {
-        let is_new = now.saturating_duration_since(waiting_since) < NEW_FOR;
-        let has_room = if is_new { self.has_room() } else { self.has_room_for_older() };
-        if !has_room || bytes > self.reserve_bytes {
+    /// `None` if no reserve has room for this request now, or the reserve is smaller than the message.
+    pub(super) fn issue(&mut self, request: Request, now: Instant) -> Option<Arc<Pass>> {
+        let has_extra_room = self.taken_extra_bytes < self.reserve_bytes / EXTRA_DIVISOR;
+        let is_extra = has_extra_room && self.fast.contains_key(&request.receiver);
+        if request.bytes > self.reserve_bytes || !(is_extra || self.is_open_to(request, now)) {
             return None;
         }
-        let pass = Arc::new(Pass { issued: now, bytes, is_used: AtomicBool::new(false) });
-        self.issued.push((now, bytes, Arc::downgrade(&pass)));
-        self.taken_bytes += bytes;
-        if is_new {
-            self.reduce_kept(bytes);
+        let pass = Arc::new(Pass { issued: now, is_used: AtomicBool::new(false) });
+        self.issued.push(Issued { at: now, request, is_extra, pass: Arc::downgrade(&pass) });
+        self.fast.remove(&request.receiver);
+        if is_extra {
+            self.taken_extra_bytes += request.bytes;
+        } else {
+            self.taken_bytes += request.bytes;
         }
         Some(pass)
     }
 
-    fn has_room_for_older(&self) -> bool {
-        let for_new_bytes = self.kept_bytes.max(self.reserve_bytes / NEW_DIVISOR);
-        self.taken_bytes < self.open_bytes.min(self.reserve_bytes.saturating_sub(for_new_bytes))
+    fn is_open_to(&self, request: Request, now: Instant) -> bool {
+        let is_new = now.saturating_duration_since(request.waiting_since) < NEW_FOR;
+        let left_bytes = self.reserve_bytes.saturating_sub(self.taken_bytes + request.bytes);
+        self.taken_bytes < self.open_bytes && (is_new || left_bytes >= self.reserve_bytes / NEW_DIVISOR)
     }
 
-    /// Takes the latest room first, so that the room that no reader needs expires.
-    fn reduce_kept(&mut self, mut bytes: usize) {
-        while bytes > 0
-            && let Some((returned, room)) = self.kept.pop()
-        {
-            let taken = room.min(bytes);
-            self.kept.extend((taken < room).then_some((returned, room - taken)));
-            self.kept_bytes -= taken;
-            bytes -= taken;
-        }
+    fn bytes_of(&self, counts: impl Fn(&Issued) -> bool) -> usize {
+        self.issued.iter().filter(|issued| counts(issued)).map(|issued| issued.request.bytes).sum()
     }
 }
 

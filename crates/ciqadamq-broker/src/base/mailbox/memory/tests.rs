@@ -32,7 +32,8 @@ impl Waiting {
 
     /// Gives the claim a pass that was issued at this time, so that no test depends on its own speed.
     fn give_pass(&self, issued: Instant) {
-        let pass = self.memory.passes.lock().issue(BYTES as usize, issued, issued).unwrap();
+        let request = Request { receiver: 0, bytes: BYTES as usize, waiting_since: issued };
+        let pass = self.memory.passes.lock().issue(request, issued).unwrap();
         self.mailbox.with(|state| state.claim.as_mut().unwrap().pass = Some(pass));
     }
 
