@@ -8,7 +8,7 @@ mod pressure;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{Condition, Health};
@@ -16,6 +16,7 @@ use ciqadamq_resources::memory::{Limits, MemoryLimit, own_bytes, resident_bytes}
 use ciqadamq_resources::{Usage, files};
 use ciqadamq_session_log::Durability;
 use prometheus::{IntCounter, Registry};
+use tokio::runtime::Handle;
 use tracing::{info, warn};
 
 use self::alarm::Cause;
@@ -80,7 +81,7 @@ impl ResourceMonitor {
         let mut pause = monitor.step();
         info!(limit = Usage::current().memory_bytes_max, "memory");
         let (stop, stopped) = mpsc::channel::<()>();
-        thread::Builder::new().name("limits".into()).spawn(move || {
+        spawn_thread(move || {
             while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
                 match catch_unwind(AssertUnwindSafe(|| monitor.step())) {
                     Ok(next) => pause = next,
@@ -214,5 +215,29 @@ impl Monitor {
             info!(resource, used, limit, "the node is no longer near this limit");
             self.health.remove(resource);
         }
+    }
+}
+
+/// Starts the monitor's thread in the context of the current runtime. The thread may drop the last reference to a session
+/// that has just ended, and rmqtt then spawns a task.
+fn spawn_thread(work: impl FnOnce() + Send + 'static) -> anyhow::Result<JoinHandle<()>> {
+    let runtime = Handle::try_current()?;
+    let thread = thread::Builder::new().name("limits".into()).spawn(move || {
+        let _context = runtime.enter();
+        work();
+    })?;
+    Ok(thread)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_thread_can_spawn_a_task_as_a_dropped_session_does() {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let thread = spawn_thread(|| drop(tokio::spawn(async { sender.send("cleared") }))).unwrap();
+        assert_eq!(receiver.await, Ok("cleared"));
+        thread.join().unwrap();
     }
 }
