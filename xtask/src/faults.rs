@@ -5,7 +5,7 @@ use std::process::{self, Command};
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{SHIPPED_FEATURES, build_shipped_broker, cargo, execute};
+use crate::cargo::{TEST_FEATURES, build_shipped_broker, cargo, execute};
 use crate::requirements::{EXAMPLE_WEEK_TEST, WEEK_TESTS};
 use crate::tools;
 
@@ -69,7 +69,7 @@ fn existing(file: &Path) -> anyhow::Result<PathBuf> {
 
 fn test_command(args: &Args, broker: &Path) -> anyhow::Result<Command> {
     let mut command = cargo(&["test", "--workspace", "--locked", "--test", "faults"])?;
-    command.args(SHIPPED_FEATURES).args(args.release.then_some("--release"));
+    command.args(TEST_FEATURES).args(args.release.then_some("--release"));
     let tests = match (args.week, &args.example) {
         (false, _) => FAULT_TEST,
         (true, None) => WEEK_TESTS,

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::Context as _;
 
-use crate::cargo::{SHIPPED_FEATURES, build_benchmark_broker, build_broker, cargo, execute, locate};
+use crate::cargo::{TEST_FEATURES, build_benchmark_broker, build_broker, cargo, execute, locate};
 use crate::{lint, tools};
 
 /// Debian's real server script. The wrapper on `PATH` first switches to a user who cannot read the test's directory.
@@ -112,7 +112,7 @@ fn e2e_tests(filters: &[&str], is_benchmark: bool) -> anyhow::Result<Command> {
 /// Runs end-to-end tests, also ignored ones, against this broker, and shows their output.
 pub fn e2e_tests_of(broker: PathBuf, filters: &[&str]) -> anyhow::Result<Command> {
     let mut tests = cargo(&["test", "--workspace", "--locked", "--test", "e2e"])?;
-    tests.args(SHIPPED_FEATURES).arg("--");
+    tests.args(TEST_FEATURES).arg("--");
     tests.args(filters).args(["--include-ignored", "--nocapture", "--test-threads=1"]).env("CIQADAMQ_BIN", broker);
     Ok(tests)
 }

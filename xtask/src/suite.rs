@@ -8,7 +8,7 @@ use std::{env, fs};
 use anyhow::Context as _;
 use serde_json::Value;
 
-use crate::cargo::{broker_binary, cargo, execute, is_there, output, root, target_directory};
+use crate::cargo::{TEST_FEATURES, broker_binary, cargo, execute, is_there, output, root, target_directory};
 use crate::phases::Phases;
 use crate::requirements::Setup;
 use crate::targets::Selection;
@@ -44,16 +44,9 @@ pub struct Suite {
     selection: Selection,
     filter: Vec<String>,
     long: bool,
-    tests: BTreeSet<Test>,
+    tests: BTreeSet<String>,
     /// `None` if nextest is not installed.
     nextest: Option<Described>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Test {
-    /// The root module of its binary.
-    binary: String,
-    name: String,
 }
 
 /// The files that describe the packages and the test binaries to nextest.
@@ -70,10 +63,7 @@ impl Suite {
             // Together with the tests, so that the dependencies have the features that they have in the tests.
             let is_test = |binary: &&String| binary.starts_with("--test");
             execute(
-                build
-                    .args(&selection.packages)
-                    .args(&selection.features)
-                    .args(selection.binaries.iter().filter(is_test)),
+                build.args(&selection.packages).args(TEST_FEATURES).args(selection.binaries.iter().filter(is_test)),
             )?;
         }
         let tests = list(&selection, filter, long)?;
@@ -82,18 +72,9 @@ impl Suite {
         Ok(Self { name, selection, filter: filter.into(), long, tests, nextest })
     }
 
-    /// Leaves out the tests that `others` run.
-    pub fn without<'a>(mut self, others: impl IntoIterator<Item = &'a Self>) -> Self {
-        for other in others {
-            self.tests = &self.tests - &other.tests;
-        }
-        self.filter = self.names().map(Into::into).collect();
-        self
-    }
-
     /// The names of its tests.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.tests.iter().map(|test| test.name.as_str())
+        self.tests.iter().map(String::as_str)
     }
 
     /// Runs the tests as a phase, if there are any. A failure of some does not hide the others.
@@ -146,7 +127,7 @@ impl Suite {
 }
 
 /// Builds the selected binaries and returns their tests that match.
-fn list(selection: &Selection, filter: &[String], long: bool) -> anyhow::Result<BTreeSet<Test>> {
+fn list(selection: &Selection, filter: &[String], long: bool) -> anyhow::Result<BTreeSet<String>> {
     let mut build = cargo(&["test", "--locked", "--no-run", "--timings", "--message-format=json-render-diagnostics"])?;
     let messages = output(build.args(selection.args())).context("the tests cannot be built")?;
     let mut tests = BTreeSet::new();
@@ -157,8 +138,7 @@ fn list(selection: &Selection, filter: &[String], long: bool) -> anyhow::Result<
         }
         let mut listing = Command::new(artifact["executable"].as_str().context("cargo names no test binary")?);
         let listing = output(listing.arg("--list").args(long.then_some("--ignored")).args(filter))?;
-        let test = |name: &str| Test { binary: artifact["target"]["src_path"].to_string(), name: name.into() };
-        tests.extend(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(test));
+        tests.extend(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(String::from));
     }
     Ok(tests)
 }

@@ -1,32 +1,18 @@
-//! Selects the test binaries to build, and their features.
+//! Selects the test binaries to build.
 //!
 //! Only a built binary knows the names of its tests. So that a filtered run builds no others, this module reads the
 //! sources instead, and errs towards selecting too much.
 
 use std::collections::BTreeSet;
 
-use crate::cargo::SHIPPED_FEATURES;
+use crate::cargo::TEST_FEATURES;
 use crate::workspace::{BROKER, Package, TestBinary};
-
-/// `session-state` is optimised for its own tests. The tests of `compat` are not worth that time again.
-const UNOPTIMISED_STATE: &str = "--config=profile.dev.package.ciqadamq-session-state.opt-level=0";
-
-/// The features of our own crates.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Features {
-    /// Those of the broker that we ship.
-    Shipped,
-    /// With `compat`. It selects only the packages to which that feature adds something.
-    Compat,
-}
 
 /// The test binaries to build.
 #[derive(Debug)]
 pub struct Selection {
     /// The arguments that select their packages.
     pub packages: Vec<String>,
-    /// The arguments that select their features.
-    pub features: Vec<String>,
     /// The arguments that select the binaries in those packages.
     pub binaries: Vec<String>,
     /// Whether one of them may start the broker.
@@ -34,7 +20,7 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Every test binary that exists without `compat`.
+    /// Every test binary.
     pub fn all() -> Self {
         Self::in_workspace(&["--tests"], true)
     }
@@ -51,13 +37,10 @@ impl Selection {
 
     /// The binaries of `packages` that can hold a test whose name contains one of `filters`, if there are any.
     /// Without filters, every name matches.
-    pub fn matching(packages: &[&Package], filters: &[String], features: Features) -> anyhow::Result<Option<Self>> {
+    pub fn matching(packages: &[&Package], filters: &[String]) -> anyhow::Result<Option<Self>> {
         let mut selected: Vec<(&Package, &TestBinary)> = Vec::new();
         for package in packages {
-            if features == Features::Compat && !package.has_compat_items()? {
-                continue;
-            }
-            for binary in package.tests.iter().filter(|binary| features == Features::Compat || !binary.needs_compat) {
+            for binary in &package.tests {
                 let source = binary.source()?;
                 if filters.is_empty() || filters.iter().any(|filter| may_match(&source, filter)) {
                     selected.push((package, binary));
@@ -71,29 +54,22 @@ impl Selection {
         let binaries: BTreeSet<&String> = selected.iter().map(|(_, binary)| &binary.selector).collect();
         let starts_broker =
             |(package, binary): &(&Package, &TestBinary)| package.may_start_broker() && binary.is_integration_test();
-        let mut selection = Self {
+        Ok(Some(Self {
             // The broker gives third-party crates the features that they have in every other build, so that cargo
             // compiles none again. `cargo xtask lint` checks that no test asks for more.
             packages: (&names | &[BROKER].into()).iter().map(|name| format!("--package={name}")).collect(),
-            features: words(&SHIPPED_FEATURES),
             binaries: binaries.into_iter().cloned().collect(),
-            needs_broker: features == Features::Shipped && selected.iter().any(starts_broker),
-        };
-        if features == Features::Compat {
-            selection.features.extend(names.iter().map(|name| format!("--features={name}/compat")));
-            selection.features.push(UNOPTIMISED_STATE.into());
-        }
-        Ok(Some(selection))
+            needs_broker: selected.iter().any(starts_broker),
+        }))
     }
 
     /// The arguments for cargo and nextest.
-    pub fn args(&self) -> impl Iterator<Item = &String> {
-        self.packages.iter().chain(&self.features).chain(&self.binaries)
+    pub fn args(&self) -> impl Iterator<Item = &str> {
+        self.packages.iter().chain(&self.binaries).map(String::as_str).chain(TEST_FEATURES)
     }
 
     fn in_workspace(binaries: &[&str], needs_broker: bool) -> Self {
-        let features = words(&SHIPPED_FEATURES);
-        Self { packages: words(&["--workspace"]), features, binaries: words(binaries), needs_broker }
+        Self { packages: words(&["--workspace"]), binaries: words(binaries), needs_broker }
     }
 }
 
@@ -127,12 +103,13 @@ mod tests {
     use anyhow::Context as _;
 
     use super::*;
+    use crate::cargo::{cargo, output};
     use crate::workspace;
 
-    fn select(filters: &[&str], features: Features) -> anyhow::Result<Selection> {
+    fn select(filters: &[&str]) -> anyhow::Result<Selection> {
         let packages = workspace::packages()?;
         let packages: Vec<&Package> = packages.iter().collect();
-        Selection::matching(&packages, &words(filters), features)?.context("nothing is selected")
+        Selection::matching(&packages, &words(filters))?.context("nothing is selected")
     }
 
     #[test]
@@ -149,13 +126,12 @@ mod tests {
 
     #[test]
     fn a_test_name_selects_only_its_binary() -> anyhow::Result<()> {
-        let selection = select(&["main_job::"], Features::Shipped)?;
+        let selection = select(&["main_job::"])?;
         assert_eq!(selection.packages, ["--package=ciqadamq", "--package=ciqadamq-tests"]);
         assert_eq!(selection.binaries, ["--test=e2e"]);
-        assert_eq!(selection.features, SHIPPED_FEATURES);
         assert!(selection.needs_broker);
 
-        let selection = select(&["the_cli_reference_is_up_to_date"], Features::Shipped)?;
+        let selection = select(&["the_cli_reference_is_up_to_date"])?;
         assert_eq!(selection.packages, ["--package=ciqadamq", "--package=ciqadamq-cli"]);
         assert_eq!(selection.binaries, ["--lib"]);
         assert!(!selection.needs_broker);
@@ -163,15 +139,19 @@ mod tests {
     }
 
     #[test]
-    fn the_compat_selection_has_the_binaries_and_features_that_the_shipped_one_lacks() -> anyhow::Result<()> {
-        let compat = select(&[], Features::Compat)?;
-        let shipped = select(&[], Features::Shipped)?;
-        for arg in ["--test=few_descriptors", "--features=ciqadamq/compat", "--features=ciqadamq-gate/compat"] {
-            assert!(compat.args().any(|it| it == arg), "{arg}");
-            assert!(!shipped.args().any(|it| it == arg), "{arg}");
+    fn the_tests_get_the_feature_compat_of_every_crate_that_the_broker_uses() -> anyhow::Result<()> {
+        let mut tree = cargo(&["tree", "--locked", "--package=ciqadamq", "--prefix=none", "--format={p} {f}"])?;
+        let tree = output(tree.args(TEST_FEATURES))?;
+        let mut checked = 0;
+        for package in workspace::packages()? {
+            let has_compat = std::fs::read_to_string(package.dir.join("Cargo.toml"))?.contains("\ncompat = ");
+            for line in tree.lines().filter(|line| has_compat && line.starts_with(&format!("{} ", package.name))) {
+                assert!(line.split([' ', ',']).any(|word| word == "compat"), "add it in bin/Cargo.toml: {line}");
+                checked += 1;
+            }
         }
-        assert!(compat.args().any(|it| it == "--lib"));
-        assert!(!compat.args().any(|it| it == "--test=e2e"));
+        assert!(checked > 0);
+        assert!(select(&[])?.args().any(|arg| arg == "--test=few_descriptors"));
         Ok(())
     }
 }

@@ -1,17 +1,15 @@
 //! `cargo xtask test`: decides which tests and checks run, and in which order.
 
-use std::collections::BTreeSet;
-use std::sync::mpsc;
 use std::thread;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 
-use crate::cargo::{cargo, cmake, execute};
+use crate::cargo::{TEST_FEATURES, cargo, cmake, execute};
 use crate::phases::Phases;
 use crate::requirements::Setup;
 use crate::slow_checks::{Check, Plan};
 use crate::suite::Suite;
-use crate::targets::{Features, Selection};
+use crate::targets::Selection;
 use crate::workspace::{self, BROKER, END_TO_END, Package};
 use crate::{api, changed, fuzz, lint, perf, simulate};
 
@@ -68,7 +66,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         let checks: &[_] =
             if args.with_checks { &[Check::Api, Check::Simulations, Check::Fuzzers] } else { &[Check::Simulations] };
         let plan = Plan::new(checks, &packages, args.everything);
-        run_all(&phases, &packages, args.with_checks, &plan);
+        run_all(&phases, args.with_checks, &plan);
         plan.report();
     }
     phases.finish()
@@ -77,30 +75,24 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 /// Runs everything but the long checks, and the slow checks that `plan` skips.
 ///
 /// The tests that wait on a real clock run on this thread, one phase after the other. All other work runs beside them
-/// in two background threads. Cargo locks `target/debug`, so the first thread has all builds that use that directory.
-fn run_all(phases: &Phases, packages: &[Package], with_checks: bool, plan: &Plan) {
+/// in two background threads. Cargo locks `target/debug`, so one of them has all builds that use that directory.
+fn run_all(phases: &Phases, with_checks: bool, plan: &Plan) {
     let (suite, setup) = thread::scope(|scope| {
         let setup = scope.spawn(|| phases.run("install tools", || Setup::prepare(false)));
         let suite = phases.run("build", || Suite::build("tests", Selection::all(), &[], false));
         (suite, setup.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
     let (Some(suite), Some(setup)) = (suite, setup) else { return };
-    let packages: Vec<&Package> = packages.iter().collect();
-    let (compat_sender, compat_receiver) = mpsc::channel();
     thread::scope(|scope| {
         scope.spawn(|| {
-            let compat = phases.run_in_background("build with compat", || build_compat(&packages, &[], false));
-            // The receiver outlives this scope.
-            compat_sender.send(compat.flatten()).ok();
-            drop(compat_sender);
-            phases.run_in_background("documentation tests", || run_doc_tests(&packages));
+            phases.run_in_background("documentation tests", run_doc_tests);
             if with_checks {
                 for (name, check) in lint::CHECKS {
                     phases.run_in_background(name, check);
                 }
             }
             if plan.runs(Check::Api) {
-                // The API check runs after lint, because it reuses the dependencies that clippy has checked.
+                // The API check runs after lint, because it reuses what clippy and rustdoc have made.
                 phases.run_in_background("API", || api::run(&api::Args::default()));
             }
         });
@@ -119,19 +111,16 @@ fn run_all(phases: &Phases, packages: &[Package], with_checks: bool, plan: &Plan
         if plan.runs(Check::Fuzzers) {
             phases.run("fuzz", || fuzz::run(&fuzz::Args::short()));
         }
-        if let Ok(Some(compat)) = compat_receiver.recv() {
-            compat.without([&suite]).run(&setup, phases);
-        }
     });
     setup.report();
 }
 
 /// Runs the tests that a package, a filter or `--long` selects, and installs only their tools.
 fn run_matching(phases: &Phases, packages: &[Package], args: &Args) {
-    let Some(suites) = phases.run("build", || build_matching(packages, args)) else { return };
-    let names: Vec<&str> = suites.iter().flat_map(Suite::names).collect();
+    let Some(suite) = phases.run("build", || build_matching(packages, args)) else { return };
+    let names: Vec<&str> = suite.names().collect();
     let Some(setup) = phases.run("install tools", || Setup::prepare_for(args.long, &names)) else { return };
-    suites.iter().for_each(|suite| suite.run(&setup, phases));
+    suite.run(&setup, phases);
     setup.report();
 }
 
@@ -142,20 +131,13 @@ fn run_without_programs(phases: &Phases, build: impl FnOnce() -> anyhow::Result<
     }
 }
 
-fn build_matching(packages: &[Package], args: &Args) -> anyhow::Result<Vec<Suite>> {
+fn build_matching(packages: &[Package], args: &Args) -> anyhow::Result<Suite> {
     let is_selected = |package: &&Package| {
         args.package.as_ref().is_none_or(|name| package.name == *name || package.name == format!("{BROKER}-{name}"))
     };
     let packages: Vec<&Package> = packages.iter().filter(is_selected).collect();
-    let mut suites = Vec::from_iter(build_shipped(&packages, &args.filter, args.long)?);
-    let has_tests = |suites: &[Suite]| suites.iter().flat_map(Suite::names).next().is_some();
-    // The build with `compat` takes minutes, so a filtered run makes it only if no test of the normal build matches.
-    if args.filter.is_empty() || !has_tests(&suites) {
-        let compat = build_compat(&packages, &args.filter, args.long)?.map(|compat| compat.without(&suites));
-        suites.extend(compat);
-    }
-    ensure!(has_tests(&suites), "no test matches");
-    Ok(suites)
+    let suite = build(&packages, &args.filter, args.long)?;
+    suite.filter(|suite| suite.names().next().is_some()).context("no test matches")
 }
 
 fn build_changed(packages: &[Package], base: &str) -> anyhow::Result<Vec<Suite>> {
@@ -167,12 +149,8 @@ fn build_changed(packages: &[Package], base: &str) -> anyhow::Result<Vec<Suite>>
         return Ok(Vec::new());
     }
     eprintln!("testing {}", Vec::from_iter(affected.iter().copied()).join(", "));
-    let named = |names: &BTreeSet<&str>| -> Vec<&Package> {
-        packages.iter().filter(|package| names.contains(package.name.as_str())).collect()
-    };
-    let mut suites = Vec::from_iter(build_shipped(&named(&affected), &[], false)?);
-    let compat = build_compat(&named(&changed), &[], false)?.map(|compat| compat.without(&suites));
-    suites.extend(compat);
+    let packages: Vec<_> = packages.iter().filter(|package| affected.contains(package.name.as_str())).collect();
+    let mut suites = Vec::from_iter(build(&packages, &[], false)?);
     if affected.contains(BROKER) && !affected.contains(END_TO_END) {
         suites.push(quick_e2e()?);
     }
@@ -184,18 +162,12 @@ fn quick_e2e() -> anyhow::Result<Suite> {
     Suite::build("basic end-to-end tests", Selection::e2e(), &modules, false)
 }
 
-fn build_shipped(packages: &[&Package], filter: &[String], long: bool) -> anyhow::Result<Option<Suite>> {
-    let selection = Selection::matching(packages, filter, Features::Shipped)?;
+fn build(packages: &[&Package], filter: &[String], long: bool) -> anyhow::Result<Option<Suite>> {
+    let selection = Selection::matching(packages, filter)?;
     selection.map(|selection| Suite::build("tests", selection, filter, long)).transpose()
 }
 
-fn build_compat(packages: &[&Package], filter: &[String], long: bool) -> anyhow::Result<Option<Suite>> {
-    let selection = Selection::matching(packages, filter, Features::Compat)?;
-    selection.map(|selection| Suite::build("compat tests", selection, filter, long)).transpose()
-}
-
-/// nextest does not run documentation tests. Some need `compat`, so they use the libraries of that build.
-fn run_doc_tests(packages: &[&Package]) -> anyhow::Result<()> {
-    let compat = Selection::matching(packages, &[], Features::Compat)?.context("no package has `compat`")?;
-    execute(cargo(&["test", "--workspace", "--locked", "--no-fail-fast", "--doc"])?.args(&compat.features))
+/// nextest does not run documentation tests.
+fn run_doc_tests() -> anyhow::Result<()> {
+    execute(cargo(&["test", "--workspace", "--locked", "--no-fail-fast", "--doc"])?.args(TEST_FEATURES))
 }

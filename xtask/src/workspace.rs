@@ -27,7 +27,6 @@ pub struct Package {
     pub dev_dependencies: Vec<String>,
     /// Its test binaries, except the simulations, which `cargo xtask simulate` builds.
     pub tests: Vec<TestBinary>,
-    has_compat_feature: bool,
 }
 
 /// The unit tests of a library or program, or an integration test.
@@ -35,8 +34,6 @@ pub struct Package {
 pub struct TestBinary {
     /// The argument that selects it, such as `--lib` or `--test=e2e`.
     pub selector: String,
-    /// Whether it exists only with the feature `compat`.
-    pub needs_compat: bool,
     dir: PathBuf,
 }
 
@@ -57,15 +54,7 @@ impl Package {
             dependencies: dependencies(false),
             dev_dependencies: dependencies(true),
             tests: list(&package["targets"]).filter_map(TestBinary::new).collect(),
-            has_compat_feature: package["features"].get("compat").is_some(),
         }
-    }
-
-    /// Whether the feature `compat` adds items to it, which may be tests.
-    pub fn has_compat_items(&self) -> anyhow::Result<bool> {
-        let is_gate = |line: &str| line.contains("[cfg(") && line.contains("\"compat\"");
-        let has_binary = self.tests.iter().any(|binary| binary.needs_compat);
-        Ok(self.has_compat_feature && (has_binary || self.source()?.lines().any(is_gate)))
     }
 
     /// Whether its integration tests may start the broker.
@@ -82,14 +71,13 @@ impl Package {
 
 impl TestBinary {
     fn new(target: &Value) -> Option<Self> {
-        let features: Vec<&str> = list(&target["required-features"]).map(text).collect();
-        let needs_compat = features == ["compat"];
+        let has_features = list(&target["required-features"]).all(|feature| feature == "compat");
         let selector = match text(&target["kind"][0]) {
             "lib" => "--lib".into(),
             kind => format!("--{kind}={}", text(&target["name"])),
         };
-        let is_wanted = target["test"] == true && (features.is_empty() || needs_compat);
-        is_wanted.then(|| Self { selector, needs_compat, dir: parent(&target["src_path"]) })
+        let is_wanted = target["test"] == true && has_features;
+        is_wanted.then(|| Self { selector, dir: parent(&target["src_path"]) })
     }
 
     /// Whether it is a file or directory in `tests`.
