@@ -53,6 +53,18 @@ impl Cluster {
         cluster
     }
 
+    /// Like [`Self::start`], but without rmqtt-cluster-raft, which takes most of the time of a start. Tests of routing,
+    /// faults, upgrades and the main job must keep that plugin, because it is the default.
+    #[track_caller]
+    pub fn start_lean(nodes: u8, options: impl Fn(u8) -> BrokerOptions) -> Self {
+        Self::start(nodes, |n| options(n).without_routing_plugin())
+    }
+
+    /// Configures the nodes of [`Self::start_lean`] without starting them.
+    pub fn prepare_lean(nodes: u8, options: impl Fn(u8) -> BrokerOptions) -> Self {
+        Self::prepare(nodes, |n| options(n).without_routing_plugin())
+    }
+
     /// Starts all nodes of a prepared cluster, and waits until they are ready.
     #[track_caller]
     pub fn launch(&mut self) {
@@ -88,7 +100,7 @@ impl Cluster {
             options.uid = cuts.as_ref().map(|cuts| cuts.uid(n));
             options.zone = zones.clone().map(|zones| (zones, n));
             if !Self::has_routing_plugin() {
-                options = options.set("plugins.disable", ["rmqtt-cluster-raft"]);
+                options = options.without_routing_plugin();
             }
             let options = options
                 .set("cluster.enabled", true)

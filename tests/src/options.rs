@@ -97,6 +97,12 @@ impl BrokerOptions {
         self
     }
 
+    /// Turns rmqtt-cluster-raft off.
+    #[must_use]
+    pub fn without_routing_plugin(self) -> Self {
+        self.set("plugins.disable", ["rmqtt-cluster-raft"])
+    }
+
     /// Removes a key that was set.
     #[must_use]
     pub fn unset(mut self, key: &str) -> Self {

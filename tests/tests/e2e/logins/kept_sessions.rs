@@ -33,7 +33,7 @@ fn rotate(node: &Broker, user: &Account, password: &str) -> Account {
 
 #[test]
 fn queues_wait_for_the_new_password_on_every_node_and_through_a_crash() {
-    let mut cluster = Cluster::start_default();
+    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
     let old = cluster[1].user("ann");
     let mut backend = cluster[1].client(&cluster[1].superuser("root"), Version::V5, "backend");
     subscribe(&cluster[2], &phone(&old));

@@ -53,7 +53,7 @@ fn wait_for(node: &Broker, metric: &str, value: usize) {
 
 #[test]
 fn no_password_is_hashed_after_a_failover_or_on_a_node_that_lost_its_verifiers() {
-    let mut cluster = Cluster::start(3, |_| peppered());
+    let mut cluster = Cluster::start_lean(3, |_| peppered());
     // More than one batch.
     let users = create_many(&cluster[1], 520);
     // Only the first user was created with its password.
@@ -71,7 +71,7 @@ fn no_password_is_hashed_after_a_failover_or_on_a_node_that_lost_its_verifiers()
 
 #[test]
 fn a_node_that_missed_a_new_password_refuses_the_old_one_and_learns_the_new_one() {
-    let mut cluster = Cluster::start(3, |_| peppered());
+    let mut cluster = Cluster::start_lean(3, |_| peppered());
     let old = create(&cluster[1], 1);
     wait_for(&cluster[3], RECEIVED, 1);
     assert_eq!(hashes_for(&cluster[3], &old), 0);
@@ -92,7 +92,7 @@ fn a_node_that_missed_a_new_password_refuses_the_old_one_and_learns_the_new_one(
 
 #[test]
 fn a_node_with_another_pepper_is_reported_and_accepts_everybody() {
-    let mut cluster = Cluster::start(3, |n| match n {
+    let mut cluster = Cluster::start_lean(3, |n| match n {
         3 => BrokerOptions::new().set("auth.pepper", "the pepper of one node"),
         _ => peppered(),
     });
@@ -161,7 +161,7 @@ fn a_broker_with_many_users_and_no_pepper_says_how_long_a_storm_takes() {
 #[ignore = "needs the binary of 2.1.0 in CIQADAMQ_2_1_BIN"]
 fn released_binary_keeps_its_verifiers_through_a_rolling_upgrade() {
     let old = PathBuf::from(env::var_os("CIQADAMQ_2_1_BIN").expect("set CIQADAMQ_2_1_BIN to the binary of 2.1.0"));
-    let mut cluster = Cluster::prepare(3, |_| peppered());
+    let mut cluster = Cluster::prepare_lean(3, |_| peppered());
     for node in cluster.ids() {
         cluster[node].binary = Some(old.clone());
         cluster[node].spawn();

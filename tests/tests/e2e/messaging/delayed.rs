@@ -34,7 +34,7 @@ fn expiry_starts_when_the_delay_ends() {
 
 #[test]
 fn delayed_messages_keep_their_order_and_arrive_once_when_their_node_dies_as_leader() {
-    let mut cluster = Cluster::start(3, |_| with_plugin(Traffic::options()));
+    let mut cluster = Cluster::start_lean(3, |_| with_plugin(Traffic::options()));
     let [leader, second, third] = cluster.by_role(Role::Leader);
     let (root, ua) = (cluster[leader].superuser("root"), cluster[leader].user("ua"));
     let connects =

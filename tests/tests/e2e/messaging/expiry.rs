@@ -56,7 +56,8 @@ fn a_queued_message_expires_and_a_younger_one_does_not() {
 #[test]
 fn the_age_of_a_message_goes_with_its_session_over_a_restart_and_to_another_node() {
     const LIMIT: u32 = 600;
-    let mut cluster = Cluster::start(3, |_| BrokerOptions::new().set("mqtt.message_expiry_secs", i64::from(LIMIT)));
+    let mut cluster =
+        Cluster::start_lean(3, |_| BrokerOptions::new().set("mqtt.message_expiry_secs", i64::from(LIMIT)));
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let mut publisher = cluster[3].client(&root, Version::V5, "backend");
     let connects = [ua.connect(Version::V311, "old").persistent(600), ua.connect(Version::V5, "new").persistent(600)];

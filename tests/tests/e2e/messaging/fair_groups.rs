@@ -32,13 +32,13 @@ fn two_groups_on_one_topic_both_spread_their_messages() {
 
 #[test]
 fn in_a_cluster_two_groups_on_one_topic_both_spread_their_messages() {
-    let cluster = Cluster::start(3, |_| Traffic::options());
+    let cluster = Cluster::start_lean(3, |_| Traffic::options());
     groups_take_their_own_turns(&[&cluster[1], &cluster[2], &cluster[3]]);
 }
 
 #[test]
 fn a_worker_that_hangs_holds_its_receive_maximum_and_mosquitto_sub_gets_the_rest() {
-    let cluster = Cluster::start(3, |_| Traffic::options());
+    let cluster = Cluster::start_lean(3, |_| Traffic::options());
     let root = cluster[1].superuser("root");
     let mut hung = worker(&cluster[2], &root, "hung", "g", 10);
     hung.auto_ack = false;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ciqadamq_tests::mqtt::{Publish, kind};
-use ciqadamq_tests::{Broker, Client, Cluster, Version};
+use ciqadamq_tests::{Broker, BrokerOptions, Client, Cluster, Version};
 
 const TOPICS: usize = 120;
 const BURST: usize = 15;
@@ -92,7 +92,7 @@ fn on_one_node() {
 
 #[test]
 fn across_nodes() {
-    let cluster = Cluster::start_default();
+    let cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
     subscribers_end_on_the_retained_message([&cluster[1], &cluster[2], &cluster[3]]);
     no_subscriber_goes_back(&cluster[1], &cluster[2]);
 }

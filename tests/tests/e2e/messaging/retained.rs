@@ -224,7 +224,7 @@ fn wait_on(node: &Broker, root: &Account, expected: &[(&str, &str)]) {
 
 #[test]
 fn a_restarted_node_catches_up_on_retained_messages_and_restores_no_cleared_one() {
-    let mut cluster = Cluster::start_default();
+    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
     let root = cluster[1].superuser("root");
     let mut publisher = cluster[1].client(&root, Version::V5, "backend");
     let before = [("again", "old"), ("changed", "old"), ("cleared", "private"), ("kept", "as it was")];
@@ -259,7 +259,7 @@ fn a_restarted_node_catches_up_on_retained_messages_and_restores_no_cleared_one(
 
 #[test]
 fn a_partitioned_node_retains_nothing_and_catches_up() {
-    let mut cluster = Cluster::start_default();
+    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
     let root = cluster[1].superuser("root");
     let mut here = cluster[1].client(&root, Version::V5, "here");
     let mut there = cluster[3].client(&root, Version::V5, "there");

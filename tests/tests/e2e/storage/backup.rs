@@ -21,7 +21,7 @@ pub fn run(node: &Broker, line: &str, code: i32) -> String {
 #[test]
 fn a_backup_under_traffic_restores_everything_acknowledged_before_it() {
     const BEFORE: usize = 200;
-    let old = Cluster::start(3, |_| Traffic::options());
+    let old = Cluster::start_lean(3, |_| Traffic::options());
     let (root, ann, bob) = (old[1].superuser("root"), old[1].user("ann"), old[1].user("bob"));
     let definitions = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/rabbitmq/definitions.json");
     old.order(1, &["import", "rabbitmq", definitions]);
@@ -55,7 +55,7 @@ fn a_backup_under_traffic_restores_everything_acknowledged_before_it() {
         (fs::read(old[2].dir().join("saved")).unwrap(), old[1].rest.get("/internal/users-full").json());
     drop((old, online));
 
-    let new = Cluster::start(3, |_| Traffic::options());
+    let new = Cluster::start_lean(3, |_| Traffic::options());
     for (node, expected) in [(3, "\nrestored: "), (1, "already restored: ")] {
         fs::write(new[node].dir().join("saved"), &saved).unwrap();
         let report = format!("\n{}", run(&new[node], "restore saved", 0));

@@ -240,7 +240,7 @@ fn a_read_only_disk_is_named_at_the_start_and_left_alone() {
 
 #[test]
 fn a_node_that_missed_user_changes_on_a_full_disk_refuses_logins_until_it_has_caught_up() {
-    let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new());
+    let mut cluster = Cluster::prepare_lean(3, |_| BrokerOptions::new());
     let disk = SmallDisk::mount(&cluster[3], "users");
     for node in cluster.ids() {
         cluster[node].spawn();

@@ -109,7 +109,7 @@ pub fn rotation_in_a_cluster(options: &BrokerOptions, old: &str, put: impl Fn(&s
     let (repl, pepper) = (random_token(), random_token());
     put(REPL, &repl);
     put(PEPPER, &pepper);
-    let mut cluster = Cluster::start(3, |_| rotating(options));
+    let mut cluster = Cluster::start_lean(3, |_| rotating(options));
     let addrs: Vec<_> = cluster.ids().map(|n| cluster[n].rest.addr).collect();
     let load = rotation_under_load(&addrs, old, |token| put(API, token));
     let new = load.token();
@@ -395,7 +395,7 @@ fn a_vault_that_comes_up_late_is_waited_for() {
 fn a_token_rotates_while_a_node_waits_for_its_cluster() {
     let (old, new, repl) = (random_token(), random_token(), random_token());
     let vault = Hyperion::start(&[(API, &old), (REPL, &repl)]);
-    let mut cluster = Cluster::prepare(3, |_| options(&vault, &old).set("secrets.refresh_secs", 3600));
+    let mut cluster = Cluster::prepare_lean(3, |_| options(&vault, &old).set("secrets.refresh_secs", 3600));
     let node = cluster[1].rest.addr;
     cluster[1].spawn();
     eventually("its API answers", || request(node, "GET", "/health", &[], None).ok());

@@ -102,7 +102,8 @@ const BACKUP_CALLS: [(&str, &[u8], &[&str]); 5] = [
 #[test]
 fn every_route_allows_exactly_its_scopes() {
     let (replication, read_only) = (random_token(), random_token());
-    let cluster = Cluster::start(3, |_| options().env("REPL_TOKEN", &replication).env("API_READ_TOKEN", &read_only));
+    let cluster =
+        Cluster::start_lean(3, |_| options().env("REPL_TOKEN", &replication).env("API_READ_TOKEN", &read_only));
     let node = &cluster[2];
     let read_only = Rest { addr: node.rest.addr, token: read_only };
     let document = node.rest.get("/api/v1/openapi.json").json();

@@ -11,7 +11,7 @@ use super::publish;
 
 #[test]
 fn any_node_diagnoses_traces_and_kicks() {
-    let mut cluster = Cluster::start(3, |_| BrokerOptions::new().set("mqtt.max_mqueue_len", 3));
+    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new().set("mqtt.max_mqueue_len", 3));
     cluster.wait_session_voters(&[1, 2, 3]);
     diagnose_and_kick(&cluster);
     trace(&cluster);

@@ -14,7 +14,8 @@ fn wait_disconnect(node: &Broker, client_id: &str, code: &str) -> Value {
 
 #[test]
 fn any_node_reports_the_records_of_all() {
-    let cluster = Cluster::start(2, |_| BrokerOptions::new().set("acl.publish_topics", ["state/{userid}/{clientid}"]));
+    let cluster =
+        Cluster::start_lean(2, |_| BrokerOptions::new().set("acl.publish_topics", ["state/{userid}/{clientid}"]));
     cluster.wait_session_voters(&[1, 2]);
     disconnect_reasons(&cluster);
     failed_logins(&cluster);

@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn a_group_waits_for_cluster_version_7_and_survives_the_loss_of_its_workers_node() {
     let held = |node| if node == 3 { BrokerOptions::new().set("cluster.version_max", 6) } else { BrokerOptions::new() };
-    let mut cluster = Cluster::start(3, held);
+    let mut cluster = Cluster::start_lean(3, held);
     let (backend, ann) = (cluster[1].superuser("backend"), cluster[1].user("ann"));
     for response in [put(&cluster[1], PATH, &json!({})), cluster[1].rest.delete(PATH)] {
         assert!(response.status == 503 && response.text().contains("cluster version 7"), "{}", response.text());

@@ -1,6 +1,6 @@
 //! A list reaches the sessions of every node.
 
-use ciqadamq_tests::{Cluster, eventually};
+use ciqadamq_tests::{BrokerOptions, Cluster, eventually};
 use serde_json::json;
 
 use super::*;
@@ -8,7 +8,7 @@ use crate::backends::chat::{leave_session, resume};
 
 #[test]
 fn only_a_subscription_of_the_users_own_session_on_any_node_prevents_its_push_event() {
-    let mut cluster = Cluster::start_default();
+    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
     let [ann, bob, cy, dee] = ["ann", "bob", "cy", "dee"].map(|userid| cluster[1].user(userid));
     let root = cluster[1].superuser("root");
     leave_session(&cluster[2], &root, "pusher", &[PUSH_EVENTS]);

@@ -155,7 +155,7 @@ fn wait_until_repaired(node: &Broker, deleted: &Account) {
 
 /// The routing plugin ends its process if it meets the leader of an earlier routing raft, which drops the node's clients.
 fn options() -> BrokerOptions {
-    BrokerOptions::new().set("plugins.disable", ["rmqtt-cluster-raft"])
+    BrokerOptions::new().without_routing_plugin()
 }
 
 /// Kills all nodes, and starts the first two after a change of their disks.

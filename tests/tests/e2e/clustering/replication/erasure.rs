@@ -33,7 +33,7 @@ fn wait_until_erased(node: &Broker) {
 
 #[test]
 fn a_deleted_user_leaves_the_files_of_all_nodes_and_the_other_messages_stay() {
-    let mut cluster = Cluster::start(3, |_| BrokerOptions::new().set("mqtt.erase_within_secs", "4s"));
+    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new().set("mqtt.erase_within_secs", "4s"));
     let node = &cluster[1];
     let (root, leaver, other) = (node.superuser("backend"), node.user("leaver"), node.user("other"));
     let erased = node.user("erased");

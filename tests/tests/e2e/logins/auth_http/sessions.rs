@@ -75,7 +75,7 @@ fn a_reloaded_acl_leaves_the_subscriptions_of_service_users_alone() {
 #[test]
 fn a_session_moves_between_nodes_and_a_node_without_the_plugin_respects_it() {
     let service = Service::start();
-    let cluster = Cluster::start(3, |n| match n {
+    let cluster = Cluster::start_lean(3, |n| match n {
         3 => BrokerOptions::new(),
         _ => asking(&service, BrokerOptions::new()),
     });

@@ -84,7 +84,7 @@ fn mqtt_js_keeps_its_messages_and_presence_through_renewal_rotation_and_outage_o
     drop(distrustful);
 
     let options = options.set("auth.oidc.ca_file", certificate.to_str().unwrap()).set("presence.grace_secs", 60);
-    let mut cluster = Cluster::start(3, |_| options.clone());
+    let mut cluster = Cluster::start_lean(3, |_| options.clone());
     let root = cluster[1].superuser("root");
     let mut presence = cluster[1].connect(&root.connect(Version::V5, "presence").keep_alive(0)).accepted().0;
     presence.subscribe(&["$events/presence/alice", "$events/presence/marker"]);

@@ -83,7 +83,7 @@ pub fn start() -> (Broker, Management) {
 pub fn start_cluster() -> (Cluster, [Management; 3]) {
     let apis = free_addresses::<3>();
     let cluster =
-        Cluster::start(3, |n| compatible().set("rabbitmq.management_addr", apis[usize::from(n) - 1].to_string()));
+        Cluster::start_lean(3, |n| compatible().set("rabbitmq.management_addr", apis[usize::from(n) - 1].to_string()));
     import_admin(&cluster[2]);
     (cluster, apis.map(Management))
 }

@@ -61,7 +61,7 @@ pub(super) fn status(node: &Broker) -> String {
 
 #[test]
 fn the_worker_gets_in_behind_the_phones_and_a_backup_waits_for_the_purge() {
-    let cluster = Cluster::start(2, |node| options(node).set("limits.trusted_users", ["worker"]));
+    let cluster = Cluster::start_lean(2, |node| options(node).set("limits.trusted_users", ["worker"]));
     let node = &cluster[2];
     let root = node.superuser("root");
     let (user, worker) = (node.user("ann"), node.create("worker", "worker", false, false));

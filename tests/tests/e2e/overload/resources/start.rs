@@ -21,7 +21,7 @@ fn a_single_node_does_not_read_its_whole_log_into_memory() {
 
 #[test]
 fn a_cluster_node_does_not_read_its_whole_log_into_memory() {
-    let mut cluster = Cluster::start(2, |_| with_long_log());
+    let mut cluster = Cluster::start_lean(2, |_| with_long_log());
     let empty_kb = write_log(&cluster[1]);
     cluster.ids().for_each(|node| cluster.kill(node));
     cluster.ids().for_each(|node| cluster[node].spawn());

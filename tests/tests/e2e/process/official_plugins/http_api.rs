@@ -117,7 +117,7 @@ fn every_node_of_the_sample_cluster_shows_all_nodes_clients_and_messages() {
 
 #[test]
 fn every_node_shows_all_nodes_clients_and_messages_without_the_routing_plugin() {
-    check_sample_cluster(&BrokerOptions::new().set("plugins.disable", ["rmqtt-cluster-raft"]));
+    check_sample_cluster(&BrokerOptions::new().without_routing_plugin());
 }
 
 fn check_sample_cluster(options: &BrokerOptions) {

@@ -53,7 +53,7 @@ fn start_cluster(options: &BrokerOptions, files: &[(&str, String)]) -> Cluster {
 #[track_caller]
 fn start_nodes(count: u8, options: impl Fn(u8) -> BrokerOptions, files: &[(&str, String)]) -> Cluster {
     let enable = |options: BrokerOptions, (plugin, _): &(&str, String)| options.args(&["--enable", plugin]);
-    let mut cluster = Cluster::prepare(count, |n| files.iter().fold(options(n).set("plugins.dir", "."), enable));
+    let mut cluster = Cluster::prepare_lean(count, |n| files.iter().fold(options(n).set("plugins.dir", "."), enable));
     for n in cluster.ids() {
         for (plugin, text) in files {
             fs::write(cluster[n].dir().join(format!("{plugin}.toml")), text).unwrap();

@@ -119,7 +119,7 @@ fn an_erasure_removes_an_external_users_messages_and_spares_the_backends() {
 
 #[test]
 fn a_ban_waits_for_cluster_version_7_holds_on_every_node_and_survives_a_crash_and_a_restore() {
-    let mut cluster = Cluster::prepare(3, |node| {
+    let mut cluster = Cluster::prepare_lean(3, |node| {
         let options = options().set("plugins.dir", ".").set("plugins.enable", [PLUGIN]);
         if node == 3 { options.set("cluster.version_max", 6) } else { options }
     });

@@ -41,7 +41,7 @@ fn expect_problem(broker: &Broker, kind: &str, name: &str, parts: &[&str]) {
 #[test]
 fn every_node_names_a_dead_group_before_and_after_it_causes_a_refusal() {
     const GROUP: &str = "workers/chatsync";
-    let cluster = Cluster::start(2, |_| BrokerOptions::new().set("limits.input_messages_per_user", 10));
+    let cluster = Cluster::start_lean(2, |_| BrokerOptions::new().set("limits.input_messages_per_user", 10));
     cluster.wait_session_voters(&[1, 2]);
     let (entry, other) = (&cluster[1], &cluster[2]);
     let root = entry.superuser("root");

@@ -67,7 +67,7 @@ fn cluster_version_6_gets_a_remedy_that_it_can_follow() {
 
 #[test]
 fn every_node_counts_what_a_worker_with_a_clean_session_misses_until_it_returns() {
-    let cluster = Cluster::start(2, |_| BrokerOptions::new());
+    let cluster = Cluster::start_lean(2, |_| BrokerOptions::new());
     cluster.wait_session_voters(&[1, 2]);
     let (first, second) = (&cluster[1], &cluster[2]);
     eventually("version 7", || (second.rest.metric("ciqadamq_sessions_cluster_version", &[]) >= 7.0).then_some(()));

@@ -23,7 +23,7 @@ fn refuse_next(client: &mut Client) {
 
 #[test]
 fn both_nodes_name_a_member_at_qos_0_also_after_it_has_left_and_until_it_subscribes_at_qos_1() {
-    let cluster = Cluster::start(2, |_| BrokerOptions::new());
+    let cluster = Cluster::start_lean(2, |_| BrokerOptions::new());
     cluster.wait_session_voters(&[1, 2]);
     let (first, second) = (&cluster[1], &cluster[2]);
     let declare = || first.rest.call("PUT", "/api/v1/groups/workers%2Fchatsync", None).status;
