@@ -6,7 +6,6 @@ mod members;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::broker::{Broker, Signal, random_token};
@@ -14,7 +13,7 @@ use crate::detour::Detour;
 use crate::free_addresses;
 use crate::http::HttpError;
 use crate::options::{BrokerOptions, Toml};
-use crate::wait::eventually;
+use crate::wait::{eventually, pause_since};
 use crate::zones::Zones;
 
 pub use links::Partition;
@@ -176,7 +175,7 @@ impl Cluster {
             let node = &mut self[n];
             while node.runs() && !node.is_ready() {
                 assert!(since.elapsed() < FORMED, "node {n} is not ready after {FORMED:?}: {}", why(node));
-                thread::sleep(Duration::from_millis(50));
+                pause_since(since);
             }
             assert!(node.runs(), "node {n} ended:\n{}", node.log());
         }
@@ -192,7 +191,7 @@ impl Cluster {
         let node = &self[n];
         while !ready_text(node).is_ok_and(|said| said.contains(text)) {
             assert!(since.elapsed() < FORMED, "node {n} does not say that {text}, but {}", why(node));
-            thread::sleep(Duration::from_millis(50));
+            pause_since(since);
         }
     }
 

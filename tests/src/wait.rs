@@ -28,13 +28,18 @@ pub fn happens_within(timeout: Duration, mut is_true: impl FnMut() -> bool) -> b
     poll(timeout, || is_true().then_some(())).is_some()
 }
 
+/// Sleeps between two attempts of a wait. A long wait asks less often, because each question costs the broker CPU time.
+pub(crate) fn pause_since(began: Instant) {
+    thread::sleep((began.elapsed() / 10).clamp(Duration::from_millis(20), Duration::from_millis(200)));
+}
+
 fn poll<T>(timeout: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
-    let end = Instant::now() + timeout;
+    let began = Instant::now();
     loop {
         let answer = ask();
-        if answer.is_some() || Instant::now() >= end {
+        if answer.is_some() || began.elapsed() >= timeout {
             return answer;
         }
-        thread::sleep(Duration::from_millis(20));
+        pause_since(began);
     }
 }
