@@ -391,17 +391,6 @@ tests:
         exp_samples:
           - {labels: '{alertname="CiqadamqKafkaIngressIdle"}', value: 1}
 
-  - name: an upgrade that was never finished
-    interval: 5m
-    input_series:
-      - series: ciqadamq_sessions_cluster_version
-        values: 3+0x300
-    promql_expr_test:
-      - expr: *firing
-        eval_time: 24h10m
-        exp_samples:
-          - {labels: '{alertname="CiqadamqUpgradeUnfinished"}', value: 1}
-
   - name: faults of the user directory
     interval: 15s
     input_series:

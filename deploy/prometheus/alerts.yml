@@ -1,5 +1,5 @@
 # Alerts that suit every installation. docs/operating/monitor.md lists all metrics.
-# Test changes with: promtool test rules alerts.test.yml
+# Test changes with: promtool test rules *.test.yml
 groups:
   - name: ciqadamq
     rules:

@@ -6,8 +6,9 @@ use crate::vaults::secrets::text;
 
 #[test]
 fn promtool_passes_the_rule_tests() {
-    let tests = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/prometheus/alerts.test.yml");
-    let output = programs::find("promtool").args(["test", "rules", tests]).output().unwrap();
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/prometheus");
+    let args = ["test", "rules", "alerts.test.yml", "alerts-daily.test.yml"];
+    let output = programs::find("promtool").args(args).current_dir(dir).output().unwrap();
     assert!(output.status.success(), "{}", text(&output));
 }
 
