@@ -8,7 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, bail};
 
-use crate::cargo::{cargo, execute, root};
+use crate::cargo::{cargo, execute, root, target_directory};
 
 /// The flags that `cargo-fuzz` passes, without the one for the sanitizer.
 const FLAGS: &[&str] = &[
@@ -66,8 +66,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         bail!("no such fuzz target; there are {}", known.join(", "));
     }
     let host = host()?;
-    let mut build = cargo(&["build", "--release", "--locked", "--target-dir", "target", "--target", &host])?;
-    build.current_dir(&fuzz);
+    let mut build = cargo(&["build", "--release", "--locked", "--target", &host])?;
+    build.arg("--target-dir").arg(target_directory()?.join("fuzz")).current_dir(&fuzz);
     build.env("CARGO_ENCODED_RUSTFLAGS", FLAGS.join("\u{1f}"));
     if let Some(target) = &args.target {
         build.args(["--bin", target]);
@@ -90,11 +90,12 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 fn fuzz_one(fuzz: &Path, host: &str, target: &str, args: &Args) -> anyhow::Result<()> {
     let corpus = fuzz.join("corpus").join(target);
     let artifacts = fuzz.join("artifacts").join(target);
-    let found = fuzz.join("target/corpus").join(target);
+    let builds = target_directory()?;
+    let found = builds.join("tmp/fuzz-corpus").join(target);
     for dir in [&corpus, &artifacts, &found] {
         std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
     }
-    let mut run = Command::new(fuzz.join("target").join(host).join("release").join(target));
+    let mut run = Command::new(builds.join("fuzz").join(host).join("release").join(target));
     run.current_dir(fuzz);
     // New inputs go to the first directory.
     if !args.keep {
