@@ -3,7 +3,6 @@
 //! Left to itself, cargo-semver-checks compiles the engine twice for each crate. This task instead runs rustdoc once on
 //! each side's workspace, over the dependencies that clippy has already checked, and hands the JSON files to the tool.
 
-use std::env;
 use std::fs;
 use std::path::{self, Path, PathBuf};
 use std::process::Command;
@@ -11,18 +10,15 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 use toml_edit::{DocumentMut, value};
 
-use crate::cargo::{cargo, execute, output, root, target_directory, write_script};
-use crate::tools;
+use crate::cargo::{execute, output, root, target_directory};
+use crate::workspace::END_TO_END;
+use crate::{rustdoc, tools};
 
 /// The commit of the last release, 2.6.0.
 pub const RELEASE: &str = "7f7d73a";
 
 /// The version of a crate whose API is internal.
 pub const INTERNAL: &str = "0.0.0";
-
-/// cargo-semver-checks needs the private and hidden items too.
-const RUSTDOC_FLAGS: &str =
-    "-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow";
 
 /// What to compare.
 #[derive(Debug, clap::Args)]
@@ -54,11 +50,11 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     if let Some(unknown) = args.crates.iter().find(|name| !released.contains(name)) {
         bail!("{} has no released crate named {unknown}", args.baseline);
     }
-    let current = describe(root(), &work, &["--locked"])?;
+    let current = rustdoc::describe_workspace()?;
     let names = if args.crates.is_empty() { &released } else { &args.crates };
     let mut failed = Vec::new();
     for name in names {
-        let compared = compare(&checker, name, &baseline, &current);
+        let compared = compare(&checker, name, &baseline, current);
         // Check the version only against the last release, because the changes since then decide which version a crate
         // must have.
         let versioned = if args.baseline == RELEASE { check_version(name) } else { Ok(()) };
@@ -93,10 +89,7 @@ fn check_version(name: &str) -> anyhow::Result<()> {
 
 /// Returns a directory with `CRATE.json` for each released crate of `commit`.
 fn describe_baseline(commit: &str, cache: &Path, work: &Path) -> anyhow::Result<PathBuf> {
-    // The JSON format changes with the toolchain.
-    let toolchain = output(Command::new(rustdoc()).arg("--version").current_dir(root()))?;
-    let toolchain = toolchain.split(' ').nth(1).context("rustdoc names no version")?;
-    let cached = cache.join(format!("{commit}-{toolchain}"));
+    let cached = cache.join(format!("{commit}-{}", rustdoc::version()?));
     if cached.exists() {
         return Ok(cached);
     }
@@ -106,11 +99,12 @@ fn describe_baseline(commit: &str, cache: &Path, work: &Path) -> anyhow::Result<
     execute(git().args(["archive", commit, "--output"]).arg(&archive))?;
     execute(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
     let mut released = Vec::new();
+    // The launcher stays in the build. Without it, the dependencies would have other features than in lint.
+    let mut internal = vec![END_TO_END.to_owned()];
     for entry in fs::read_dir(source.join("crates"))? {
         let entry = entry?;
-        if version(&entry.path())? != INTERNAL {
-            released.push(entry.file_name().to_string_lossy().into_owned());
-        }
+        let names = if version(&entry.path())? == INTERNAL { &mut internal } else { &mut released };
+        names.push(entry.file_name().to_string_lossy().into_owned());
         mark(&entry.path(), commit)?;
     }
     for package in ["bin", "tests", "xtask"] {
@@ -118,7 +112,7 @@ fn describe_baseline(commit: &str, cache: &Path, work: &Path) -> anyhow::Result<
     }
     copy_profiles(&source)?;
     // The new versions change the lock file, but only in our own crates.
-    let described = describe(&source, work, &[])?;
+    let described = rustdoc::describe_baseline(&source, &internal)?;
     let incomplete = cache.join("incomplete");
     recreate(&incomplete)?;
     for name in released {
@@ -143,40 +137,6 @@ fn copy_profiles(workspace: &Path) -> anyhow::Result<()> {
     let mut changed = manifest(workspace)?;
     changed["profile"] = manifest(root())?["profile"].clone();
     fs::write(workspace.join("Cargo.toml"), changed.to_string()).with_context(|| workspace.display().to_string())
-}
-
-/// Runs rustdoc on the libraries of a workspace, and returns the directory of the JSON files.
-fn describe(workspace: &Path, work: &Path, cargo_args: &[&str]) -> anyhow::Result<PathBuf> {
-    let target = work.join("rustdoc");
-    // Remove the JSON files of the other workspace, and those of earlier runs.
-    recreate(&target)?;
-    // Keep the launcher in the build. Without it, the dependencies would have other features than in lint, and be
-    // checked again.
-    let mut doc = cargo(&["doc", "--workspace", "--lib", "--no-deps", "--exclude=ciqadamq-tests"])?;
-    // Cargo checks the dependencies of every crate that it documents, and the internal crates have the most.
-    for entry in fs::read_dir(workspace.join("crates"))? {
-        let entry = entry?;
-        if version(&entry.path())?.starts_with(INTERNAL) {
-            doc.arg("--exclude").arg(entry.file_name());
-        }
-    }
-    doc.args(cargo_args).arg("--target-dir").arg(&target).current_dir(workspace);
-    doc.env("CARGO_BUILD_BUILD_DIR", target_directory()?);
-    doc.env("RUSTDOC", unstable_rustdoc(work)?).env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
-    execute(&mut doc)?;
-    Ok(target.join("doc"))
-}
-
-/// Writes a script that lets a stable rustdoc emit JSON. Cargo itself must not see `RUSTC_BOOTSTRAP`: build scripts
-/// watch that variable, and every dependency would be compiled again.
-fn unstable_rustdoc(work: &Path) -> anyhow::Result<PathBuf> {
-    let script = work.join("unstable-rustdoc");
-    write_script(&script, &format!("RUSTC_BOOTSTRAP=1 exec '{}' \"$@\"", rustdoc()))?;
-    Ok(script)
-}
-
-fn rustdoc() -> String {
-    env::var("RUSTDOC").unwrap_or_else(|_| "rustdoc".into())
 }
 
 fn released_crates(baseline: &Path) -> anyhow::Result<Vec<String>> {

@@ -17,7 +17,7 @@ use crate::{phases, tools};
 pub const KAFKA: &str = "--features=ciqadamq/bridge-kafka";
 
 /// The feature that a development build has besides those of the packages. It only adds items, which have tests too.
-const COMPAT: &str = "--features=ciqadamq/compat";
+pub const COMPAT: &str = "--features=ciqadamq/compat";
 
 /// Gives every package of a build the features that it has in the development broker, so that our crates are compiled once.
 pub const TEST_FEATURES: [&str; 4] = ["--no-default-features", "--features=ciqadamq/default", COMPAT, KAFKA];

@@ -3,10 +3,13 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::cargo::{KAFKA, cargo, cmake, execute, is_there, locate, root, target_directory};
+use crate::cargo::{COMPAT, KAFKA, cargo, cmake, execute, is_there, locate, root, target_directory};
 use crate::phases::Phases;
 use crate::tools::Tool;
-use crate::{chat, features, layers, licences, perf, simulate, tools};
+use crate::{chat, features, layers, licences, perf, rustdoc, simulate, tools};
+
+/// The features that clippy and rustdoc add to each crate's default ones.
+pub const FEATURES: [&str; 2] = [COMPAT, KAFKA];
 
 type Check = fn() -> anyhow::Result<()>;
 
@@ -47,8 +50,8 @@ fn formatting() -> anyhow::Result<()> {
 }
 
 fn clippy() -> anyhow::Result<()> {
-    let mut workspace = cargo(&["clippy", "--workspace", "--all-targets", "--locked", "--features=ciqadamq/compat"])?;
-    execute(workspace.args([KAFKA, "--", "-D", "warnings"]))?;
+    let mut workspace = cargo(&["clippy", "--workspace", "--all-targets", "--locked"])?;
+    execute(workspace.args(FEATURES).args(["--", "-D", "warnings"]))?;
     let mut own = cargo(&["clippy", "--all-targets", "--locked"])?;
     execute(own.args(perf::package()?).args(["--", "-D", "warnings"]))
 }
@@ -113,8 +116,7 @@ fn client_linter(dir: &str, bin: &Path, program: &str) -> Command {
 }
 
 fn documentation() -> anyhow::Result<()> {
-    let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--locked", "--document-private-items", KAFKA])?;
-    execute(doc.env("RUSTDOCFLAGS", "-D warnings"))
+    rustdoc::describe_workspace().map(drop)
 }
 
 /// Runs cargo-deny if it is installed. It checks more than [`licences::check`] does, such as the sources of crates.

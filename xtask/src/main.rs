@@ -29,6 +29,7 @@ mod quick_start;
 mod rabbitmq;
 mod requirements;
 mod run;
+mod rustdoc;
 mod simulate;
 mod slow_checks;
 mod suite;
