@@ -66,6 +66,10 @@ fn prepare(mut command: Command, args: &[&str]) -> anyhow::Result<Command> {
             command.env_remove(name);
         }
     }
+    // rustc is faster on huge pages. A program that `cargo run` measures must keep its own setting.
+    if cfg!(target_os = "linux") && args.first() != Some(&"run") && env::var_os("MALLOC_CONF").is_none() {
+        command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
+    }
     if let Some(protoc) = protoc()? {
         command.env("PROTOC", protoc);
     }
