@@ -93,7 +93,7 @@ impl Suite {
         let mut tests;
         if let Some(described) = &self.nextest {
             // Most tests spend their time waiting for brokers. Some long checks measure speed and need an idle machine.
-            let threads = if self.long { 1 } else { 2 * std::thread::available_parallelism()?.get() };
+            let threads = if self.long { 1 } else { 3 * std::thread::available_parallelism()?.get() };
             tests = cargo(&["nextest", "run", "--no-fail-fast", "--test-threads", &threads.to_string()])?;
             tests.arg("--cargo-metadata").arg(&described.packages);
             tests.arg("--binaries-metadata").arg(&described.binaries).arg("--");
