@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::cargo::{COMPAT, KAFKA, cargo, cmake, execute, is_there, locate, root, target_directory};
+use crate::cargo::{COMPAT, KAFKA, cargo, cmake, execute, locate, root, target_directory};
 use crate::phases::Phases;
 use crate::tools::Tool;
-use crate::{chat, features, layers, licences, perf, rustdoc, simulate, tools};
+use crate::{chat, deny, features, layers, perf, rustdoc, simulate, tools};
 
 /// The features that clippy and rustdoc add to each crate's default ones.
 pub const FEATURES: [&str; 2] = [COMPAT, KAFKA];
@@ -14,7 +14,7 @@ pub const FEATURES: [&str; 2] = [COMPAT, KAFKA];
 type Check = fn() -> anyhow::Result<()>;
 
 /// Each check with its name.
-pub const CHECKS: [(&str, Check); 11] = [
+pub const CHECKS: [(&str, Check); 10] = [
     ("formatting", formatting),
     ("layers", layers::check),
     ("clippy", clippy),
@@ -23,9 +23,8 @@ pub const CHECKS: [(&str, Check); 11] = [
     ("console", console),
     ("AMQP backends", amqp_backends),
     ("documentation", documentation),
-    ("licences", licences::check),
     ("features", features::check),
-    ("cargo-deny", deny),
+    ("cargo-deny", deny::offline_checks),
 ];
 
 /// Runs every check, even after one has failed, and reports at the end.
@@ -117,14 +116,4 @@ fn client_linter(dir: &str, bin: &Path, program: &str) -> Command {
 
 fn documentation() -> anyhow::Result<()> {
     rustdoc::describe_workspace().map(drop)
-}
-
-/// Runs cargo-deny if it is installed. It checks more than [`licences::check`] does, such as the sources of crates.
-fn deny() -> anyhow::Result<()> {
-    if !is_there(Command::new("cargo-deny").arg("--version")) {
-        eprintln!("cargo-deny: skipped: not installed (the licence check above needs no tool)");
-        return Ok(());
-    }
-    // Leave out the advisories, because they need a database from the network.
-    execute(&mut cargo(&["deny", "--offline", "check", "licenses", "bans", "sources"])?)
 }

@@ -9,6 +9,7 @@ mod changed;
 mod chat;
 mod cluster;
 mod cross;
+mod deny;
 mod dist;
 mod docs;
 mod e2e;
@@ -19,7 +20,6 @@ mod haproxy;
 mod image;
 mod kafka;
 mod layers;
-mod licences;
 mod lint;
 mod notices;
 mod perf;
@@ -73,6 +73,8 @@ enum Task {
     Fuzz(fuzz::Args),
     /// Formatting, clippy, documentation, licences
     Lint,
+    /// Check the dependencies against the RustSec advisories; needs the network
+    Advisories,
     /// Check that the Rust API of the last release still compiles
     Api(api::Args),
     /// Start a cluster on this machine, and say how to try it
@@ -170,6 +172,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Simulate(args) => simulate::run(&args),
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Lint => lint::run(),
+        Task::Advisories => deny::advisories(),
         Task::Api(args) => api::run(&args),
         Task::ClusterUp(args) => cluster::up(&args),
         Task::ClusterDown => cluster::down(),

@@ -27,6 +27,9 @@ const ZONE_TESTS: &str = "nodes_in_zones_";
 /// The test that builds the manual and searches it.
 const MANUAL_TEST: &str = "chromium_finds_a_key_in_the_manual";
 
+/// The variable that makes a missing requirement an error.
+const REQUIRE_ALL: &str = "CIQADAMQ_REQUIRE_CLIENTS";
+
 /// Each requirement with the tests that need it, as substrings of their names.
 const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (
@@ -232,9 +235,9 @@ impl Setup {
                 setup.missing.push((reason, tests));
             }
         }
-        if env::var("CIQADAMQ_REQUIRE_CLIENTS").is_ok_and(|value| value == "1") {
+        if is_set(REQUIRE_ALL) {
             let reasons: Vec<_> = setup.missing.iter().map(|(reason, _)| format!("{reason:#}")).collect();
-            ensure!(reasons.is_empty(), "CIQADAMQ_REQUIRE_CLIENTS=1 forbids skipping tests: {}", reasons.join("; "));
+            ensure!(reasons.is_empty(), "{REQUIRE_ALL}=1 forbids skipping tests: {}", reasons.join("; "));
         }
         Ok(setup)
     }
@@ -250,6 +253,22 @@ impl Setup {
             eprintln!("{reason:#}; skipped the tests that match:\n    {}", tests.join("\n    "));
         }
     }
+}
+
+/// Provides a linter from conda-forge. `None` skips its check on a machine without micromamba, but never in CI.
+pub fn linter(tool: &Tool) -> anyhow::Result<Option<PathBuf>> {
+    let may_skip = locate("micromamba").is_none() && env::var_os(tool.variable).is_none() && !is_set(REQUIRE_ALL);
+    match tool.provide() {
+        Err(reason) if may_skip => {
+            eprintln!("{reason:#}; skipped that check");
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+fn is_set(variable: &str) -> bool {
+    env::var(variable).is_ok_and(|value| value == "1")
 }
 
 fn program(name: &str) -> anyhow::Result<Command> {

@@ -303,6 +303,15 @@ pub const CARGO_DEB: Tool = Tool {
     install: |dir| cargo_install_unoptimised(dir, "cargo-deb@3.8.0", &[]),
 };
 
+/// cargo-deny. It is pinned, because new versions add checks and change the keys of `deny.toml`.
+pub const CARGO_DENY: Tool = Tool {
+    variable: "CIQADAMQ_CARGO_DENY",
+    program: None,
+    path: "cargo-deny/bin/cargo-deny",
+    works: |deny| is_there(Command::new(deny).arg("--version")),
+    install: |dir| conda_install(&dir.join("cargo-deny"), &["cargo-deny==0.19.0"]),
+};
+
 /// cargo-semver-checks. Each version reads only a few versions of rustdoc's JSON format.
 /// Its development profile optimises its 300 dependencies, which takes far longer than the runs save.
 pub const SEMVER_CHECKS: Tool = Tool {
