@@ -1,5 +1,7 @@
 //! `cargo xtask dist`: a tarball that unpacks into `/usr/local`, and a Debian package with the same files.
 
+mod debian;
+
 use std::env::consts::{ARCH, OS};
 use std::fs;
 use std::path::{self, Path, PathBuf};
@@ -7,9 +9,9 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{broker_binary, cmake, execute, locate, portable_cargo, root};
+use crate::cargo::{broker_binary, cmake, execute, locate, portable_cargo, root, target_directory};
 use crate::cross::arm;
-use crate::{notices, tools};
+use crate::notices;
 
 /// Git pathspecs of the documentation. It keeps its layout, so that relative links work.
 const DOCUMENTATION: &[&str] =
@@ -35,7 +37,7 @@ pub struct Args {
     /// Build only the tarball
     #[arg(long)]
     no_deb: bool,
-    /// Compress faster and less
+    /// Compress the tarball less, and the Debian package not at all
     #[arg(long)]
     fast: bool,
     /// Write the packages here [default: target/dist]
@@ -60,7 +62,6 @@ impl Features {
 
 /// Builds the packages and prints their paths.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    // Without `dpkg-shlibdeps`, cargo-deb only warns and omits the package's library dependencies.
     ensure!(args.no_deb || locate("dpkg-shlibdeps").is_some(), "the .deb needs dpkg-dev; install it or use --no-deb");
     let documents = documents()?;
     let binary = match &args.binary {
@@ -78,8 +79,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let version = version.strip_prefix("ciqadamq ").and_then(|rest| rest.split_whitespace().next());
     let version = version.with_context(|| format!("`{}` is not a ciqadamq binary", binary.display()))?;
 
-    // bin/Cargo.toml names this directory, so it does not follow CARGO_TARGET_DIR.
-    let stage = root().join("target/dist/stage");
+    let stage = target_directory()?.join("dist/stage");
     if stage.exists() {
         fs::remove_dir_all(&stage).with_context(|| stage.display().to_string())?;
     }
@@ -90,7 +90,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
     tarball(&stage, version, &out, args)?;
     if !args.no_deb {
-        deb(&stage, version, &out, args)?;
+        debian::build(&stage, version, &out, args)?;
     }
     fs::remove_dir_all(&stage).with_context(|| stage.display().to_string())
 }
@@ -116,23 +116,6 @@ fn tarball(stage: &Path, version: &str, out: &Path, args: &Args) -> anyhow::Resu
     execute(tar.arg("-cf").arg(&path).arg("tree").current_dir(stage))?;
     println!("{}", path.display());
     Ok(())
-}
-
-/// Adapts the files to Debian's paths and runs cargo-deb, which prints the package's path.
-fn deb(stage: &Path, version: &str, out: &Path, args: &Args) -> anyhow::Result<()> {
-    let unit = fs::read_to_string(stage.join("tree/lib/systemd/system/ciqadamq.service"))?;
-    write(&stage.join("debian/ciqadamq.service"), &unit.replace("/usr/local/bin/", "/usr/bin/"))?;
-    let zsh = stage.join("tree/share/zsh");
-    fs::rename(zsh.join("site-functions"), zsh.join("vendor-completions"))?;
-
-    let mut deb = Command::new(tools::CARGO_DEB.provide()?);
-    deb.args(["--package", "ciqadamq", "--no-build", "--no-strip", "--locked"]);
-    deb.args(args.target.iter().flat_map(|target| ["--target", target]));
-    // Our copy of cargo-deb is not optimised, so the system's xz compresses.
-    deb.arg("--compress-system").args(args.fast.then_some("--fast"));
-    // In Debian's ordering, `~` marks a pre-release.
-    deb.arg("--deb-version").arg(format!("{}-1", version.replace('-', "~")));
-    execute(deb.arg("--output").arg(out).current_dir(root()))
 }
 
 fn output(command: &mut Command) -> anyhow::Result<String> {

@@ -120,8 +120,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::CONSOLE_TYPES), &["console::typescript_"]),
     (Requirement::Tool(tools::GENERATOR_PYTHON), &["a_generated_client_"]),
     (Requirement::Tool(tools::SCHEMATHESIS), &["console::schemathesis_"]),
-    (Requirement::Programs(&["dpkg-deb", "dpkg-shlibdeps", "git", "xz"]), &["both_packages_"]),
-    (Requirement::Tool(tools::CARGO_DEB), &["both_packages_"]),
+    (Requirement::Programs(&["dpkg-deb", "dpkg-shlibdeps", "git"]), &["both_packages_"]),
     (Requirement::Programs(&["cc"]), &["faulty_node::", "compatibility::queues::", "tls_files::expiry::an_early_"]),
     (
         Requirement::Programs(&["cc"]),

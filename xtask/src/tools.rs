@@ -294,15 +294,6 @@ pub const INFERNO: Tool = Tool {
     install: |dir| cargo_install(dir, &["inferno@0.12.8"]),
 };
 
-/// cargo-deb, which builds the Debian package. Optimising it would take longer than all its runs.
-pub const CARGO_DEB: Tool = Tool {
-    variable: "CIQADAMQ_CARGO_DEB",
-    program: Some("cargo-deb"),
-    path: "bin/cargo-deb",
-    works: |deb| is_there(Command::new(deb).arg("--version")),
-    install: |dir| cargo_install_unoptimised(dir, "cargo-deb@3.8.0", &[]),
-};
-
 /// cargo-deny. It is pinned, because new versions add checks and change the keys of `deny.toml`.
 pub const CARGO_DENY: Tool = Tool {
     variable: "CIQADAMQ_CARGO_DENY",

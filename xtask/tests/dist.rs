@@ -23,6 +23,8 @@ usr/bin/ciqadamq check-config --config etc/ciqadamq/ciqadamq.toml
 test "$(stat -c %a etc/ciqadamq/environment)" = 600
 dpkg-deb --field ciqadamq_*.deb Depends | grep libc6
 dpkg-deb --info ciqadamq_*.deb conffiles | grep /etc/ciqadamq/ciqadamq.toml
+dpkg-deb --control ciqadamq_*.deb control
+for script in postinst prerm postrm; do test -x control/$script; done
 "#;
 
 #[test]
