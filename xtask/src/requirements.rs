@@ -27,6 +27,12 @@ const ZONE_TESTS: &str = "nodes_in_zones_";
 /// The test that builds the manual and searches it.
 const MANUAL_TEST: &str = "chromium_finds_a_key_in_the_manual";
 
+/// The long checks that need cgroup v1.
+const CGROUP_TESTS: &[&str] = &["in_a_cgroup"];
+
+/// The variable that exempts cgroup v1 from [`REQUIRE_ALL`], because hosted runners have only v2.
+const CGROUP_OPTIONAL: &str = "CIQADAMQ_CGROUP_V1_OPTIONAL";
+
 /// The variable that makes a missing requirement an error.
 const REQUIRE_ALL: &str = "CIQADAMQ_REQUIRE_CLIENTS";
 
@@ -182,7 +188,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
 /// The same as [`REQUIREMENTS`], for the long checks only.
 const LONG_REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Probe(procfs), &["listings::page_cost_", "oidc::benchmark::"]),
-    (Requirement::Probe(memory_cgroup), &["in_a_cgroup"]),
+    (Requirement::Probe(memory_cgroup), CGROUP_TESTS),
     (Requirement::Probe(mount), &["real_brokers::"]),
     (Requirement::Programs(&["ip", "unshare", "nsenter", "chroot", "setpriv"]), &["real_brokers::"]),
 ];
@@ -235,10 +241,16 @@ impl Setup {
             }
         }
         if is_set(REQUIRE_ALL) {
-            let reasons: Vec<_> = setup.missing.iter().map(|(reason, _)| format!("{reason:#}")).collect();
-            ensure!(reasons.is_empty(), "{REQUIRE_ALL}=1 forbids skipping tests: {}", reasons.join("; "));
+            setup.forbid_skips(is_set(CGROUP_OPTIONAL))?;
         }
         Ok(setup)
+    }
+
+    fn forbid_skips(&self, is_cgroup_optional: bool) -> anyhow::Result<()> {
+        let forbidden = self.missing.iter().filter(|(_, tests)| !(is_cgroup_optional && *tests == CGROUP_TESTS));
+        let reasons: Vec<_> = forbidden.map(|(reason, _)| format!("{reason:#}")).collect();
+        ensure!(reasons.is_empty(), "{REQUIRE_ALL}=1 forbids skipping tests: {}", reasons.join("; "));
+        Ok(())
     }
 
     /// Substrings of the names of the tests that cannot run.
@@ -327,4 +339,22 @@ fn memory_cgroup() -> anyhow::Result<()> {
 fn procfs() -> anyhow::Result<()> {
     ensure!(Path::new("/proc/self/status").exists(), "cannot read memory usage from /proc (needs Linux)");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hosted_runner_may_lack_cgroup_v1_and_nothing_else() {
+        let mut excused = Vec::new();
+        for (_, tests) in REQUIREMENTS.iter().chain(LONG_REQUIREMENTS) {
+            let setup = Setup { missing: vec![(anyhow::anyhow!("missing"), tests)], ..Setup::default() };
+            assert!(setup.forbid_skips(false).is_err());
+            if setup.forbid_skips(true).is_ok() {
+                excused.extend(setup.skipped());
+            }
+        }
+        assert_eq!(excused, ["in_a_cgroup"]);
+    }
 }
