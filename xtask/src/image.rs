@@ -15,11 +15,13 @@ use crate::cargo::{execute, is_there, locate, root};
 use crate::dist::Features;
 use crate::e2e;
 
+const DEFAULT_NAME: &str = "ciqadamq";
+
 /// What to build.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The name of the image
-    #[arg(long, env = "CIQADAMQ_IMAGE", default_value = "ciqadamq")]
+    #[arg(long, env = "CIQADAMQ_IMAGE", default_value = DEFAULT_NAME)]
     tag: String,
     /// The cargo profile; `dev` builds faster
     #[arg(long, env = "PROFILE", default_value = "release")]
@@ -55,6 +57,13 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         Engine::Docker => e2e::run_in_containers(&args.tag),
         Engine::Buildah => trial::run(&args.tag),
     }
+}
+
+/// Pushes the image that was built under the default name. The engine must be logged in to the registry.
+pub fn push(destination: &str) -> anyhow::Result<()> {
+    let engine = Engine::find()?;
+    execute(engine.command().args(["tag", DEFAULT_NAME, destination]))?;
+    execute(engine.command().args(["push", destination]))
 }
 
 /// `BUILD_IMAGE` and `RUNTIME_IMAGE` name other base images, as they do for Compose.

@@ -27,6 +27,7 @@ mod phases;
 mod process;
 mod quick_start;
 mod rabbitmq;
+mod release;
 mod requirements;
 mod run;
 mod rustdoc;
@@ -67,6 +68,8 @@ enum Task {
     Notices(dist::Features),
     /// Build the container image, with Docker or Buildah
     Image(image::Args),
+    /// Check a release's tag, complete its downloads, or publish it
+    Release(release::Args),
     /// Run the session log and the user directory under simulated faults
     Simulate(simulate::Args),
     /// Run the fuzz targets
@@ -169,6 +172,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Cross(args) => cross::run(&args),
         Task::Notices(features) => notices::run(&features),
         Task::Image(args) => image::run(&args),
+        Task::Release(args) => release::run(&args),
         Task::Simulate(args) => simulate::run(&args),
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Lint => lint::run(),

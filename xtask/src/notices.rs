@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use crate::cargo::{cargo, metadata, output};
 use crate::dist::Features;
 
+const BROKER_MANIFEST: &str = "--manifest-path=bin/Cargo.toml";
 /// How the names of licence files start, in upper case.
 const FILE_NAMES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 /// A bundled library has its licence at most this many directories below the root of its crate.
@@ -27,11 +28,8 @@ pub fn run(features: &Features) -> anyhow::Result<()> {
 
 /// Lists each crate with its licence, and then each distinct licence file once.
 pub fn text(features: &Features) -> anyhow::Result<String> {
-    let selection: [&str; 3] = ["--locked", "--manifest-path=bin/Cargo.toml", &features.argument()];
-    // OpenSSL's source is a build dependency.
-    let tree = output(cargo(&["tree", "--edges=normal,build", "--prefix=none"])?.args(selection))?;
-    let used: BTreeSet<&str> = tree.lines().filter_map(|line| line.split(" (").next()).collect();
-    let described = metadata(&selection)?;
+    let used = used_crates(features)?;
+    let described = metadata(&["--locked", BROKER_MANIFEST, &features.argument()])?;
     let mut notices: String = HEADING.into();
     let mut files_by_content: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for package in described["packages"].as_array().context("cargo metadata names no packages")? {
@@ -54,6 +52,14 @@ pub fn text(features: &Features) -> anyhow::Result<String> {
         notices += &format!("\n{}\n{}\n{content}\n", "=".repeat(80), String::from_iter(files));
     }
     Ok(notices)
+}
+
+/// The crates that the broker is built from on this system, each as `NAME vVERSION`.
+pub fn used_crates(features: &Features) -> anyhow::Result<BTreeSet<String>> {
+    // OpenSSL's source is a build dependency.
+    let mut tree = cargo(&["tree", "--edges=normal,build", "--prefix=none", "--color=never"])?;
+    let tree = output(tree.args(["--locked", BROKER_MANIFEST, &features.argument()]))?;
+    Ok(tree.lines().filter_map(|line| line.split(" (").next()).map(Into::into).collect())
 }
 
 fn read_licence(file: &Path) -> io::Result<String> {

@@ -303,6 +303,15 @@ pub const CARGO_DENY: Tool = Tool {
     install: |dir| conda_install(&dir.join("cargo-deny"), &["cargo-deny==0.19.0"]),
 };
 
+/// Syft, which writes a release's SBOM.
+pub const SYFT: Tool = Tool {
+    variable: "CIQADAMQ_SYFT",
+    program: None,
+    path: "syft/bin/syft",
+    works: |syft| is_there(Command::new(syft).arg("--version")),
+    install: |dir| conda_install(&dir.join("syft"), &["syft==1.44.0"]),
+};
+
 /// cargo-semver-checks. Each version reads only a few versions of rustdoc's JSON format.
 /// Its development profile optimises its 300 dependencies, which takes far longer than the runs save.
 pub const SEMVER_CHECKS: Tool = Tool {
