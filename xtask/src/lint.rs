@@ -1,12 +1,14 @@
-//! `cargo xtask lint`: formatting, layers, clippy, the console, the AMQP backends, documentation, licences, features.
+//! `cargo xtask lint`: formatting, layers, clippy, the console, the AMQP backends, documentation, features,
+//! dependencies, workflows.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use crate::cargo::{COMPAT, KAFKA, cargo, cmake, execute, locate, root, target_directory};
 use crate::phases::Phases;
 use crate::tools::Tool;
-use crate::{chat, deny, features, layers, perf, rustdoc, simulate, tools};
+use crate::{chat, deny, features, layers, perf, requirements, rustdoc, simulate, tools};
 
 /// The features that clippy and rustdoc add to each crate's default ones.
 pub const FEATURES: [&str; 2] = [COMPAT, KAFKA];
@@ -14,7 +16,7 @@ pub const FEATURES: [&str; 2] = [COMPAT, KAFKA];
 type Check = fn() -> anyhow::Result<()>;
 
 /// Each check with its name.
-pub const CHECKS: [(&str, Check); 10] = [
+pub const CHECKS: [(&str, Check); 11] = [
     ("formatting", formatting),
     ("layers", layers::check),
     ("clippy", clippy),
@@ -25,6 +27,7 @@ pub const CHECKS: [(&str, Check); 10] = [
     ("documentation", documentation),
     ("features", features::check),
     ("cargo-deny", deny::offline_checks),
+    ("workflows", workflows),
 ];
 
 /// Runs every check, even after one has failed, and reports at the end.
@@ -116,4 +119,18 @@ fn client_linter(dir: &str, bin: &Path, program: &str) -> Command {
 
 fn documentation() -> anyhow::Result<()> {
     rustdoc::describe_workspace().map(drop)
+}
+
+/// The hosted workflows with their shell commands, and the scripts of CI and of the Debian package.
+fn workflows() -> anyhow::Result<()> {
+    let Some(bin) = requirements::linter(&tools::WORKFLOW_LINTERS)? else { return Ok(()) };
+    let shellcheck = bin.join("shellcheck");
+    let mut actionlint = Command::new(bin.join("actionlint"));
+    actionlint.arg("-shellcheck").arg(&shellcheck).current_dir(root());
+    // actionlint finds the files by itself only in a Git checkout.
+    for workflow in fs::read_dir(root().join(".github/workflows"))? {
+        actionlint.arg(workflow?.path());
+    }
+    let scripts = [".ci/run", "deploy/debian/postinst", "deploy/debian/prerm", "deploy/debian/postrm"];
+    execute(&mut actionlint).and(execute(Command::new(shellcheck).args(scripts).current_dir(root())))
 }

@@ -74,7 +74,7 @@ enum Task {
     Simulate(simulate::Args),
     /// Run the fuzz targets
     Fuzz(fuzz::Args),
-    /// Formatting, clippy, documentation, licences
+    /// Formatting, clippy, documentation, licences, workflows
     Lint,
     /// Check the dependencies against the RustSec advisories; needs the network
     Advisories,

@@ -303,6 +303,17 @@ pub const CARGO_DENY: Tool = Tool {
     install: |dir| conda_install(&dir.join("cargo-deny"), &["cargo-deny==0.19.0"]),
 };
 
+/// A directory with `actionlint` and `shellcheck`. They are pinned, because new versions add checks.
+pub const WORKFLOW_LINTERS: Tool = Tool {
+    variable: "CIQADAMQ_WORKFLOW_LINTERS",
+    program: None,
+    path: "actionlint/bin",
+    works: |bin| {
+        ["actionlint", "shellcheck"].iter().all(|name| is_there(Command::new(bin.join(name)).arg("--version")))
+    },
+    install: |dir| conda_install(&dir.join("actionlint"), &["actionlint==1.7.12", "shellcheck==0.11.0"]),
+};
+
 /// Syft, which writes a release's SBOM.
 pub const SYFT: Tool = Tool {
     variable: "CIQADAMQ_SYFT",
