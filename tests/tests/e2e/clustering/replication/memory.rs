@@ -22,7 +22,7 @@ fn disabled_persistence_replicates_without_the_disk() {
 }
 
 fn replicates(options: &BrokerOptions, survivor: Role) {
-    let mut cluster = Cluster::start_lean(3, |_| options.clone());
+    let mut cluster = Cluster::start(3, |_| options.clone());
     let mut devices = Devices::create(&cluster[1]);
     retain(&devices, &cluster[1], "state/before");
     let _online = devices.load(&cluster[1]);
