@@ -33,10 +33,15 @@ pub struct Review {
 
 /// Applies the next entry of a log.
 pub fn apply(state: &mut State, entry: &Blob) -> (Checksums, Applied) {
-    let applied = state.apply_encoded(state.applied() + 1, GROUP, &entry.0).expect("the entry is valid");
+    let (effects, applied) = apply_for_effects(state, entry);
     let snapshot = state.encode(GROUP).expect("the state can be encoded");
-    let effects = crc32fast::hash(describe(&applied).as_bytes());
     (Checksums { state: crc32fast::hash(&snapshot), effects }, applied)
+}
+
+/// Like [`apply`], but returns only the checksum of the effects.
+pub fn apply_for_effects(state: &mut State, entry: &Blob) -> (u32, Applied) {
+    let applied = state.apply_encoded(state.applied() + 1, GROUP, &entry.0).expect("the entry is valid");
+    (crc32fast::hash(describe(&applied).as_bytes()), applied)
 }
 
 /// The state of a replica that starts from a snapshot of this one.

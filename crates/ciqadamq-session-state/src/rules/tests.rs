@@ -51,6 +51,19 @@ impl Log {
         }
         None
     }
+
+    /// Makes some of the comparisons of [`Self::first_difference`], which spends most of its time on encoding the state.
+    fn differs_in_a_sample(&self, change: impl Fn(&mut Rules)) -> bool {
+        let mut state = State::default();
+        (1..).zip(&self.steps).any(|(index, step)| {
+            change(&mut state.data.rules);
+            if index % REVIEW_INTERVAL == 0 {
+                recording::apply(&mut state, &step.entry).0 != step.checksums
+            } else {
+                recording::apply_for_effects(&mut state, &step.entry).0 != step.checksums.effects
+            }
+        })
+    }
 }
 
 fn files_in(dir: &Path) -> Vec<PathBuf> {
@@ -97,6 +110,7 @@ fn a_replica_that_starts_from_a_snapshot_gets_the_same_results() {
 #[test]
 fn a_change_to_any_rule_of_a_released_version_fails_the_replay() {
     let logs = recorded_logs();
+    assert!(!logs.iter().any(|log| log.differs_in_a_sample(|_| {})));
     let mut unnoticed = Vec::new();
     for version in 2..=RELEASED_VERSION {
         let prefix = format!("version-{version}-");
@@ -111,7 +125,9 @@ fn a_change_to_any_rule_of_a_released_version_fails_the_replay() {
                 }
             };
             let mut of_version = logs.iter().filter(|log| log.name().starts_with(&prefix));
-            if of_version.all(|log| log.first_difference(invert).is_none()) {
+            let is_noticed = of_version.clone().any(|log| log.differs_in_a_sample(invert))
+                || of_version.any(|log| log.first_difference(invert).is_some());
+            if !is_noticed {
                 unnoticed.push(format!("{name} in version {version}"));
             }
         }
