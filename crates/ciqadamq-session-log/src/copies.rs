@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-/// Entries wait only this long after a copy was taken, so that a disk that hangs does not stop the node.
+/// Entries wait only this long for each copy, so that a disk that hangs does not stop the node.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The copies of the state that are being encoded.
@@ -23,7 +23,7 @@ pub(crate) struct Encoding<'a>(&'a Copies);
 #[derive(Default)]
 struct Inner {
     count: usize,
-    /// When the wait for the newest copy ends.
+    /// When the wait for the newest copy ends. `None` until an entry has had to wait for it.
     deadline: Option<Instant>,
     is_short_of_memory: bool,
 }
@@ -33,7 +33,7 @@ impl Copies {
     pub(crate) fn begin_encoding(&self) -> Encoding<'_> {
         let mut inner = self.inner.lock();
         inner.count += 1;
-        inner.deadline = Some(Instant::now() + WAIT_MAX);
+        inner.deadline = None;
         Encoding(self)
     }
 
@@ -64,8 +64,13 @@ impl Drop for Encoding<'_> {
 }
 
 impl Inner {
-    fn wait_until(&self) -> Option<Instant> {
-        self.deadline.filter(|deadline| self.is_short_of_memory && self.count > 0 && Instant::now() < *deadline)
+    fn wait_until(&mut self) -> Option<Instant> {
+        if !self.is_short_of_memory || self.count == 0 {
+            return None;
+        }
+        let now = Instant::now();
+        let deadline = *self.deadline.get_or_insert(now + WAIT_MAX);
+        (now < deadline).then_some(deadline)
     }
 }
 
@@ -92,11 +97,26 @@ mod tests {
     }
 
     #[test]
+    fn the_time_of_a_slow_copy_counts_only_from_the_first_shortage() {
+        let copies = Copies::default();
+        let _slow = copies.begin_encoding();
+        assert!(!copies.must_wait());
+        thread::sleep(Duration::from_millis(1));
+        let short_from = Instant::now();
+        let deadlines = [true, false, true].map(|is_short| {
+            copies.set_short_of_memory(is_short);
+            copies.inner.lock().wait_until()
+        });
+        assert!(deadlines[0] >= Some(short_from + WAIT_MAX));
+        assert_eq!(deadlines[1..], [None, deadlines[0]]);
+    }
+
+    #[test]
     fn the_end_of_a_copy_wakes_the_entry_before_the_deadline() {
         let copies = Copies::default();
         copies.set_short_of_memory(true);
         let encoding = copies.begin_encoding();
-        let deadline = copies.inner.lock().deadline.unwrap();
+        let deadline = copies.inner.lock().wait_until().unwrap();
         thread::scope(|scope| {
             let entry = scope.spawn(|| {
                 copies.wait_for_room();
