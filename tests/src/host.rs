@@ -1,5 +1,5 @@
-//! Changes the wall clock, the disk and the name lookups of one broker while it runs. Its monotonic clock is
-//! unaffected.
+//! Changes the wall clock, the disk, the name lookups and the memory reading of one broker while it runs. Its monotonic
+//! clock is unaffected.
 //!
 //! The broker preloads `host/shim.c`, which needs `cc` and Linux. The two share the fields of a small file.
 
@@ -33,6 +33,7 @@ enum Field {
     FailedCalls,
     FinishedSyncs,
     FinishedSyncsMicros,
+    ResidentKb,
     Starts,
 }
 
@@ -128,6 +129,12 @@ impl Host {
     /// How many calls have failed because of [`Self::set_disk_error`].
     pub fn failed_calls(&self) -> i32 {
         self.read(Field::FailedCalls)
+    }
+
+    /// Makes the broker read this as its resident memory, or with `None` the true figure.
+    #[track_caller]
+    pub fn set_resident_bytes(&self, bytes: Option<i64>) {
+        self.write(Field::ResidentKb, (bytes.unwrap_or(0) >> 10).try_into().unwrap());
     }
 
     /// How often the binary has started, including as a command and by replacing its own process.

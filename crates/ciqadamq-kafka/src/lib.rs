@@ -17,6 +17,7 @@ mod metrics;
 mod plugin;
 pub mod properties;
 pub mod status;
+mod timers;
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::timers;
+
 /// A trouble is listed once it has lasted this long, so that a short restart of Kafka is no problem.
 const GRACE: Duration = Duration::from_secs(10);
 
@@ -149,7 +151,7 @@ impl Status {
     /// The trouble that the operator must act on.
     pub fn listed(&self, now: Instant) -> Option<&Trouble> {
         let is_due = |(trouble, since): &(Trouble, Instant)| {
-            matches!(trouble, Trouble::Properties(_)) || now.duration_since(*since) >= GRACE
+            matches!(trouble, Trouble::Properties(_)) || now.duration_since(*since) >= timers::effective(GRACE)
         };
         // The records of a busy entry are nearly always unconfirmed for a moment, which explains nothing.
         let mut troubles = self.0.iter().flatten().filter(|noted| is_due(noted) || noted.0 != Trouble::Unconfirmed);

@@ -1,4 +1,5 @@
-/* Preloaded into a broker by host.rs. Shifts its wall clock, delays its syncs and lookups, and fails its file calls, as a shared file says. */
+/* Preloaded into a broker by host.rs. Shifts its wall clock, delays its syncs and lookups, fails its file calls, and sets its
+   memory reading, as a shared file says. */
 #define _GNU_SOURCE
 #include <dirent.h>
 #include <dlfcn.h>
@@ -28,6 +29,7 @@ static struct {
     atomic_int failed_calls;
     atomic_int finished_syncs;
     atomic_uint finished_syncs_micros;
+    atomic_int resident_kb;
     atomic_int starts;
 } unmapped, *control = &unmapped;
 
@@ -111,7 +113,18 @@ static bool file_fails(enum disk_error kind, int error, int file) {
     return readlink(link, path, sizeof path - 1) > 0 && path_fails(kind, error, path);
 }
 
+static int open_status(int resident_kb) {
+    int file = memfd_create("status", MFD_CLOEXEC);
+    dprintf(file, "VmRSS: %d kB\n", resident_kb);
+    lseek(file, 0, SEEK_SET);
+    return file;
+}
+
 int open64(const char *path, int flags, ...) {
+    int resident_kb = control->resident_kb;
+    if (resident_kb > 0 && strcmp(path, "/proc/self/status") == 0) {
+        return open_status(resident_kb);
+    }
     va_list rest;
     va_start(rest, flags);
     bool has_mode = (flags & O_CREAT) || (flags & O_TMPFILE) == O_TMPFILE;

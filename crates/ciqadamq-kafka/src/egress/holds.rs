@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use super::Fault;
+use crate::timers;
 
 /// How long a topic fails before its messages are skipped. librdkafka gives a new topic as long to become known.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -148,7 +149,7 @@ impl<T> Holds<T> {
         let streak = recent.map_or(Duration::ZERO, |(time, at)| time + probed_at.duration_since(at).min(INTERVAL_MAX));
         self.streak = Some((streak, probed_at));
         let waited = if patience == Patience::Shared { hold.failed_for.max(streak) } else { hold.failed_for };
-        let skipped = if waited >= PATIENCE { refused } else { 0 };
+        let skipped = if waited >= timers::effective(PATIENCE) { refused } else { 0 };
         hold.invalid = hold.invalid.saturating_sub(skipped);
         Finding::Fails { skipped: hold.messages.drain(..skipped).collect() }
     }

@@ -2,47 +2,26 @@
 
 use std::fs;
 use std::process::{Command, Stdio};
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::{Answer, Publish};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Cgroup, Cluster, Version, eventually_within};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Cgroup, Host, Version, eventually, eventually_within};
 
 use crate::vaults::secrets::text;
 
-const LIMIT_BYTES: i64 = 200 << 20;
-/// Longer than the allocator keeps freed memory, whose release can end an alarm.
-pub(super) const STANDSTILL: Duration = Duration::from_secs(2);
+const LIMIT_BYTES: i64 = 300 << 20;
+const QUEUED_KB: u64 = 30_000;
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The options for [`raise`]. Only node 2 has a memory limit.
-pub(crate) fn options(node: u8) -> BrokerOptions {
-    BrokerOptions::new()
-        .set("limits.memory_bytes", if node == 2 { LIMIT_BYTES } else { 0 })
-        .set("mqtt.durability", "memory")
-        .set("mqtt.max_mqueue_len", 10_000)
-        .set("mqtt.max_mqueue_bytes", "1GB")
+/// The options for [`raise`].
+pub(crate) fn options(host: &Host) -> BrokerOptions {
+    host.run(BrokerOptions::new().set("limits.memory_bytes", LIMIT_BYTES))
 }
 
-/// Fills the queue of the offline session `sleeper` through node 1, until node 2 uses this part of its limit. Its own
-/// publishers would stop at a level at which the alarm comes and goes.
-pub(crate) fn raise(cluster: &Cluster, root: &Account, target: f64) {
-    let (mut sleeper, _) = cluster[2].connect_when_available(&root.connect(Version::V5, "sleeper").persistent(3600));
-    sleeper.subscribe(&["load"]);
-    sleeper.disconnect();
-    let (mut publisher, _) = cluster[1].connect_when_available(&root.connect(Version::V5, "").keep_alive(0));
-    let level = || cluster[2].rest.metric("ciqadamq_memory_used_bytes", &[]) / LIMIT_BYTES as f64;
-    while level() < target - 0.01 {
-        while level() < target {
-            publisher.publish_burst(vec![Publish::new("load", vec![1; 100_000], 1); 8]);
-        }
-        // On a busy machine, a node still returns the memory of the transfer several seconds later.
-        let settled = Instant::now() + 4 * STANDSTILL;
-        while Instant::now() < settled && level() >= target - 0.01 {
-            sleep(STANDSTILL / 4);
-        }
-    }
-    assert!(has_alarm(&cluster[2]));
+/// Holds the node's memory reading at 93 % of its limit. `memory::alarm` fills the real memory instead.
+pub(crate) fn raise(host: &Host, node: &Broker) {
+    host.set_resident_bytes(Some(LIMIT_BYTES / 100 * 93));
+    eventually("the alarm starts", || has_alarm(node).then_some(()));
 }
 
 pub(super) fn has_alarm(node: &Broker) -> bool {
@@ -61,11 +40,18 @@ pub(super) fn status(node: &Broker) -> String {
 
 #[test]
 fn the_worker_gets_in_behind_the_phones_and_a_backup_waits_for_the_purge() {
-    let cluster = Cluster::start_lean(2, |node| options(node).set("limits.trusted_users", ["worker"]));
-    let node = &cluster[2];
+    let host = Host::build();
+    let node = &Broker::start(options(&host).set("mqtt.durability", "memory").set("limits.trusted_users", ["worker"]));
     let root = node.superuser("root");
     let (user, worker) = (node.user("ann"), node.create("worker", "worker", false, false));
-    raise(&cluster, &root, 0.93);
+    let (mut sleeper, _) = node.connect(&root.connect(Version::V5, "sleeper").persistent(3600)).accepted();
+    sleeper.subscribe(&["load"]);
+    sleeper.disconnect();
+    let mut publisher = node.client(&root, Version::V5, "publisher");
+    for _ in 0..QUEUED_KB / 100 {
+        publisher.publish_burst([Publish::new("load", vec![1; 100_000], 1)]);
+    }
+    raise(&host, node);
 
     let phone = |number: usize| node.connect(&user.connect(Version::V5, &format!("phone-{number}")).keep_alive(0));
     let admitted: Vec<_> = (0..300).map(phone).take_while(|answer| !matches!(answer, Answer::Closed)).collect();
@@ -100,7 +86,11 @@ fn the_worker_gets_in_behind_the_phones_and_a_backup_waits_for_the_purge() {
         assert!(problem.contains(part), "{problem}");
     }
     assert!(run(node, &["store", "status"]).contains("sleeper"));
+    let full_kb = node.resident_kb().unwrap();
     run(node, &["sessions", "purge", "sleeper"]);
+    let is_freed = || node.resident_kb().unwrap() < full_kb - QUEUED_KB / 2;
+    eventually_within(PATIENCE, "the purge frees the real memory", || is_freed().then_some(()));
+    host.set_resident_bytes(None);
     eventually_within(PATIENCE, "the problem ends", || (!status(node).contains("memory")).then_some(()));
     phone(299).accepted();
     let outcome = run(node, &["backup", "backup"]);

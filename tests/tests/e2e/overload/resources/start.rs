@@ -5,8 +5,10 @@ use std::time::Duration;
 use ciqadamq_tests::mqtt::{self, Event, Packet, Publish};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cgroup, Cluster, Version, eventually_within};
 
-use super::alarm::{STANDSTILL, has_alarm, run, status};
+use super::alarm::{has_alarm, run, status};
 
+/// Longer than the allocator keeps freed memory, whose release can end an alarm.
+const STANDSTILL: Duration = Duration::from_secs(2);
 const USERS: usize = 100;
 const DEVICES_PER_USER: usize = 8;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use ciqadamq_tests::kafka::Record;
 use ciqadamq_tests::mqtt::{Value, id};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Random, Signal, Version, programs};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Host, Random, Signal, Version, programs};
 
 use super::{
     INGRESS, Kafka, WAIT, repeats_in, sample, start, start_cluster, start_nodes, wait_for_count, wait_for_log,
@@ -245,7 +245,11 @@ fn three_nodes_read_a_range_once_and_miss_nothing_without_a_quorum() {
 #[test]
 fn a_node_in_a_memory_alarm_leaves_its_partitions_to_the_others_until_the_alarm_ends() {
     let kafka = Kafka::start();
-    let cluster = start_nodes(2, alarm::options, &[(INGRESS, sample(INGRESS, &kafka, &[]))]);
+    let host = Host::build();
+    let options = |node| if node == 2 { alarm::options(&host) } else { BrokerOptions::new() };
+    // Each rebalance of the mock takes almost the session timeout.
+    let timers = "[bridges.properties]\n'session.timeout.ms' = '6000'\n'heartbeat.interval.ms' = '500'";
+    let cluster = start_nodes(2, options, &[(INGRESS, sample(INGRESS, &kafka, &[("[bridges.properties]", timers)]))]);
     let wait_for_partitions = |expected: [f64; 2]| {
         ciqadamq_tests::eventually_within(WAIT, "the group has shared out the partitions", || {
             ([1, 2].map(|node| cluster[node].rest.metric("ciqadamq_kafka_partitions", &[])) == expected).then_some(())
@@ -256,14 +260,13 @@ fn a_node_in_a_memory_alarm_leaves_its_partitions_to_the_others_until_the_alarm_
     wait_for_partitions([2.0, 2.0]);
     kafka.wait_for_offsets(4, 0);
 
-    // The consumer frees memory when it leaves, which must not end the alarm.
-    alarm::raise(&cluster, &root, 1.05);
+    alarm::raise(&host, &cluster[2]);
     write(&kafka, 0..150);
     receive(&mut client, &[0, 1, 2, 3], 0..150);
     wait_for_partitions([4.0, 0.0]);
     assert!(cluster[2].is_ready());
 
-    assert_eq!(cluster[1].rest.delete("/api/v1/sessions/sleeper/messages").status, 200);
+    host.set_resident_bytes(None);
     wait_for_partitions([2.0, 2.0]);
 }
 

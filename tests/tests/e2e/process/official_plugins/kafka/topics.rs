@@ -30,6 +30,11 @@ fn start(kafka: &Kafka, property: &str) -> Broker {
     crate::process::official_plugins::start(BrokerOptions::new(), EGRESS, &file)
 }
 
+/// A topic then fails for 6 s before its messages are skipped, and for 2 s before it is a problem.
+fn start_with_short_timers(file: &str) -> Broker {
+    crate::process::official_plugins::start(BrokerOptions::new().env("CIQADAMQ_TEST_SHORT_TIMERS", "1"), EGRESS, file)
+}
+
 fn durable_file(kafka: &Kafka) -> String {
     sample(EGRESS, kafka, &[]) + ENTRY + "durable = true\n"
 }
@@ -130,7 +135,7 @@ fn missing_topics_are_skipped_together_after_thirty_seconds_and_hold_up_no_other
 fn a_durable_entry_waits_for_the_topics_that_have_worked_and_for_no_other() {
     let mut kafka = Kafka::start_mock();
     let topic = kafka.topic.clone();
-    let mut broker = crate::process::official_plugins::start(BrokerOptions::new(), EGRESS, &durable_file(&kafka));
+    let mut broker = start_with_short_timers(&durable_file(&kafka));
     let root = broker.superuser("root");
     let mut client = broker.client(&root, Version::V5, "backend");
     publish(&mut client, &topic, 0..1);
@@ -148,7 +153,7 @@ fn a_durable_entry_waits_for_the_topics_that_have_worked_and_for_no_other() {
     publish(&mut client, "retired", 1..6);
     publish(&mut client, "open", 0..1);
     wait_for_count(&broker, "records", 1);
-    // These fail last, so the others have failed for over 30 s when they are skipped.
+    // These fail last, so the others have failed for longer than the limit when they are skipped.
     publish(&mut client, "invented", 0..10);
     publish(&mut client, &topic, 1000..BACKLOG);
     wait_for_count(&broker, "skipped", 10);
@@ -168,11 +173,11 @@ fn a_topic_that_calls_every_record_invalid_is_no_invention_and_keeps_its_message
     let mut kafka = Kafka::start_mock();
     kafka.order("validate keyless");
     let file = durable_file(&kafka).replace("skip_levels = 1, key = '${client_id}'", "skip_levels = 1");
-    let broker = crate::process::official_plugins::start(BrokerOptions::new(), EGRESS, &file);
+    let broker = start_with_short_timers(&file);
     let mut client = backend(&broker);
     client.publish_burst((0..10).map(|_| Publish::new("to/compacted", "keyless", 1)));
     wait_for_problem(&broker, "remote.key");
-    // These fail last, so the compacted topic has failed for over 30 s when they are skipped.
+    // These fail last, so the compacted topic has failed for longer than the limit when they are skipped.
     forbid(&mut kafka, "invented");
     publish(&mut client, "invented", 0..3);
     wait_for_count(&broker, "skipped", 3);
