@@ -134,7 +134,10 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         Requirement::Programs(&["cc"]),
         &["nothing_that_was_acknowledged_is_lost_whatever_node_fails", "overload::bursts::"],
     ),
-    (Requirement::Programs(&["cc"]), &["alarm::the_worker_gets_in_", "ingress::a_node_in_a_memory_alarm_leaves_"]),
+    (
+        Requirement::Programs(&["cc"]),
+        &["alarm::the_worker_gets_in_", "alarm::in_the_last_of_", "ingress::a_node_in_a_memory_alarm_leaves_"],
+    ),
     (Requirement::Probe(procfs), &[WEEK_TESTS]),
     (Requirement::Programs(&["prlimit"]), &["disk_full::a_failed_write_changes_nothing_"]),
     (

@@ -115,8 +115,9 @@ impl Monitor {
         usage.has_memory_alarm = verdict.has_alarm;
         usage.refuses_untrusted = verdict.refuses_untrusted;
         usage.is_memory_exhausted = verdict.is_exhausted;
+        self.connections.env.memory().set_almost_exhausted(verdict.is_almost_exhausted);
         self.connections.set_memory_alarm(verdict.has_alarm);
-        self.connections.sessions.replica().log.set_short_of_memory(verdict.lacks_room_for_copies);
+        self.connections.sessions.replica().log.set_short_of_memory(verdict.is_almost_exhausted);
         usage.publish();
         self.watch_congestion(now);
         let buffered_bytes_max = verdict.buffered_bytes_max.try_into().unwrap_or(usize::MAX);

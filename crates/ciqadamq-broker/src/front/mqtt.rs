@@ -27,6 +27,7 @@ use std::time::Duration;
 use ciqadamq_codec::Encoder;
 use ciqadamq_gate::Accepted;
 use ciqadamq_protocol::code;
+use ciqadamq_transfer::SMALL_BYTES;
 use futures::FutureExt as _;
 use rmqtt::hook::Hook;
 use rmqtt::types::Reason;
@@ -289,8 +290,17 @@ impl Client {
     /// Whether reading must stop until the memory alarm ends. The task is signalled when it ends.
     fn is_stopped_by_alarm(&self) -> bool {
         let is_full = self.socket.mqtt.input_bytes() >= ALARM_INPUT_BYTES_MAX
-            || self.held.as_ref().is_some_and(|held| held.awaits_memory() && !held.has_room());
+            || self.held.as_ref().is_some_and(|held| held.awaits_memory() && !self.may_hold_more(held));
         is_full && self.broker.env().memory().pauses(&self.session.mailbox)
+    }
+
+    /// All publishers fill their share at once when the alarm starts. The last of the memory therefore goes only to those
+    /// whose acknowledgements can free some.
+    #[cold]
+    fn may_hold_more(&self, held: &Held) -> bool {
+        let is_consuming = !self.logged.in_flight.is_empty() || self.socket.mqtt.send_quota() == 0;
+        let is_exempt = is_consuming || held.message_bytes() <= SMALL_BYTES;
+        held.has_room() && (is_exempt || !self.broker.env().memory().stops_reading(&self.session.mailbox))
     }
 
     #[inline]

@@ -23,10 +23,10 @@ const ALARM_FROM_PERCENT: u64 = 90;
 /// The alarm ends at this level. It is above the memory that connections alone can take, so that they cannot keep the
 /// alarm on.
 const ALARM_TO_PERCENT: u64 = 88;
-/// With less free memory than this part of the limit, no entry may enlarge a checkpoint's copy of the state.
-const COPY_ROOM_PERCENT: u64 = 5;
+/// With less free memory than this part of the limit, the memory is almost exhausted.
+const LAST_ROOM_PERCENT: u64 = 5;
 /// The same in bytes, for small limits. It is twice what one entry with messages for large rooms can copy.
-const COPY_ROOM_BYTES_MIN: u64 = 16 << 20;
+const LAST_ROOM_BYTES_MIN: u64 = 16 << 20;
 const REFUSE_ALL_FROM_PERCENT: u64 = 97;
 /// The levels are never lowered further than this for a password hash.
 const LIMIT_MIN_PERCENT: u64 = 75;
@@ -65,8 +65,8 @@ pub(super) struct Countermeasures {
     pub(super) has_alarm: bool,
     pub(super) refuses_untrusted: bool,
     pub(super) is_exhausted: bool,
-    /// The log must apply no entry while a checkpoint is being written.
-    pub(super) lacks_room_for_copies: bool,
+    /// The log must apply no entry while a checkpoint is being written, and paused publishers are hardly read.
+    pub(super) is_almost_exhausted: bool,
     pub(super) buffered_bytes_max: u64,
     /// The memory that queues must free now.
     pub(super) excess_bytes: Option<u64>,
@@ -103,14 +103,14 @@ impl Pressure {
         }
 
         let buffer_room = (BUFFER_TO_PERCENT * percent).saturating_sub(used.saturating_sub(output_bytes));
-        let copy_room = (COPY_ROOM_PERCENT * (limit / 100)).max(COPY_ROOM_BYTES_MIN);
+        let last_room = (LAST_ROOM_PERCENT * (limit / 100)).max(LAST_ROOM_BYTES_MIN);
         let time_to_limit = Duration::from_millis(limit.saturating_sub(used) / GROWTH_BYTES_PER_MILLI);
         let pause_max = if has_waiting_receivers { PAUSE_MAX_WHILE_WAITING } else { PAUSE_MAX };
         Countermeasures {
             has_alarm: self.has_alarm,
             refuses_untrusted: is_at_cap || is_exhausted,
             is_exhausted,
-            lacks_room_for_copies: limit.saturating_sub(used) < copy_room,
+            is_almost_exhausted: limit.saturating_sub(used) < last_room,
             buffered_bytes_max: buffer_room.clamp(BUFFERS_MIN_PERCENT * percent, BUFFERS_MAX_PERCENT * percent),
             excess_bytes: sheds.then(|| used - SHED_TO_PERCENT * percent),
             kept_bytes: KEPT_PERCENT * percent,
@@ -196,7 +196,7 @@ mod tests {
     fn a_large_node_holds_entries_back_only_beyond_its_alarm_and_a_small_one_earlier() {
         let levels = [128, 1000].map(|limit| {
             let sample = |used| Sample { limit_bytes: limit * MB, ..using(used) };
-            (0..limit).find(|used| Pressure::default().review(sample(*used), Instant::now()).lacks_room_for_copies)
+            (0..limit).find(|used| Pressure::default().review(sample(*used), Instant::now()).is_almost_exhausted)
         });
         assert_eq!(levels, [Some(112), Some(951)]);
     }

@@ -57,6 +57,9 @@ pub(crate) struct Memory {
     receivers: [Waiters; 2],
     /// The connections that wait for the end of the alarm.
     publishers: Waiters,
+    is_almost_exhausted: AtomicBool,
+    /// The paused publishers that wait to be read further.
+    unread_publishers: Waiters,
     last_search: Mutex<Option<Instant>>,
 }
 
@@ -94,6 +97,8 @@ impl Memory {
             has_alarm: AtomicBool::new(false),
             receivers: Default::default(),
             publishers: Waiters::default(),
+            is_almost_exhausted: AtomicBool::new(false),
+            unread_publishers: Waiters::default(),
             last_search: Mutex::default(),
         }
     }
@@ -234,6 +239,23 @@ impl Memory {
         self.has_alarm.store(has_alarm, Ordering::Relaxed);
         if !has_alarm {
             self.publishers.signal_all();
+        }
+    }
+
+    /// Whether the memory is too short to hold more packets of a paused publisher. If it is, the connection is signalled
+    /// when that ends.
+    pub(crate) fn stops_reading(&self, mailbox: &Arc<Mailbox>) -> bool {
+        let stops = self.is_almost_exhausted.load(Ordering::Relaxed);
+        if stops {
+            self.unread_publishers.add(mailbox);
+        }
+        stops
+    }
+
+    pub(crate) fn set_almost_exhausted(&self, is_almost_exhausted: bool) {
+        self.is_almost_exhausted.store(is_almost_exhausted, Ordering::Relaxed);
+        if !is_almost_exhausted {
+            self.unread_publishers.signal_all();
         }
     }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::mqtt::{Answer, Publish};
+use ciqadamq_tests::mqtt::{Answer, Event, Packet, Publish};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cgroup, Host, Version, eventually, eventually_within};
 
 use crate::vaults::secrets::text;
@@ -95,6 +95,38 @@ fn the_worker_gets_in_behind_the_phones_and_a_backup_waits_for_the_purge() {
     phone(299).accepted();
     let outcome = run(node, &["backup", "backup"]);
     assert!(node.dir().join("backup").exists(), "{outcome}");
+}
+
+#[test]
+fn in_the_last_of_the_memory_only_consumers_and_small_senders_are_read_behind_their_messages() {
+    const PINGREQ: [u8; 2] = [0xC0, 0];
+    let host = Host::build();
+    let node = Broker::start(options(&host));
+    let root = node.superuser("root");
+    let [mut backend, mut phone] = ["backend", "phone"].map(|name| node.client(&root, Version::V5, name));
+    let (mut worker, _) = node.connect(&root.connect(Version::V5, "worker").persistent(3600)).accepted();
+    worker.auto_ack = false;
+    worker.subscribe(&["jobs"]);
+    backend.publish_ok("jobs", "unacknowledged", 1);
+    worker.expect("jobs", "unacknowledged");
+    host.set_resident_bytes(Some(LIMIT_BYTES / 100 * 96));
+    eventually("the alarm starts", || has_alarm(&node).then_some(()));
+
+    let message = Publish::new("load", vec![1; 10_000], 1);
+    let ids: Vec<_> = (0..5).map(|_| backend.send_publish(&message)).collect();
+    backend.send(&PINGREQ);
+    for (client, count) in [(&mut phone, 1), (&mut worker, 5)] {
+        (0..count).for_each(|_| _ = client.send_publish(&message));
+        assert!(client.ping());
+    }
+    assert!(matches!(backend.next(Duration::from_millis(300)), Event::Timeout));
+
+    raise(&host, &node);
+    assert!(matches!(backend.packet(), Packet::Pingresp));
+    host.set_resident_bytes(None);
+    for sent in ids {
+        assert!(matches!(backend.packet(), Packet::Ack { id, code: 0, .. } if id == sent));
+    }
 }
 
 #[test]
