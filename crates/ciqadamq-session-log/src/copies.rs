@@ -2,6 +2,7 @@
 //!
 //! A copy shares the state, and each session that an entry changes then exists twice. A few messages for large rooms
 //! change thousands of sessions, so the proposals that were accepted before the memory alarm could exceed the limit.
+//! A waiting node serves nobody, so entries wait only once a quarter of the free memory has gone since the copy was taken.
 
 use std::time::{Duration, Instant};
 
@@ -26,19 +27,26 @@ struct Inner {
     /// When the wait for the newest copy ends. `None` until an entry has had to wait for it.
     deadline: Option<Instant>,
     is_short_of_memory: bool,
+    free_bytes: u64,
+    /// The free memory when the oldest copy was taken.
+    free_bytes_before: u64,
 }
 
 impl Copies {
     /// Do not wait for the replica's position afterwards, because the entries that hold it may wait for this copy.
     pub(crate) fn begin_encoding(&self) -> Encoding<'_> {
         let mut inner = self.inner.lock();
+        if inner.count == 0 {
+            inner.free_bytes_before = inner.free_bytes;
+        }
         inner.count += 1;
         inner.deadline = None;
         Encoding(self)
     }
 
-    pub(crate) fn set_short_of_memory(&self, is_short: bool) {
-        self.inner.lock().is_short_of_memory = is_short;
+    pub(crate) fn note_free_memory(&self, free_bytes: u64, is_short: bool) {
+        let mut inner = self.inner.lock();
+        (inner.free_bytes, inner.is_short_of_memory) = (free_bytes, is_short);
         self.changed.notify_all();
     }
 
@@ -65,7 +73,8 @@ impl Drop for Encoding<'_> {
 
 impl Inner {
     fn wait_until(&mut self) -> Option<Instant> {
-        if !self.is_short_of_memory || self.count == 0 {
+        let has_grown = self.count > 0 && self.free_bytes < self.free_bytes_before / 4 * 3;
+        if !self.is_short_of_memory || !has_grown {
             return None;
         }
         let now = Instant::now();
@@ -80,31 +89,51 @@ mod tests {
 
     use super::*;
 
+    fn with_100_bytes_free() -> Copies {
+        let copies = Copies::default();
+        copies.note_free_memory(100, false);
+        copies
+    }
+
+    #[test]
+    fn a_node_that_stays_near_its_limit_holds_nothing_back() {
+        let copies = with_100_bytes_free();
+        let _copy = copies.begin_encoding();
+        let waits = [100, 75, 74].map(|free_bytes| {
+            copies.note_free_memory(free_bytes, true);
+            copies.must_wait()
+        });
+        assert_eq!(waits, [false, false, true]);
+    }
+
     #[test]
     fn entries_wait_only_for_a_recent_copy_while_memory_is_short() {
-        let copies = Copies::default();
+        let copies = with_100_bytes_free();
         let [first, second] = [(); 2].map(|()| copies.begin_encoding());
+        copies.note_free_memory(10, false);
         assert!(!copies.must_wait());
-        copies.set_short_of_memory(true);
+        copies.note_free_memory(10, true);
         drop(first);
         assert!(copies.must_wait());
         drop(second);
         assert!(!copies.must_wait());
 
         let _hanging = copies.begin_encoding();
+        copies.note_free_memory(1, true);
+        assert!(copies.must_wait());
         copies.inner.lock().deadline = Some(Instant::now());
         assert!(!copies.must_wait());
     }
 
     #[test]
     fn the_time_of_a_slow_copy_counts_only_from_the_first_shortage() {
-        let copies = Copies::default();
+        let copies = with_100_bytes_free();
         let _slow = copies.begin_encoding();
         assert!(!copies.must_wait());
         thread::sleep(Duration::from_millis(1));
         let short_from = Instant::now();
         let deadlines = [true, false, true].map(|is_short| {
-            copies.set_short_of_memory(is_short);
+            copies.note_free_memory(10, is_short);
             copies.inner.lock().wait_until()
         });
         assert!(deadlines[0] >= Some(short_from + WAIT_MAX));
@@ -113,9 +142,9 @@ mod tests {
 
     #[test]
     fn the_end_of_a_copy_wakes_the_entry_before_the_deadline() {
-        let copies = Copies::default();
-        copies.set_short_of_memory(true);
+        let copies = with_100_bytes_free();
         let encoding = copies.begin_encoding();
+        copies.note_free_memory(10, true);
         let deadline = copies.inner.lock().wait_until().unwrap();
         thread::scope(|scope| {
             let entry = scope.spawn(|| {

@@ -195,10 +195,10 @@ impl SessionLog {
         self.group.replica.applied.subscribe()
     }
 
-    /// Says whether the process is close to its memory limit. Entries then wait up to 10 s for a checkpoint or a snapshot
-    /// that is being encoded, because each would copy the sessions that it changes.
-    pub fn set_short_of_memory(&self, is_short: bool) {
-        self.group.replica.copies.set_short_of_memory(is_short);
+    /// Reports the room below the memory limit, and whether it is short. Entries then wait up to 10 s for a checkpoint or
+    /// a snapshot during which that room has shrunk by a quarter, because each would copy the sessions that it changes.
+    pub fn note_free_memory(&self, free_bytes: u64, is_short: bool) {
+        self.group.replica.copies.note_free_memory(free_bytes, is_short);
     }
 
     /// Whether this node can serve clients now. Takes no lock. A single node is `Leased` until it is closed.

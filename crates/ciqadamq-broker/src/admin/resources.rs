@@ -117,7 +117,8 @@ impl Monitor {
         usage.is_memory_exhausted = verdict.is_exhausted;
         self.connections.env.memory().set_almost_exhausted(verdict.is_almost_exhausted);
         self.connections.set_memory_alarm(verdict.has_alarm);
-        self.connections.sessions.replica().log.set_short_of_memory(verdict.is_almost_exhausted);
+        let free_bytes = usage.memory_bytes_max.saturating_sub(usage.memory_bytes);
+        self.connections.sessions.replica().log.note_free_memory(free_bytes, verdict.is_almost_exhausted);
         usage.publish();
         self.watch_congestion(now);
         let buffered_bytes_max = verdict.buffered_bytes_max.try_into().unwrap_or(usize::MAX);
