@@ -115,7 +115,7 @@ impl Monitor {
         usage.has_memory_alarm = verdict.has_alarm;
         usage.refuses_untrusted = verdict.refuses_untrusted;
         usage.is_memory_exhausted = verdict.is_exhausted;
-        self.connections.env.memory().set_almost_exhausted(verdict.is_almost_exhausted);
+        self.connections.env.memory().limit_input(verdict.input_bytes_max);
         self.connections.set_memory_alarm(verdict.has_alarm);
         let free_bytes = usage.memory_bytes_max.saturating_sub(usage.memory_bytes);
         self.connections.sessions.replica().log.note_free_memory(free_bytes, verdict.is_almost_exhausted);

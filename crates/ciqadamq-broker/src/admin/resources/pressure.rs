@@ -27,6 +27,8 @@ const ALARM_TO_PERCENT: u64 = 88;
 const LAST_ROOM_PERCENT: u64 = 5;
 /// The same in bytes, for small limits. It is twice what one entry with messages for large rooms can copy.
 const LAST_ROOM_BYTES_MIN: u64 = 16 << 20;
+/// The paused publishers may then hold this much together.
+const LAST_INPUT_PERCENT: u64 = 2;
 const REFUSE_ALL_FROM_PERCENT: u64 = 97;
 /// The levels are never lowered further than this for a password hash.
 const LIMIT_MIN_PERCENT: u64 = 75;
@@ -65,8 +67,10 @@ pub(super) struct Countermeasures {
     pub(super) has_alarm: bool,
     pub(super) refuses_untrusted: bool,
     pub(super) is_exhausted: bool,
-    /// The log must apply no entry while a checkpoint is being written, and paused publishers are hardly read.
+    /// A checkpoint's copy of the state must not go on growing.
     pub(super) is_almost_exhausted: bool,
+    /// The input of all connections from which paused publishers are read no further.
+    pub(super) input_bytes_max: u64,
     pub(super) buffered_bytes_max: u64,
     /// The memory that queues must free now.
     pub(super) excess_bytes: Option<u64>,
@@ -104,13 +108,15 @@ impl Pressure {
 
         let buffer_room = (BUFFER_TO_PERCENT * percent).saturating_sub(used.saturating_sub(output_bytes));
         let last_room = (LAST_ROOM_PERCENT * (limit / 100)).max(LAST_ROOM_BYTES_MIN);
+        let is_almost_exhausted = limit.saturating_sub(used) < last_room;
         let time_to_limit = Duration::from_millis(limit.saturating_sub(used) / GROWTH_BYTES_PER_MILLI);
         let pause_max = if has_waiting_receivers { PAUSE_MAX_WHILE_WAITING } else { PAUSE_MAX };
         Countermeasures {
             has_alarm: self.has_alarm,
             refuses_untrusted: is_at_cap || is_exhausted,
             is_exhausted,
-            is_almost_exhausted: limit.saturating_sub(used) < last_room,
+            is_almost_exhausted,
+            input_bytes_max: if is_almost_exhausted { LAST_INPUT_PERCENT * percent } else { u64::MAX },
             buffered_bytes_max: buffer_room.clamp(BUFFERS_MIN_PERCENT * percent, BUFFERS_MAX_PERCENT * percent),
             excess_bytes: sheds.then(|| used - SHED_TO_PERCENT * percent),
             kept_bytes: KEPT_PERCENT * percent,

@@ -57,7 +57,7 @@ pub(crate) struct Memory {
     receivers: [Waiters; 2],
     /// The connections that wait for the end of the alarm.
     publishers: Waiters,
-    is_almost_exhausted: AtomicBool,
+    input_max: AtomicUsize,
     /// The paused publishers that wait to be read further.
     unread_publishers: Waiters,
     last_search: Mutex<Option<Instant>>,
@@ -97,7 +97,7 @@ impl Memory {
             has_alarm: AtomicBool::new(false),
             receivers: Default::default(),
             publishers: Waiters::default(),
-            is_almost_exhausted: AtomicBool::new(false),
+            input_max: AtomicUsize::new(usize::MAX),
             unread_publishers: Waiters::default(),
             last_search: Mutex::default(),
         }
@@ -148,6 +148,7 @@ impl Memory {
         mailbox.with(|state| state.claim = None);
         self.receivers.iter().for_each(|waiters| waiters.remove(mailbox));
         self.publishers.remove(mailbox);
+        self.unread_publishers.remove(mailbox);
     }
 
     pub(crate) fn has_room(&self) -> bool {
@@ -242,21 +243,25 @@ impl Memory {
         }
     }
 
-    /// Whether the memory is too short to hold more packets of a paused publisher. If it is, the connection is signalled
+    /// Whether the paused publishers have used up their common budget. If they have, the connection is signalled
     /// when that ends.
     pub(crate) fn stops_reading(&self, mailbox: &Arc<Mailbox>) -> bool {
-        let stops = self.is_almost_exhausted.load(Ordering::Relaxed);
+        let stops = self.is_input_full();
         if stops {
             self.unread_publishers.add(mailbox);
         }
         stops
     }
 
-    pub(crate) fn set_almost_exhausted(&self, is_almost_exhausted: bool) {
-        self.is_almost_exhausted.store(is_almost_exhausted, Ordering::Relaxed);
-        if !is_almost_exhausted {
+    pub(crate) fn limit_input(&self, bytes_max: u64) {
+        self.input_max.store(bytes_max.try_into().unwrap_or(usize::MAX), Ordering::Relaxed);
+        if !self.is_input_full() {
             self.unread_publishers.signal_all();
         }
+    }
+
+    fn is_input_full(&self) -> bool {
+        self.buffered_bytes().saturating_sub(self.output_bytes()) >= self.input_max.load(Ordering::Relaxed)
     }
 
     /// Waits up to `limit` for a condition, in a task that cannot be signalled. The caller goes on in either case.

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::{Answer, Event, Packet, Publish};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Cgroup, Host, Version, eventually, eventually_within};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Cgroup, Client, Host, Version, eventually, eventually_within};
 
 use crate::vaults::secrets::text;
 
@@ -98,11 +98,12 @@ fn the_worker_gets_in_behind_the_phones_and_a_backup_waits_for_the_purge() {
 }
 
 #[test]
-fn in_the_last_of_the_memory_only_consumers_and_small_senders_are_read_behind_their_messages() {
+fn in_the_last_of_the_memory_bursts_share_a_budget_that_spares_consumers_and_pings() {
     const PINGREQ: [u8; 2] = [0xC0, 0];
     let host = Host::build();
     let node = Broker::start(options(&host));
     let root = node.superuser("root");
+    let mut crowd: Vec<_> = (0..60).map(|_| node.client(&root, Version::V5, "")).collect();
     let [mut backend, mut phone] = ["backend", "phone"].map(|name| node.client(&root, Version::V5, name));
     let (mut worker, _) = node.connect(&root.connect(Version::V5, "worker").persistent(3600)).accepted();
     worker.auto_ack = false;
@@ -112,13 +113,20 @@ fn in_the_last_of_the_memory_only_consumers_and_small_senders_are_read_behind_th
     host.set_resident_bytes(Some(LIMIT_BYTES / 100 * 96));
     eventually("the alarm starts", || has_alarm(&node).then_some(()));
 
-    let message = Publish::new("load", vec![1; 10_000], 1);
-    let ids: Vec<_> = (0..5).map(|_| backend.send_publish(&message)).collect();
+    let send = |client: &mut Client, count| -> Vec<_> {
+        (0..count).map(|_| client.send_publish(&Publish::new("load", vec![1; 40_000], 1))).collect()
+    };
+    send(&mut phone, 5);
+    assert!(phone.ping());
+
+    // Twelve megabytes are on their way, and the budget is six.
+    crowd.iter_mut().for_each(|client| drop(send(client, 5)));
+    let is_full = || node.rest.metric("ciqadamq_buffered_bytes", &[]) >= 0.02 * LIMIT_BYTES as f64;
+    eventually("the budget is used up", || is_full().then_some(()));
+    let ids = send(&mut backend, 2);
     backend.send(&PINGREQ);
-    for (client, count) in [(&mut phone, 1), (&mut worker, 5)] {
-        (0..count).for_each(|_| _ = client.send_publish(&message));
-        assert!(client.ping());
-    }
+    send(&mut worker, 5);
+    assert!(worker.ping() && phone.ping());
     assert!(matches!(backend.next(Duration::from_millis(300)), Event::Timeout));
 
     raise(&host, &node);
