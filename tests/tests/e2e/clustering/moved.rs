@@ -1,7 +1,7 @@
 //! A client that changes nodes finds its queue and its open exchanges.
 
 use ciqadamq_tests::mqtt::{Event, Packet, Publish, kind};
-use ciqadamq_tests::{BrokerOptions, Cluster, Outcome, Version, WAIT, eventually};
+use ciqadamq_tests::{Cluster, Outcome, Version, WAIT, eventually};
 
 const TOPIC: &str = "chat/ua/x";
 
@@ -11,7 +11,7 @@ fn is_pubrel(event: &Event, id: u16) -> bool {
 
 #[test]
 fn a_session_that_moved_survives_a_crash_of_its_new_node() {
-    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
+    let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     for version in Version::COMMON {
         let mut publisher = cluster[3].client(&root, Version::V5, "backend");
@@ -74,7 +74,7 @@ fn a_session_that_moved_survives_a_crash_of_its_new_node() {
 
 #[test]
 fn another_node_resends_a_killed_nodes_messages_with_the_same_packet_identifiers() {
-    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
+    let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let mut publisher = cluster[3].client(&root, Version::V5, "backend");
     let connect = ua.connect(Version::V5, "phone").persistent(600);
@@ -123,7 +123,7 @@ pub(crate) fn a_queue_that_overflowed_on_one_node_has_its_newest_in_order_on_ano
 
 #[test]
 fn after_a_restart_of_all_nodes_a_client_resumes_its_session_on_any_of_them() {
-    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
+    let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     let names: Vec<_> = (0..20).map(|n| format!("phone{n}")).collect();
     let connects: Vec<_> = names.iter().map(|name| ua.connect(Version::V5, name).persistent(600)).collect();

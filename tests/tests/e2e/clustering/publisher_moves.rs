@@ -1,7 +1,7 @@
 //! A client sends a QoS 2 message again on another node, because its PUBREC was lost: it is delivered once.
 
 use ciqadamq_tests::mqtt::{Connect, Publish};
-use ciqadamq_tests::{Account, BrokerOptions, Client, Cluster, Version};
+use ciqadamq_tests::{Account, Client, Cluster, Version};
 
 use crate::storage::durable::{publish_and_hold, release};
 
@@ -74,7 +74,7 @@ pub(crate) fn a_qos_2_message_sent_again_on_another_node_is_delivered_once(clust
 
 #[test]
 fn a_qos_2_message_resent_on_another_node_after_a_crash_reaches_every_subscriber_once() {
-    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
+    let mut cluster = Cluster::start_default();
     let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
     for version in Version::COMMON {
         // These connections acknowledge nothing.

@@ -23,7 +23,7 @@ impl Site {
     /// Starts the nodes with `token` in the file `name`.
     fn start(name: &str, token: &str) -> Self {
         let dirs = [(); 3].map(|()| TempDir::new().unwrap());
-        let cluster = Cluster::prepare_lean(3, |n| {
+        let cluster = Cluster::prepare(3, |n| {
             Traffic::options()
                 .set("secrets.provider", "files")
                 .set("secrets.dir", dirs[usize::from(n) - 1].path().display().to_string())

@@ -161,7 +161,7 @@ fn a_broker_with_many_users_and_no_pepper_says_how_long_a_storm_takes() {
 #[ignore = "needs the binary of 2.1.0 in CIQADAMQ_2_1_BIN"]
 fn released_binary_keeps_its_verifiers_through_a_rolling_upgrade() {
     let old = PathBuf::from(env::var_os("CIQADAMQ_2_1_BIN").expect("set CIQADAMQ_2_1_BIN to the binary of 2.1.0"));
-    let mut cluster = Cluster::prepare_lean(3, |_| peppered());
+    let mut cluster = Cluster::prepare(3, |_| peppered());
     for node in cluster.ids() {
         cluster[node].binary = Some(old.clone());
         cluster[node].spawn();

@@ -259,7 +259,7 @@ fn a_restarted_node_catches_up_on_retained_messages_and_restores_no_cleared_one(
 
 #[test]
 fn a_partitioned_node_retains_nothing_and_catches_up() {
-    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
+    let mut cluster = Cluster::start_default();
     let root = cluster[1].superuser("root");
     let mut here = cluster[1].client(&root, Version::V5, "here");
     let mut there = cluster[3].client(&root, Version::V5, "there");

@@ -101,8 +101,7 @@ fn a_backup_restores_queues_bindings_and_messages() {
 fn every_confirmed_message_is_delivered_after_the_consumers_node_is_killed() {
     let addrs = free_addresses::<3>();
     let addr = |node: u8| addrs[usize::from(node) - 1];
-    let mut cluster =
-        Cluster::start_lean(3, |node| BrokerOptions::new().set("rabbitmq.amqp_addr", addr(node).to_string()));
+    let mut cluster = Cluster::start(3, |node| BrokerOptions::new().set("rabbitmq.amqp_addr", addr(node).to_string()));
     let root = cluster[1].superuser("root");
     for role in Role::BOTH {
         let nodes = cluster.by_role(role);
@@ -177,8 +176,7 @@ fn lose_consumer(cluster: &mut Cluster, root: &Account, nodes: [u8; 3], addrs: [
 fn a_node_without_a_quorum_closes_an_idle_consumer() {
     let addrs = free_addresses::<3>();
     let addr = |node: u8| addrs[usize::from(node) - 1];
-    let mut cluster =
-        Cluster::start_lean(3, |node| BrokerOptions::new().set("rabbitmq.amqp_addr", addr(node).to_string()));
+    let mut cluster = Cluster::start(3, |node| BrokerOptions::new().set("rabbitmq.amqp_addr", addr(node).to_string()));
     let mut consumer = connect_when_available(addr(1), &cluster[1].superuser("root"));
     let queue = consumer.declare_bound(&inbox(), &["jobs"]);
     consumer.consume(&queue).unwrap();

@@ -55,7 +55,7 @@ impl Person {
 
 #[test]
 fn every_acknowledged_message_ends_in_a_receipt_or_a_push_event_across_a_lost_node() {
-    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new().set("events.push_wait_secs", 2));
+    let mut cluster = Cluster::start(3, |_| BrokerOptions::new().set("events.push_wait_secs", 2));
     cluster.wait_session_voters(&[1, 2, 3]);
     let [leader, second, third] = cluster.by_role(Role::Leader);
     let root = cluster[second].superuser("root");

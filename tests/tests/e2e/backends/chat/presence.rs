@@ -88,7 +88,7 @@ fn events_so_far(node: &Broker, observer: &mut Client, marker: &str) -> BTreeMap
 #[test]
 fn events_alternate_and_end_in_the_real_state_through_moves_kicks_and_a_lost_node() {
     let mut random = Random::from_env();
-    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new().set("mqtt.max_mqueue_len", 30_000));
+    let mut cluster = Cluster::start(3, |_| BrokerOptions::new().set("mqtt.max_mqueue_len", 30_000));
     cluster.wait_session_voters(&[1, 2, 3]);
     let [victim, second, third] = cluster.by_role(Role::Leader);
     let root = cluster[1].superuser("root");

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use ciqadamq_tests::mqtt::{Answer, Publish};
-use ciqadamq_tests::{Broker, BrokerOptions, Client, Cluster, Connect, Outcome, Role, Version, eventually};
+use ciqadamq_tests::{Broker, Client, Cluster, Connect, Outcome, Role, Version, eventually};
 use serde_json::json;
 
 use super::{event, leave_session, resume};
@@ -41,7 +41,7 @@ fn publish_numbers(addr: SocketAddr, connect: &Connect, progress: &mpsc::Sender<
 
 #[test]
 fn a_worker_gets_one_event_for_each_acknowledged_message_across_a_leaders_crash() {
-    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
+    let mut cluster = Cluster::start_default();
     cluster.wait_session_voters(&[1, 2, 3]);
     let [leader, second, third] = cluster.by_role(Role::Leader);
     let root = cluster[1].superuser("root");

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Client, Cluster, Connect, Role, Version, WAIT};
+use ciqadamq_tests::{Broker, Client, Cluster, Connect, Role, Version, WAIT};
 
 fn worker(node: &Broker, connect: &Connect) -> Client {
     let (mut worker, _) = node.connect_when_available(connect);
@@ -31,7 +31,7 @@ fn expect_jobs(worker: &mut Client, mut jobs: BTreeSet<String>) {
 
 #[test]
 fn living_worker_gets_the_jobs_of_a_killed_node() {
-    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
+    let mut cluster = Cluster::start_default();
     let connect = cluster[1].superuser("root").connect(Version::V5, "");
     for role in Role::BOTH {
         let [victim, second, third] = cluster.by_role(role);

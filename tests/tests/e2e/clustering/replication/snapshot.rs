@@ -18,7 +18,7 @@ fn payload(number: u8) -> Vec<u8> {
 
 #[test]
 fn install_survives_a_kill_of_the_receiver_and_of_the_sender() {
-    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new().set("mqtt.checkpoint_bytes", 1 << 20));
+    let mut cluster = Cluster::start(3, |_| BrokerOptions::new().set("mqtt.checkpoint_bytes", 1 << 20));
     let mut devices = Devices::create(&cluster[1]);
     for role in [Role::Follower, Role::Leader] {
         let [leader, receiver, _] = cluster.by_role(Role::Leader);

@@ -231,7 +231,7 @@ fn binary_of_2_5_is_replaced_on_nodes_that_get_an_edited_file_in_turn() {
     let mut kafka = Kafka::start();
     kafka.order("down");
     let options = BrokerOptions::new().set("plugins.dir", ".").set("plugins.enable", [EGRESS]);
-    let mut cluster = Cluster::prepare_lean(3, |_| options.clone());
+    let mut cluster = Cluster::prepare(3, |_| options.clone());
     for n in cluster.ids() {
         fs::write(cluster[n].dir().join(format!("{EGRESS}.toml")), sample(EGRESS, &kafka, &[])).unwrap();
         cluster[n].binary = Some(old.clone());
