@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 /// Entries wait only this long for each copy, so that a disk that hangs does not stop the node.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
+/// After a longer wait, the watchdog would blame the leader, and the node would report a lost quorum.
+pub(crate) const CLUSTER_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The copies of the state that are being encoded.
 #[derive(Default)]
@@ -26,7 +28,8 @@ struct Inner {
     count: usize,
     /// When the wait for the newest copy ends. `None` until an entry has had to wait for it.
     deadline: Option<Instant>,
-    is_short_of_memory: bool,
+    /// `None` unless the memory is short.
+    wait_max: Option<Duration>,
     free_bytes: u64,
     /// The free memory when the oldest copy was taken.
     free_bytes_before: u64,
@@ -44,9 +47,9 @@ impl Copies {
         Encoding(self)
     }
 
-    pub(crate) fn note_free_memory(&self, free_bytes: u64, is_short: bool) {
+    pub(crate) fn note_free_memory(&self, free_bytes: u64, wait_max: Option<Duration>) {
         let mut inner = self.inner.lock();
-        (inner.free_bytes, inner.is_short_of_memory) = (free_bytes, is_short);
+        (inner.free_bytes, inner.wait_max) = (free_bytes, wait_max);
         self.changed.notify_all();
     }
 
@@ -74,11 +77,9 @@ impl Drop for Encoding<'_> {
 impl Inner {
     fn wait_until(&mut self) -> Option<Instant> {
         let has_grown = self.count > 0 && self.free_bytes < self.free_bytes_before / 4 * 3;
-        if !self.is_short_of_memory || !has_grown {
-            return None;
-        }
+        let wait_max = self.wait_max.filter(|_| has_grown)?;
         let now = Instant::now();
-        let deadline = *self.deadline.get_or_insert(now + WAIT_MAX);
+        let deadline = *self.deadline.get_or_insert(now + wait_max);
         (now < deadline).then_some(deadline)
     }
 }
@@ -91,7 +92,7 @@ mod tests {
 
     fn with_100_bytes_free() -> Copies {
         let copies = Copies::default();
-        copies.note_free_memory(100, false);
+        copies.note_free_memory(100, None);
         copies
     }
 
@@ -100,7 +101,7 @@ mod tests {
         let copies = with_100_bytes_free();
         let _copy = copies.begin_encoding();
         let waits = [100, 75, 74].map(|free_bytes| {
-            copies.note_free_memory(free_bytes, true);
+            copies.note_free_memory(free_bytes, Some(WAIT_MAX));
             copies.must_wait()
         });
         assert_eq!(waits, [false, false, true]);
@@ -110,16 +111,16 @@ mod tests {
     fn entries_wait_only_for_a_recent_copy_while_memory_is_short() {
         let copies = with_100_bytes_free();
         let [first, second] = [(); 2].map(|()| copies.begin_encoding());
-        copies.note_free_memory(10, false);
+        copies.note_free_memory(10, None);
         assert!(!copies.must_wait());
-        copies.note_free_memory(10, true);
+        copies.note_free_memory(10, Some(WAIT_MAX));
         drop(first);
         assert!(copies.must_wait());
         drop(second);
         assert!(!copies.must_wait());
 
         let _hanging = copies.begin_encoding();
-        copies.note_free_memory(1, true);
+        copies.note_free_memory(1, Some(WAIT_MAX));
         assert!(copies.must_wait());
         copies.inner.lock().deadline = Some(Instant::now());
         assert!(!copies.must_wait());
@@ -133,7 +134,7 @@ mod tests {
         thread::sleep(Duration::from_millis(1));
         let short_from = Instant::now();
         let deadlines = [true, false, true].map(|is_short| {
-            copies.note_free_memory(10, is_short);
+            copies.note_free_memory(10, is_short.then_some(WAIT_MAX));
             copies.inner.lock().wait_until()
         });
         assert!(deadlines[0] >= Some(short_from + WAIT_MAX));
@@ -144,7 +145,7 @@ mod tests {
     fn the_end_of_a_copy_wakes_the_entry_before_the_deadline() {
         let copies = with_100_bytes_free();
         let encoding = copies.begin_encoding();
-        copies.note_free_memory(10, true);
+        copies.note_free_memory(10, Some(WAIT_MAX));
         let deadline = copies.inner.lock().wait_until().unwrap();
         thread::scope(|scope| {
             let entry = scope.spawn(|| {

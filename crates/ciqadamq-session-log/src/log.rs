@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::copies::{CLUSTER_WAIT_MAX, WAIT_MAX};
 use crate::group::Group;
 use crate::{
     Availability, ClusterDeps, Driver, Durability, Fault, LogConfig, LogOptions, OpenError, Payload, Policies,
@@ -195,10 +196,12 @@ impl SessionLog {
         self.group.replica.applied.subscribe()
     }
 
-    /// Reports the room below the memory limit, and whether it is short. Entries then wait up to 10 s for a checkpoint or
+    /// Reports the room below the memory limit, and whether it is short. Entries then wait for a checkpoint or
     /// a snapshot during which that room has shrunk by a quarter, because each would copy the sessions that it changes.
+    /// They wait up to 10 s, and up to 3 s in a cluster.
     pub fn note_free_memory(&self, free_bytes: u64, is_short: bool) {
-        self.group.replica.copies.note_free_memory(free_bytes, is_short);
+        let wait_max = if self.group.cluster.get().is_some() { CLUSTER_WAIT_MAX } else { WAIT_MAX };
+        self.group.replica.copies.note_free_memory(free_bytes, is_short.then_some(wait_max));
     }
 
     /// Whether this node can serve clients now. Takes no lock. A single node is `Leased` until it is closed.
