@@ -148,6 +148,12 @@ impl Connection {
         self.input.pending().len()
     }
 
+    /// Whether the buffered input starts with a PUBLISH, which may be incomplete.
+    pub fn is_publish_next(&self) -> bool {
+        const PUBLISH: u8 = 3;
+        self.input.pending().first().is_some_and(|header| header >> 4 == PUBLISH)
+    }
+
     /// The memory of the input and output buffers. It is 0 while both are empty.
     pub fn buffer_bytes(&self) -> usize {
         self.input.capacity() + self.writer.buffer.capacity()

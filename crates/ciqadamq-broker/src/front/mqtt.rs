@@ -294,12 +294,12 @@ impl Client {
         is_full && self.broker.env().memory().pauses(&self.session.mailbox)
     }
 
-    /// All publishers fill their share at once when the alarm starts. Beyond their common budget, a burst is read
-    /// further only if acknowledgements behind it can free memory.
+    /// All publishers fill their share at once when the alarm starts. Beyond their common budget, a further message is
+    /// read only if acknowledgements behind it can free memory.
     #[cold]
     fn may_hold_more(&self, held: &Held) -> bool {
         let is_consuming = !self.logged.in_flight.is_empty() || self.socket.mqtt.send_quota() == 0;
-        let is_exempt = is_consuming || self.socket.mqtt.input_bytes() <= SMALL_BYTES;
+        let is_exempt = is_consuming || held.message_bytes() <= SMALL_BYTES || !self.socket.mqtt.is_publish_next();
         held.has_room() && (is_exempt || !self.broker.env().memory().stops_reading(&self.session.mailbox))
     }
 

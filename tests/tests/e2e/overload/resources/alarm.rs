@@ -98,7 +98,7 @@ fn the_worker_gets_in_behind_the_phones_and_a_backup_waits_for_the_purge() {
 }
 
 #[test]
-fn in_the_last_of_the_memory_bursts_share_a_budget_that_spares_consumers_and_pings() {
+fn in_the_last_of_the_memory_publishers_share_a_budget_that_spares_consumers_and_pings() {
     const PINGREQ: [u8; 2] = [0xC0, 0];
     let host = Host::build();
     let node = Broker::start(options(&host));
@@ -114,16 +114,21 @@ fn in_the_last_of_the_memory_bursts_share_a_budget_that_spares_consumers_and_pin
     eventually("the alarm starts", || has_alarm(&node).then_some(()));
 
     let send = |client: &mut Client, count| -> Vec<_> {
-        (0..count).map(|_| client.send_publish(&Publish::new("load", vec![1; 40_000], 1))).collect()
+        (0..count).map(|_| client.send_publish(&Publish::new("load", vec![1; 10_000], 1))).collect()
     };
     send(&mut phone, 5);
     assert!(phone.ping());
 
     // Twelve megabytes are on their way, and the budget is six.
-    crowd.iter_mut().for_each(|client| drop(send(client, 5)));
+    crowd.iter_mut().for_each(|client| drop(send(client, 20)));
     let is_full = || node.rest.metric("ciqadamq_buffered_bytes", &[]) >= 0.02 * LIMIT_BYTES as f64;
     eventually("the budget is used up", || is_full().then_some(()));
-    let ids = send(&mut backend, 2);
+    let mut ids = Vec::new();
+    for _ in 0..2 {
+        ids.extend(send(&mut backend, 1));
+        assert!(backend.ping());
+    }
+    ids.extend(send(&mut backend, 1));
     backend.send(&PINGREQ);
     send(&mut worker, 5);
     assert!(worker.ping() && phone.ping());
