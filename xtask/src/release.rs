@@ -60,6 +60,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 
 fn publish(args: &Args, release: &Release, dir: &Path, image: &str) -> anyhow::Result<()> {
     let Release { version, notes } = release;
+    // The page of a release is not beside the manual.
+    let notes = notes.replace("](docs/", &format!("](/{}/blob/{}/docs/", args.repository, args.tag));
     let files = downloads::verified(dir, version)?;
     let notes_file = target_directory()?.join("xtask/release-notes.md");
     dist::write(&notes_file, &format!("The container image is `{image}:{version}`.\n\n{notes}\n"))?;
