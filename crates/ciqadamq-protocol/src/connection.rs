@@ -150,8 +150,7 @@ impl Connection {
 
     /// Whether the buffered input starts with a PUBLISH, which may be incomplete.
     pub fn is_publish_next(&self) -> bool {
-        const PUBLISH: u8 = 3;
-        self.input.pending().first().is_some_and(|header| header >> 4 == PUBLISH)
+        self.input.pending().first().is_some_and(|first| first & 0xF0 == first_byte::PUBLISH)
     }
 
     /// The memory of the input and output buffers. It is 0 while both are empty.
