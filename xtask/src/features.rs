@@ -72,7 +72,7 @@ fn only_for_tests(product: &Dependencies, all: &Dependencies) -> anyhow::Result<
 }
 
 fn dependencies(of: &[&str]) -> anyhow::Result<Dependencies> {
-    let mut command = cargo(&["tree", "--locked", "--prefix", "none", "--no-dedupe", "--format", "{p}|{f}", KAFKA])?;
+    let mut command = cargo(&["tree", "--locked", "--prefix", "none", "--format", "{p}|{f}", KAFKA])?;
     let output = command.args(of).stderr(Stdio::inherit()).output().context("cargo tree cannot be started")?;
     if !output.status.success() {
         bail!("cargo tree failed: {}", output.status);
