@@ -66,11 +66,13 @@ fn a_topic_that_changes_during_a_long_replay_never_returns_to_an_older_value() {
     let topic = |number: usize| format!("state/{number:03}");
     backend.publish_burst((0..300).map(|number| Publish::new(topic(number), payload(0, number, 1000), 1).retained()));
     let mut reader = subscriber(&node, &clean(&node, "reader").receive_maximum(2), "state/#");
+    // The replay begins after the SUBACK, and would skip the first topic if its change came earlier.
+    assert_eq!(number_of(&reader.message().payload, 0, 1000), 0);
 
     let changes = [(0, "new"), (299, "older"), (299, "newer"), (298, "")];
     backend.publish_burst(changes.map(|(number, value)| Publish::new(topic(number), value, 1).retained()));
 
-    for number in 0..298 {
+    for number in 1..298 {
         let message = reader.message();
         assert_eq!((number_of(&message.payload, 0, 1000), message.retain, message.qos), (number, true, 1));
     }
