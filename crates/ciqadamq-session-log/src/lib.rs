@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod backup;
+mod bookmark;
 mod clock;
 mod config;
 mod copies;
@@ -24,6 +25,7 @@ mod terms;
 mod types;
 
 pub use backup::{CapturedPayloads, Commits};
+pub use bookmark::Bookmark;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub use ciqadamq_consensus::simulation;

@@ -203,10 +203,15 @@ impl Replica {
         }
         let ended = sessions.saturating_sub(state.session_count()) as u64;
         drop(state);
-        let mut payloads = self.payloads.write();
-        let freed: u64 = released.into_iter().map(|id| payloads.release(id)).sum();
-        self.garbage_bytes.fetch_add(freed + ended * SESSION_BYTES, Relaxed);
+        self.release_payloads(|payloads| released.into_iter().map(|id| payloads.release(id)).sum());
+        self.garbage_bytes.fetch_add(ended * SESSION_BYTES, Relaxed);
         Ok(())
+    }
+
+    /// Counts the garbage that `release` returns, before anybody can see that its payloads are gone.
+    pub(crate) fn release_payloads(&self, release: impl FnOnce(&mut Payloads) -> u64) {
+        let mut payloads = self.payloads.write();
+        self.garbage_bytes.fetch_add(release(&mut payloads), Relaxed);
     }
 
     /// Records the state's digest, and copies the values that are read without its lock. Returns the previous cluster
@@ -262,11 +267,13 @@ impl Replica {
         self.announce(&position);
     }
 
-    /// Copy-on-write views at one index.
+    /// Copy-on-write views at one index. They have only the payloads that the state refers to.
     pub(crate) fn copy(&self) -> (Applied, Terms, Snapshot, Payloads) {
         let position = self.position.lock();
         let terms = self.terms.lock().clone();
-        (position.clone(), terms, self.snapshot(), self.payloads.read().clone())
+        let mut payloads = self.payloads.read().clone();
+        payloads.release_deferred(Instant::now());
+        (position.clone(), terms, self.snapshot(), payloads)
     }
 
     /// Writes a checkpoint from copies, so that entries wait for it only near the memory limit.

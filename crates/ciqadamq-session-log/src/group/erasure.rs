@@ -22,6 +22,8 @@ use crate::store::{OldLog, Store};
 const CONDITION: &str = "session-erasure";
 /// A pass that makes no progress for this long is reported, even if it has more time.
 const STUCK_AFTER: Duration = Duration::from_secs(3600);
+/// The longest wait for receivers. It is also at most a quarter of the time of a pass.
+const DRAIN_MAX: Duration = Duration::from_secs(1800);
 /// The pause before each outdated segment, if the pass has that much time.
 const REWRITE_PAUSE: Duration = Duration::from_secs(1);
 /// The space that a pass needs apart from the state: for a new log file, and for the entries that arrive meanwhile.
@@ -61,6 +63,8 @@ struct Pass {
 
 #[derive(Clone, Copy)]
 enum Stage {
+    /// Waits for the receivers that are in the middle of a payload which was released up to this time.
+    Drain(Instant),
     Inspect,
     Seal,
     /// Waits for a checkpoint that covers the old log, and is later than this number of checkpoints.
@@ -71,6 +75,7 @@ enum Stage {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wait {
+    Receivers,
     Space,
     Entries,
     Checkpoint,
@@ -128,6 +133,11 @@ impl Group {
         let mut stage = pass.stage;
         let wait = loop {
             stage = match stage {
+                Stage::Drain(until) if self.waits_for_receivers(pass, until) => break Wait::Receivers,
+                Stage::Drain(until) => {
+                    self.replica.release_payloads(|payloads| payloads.release_deferred(until));
+                    Stage::Inspect
+                }
                 Stage::Inspect if self.must_replace_checkpoint(store, pass)? => Stage::Seal,
                 Stage::Inspect => {
                     self.mark_outdated(store, between(pass.turn, self.now()));
@@ -151,6 +161,12 @@ impl Group {
             };
         };
         Ok(Progress { stage, wait: Some(wait), purge_through: None })
+    }
+
+    fn waits_for_receivers(&self, pass: Pass, until: Instant) -> bool {
+        let period = self.options.erase_within / 2;
+        let has_time = between(pass.turn, self.now()) < DRAIN_MAX.min(period / 4);
+        has_time && self.replica.payloads.read().deferred(until).next().is_some()
     }
 
     fn must_replace_checkpoint(&self, store: &Store, pass: Pass) -> io::Result<bool> {
@@ -221,8 +237,8 @@ impl Erasure {
     /// The unfinished pass. A new turn starts one, and a snapshot from another node makes it start over.
     fn pass_for(&mut self, turn: Millis, generation: u64) -> Option<Pass> {
         let previous = self.turn.replace(turn);
-        let new =
-            Pass { turn, is_repeated: previous.is_none(), began: Instant::now(), generation, stage: Stage::Inspect };
+        let began = Instant::now();
+        let new = Pass { turn, is_repeated: previous.is_none(), began, generation, stage: Stage::Drain(began) };
         match self.pass {
             Some(pass) if pass.generation != generation => Some(new),
             Some(pass) if pass.turn != turn => Some(Pass { began: pass.began, ..new }),
@@ -242,6 +258,7 @@ impl Erasure {
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::Receivers => "slow clients are still receiving some of them",
             Self::Space => "the disk has too little space for a snapshot",
             Self::Entries => "the node has not applied its whole log",
             Self::Checkpoint => "a snapshot is not written yet",

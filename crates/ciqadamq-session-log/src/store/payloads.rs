@@ -6,6 +6,7 @@ mod compaction;
 mod files;
 mod fresh;
 mod handle;
+mod marks;
 mod received;
 mod segment;
 
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_session_state::{Blob, PayloadId, State};
+use tokio::time::Instant;
 
 pub(super) use self::compaction::COMPACTING;
 pub(crate) use self::compaction::{Space, compact};
@@ -22,6 +24,7 @@ pub(super) use self::files::{copy, open, sweep};
 use self::fresh::Fresh;
 pub use self::handle::Payload;
 pub(crate) use self::handle::{Readers, Reports};
+use self::marks::Mark;
 pub(crate) use self::received::Received;
 use self::segment::Segment;
 pub(super) use self::segment::name as segment_name;
@@ -41,6 +44,7 @@ pub(crate) struct Payloads {
     repaired: Fresh,
     /// The payloads that were released since [`Self::begin`], while new segments are being written.
     released: Option<Vec<PayloadId>>,
+    marks: BTreeMap<PayloadId, Mark>,
 }
 
 impl Payloads {
@@ -56,8 +60,15 @@ impl Payloads {
             .or_else(|| self.missing.get(&id).cloned())
     }
 
-    /// Releases a payload. Returns the bytes that became garbage in a segment.
+    /// Releases a payload, or defers that if it has a bookmark. Returns the bytes that became garbage in a segment.
     pub(crate) fn release(&mut self, id: PayloadId) -> u64 {
+        let Some(mark) = self.marks.get_mut(&id) else { return self.remove(id) };
+        mark.deferred_at = Some(Instant::now());
+        // The other nodes release their copies too, so no repair would come.
+        if self.is_missing(id) { self.release_now(id) } else { 0 }
+    }
+
+    fn remove(&mut self, id: PayloadId) -> u64 {
         if let Some(released) = &mut self.released {
             released.push(id);
         }
@@ -99,8 +110,10 @@ impl Payloads {
 
     /// Gives up the record of a payload that cannot be read.
     pub(crate) fn mark_missing(&mut self, id: PayloadId, faults: &Arc<Faults>) {
-        if self.in_segment(id).is_some() {
-            self.release(id);
+        if self.is_deferred(id) {
+            self.release_now(id);
+        } else if self.in_segment(id).is_some() {
+            self.remove(id);
             self.missing.insert(id, Payload::missing(id, faults));
         }
     }

@@ -135,6 +135,29 @@ fn a_reader_that_keeps_a_replaced_segment_is_reported() {
 }
 
 #[test]
+fn a_pass_waits_for_a_bookmark_until_that_ends_or_the_time_is_over() {
+    for is_dropped in [true, false] {
+        let (dir, now) = (TempDir::new().unwrap(), Arc::new(AtomicI64::new(TURN - 60_000)));
+        let (mut options, clock) = (within(WEEK), now.clone());
+        options.wall_clock = Arc::new(move || clock.load(SeqCst));
+        let node = start(dir.path(), Arc::default(), options);
+        node.put("kept", KEPT);
+        node.put("stored", SECRET);
+        let bookmark = node.bookmark("stored");
+        node.put("stored", b"1");
+        node.checkpoint();
+        now.store(TURN, SeqCst);
+        eventually(|| node.log.now() >= TURN);
+        (0..2).for_each(|_| node.checkpoint());
+        assert_eq!(*bookmark.payload().unwrap().read().unwrap().0, *SECRET);
+
+        let kept = (!is_dropped).then_some(bookmark).inspect(|_| now.store(TURN + 3_600_000, SeqCst));
+        eventually(|| !has_secret(dir.path()));
+        assert!(kept.is_none_or(|bookmark| bookmark.payload().is_none()) && node.has("kept", KEPT));
+    }
+}
+
+#[test]
 fn the_leader_keeps_its_log_for_an_absent_member_while_the_limit_allows_it() {
     let (shift, began) = (Arc::new(AtomicI64::new(0)), Instant::now());
     let mut cluster = Cluster::stopped(3, Durability::Fsync);

@@ -1,6 +1,7 @@
 //! The log with a real state machine, real files and in-process peers.
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
+mod bookmarks;
 mod catch_up;
 mod cluster;
 mod compaction;

@@ -336,6 +336,12 @@ impl Node {
         Some(self.log.payload(id).unwrap())
     }
 
+    pub fn bookmark(&self, topic: &str) -> Bookmark {
+        let state = self.log.state();
+        let (_, retained) = state.all_retained().find(|(name, _)| *name == topic).unwrap();
+        self.log.bookmark(retained.delivery.payload).unwrap()
+    }
+
     pub fn has(&self, topic: &str, content: &[u8]) -> bool {
         self.payload(topic).is_some_and(|payload| *payload.read().unwrap().0 == *content)
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +47,18 @@ impl Payload {
         match &self.0 {
             Place::Memory(blob) => Ok(blob.clone()),
             Place::File(record) => record.content(),
+            Place::Missing(..) => Err(unrepaired()),
+        }
+    }
+
+    /// A part of the content. May block for the disk.
+    ///
+    /// A record has one checksum, so the caller must verify the part itself. After a failure or a mismatch it calls
+    /// [`Self::read`], which reports the damage.
+    pub fn read_unverified(&self, range: Range<usize>) -> io::Result<Vec<u8>> {
+        match &self.0 {
+            Place::Memory(blob) => blob.0.get(range).map(<[u8]>::to_vec).ok_or(io::ErrorKind::InvalidInput.into()),
+            Place::File(record) => record.part(range),
             Place::Missing(..) => Err(unrepaired()),
         }
     }

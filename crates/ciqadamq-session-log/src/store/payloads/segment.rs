@@ -4,6 +4,7 @@ mod index;
 mod records;
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ciqadamq_consensus::runtime::random;
@@ -284,6 +285,14 @@ impl Record {
 
     pub(super) fn content(&self) -> io::Result<Blob> {
         Ok(Blob::from(&self.read()?[records::HEAD_BYTES..]))
+    }
+
+    pub(super) fn part(&self, range: Range<usize>) -> io::Result<Vec<u8>> {
+        let Self(file, slot) = self;
+        if range.start > range.end || range.end > self.size().saturating_sub(records::HEAD_BYTES) {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        file.open()?.read(u64::from(slot.offset) + (records::HEAD_BYTES + range.start) as u64, range.len())
     }
 
     /// The record with its head. A failed read or a wrong checksum is reported.
