@@ -66,7 +66,7 @@ pub enum Awaiting {
     Pubcomp,
 }
 
-/// Exchanges that the server started, sorted by identifier. They mostly begin and end in that order.
+/// Exchanges that the server started, in the cyclic order of their identifiers. They mostly begin and end in that order.
 #[derive(Default)]
 pub struct Outbound(VecDeque<(NonZeroU16, Awaiting)>);
 
@@ -115,10 +115,39 @@ impl Outbound {
     }
 
     fn position(&self, packet_id: NonZeroU16) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&packet_id, |(id, _)| *id)
+        let Some(((first, _), (last, _))) = self.0.front().zip(self.0.back()) else { return Err(0) };
+        let distance = |id: NonZeroU16| id.get().wrapping_sub(first.get());
+        let wanted = distance(packet_id);
+        if wanted > distance(*last) {
+            Err(self.0.len())
+        } else if self.0.get(wanted.into()).is_some_and(|(id, _)| *id == packet_id) {
+            Ok(wanted.into())
+        } else {
+            self.0.binary_search_by_key(&wanted, |(id, _)| distance(*id))
+        }
     }
 
     fn get_mut(&mut self, packet_id: NonZeroU16) -> Option<&mut Awaiting> {
         self.position(packet_id).ok().map(|at| &mut self.0[at].1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exchanges_are_found_in_any_order_and_across_the_wrap_of_the_identifiers() {
+        let ids: Vec<_> = [65_534, 65_535, 1, 2, 3, 40_000, 40_001].into_iter().filter_map(NonZeroU16::new).collect();
+        let (mut outbound, mut open) = (Outbound::default(), BTreeSet::new());
+        for step in 0..5000_usize {
+            let id = ids[step * step % 1009 % ids.len()];
+            if open.insert(id) {
+                outbound.set(id, Awaiting::Puback);
+            } else {
+                assert!(open.remove(&id) && outbound.finish(id, Awaiting::Puback).is_ok());
+            }
+            assert!(ids.iter().all(|id| outbound.position(*id).is_ok() == open.contains(id)));
+        }
     }
 }
