@@ -148,8 +148,13 @@ impl Broker {
     fn deliver(&mut self, delivery: Delivery) {
         let position = delivery.assignment.position;
         assert!(self.unsettled.contains(&position), "a settled message is delivered");
-        let content =
-            Content { exchange: ExchangeName::Mqtt, key: "k".into(), properties: vec![0; 2], body: "b".into() };
+        let content = Content {
+            exchange: ExchangeName::Mqtt,
+            key: "k".into(),
+            properties: vec![0; 2],
+            body: "b".into(),
+            reader: None,
+        };
         let has_expired = position.is_multiple_of(7) && self.unsettled.remove(&position);
         self.amqp.deliver(delivery, (!has_expired).then_some(content));
     }

@@ -138,6 +138,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         Requirement::Programs(&["cc"]),
         &["alarm::the_worker_gets_in_", "alarm::in_the_last_of_", "ingress::a_node_in_a_memory_alarm_leaves_"],
     ),
+    (Requirement::Programs(&["cc"]), &["crowds::a_large_node_", "mid_packet::a_disk_"]),
     (Requirement::Probe(procfs), &[WEEK_TESTS]),
     (Requirement::Programs(&["prlimit"]), &["disk_full::a_failed_write_changes_nothing_"]),
     (
@@ -180,6 +181,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "shares::what_is_too_large_for_a_member_leaves_nothing",
             "wills::a_client_that_comes_and_goes_leaves_nothing_",
             "memory::alarm::",
+            "memory::crowds::",
             "memory::receivers::",
             "memory::shared::",
             "memory::slow::stalled_",

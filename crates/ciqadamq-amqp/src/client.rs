@@ -158,6 +158,7 @@ impl AmqpClient {
     }
 
     fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Work>> {
+        self.wire.save_memory(self.session.as_ref().is_some_and(|session| session.must_save_memory()));
         // A failed write does not end the connection at once. The input that has arrived is still handled, and the end
         // of the input follows.
         let written = socket::poll_write(&mut self.wire, &mut self.amqp, cx);
@@ -194,10 +195,7 @@ impl AmqpClient {
     /// A message is read from the store only when the socket and the node's memory have room for it.
     fn may_deliver(&mut self) -> bool {
         let Some(session) = self.session.as_ref().filter(|_| !self.wire.is_full()) else { return false };
-        // The question puts the connection in the line for memory, where a paused consumer would delay others.
-        if self.amqp.has_deliverable_message() {
-            self.amqp.limit_deliveries(session.read_bytes_max());
-        }
+        self.amqp.limit_deliveries(session.read_bytes_max(), session.must_save_memory());
         self.amqp.may_deliver()
     }
 
@@ -406,12 +404,29 @@ impl AmqpClient {
         }
     }
 
-    async fn deliver(&mut self, deliveries: Vec<Delivery>) {
+    async fn deliver(&mut self, mut deliveries: Vec<Delivery>) {
+        let large = deliveries.pop_if(|last| last.is_large());
+        self.read_and_encode(deliveries).await;
+        if let Some(large) = large.filter(|_| !self.amqp.is_closing()) {
+            self.read_and_encode(vec![large]).await;
+            // Write at once, so that the reader gives up the rest of the body. An error returns at the next write.
+            drop(poll_fn(|cx| Poll::Ready(socket::poll_write(&mut self.wire, &mut self.amqp, cx))).await);
+        }
+    }
+
+    /// Takes any number of small messages, or a single large one.
+    async fn read_and_encode(&mut self, deliveries: Vec<Delivery>) {
         let Some(session) = self.session.as_mut().filter(|_| !deliveries.is_empty()) else { return };
         let positions: Vec<_> = deliveries.iter().map(|delivery| delivery.assignment.position).collect();
         let provenances: Vec<_> = positions.iter().map(|position| session.provenance(*position)).collect();
-        let messages = match session.read(&positions).await {
-            Ok(messages) => messages,
+        let read = if deliveries[0].is_large() {
+            let opened = session.open(positions[0]).await.map(Option::unzip);
+            opened.map(|(message, reader)| (vec![message], reader.flatten()))
+        } else {
+            session.read(&positions).await.map(|messages| (messages, None))
+        };
+        let (messages, mut reader) = match read {
+            Ok(read) => read,
             Err(error) => return self.fail(&error),
         };
         for ((mut delivery, message), provenance) in deliveries.into_iter().zip(messages).zip(provenances) {
@@ -421,6 +436,7 @@ impl AmqpClient {
             };
             let topic = message.message.topic.clone();
             let mut content = mapping::to_amqp(message);
+            content.reader = reader.take();
             match self.access.check_delivery(&**session, &topic, &content, &provenance).await {
                 DeliveryVerdict::Deliver => {
                     // As in RabbitMQ, a dead letter that enters a quorum queue counts as redelivered.

@@ -85,7 +85,13 @@ pub(crate) fn to_amqp(StoredMessage { message, annex }: StoredMessage<Publish>) 
         let key = ShortString::truncated(message.topic.replace('/', "."));
         (ExchangeName::Mqtt, String::from(key).into_bytes(), encode(&amqp_properties(&message)))
     });
-    Content { exchange, key, properties: user_list::without_list(properties), body: message.payload.clone() }
+    Content {
+        exchange,
+        key,
+        properties: user_list::without_list(properties),
+        body: message.payload.clone(),
+        reader: None,
+    }
 }
 
 /// Drops the headers if the properties exceed `properties_max` bytes. A frame that is too large would stop one consumer

@@ -109,6 +109,7 @@ pub(crate) struct Connection {
     takes_blocked: bool,
     /// A larger message is not delivered now.
     delivery_bytes_max: u32,
+    saves_memory: bool,
     channels: BTreeMap<u16, Channel>,
     /// The last serial number that was given to a channel, a consumer or a generated name.
     serial: u64,
@@ -135,6 +136,7 @@ impl Connection {
             takes_cancel: false,
             takes_blocked: false,
             delivery_bytes_max: u32::MAX,
+            saves_memory: false,
             channels: BTreeMap::new(),
             serial: 0,
             tasks: VecDeque::new(),
@@ -198,7 +200,7 @@ impl Connection {
         self.output.write_with(write)
     }
 
-    /// The memory of the input, the output and the incomplete messages. Shared bodies do not count.
+    /// The memory of the input, the output and the incomplete messages. Stored bodies do not count.
     pub(crate) fn buffer_bytes(&self) -> usize {
         self.input.capacity() + self.output.capacity() + self.partial_bytes
     }

@@ -301,7 +301,7 @@ impl Dispatcher {
             }
         }
         for (count, delivery) in (1..).zip(deliveries) {
-            let (from, publish) = delivery.to_publish(None);
+            let (from, publish) = content::with_payload(&delivery).await;
             self.env
                 .scx()
                 .extends

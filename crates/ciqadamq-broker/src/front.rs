@@ -3,6 +3,7 @@
 pub(crate) mod amqp;
 pub(crate) mod bridges;
 pub(crate) mod broker;
+mod large;
 pub(crate) mod login;
 pub(crate) mod mqtt;
 pub(crate) mod reload;

@@ -5,11 +5,13 @@
 mod events;
 
 use std::collections::HashMap;
+use std::num::NonZeroU16;
 use std::sync::OnceLock;
 
+use bytes::Bytes;
 use ciqadamq_session_state as state;
 use rmqtt::codec::types::Publish as Packet;
-use rmqtt::codec::v5::RetainHandling;
+use rmqtt::codec::v5::{PublishProperties, RetainHandling};
 use rmqtt::types::{
     ConnectInfo, From, FromType, Id, Publish, QoS, SubOptionsV3, SubOptionsV5, Subscribe, SubscriptionOptions,
 };
@@ -37,7 +39,20 @@ struct Read<'a> {
     #[serde(borrow)]
     from: &'a [u8],
     created: Option<i64>,
-    packet: Packet,
+    #[serde(borrow)]
+    packet: ReadPacket<'a>,
+}
+
+/// The fields of [`Packet`] in their order, with a borrowed payload.
+#[derive(Deserialize)]
+struct ReadPacket<'a> {
+    dup: bool,
+    retain: bool,
+    qos: QoS,
+    topic: &'a str,
+    packet_id: Option<NonZeroU16>,
+    payload: &'a [u8],
+    properties: Option<PublishProperties>,
 }
 
 /// A slice that is written as bytes, and not as a sequence of numbers.
@@ -111,13 +126,22 @@ pub struct Decoder {
 impl Decoder {
     /// `None` if it was written by another version. An event of the session state becomes a message with a JSON payload.
     pub fn message(&mut self, bytes: &[u8]) -> Option<(From, Publish)> {
+        self.decode(bytes, Bytes::copy_from_slice)
+    }
+
+    /// Like [`Self::message`], but the payload of a published message is a slice of `bytes` instead of a copy.
+    pub fn shared_message(&mut self, bytes: &Bytes) -> Option<(From, Publish)> {
+        self.decode(bytes, |payload| bytes.slice_ref(payload))
+    }
+
+    fn decode(&mut self, bytes: &[u8], own: impl FnOnce(&[u8]) -> Bytes) -> Option<(From, Publish)> {
         match state::UserEvent::decode(bytes) {
-            Some(event) => events::to_message(&event, |content| self.published(content)),
-            None => self.published(bytes),
+            Some(event) => events::to_message(&event, |content| self.published(content, Bytes::copy_from_slice)),
+            None => self.published(bytes, own),
         }
     }
 
-    fn published(&mut self, bytes: &[u8]) -> Option<(From, Publish)> {
+    fn published(&mut self, bytes: &[u8], own: impl FnOnce(&[u8]) -> Bytes) -> Option<(From, Publish)> {
         let read: Read<'_> = postcard::from_bytes(bytes).ok()?;
         if read.version != VERSION {
             return None;
@@ -133,7 +157,9 @@ impl Decoder {
                 from
             }
         };
-        Some((from, Publish::new(Box::new(read.packet), None, None, read.created)))
+        let ReadPacket { dup, retain, qos, topic, packet_id, payload, properties } = read.packet;
+        let packet = Packet { dup, retain, qos, topic: topic.into(), packet_id, payload: own(payload), properties };
+        Some((from, Publish::new(Box::new(packet), None, None, read.created)))
     }
 }
 
@@ -265,7 +291,6 @@ mod tests {
     use super::*;
 
     use rmqtt::codec::types::QoS;
-    use rmqtt::codec::v5::PublishProperties;
     use rmqtt::types::ClientId;
 
     #[test]
@@ -275,7 +300,7 @@ mod tests {
             retain: true,
             qos: QoS::ExactlyOnce,
             topic: "a/b".into(),
-            packet_id: std::num::NonZeroU16::new(7),
+            packet_id: NonZeroU16::new(7),
             payload: vec![1u8; 1000].into(),
             properties: Some(PublishProperties { content_type: Some("x".into()), ..Default::default() }),
         };
@@ -289,6 +314,9 @@ mod tests {
             assert_eq!((*back.inner == packet, back.create_time, origin.id == from.id), (true, Some(123), true));
         }
         assert!(decoder.message(&bytes[..10]).is_none());
+        let bytes = Bytes::from(bytes);
+        let (_, shared) = decoder.shared_message(&bytes).unwrap();
+        assert!(*shared.inner == packet && bytes.as_ptr_range().contains(&shared.payload.as_ptr()));
 
         let encoder = Encoder::default();
         let other = From::from_custom(Id::from(1, ClientId::from("d")));

@@ -247,7 +247,7 @@ impl Connections {
     /// their number.
     ///
     /// It stops once they free `excess_bytes`, or the others hold at most `kept_bytes`. Stored messages stay. Output
-    /// counts only if its connection makes no progress.
+    /// counts only if its connection makes no progress, or if it is a clean session's unstored payload.
     pub fn shed_queues(&self, excess_bytes: usize, kept_bytes: usize) -> usize {
         self.broker.shed_queues(excess_bytes, kept_bytes)
     }
@@ -257,8 +257,8 @@ impl Connections {
         self.broker.buffered_bytes()
     }
 
-    /// Makes messages above 16 KiB wait for their turn, so that the output stays within `bytes_max`. If a message waits,
-    /// this closes stalled connections as [`Self::shed_queues`] does, and returns their number.
+    /// Sets the budget of the connections' output. A message waits for it only if its connection must copy over 16 KiB. If
+    /// one waits, this closes the stalled connections that hold such copies, and returns their number.
     ///
     /// After the first call, repeat it at least once a second, because only this call resumes the waiting messages.
     pub fn limit_buffers(&self, bytes_max: usize) -> usize {

@@ -66,6 +66,7 @@ mod operations;
 #[cfg(feature = "compat")]
 mod owners;
 mod pattern;
+mod payload_reader;
 mod permissions;
 mod principal;
 mod problems;
@@ -144,6 +145,7 @@ pub use operations::{
 #[cfg(feature = "compat")]
 pub use owners::RemoteOwners;
 pub use pattern::Pattern;
+pub use payload_reader::PayloadReader;
 pub use permissions::{Permissions, ResourceAccess, Ruling};
 pub use principal::{Principal, Principals, TooManySessions};
 pub use problems::{Problem, ProblemSeverity, Problems};

@@ -23,6 +23,7 @@ pub(crate) struct Batching {
     written_before: usize,
     /// The limit that is set in the kernel, or 0 if none is set.
     kernel_limit: usize,
+    saves_memory: bool,
 }
 
 impl Batching {
@@ -44,6 +45,18 @@ impl Batching {
     pub(crate) fn count(&mut self, bytes: usize, now: Millis) -> Option<usize> {
         self.advance(now);
         self.written = self.written.saturating_add(bytes);
+        self.adjust_kernel_limit()
+    }
+
+    /// Limits the batches and the kernel's queue to one small piece, or ends that. Returns the kernel's new limit if that
+    /// must change.
+    #[inline]
+    pub(crate) fn save_memory(&mut self, saves_memory: bool) -> Option<usize> {
+        self.saves_memory = saves_memory;
+        if saves_memory && self.kernel_limit > SMALL_BYTES { self.adjust_kernel_limit() } else { None }
+    }
+
+    fn adjust_kernel_limit(&mut self) -> Option<usize> {
         let limit = 1 << (self.allowance().min(KERNEL_BYTES_MAX).ilog2() & !1);
         (std::mem::replace(&mut self.kernel_limit, limit) != limit).then_some(limit)
     }
@@ -60,7 +73,8 @@ impl Batching {
 
     #[inline]
     fn allowance(&self) -> usize {
-        BYTES_MIN + self.written.max(self.written_before) / SHARE
+        let by_speed = BYTES_MIN + self.written.max(self.written_before) / SHARE;
+        if self.saves_memory { by_speed.min(SMALL_BYTES) } else { by_speed }
     }
 }
 
@@ -88,6 +102,16 @@ mod tests {
         let (batch, limits) = saturate(16_000);
         assert!(batch < 10_000, "{batch}");
         assert_eq!(limits, [4096]);
+    }
+
+    #[test]
+    fn a_shortage_of_memory_shortens_the_queue_of_a_fast_link_until_it_ends() {
+        let mut batching = Batching::default();
+        assert_eq!(batching.count(10_000_000, 0), Some(KERNEL_BYTES_MAX));
+        assert_eq!([true, true].map(|saves| batching.save_memory(saves)), [Some(SMALL_BYTES), None]);
+        assert_eq!([batching.batch_bytes(0), batching.piece_bytes()], [SMALL_BYTES; 2]);
+        batching.save_memory(false);
+        assert_eq!(batching.count(1, 0), Some(KERNEL_BYTES_MAX));
     }
 
     #[test]

@@ -89,13 +89,25 @@ impl Wire {
         self.batching.batch_bytes(now)
     }
 
+    /// Keeps the batches and the kernel's queue short, however fast the link is. A fast client that stops would otherwise
+    /// leave a quarter of a megabyte in the kernel.
+    #[inline]
+    pub fn save_memory(&mut self, saves_memory: bool) {
+        if let Some(limit) = self.batching.save_memory(saves_memory) {
+            self.limit_kernel(limit);
+        }
+    }
+
     /// Writes `parts` and then `rest`, and removes from both what the socket takes. Ready when all is flushed.
     ///
     /// # Errors
-    /// Those of the stream.
+    /// Those of the stream, and of a stored payload's reader.
     #[inline]
     pub fn poll_write(&mut self, cx: &mut Context<'_>, parts: &mut Parts, rest: &mut &[u8]) -> Poll<io::Result<()>> {
         let result = self.poll_write_all(cx, parts, rest);
+        if !parts.is_empty() {
+            parts.release();
+        }
         if result.is_ready() {
             self.stall = None;
         } else if self.stall.is_none() {
@@ -158,7 +170,9 @@ impl Wire {
     fn poll_write_all(&mut self, cx: &mut Context<'_>, parts: &mut Parts, rest: &mut &[u8]) -> Poll<io::Result<()>> {
         while !parts.is_empty() {
             ready!(self.stream.poll_room(cx))?;
-            let written = ready!(self.poll_write_once(cx, &parts.piece(self.batching.piece_bytes())))?;
+            let piece_bytes = self.batching.piece_bytes();
+            ready!(parts.poll_fill(cx, piece_bytes))?;
+            let written = ready!(self.poll_write_once(cx, &parts.piece(piece_bytes)))?;
             parts.consume(written);
         }
         while !rest.is_empty() {
@@ -183,10 +197,14 @@ impl Wire {
         if self.written_bytes >= BYTES_MIN as u64
             && let Some(limit) = self.batching.count(written, self.now())
         {
-            // A failure is harmless: without the limit, the kernel only queues more.
-            self.stream.limit_unsent_bytes(limit).ok();
+            self.limit_kernel(limit);
         }
         Poll::Ready(Ok(written))
+    }
+
+    fn limit_kernel(&self, bytes: usize) {
+        // A failure is harmless: without the limit, the kernel only queues more.
+        self.stream.limit_unsent_bytes(bytes).ok();
     }
 
     fn begin_stall(&mut self) {

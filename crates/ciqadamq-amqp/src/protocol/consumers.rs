@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use amq_protocol::protocol::{AMQPClass, basic};
 use amq_protocol::types::ShortString;
 use bytes::Bytes;
-use ciqadamq_core::{Assignment, ConsumerRank, ExchangeName, QueueReply, QueueRequest};
+use ciqadamq_core::{Assignment, ConsumerRank, ExchangeName, PayloadReader, QueueReply, QueueRequest};
+use ciqadamq_transfer::SMALL_BYTES;
 
 use super::channel::Channel;
 use super::frames::MethodId;
@@ -67,6 +68,12 @@ enum Recipient {
     Get(Box<Request>, u32),
 }
 
+impl Delivery {
+    pub(crate) fn is_large(&self) -> bool {
+        self.assignment.bytes as usize > SMALL_BYTES
+    }
+}
+
 pub(crate) struct Content {
     pub(crate) exchange: ExchangeName,
     /// The routing key, in at most 255 bytes.
@@ -74,6 +81,8 @@ pub(crate) struct Content {
     /// The encoded properties, in at most [`Connection::properties_max`] bytes.
     pub(crate) properties: Vec<u8>,
     pub(crate) body: Bytes,
+    /// If this is set, the body is written from here.
+    pub(crate) reader: Option<Box<dyn PayloadReader>>,
 }
 
 /// How an assignment ends.
@@ -281,17 +290,10 @@ impl Consumers {
 }
 
 impl Connection {
-    /// Makes a queue wait if its next message is larger than `bytes_max`, and keeps the batches near that size.
-    pub(crate) fn limit_deliveries(&mut self, bytes_max: u32) {
+    /// Makes a queue wait if its next message is larger than `bytes_max`. `saves_memory` keeps the batches small.
+    pub(crate) fn limit_deliveries(&mut self, bytes_max: u32, saves_memory: bool) {
         self.delivery_bytes_max = bytes_max;
-    }
-
-    /// Whether a message of any size waits for a consumer that has room.
-    pub(crate) fn has_deliverable_message(&self) -> bool {
-        let Consumers { ready, queues, all, .. } = &self.consumers;
-        let with_messages = ready.iter().filter_map(|id| queues.get(id)).filter(|queue| !queue.waiting.is_empty());
-        let mut consumers = with_messages.flat_map(|queue| &queue.consumers).filter_map(|serial| all.get(serial));
-        self.consumers.has_room() && consumers.any(|consumer| consumer.room(&self.channels) > 0)
+        self.saves_memory = saves_memory;
     }
 
     /// Whether [`Self::next_deliveries`] should be called.
@@ -300,16 +302,17 @@ impl Connection {
     }
 
     fn batch_bytes(&self) -> usize {
-        BATCH_BYTES.min(self.delivery_bytes_max as usize)
+        if self.saves_memory { SMALL_BYTES } else { BATCH_BYTES }
     }
 
-    /// Takes the next batch of deliveries. Deliver all of them before any other call.
+    /// Takes the next batch of deliveries, of which only the last can be large. Deliver all of them before any other call.
     pub(crate) fn next_deliveries(&mut self) -> Vec<Delivery> {
         let batch_bytes = self.batch_bytes();
         let consumers = &mut self.consumers;
         let mut batch = Vec::new();
         let mut bytes = self.output.unwritten_bytes();
         while bytes < batch_bytes
+            && !batch.last().is_some_and(Delivery::is_large)
             && let Some(id) = consumers.next_ready(self.delivery_bytes_max)
         {
             consumers.last_served = id;
@@ -339,7 +342,7 @@ impl Connection {
             }
             return;
         };
-        let Some(Content { exchange, key, properties, body }) = content else {
+        let Some(Content { exchange, key, properties, body, reader }) = content else {
             match recipient {
                 Recipient::Consumer(_, _) if no_ack => {}
                 Recipient::Consumer(serial, _) => self.consumers.release(serial, channel),
@@ -371,7 +374,10 @@ impl Connection {
             channel.unacknowledged.insert(delivery_tag, pending);
             self.consumers.unacknowledged += 1;
         }
-        self.output.shared_content(id, &properties, &body);
+        match reader {
+            Some(reader) => self.output.stored_content(id, &properties, reader),
+            None => self.output.content(id, &properties, &body),
+        }
     }
 
     /// Closes the channel of a delivery. Call it instead of [`Self::deliver`]. The message returns to its queue.

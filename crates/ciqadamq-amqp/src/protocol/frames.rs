@@ -5,8 +5,8 @@ use std::ops::Range;
 use amq_protocol::frame::{AMQPFrame, AMQPFrameError, FRAME_HEADER_SIZE, FRAME_OVERHEAD, gen_frame, parse_frame};
 use amq_protocol::protocol::constants::{FRAME_BODY, FRAME_END, FRAME_HEADER, FRAME_METHOD};
 use amq_protocol::protocol::{AMQPClass, AMQPHardError, basic};
-use bytes::Bytes;
-use ciqadamq_transfer::{Parts, SMALL_BYTES};
+use ciqadamq_core::PayloadReader;
+use ciqadamq_transfer::Parts;
 
 use super::properties::{mask, mask_properties};
 use super::{Code, Exception};
@@ -270,24 +270,22 @@ impl Output {
         }
     }
 
-    /// Like [`Self::content`], but refers to a large body instead of copying it. The broker counts that body's memory.
-    pub(super) fn shared_content(&mut self, channel: u16, properties: &[u8], body: &Bytes) {
-        if body.len() <= SMALL_BYTES {
-            return self.content(channel, properties, body);
-        }
-        self.content_header(channel, properties, body.len());
-        for chunk in body.chunks(self.frame_max - FRAME_OVERHEAD) {
-            self.frame_header(FRAME_BODY, channel, chunk.len());
-            self.move_to_parts();
-            self.parts.push_shared(body.slice_ref(chunk));
+    /// Like [`Self::content`], for a body that is read as the socket takes it.
+    pub(super) fn stored_content(&mut self, channel: u16, properties: &[u8], body: Box<dyn PayloadReader>) {
+        self.content_header(channel, properties, body.remaining());
+        let mut parts = std::mem::take(&mut self.parts);
+        parts.push_stored(body, self.frame_max - FRAME_OVERHEAD, |parts, len| {
+            self.frame_header(FRAME_BODY, channel, len);
+            self.move_to(parts);
+            // This byte reaches the parts with the next header, and therefore follows the frame's payload.
             self.raw(&[FRAME_END]);
-        }
-        // The last byte would otherwise need a write of its own.
-        self.move_to_parts();
+        });
+        self.move_to(&mut parts);
+        self.parts = parts;
     }
 
-    fn move_to_parts(&mut self) {
-        self.parts.push_copy(&self.bytes[std::mem::take(&mut self.written)..]);
+    fn move_to(&mut self, parts: &mut Parts) {
+        parts.push_copy(&self.bytes[std::mem::take(&mut self.written)..]);
         self.bytes.clear();
     }
 

@@ -102,8 +102,13 @@ impl Peer {
         let mut delivered = Vec::new();
         for delivery in self.0.next_deliveries() {
             delivered.push(delivery.assignment.position);
-            let content =
-                Content { exchange: ExchangeName::Mqtt, key: "key".into(), properties: vec![0, 0], body: "x".into() };
+            let content = Content {
+                exchange: ExchangeName::Mqtt,
+                key: "key".into(),
+                properties: vec![0, 0],
+                body: "x".into(),
+                reader: None,
+            };
             self.0.deliver(delivery, Some(content));
         }
         delivered
@@ -223,16 +228,13 @@ fn credit_follows_the_prefetch_and_a_closed_channel_returns_its_messages() {
 }
 
 #[test]
-fn a_message_that_waits_for_memory_is_deliverable_unless_its_channel_is_paused() {
+fn a_message_above_the_limit_waits_until_that_ends() {
     let mut peer = Peer::running();
     peer.consume(2, found());
-    assert!(!peer.0.has_deliverable_message());
-    peer.0.limit_deliveries(0);
+    peer.0.limit_deliveries(0, false);
     assert!(peer.assign(&[10]).is_empty());
-    for active in [false, true] {
-        peer.channel(channel::AMQPMethod::Flow(channel::Flow { active }));
-        assert_eq!(peer.0.has_deliverable_message(), active);
-    }
+    peer.0.limit_deliveries(u32::MAX, false);
+    assert_eq!(peer.assign(&[]).len(), 1);
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Measures the process and acts near its limits. It has a thread, so that a flood of messages cannot delay it.
 
 mod alarm;
-mod congestion;
 mod metrics;
 mod pressure;
 
@@ -20,7 +19,6 @@ use tokio::runtime::Handle;
 use tracing::{info, warn};
 
 use self::alarm::Cause;
-use self::congestion::Congestion;
 use self::pressure::{Pressure, Sample};
 use super::connections::Connections;
 use crate::base::tasks::report_stopped;
@@ -45,7 +43,6 @@ struct Monitor {
     pressure: Pressure,
     /// Set during the memory alarm.
     alarm: Option<Cause>,
-    congestion: Congestion,
     /// Whether `mqtt.max_connections` refuses logins.
     is_at_connection_limit: bool,
     shed: IntCounter,
@@ -73,7 +70,6 @@ impl ResourceMonitor {
             limits: Limits::default(),
             pressure: Pressure::new(hash_bytes),
             alarm: None,
-            congestion: Congestion::default(),
             is_at_connection_limit: false,
             shed: metrics::register(registry)?,
             next_survey: Instant::now(),
@@ -109,7 +105,6 @@ impl Monitor {
             limit_bytes: usage.memory_bytes_max,
             output_bytes: self.connections.env.memory().output_bytes() as u64,
             connections: self.connections.count() as u64,
-            has_waiting_receivers: self.connections.env.memory().has_waiting_receivers(),
         };
         let verdict = self.pressure.review(sample, now);
         usage.has_memory_alarm = verdict.has_alarm;
@@ -120,7 +115,7 @@ impl Monitor {
         let free_bytes = usage.memory_bytes_max.saturating_sub(usage.memory_bytes);
         self.connections.sessions.replica().log.note_free_memory(free_bytes, verdict.is_almost_exhausted);
         usage.publish();
-        self.watch_congestion(now);
+        self.connections.env.memory().set_short(verdict.is_short);
         let buffered_bytes_max = verdict.buffered_bytes_max.try_into().unwrap_or(usize::MAX);
         self.shed.inc_by(self.connections.limit_buffers(buffered_bytes_max) as u64);
         if let Some(excess_bytes) = verdict.excess_bytes {
@@ -161,23 +156,6 @@ impl Monitor {
             let limit = self.connections.env.settings().connections_max;
             let problem = is_refusing.then_some("mqtt.max_connections refuses logins");
             self.report("connections", problem, self.connections.count() as u64, limit as u64);
-        }
-    }
-
-    /// Reports the start or the end of a long wait for the budget of the connections' output.
-    fn watch_congestion(&mut self, now: Instant) {
-        let was_lasting = self.congestion.is_lasting();
-        self.congestion.note(self.connections.env.memory().has_waiting_receivers(), now);
-        match (was_lasting, self.congestion.is_lasting()) {
-            (false, true) => {
-                warn!("large messages wait for the buffers of slow clients; send smaller ones, or add memory");
-                self.health.set("send-buffers", Condition::Degraded("large messages wait for slow clients".into()));
-            }
-            (true, false) => {
-                info!("large messages no longer wait for buffers");
-                self.health.remove("send-buffers");
-            }
-            _ => {}
         }
     }
 

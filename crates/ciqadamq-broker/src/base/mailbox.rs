@@ -1,12 +1,12 @@
 //! The inbox of a connection's task: direct messages, signals from the log, and the request to close.
 
 pub(crate) mod memory;
-mod passes;
-mod payloads;
+pub(crate) mod payloads;
 pub(crate) mod progress;
 pub(crate) mod queue;
 pub(crate) mod retained;
 
+use std::num::NonZeroUsize;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
@@ -19,7 +19,6 @@ use rmqtt::context::ServerContext;
 use rmqtt::types::Id;
 
 use crate::base::close::Close;
-use crate::base::mailbox::payloads::Claim;
 use crate::base::mailbox::progress::{MEASURE_EVERY, Progress};
 use crate::base::mailbox::queue::Queue;
 
@@ -39,6 +38,8 @@ pub(crate) struct Mailbox {
     output_bytes: AtomicUsize,
     /// The size of the shared payloads that the connection is writing.
     shared_bytes: AtomicUsize,
+    /// The size of the private copy that the connection is writing.
+    private_bytes: AtomicUsize,
     scx: ServerContext,
     state: Mutex<State>,
     is_superseded: AtomicBool,
@@ -55,8 +56,8 @@ pub(crate) struct State {
     /// The socket or the window is full, so a new message need not wake the task.
     pub(crate) is_blocked: bool,
     pub(crate) progress: Progress,
-    /// The payload for which the connection waits for memory.
-    claim: Option<Box<Claim>>,
+    /// The address of the last large payload that the connection began to write, unless the store has that payload.
+    unstored_payload: Option<NonZeroUsize>,
     pub(crate) close: Option<Box<Close>>,
     /// Whether the connection has ended, so that the mailbox accepts no more messages.
     pub(crate) has_ended: bool,
@@ -72,6 +73,7 @@ impl Mailbox {
             buffered_bytes: AtomicUsize::new(0),
             output_bytes: AtomicUsize::new(0),
             shared_bytes: AtomicUsize::new(0),
+            private_bytes: AtomicUsize::new(0),
             scx,
             state: Mutex::default(),
             is_superseded: AtomicBool::new(false),
@@ -140,6 +142,10 @@ impl Mailbox {
 
     fn shared_bytes(&self) -> usize {
         self.shared_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn private_bytes(&self) -> usize {
+        self.private_bytes.load(Ordering::Relaxed)
     }
 
     /// The memory that the connection's buffers keep in use, including payloads that others share.

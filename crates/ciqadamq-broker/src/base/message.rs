@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ciqadamq_core::{TopicNameFault, USER_PROPERTIES_MAX, has_malformed_properties, topic_name_fault, topic_of_user};
 use ciqadamq_protocol::{Violation, code, has_control_characters};
-use ciqadamq_session_state::{LossReason, Millis, PayloadId};
+use ciqadamq_session_log::Bookmark;
+use ciqadamq_session_state::{LossReason, Millis};
 use rmqtt::types::{CodecPublish, From, Id, Publish, QoS, Reason, Subscribe};
 use rmqtt::utils::timestamp_millis;
 
@@ -23,20 +24,11 @@ const LEVELS_MAX: usize = 1000;
 pub(crate) struct Message {
     pub(crate) from: From,
     pub(crate) publish: Publish,
-    /// For a large message from the log: the stored content whose payload it shares.
-    pub(crate) stored_as: Option<PayloadId>,
+    /// Set if the payload is left out, and stays in the log until a hook needs it.
+    pub(crate) bookmark: Option<Arc<Bookmark>>,
     charge: OnceLock<Charge>,
     /// For a user's copy in a queue: the message with the list, whose references count the copies that share its payload.
     original: Option<Arc<Self>>,
-}
-
-/// Identifies a payload that several connections may share.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum PayloadKey {
-    /// A payload in the log, whether it has been read or not.
-    Stored(PayloadId),
-    /// Any other payload, by its address.
-    InMemory(usize),
 }
 
 /// A message's share of the backlog's budget. It is returned when the last queue drops the message.
@@ -53,7 +45,7 @@ impl Drop for Charge {
 
 impl Message {
     pub(crate) fn new(from: From, publish: Publish) -> Self {
-        Self { from, publish, stored_as: None, charge: OnceLock::new(), original: None }
+        Self { from, publish, bookmark: None, charge: OnceLock::new(), original: None }
     }
 
     /// An empty message, for a hook that needs a message whose content is gone.
@@ -77,7 +69,7 @@ impl Message {
         if let Some(topic) = topic_of_user(&publish.topic, userid) {
             publish.topic = topic.into();
         }
-        Self { stored_as: self.stored_as, ..Self::new(self.from.clone(), publish) }
+        Self::new(self.from.clone(), publish)
     }
 
     /// Like [`Self::for_user`], for a copy that may wait in a queue of direct messages.
@@ -89,12 +81,6 @@ impl Message {
     pub(crate) fn bytes_of_other_copies(&self) -> usize {
         let bytes = self.publish.payload.len();
         self.original.as_ref().map_or(0, |original| bytes - bytes / Arc::strong_count(original))
-    }
-
-    /// The key of the payload that is sent for this message. A hook may have replaced the message's own.
-    pub(crate) fn key_of(&self, payload: &Bytes) -> PayloadKey {
-        let stored_as = self.stored_as.filter(|_| payload.as_ptr() == self.publish.payload.as_ptr());
-        stored_as.map_or(PayloadKey::InMemory(payload.as_ptr().addr()), PayloadKey::Stored)
     }
 
     /// The Message Expiry Interval that the publisher set, in seconds.
@@ -195,6 +181,13 @@ impl Delivery {
             *interval = NonZeroU32::new(seconds(left)).unwrap_or(NonZeroU32::MIN);
         }
         (from, publish, left)
+    }
+
+    /// A copy that has a bookmark in place of its payload.
+    pub(crate) fn without_payload(&self, bookmark: Option<Arc<Bookmark>>) -> Self {
+        let mut message = Message { bookmark, ..Message::new(self.message.from.clone(), self.message.publish.clone()) };
+        message.publish.payload = Bytes::new();
+        Self { size: message.size().try_into().unwrap_or(u32::MAX), message: Arc::new(message), ..self.clone() }
     }
 
     /// The recipient's copy, as hooks expect it.

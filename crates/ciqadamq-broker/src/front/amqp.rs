@@ -17,11 +17,13 @@ use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AUDIT, Address, ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, Principal, Provenance, Publication,
-    QueueConnection, QueueError, QueueProgress, QueueReply, QueueRequest, Routing, Settlement, StoredMessage, excerpt,
+    AUDIT, Address, ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, PayloadReader, Principal, Provenance,
+    Publication, QueueConnection, QueueError, QueueProgress, QueueReply, QueueRequest, Routing, Settlement,
+    StoredMessage, excerpt,
 };
 use ciqadamq_protocol::code;
 use ciqadamq_session_state::{Delivery, ShareId};
+use ciqadamq_transfer::SMALL_BYTES;
 use futures::FutureExt as _;
 use rmqtt::hook::Hook;
 use rmqtt::types::{Publish, QoS, Subscribe};
@@ -32,7 +34,7 @@ pub(crate) use self::dead_letters::resolve_referrals;
 pub(crate) use self::lifecycle::Connector;
 use crate::base::close::{Close, SHORT_OF_MEMORY};
 use crate::base::mailbox::memory::Direction;
-use crate::base::message::{Message, PayloadKey};
+use crate::base::message::Message;
 use crate::front::broker::Broker;
 use crate::front::reload;
 use crate::front::topology::exchange_changes;
@@ -208,14 +210,15 @@ impl QueueConnection<Publish> for QueueClient {
 
     fn read_bytes_max(&self) -> u32 {
         let memory = self.broker.env().memory();
-        let (lane, mailbox) = (self.session.lane(), &self.session.mailbox);
-        let bytes_max = mailbox.with(|state| memory.message_bytes_max(lane, state));
-        if bytes_max < u32::MAX
-            && let Some(next) = self.unread.values().find(|delivery| delivery.size > bytes_max)
-        {
-            memory.wait_for_turn(lane, mailbox, PayloadKey::Stored(next.payload), next.size);
-        }
-        bytes_max
+        let is_large_event = |delivery: &Delivery| delivery.event().is_some() && delivery.size as usize > SMALL_BYTES;
+        let must_wait = !memory.has_room(self.is_trusted())
+            && self.unread.values().any(is_large_event)
+            && memory.delays_copy(&self.session.mailbox, self.is_trusted());
+        if must_wait { SMALL_BYTES as u32 } else { u32::MAX }
+    }
+
+    fn must_save_memory(&self) -> bool {
+        self.broker.env().memory().must_save()
     }
 
     fn set_buffered(&mut self, bytes: usize) {
@@ -265,6 +268,13 @@ impl QueueConnection<Publish> for QueueClient {
 
     async fn read(&mut self, positions: &[u64]) -> Result<Vec<Option<StoredMessage<Publish>>>, QueueError> {
         self.read_assigned(positions).await
+    }
+
+    async fn open(
+        &mut self,
+        position: u64,
+    ) -> Result<Option<(StoredMessage<Publish>, Option<Box<dyn PayloadReader>>)>, QueueError> {
+        self.open_assigned(position).await
     }
 
     async fn close(self: Box<Self>, error: Option<String>) {

@@ -7,6 +7,7 @@ mod ending;
 mod handshake;
 mod held;
 mod inbound;
+mod large;
 mod losses;
 mod outbound;
 mod pacer;
@@ -36,6 +37,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::warn;
 
 use self::held::Held;
+use self::large::Large;
 use self::outbound::Logged;
 use self::pacer::Pacer;
 use self::responses::Response;
@@ -76,6 +78,8 @@ struct Client {
     /// Once a message has failed, no later one is delivered or acknowledged. The client sends them all again, in order.
     failure: Option<Box<Close>>,
     logged: Logged,
+    /// The next message, if it is large. It stays here only while its private copy waits for memory.
+    large: Option<Box<Large>>,
     pacer: Pacer,
     /// A copy of the limit in `engine.fitter`, which is too slow to ask for each message.
     in_flight_max: NonZeroU16,
@@ -152,6 +156,7 @@ impl Client {
 
     /// Writes and reads what the socket allows. Ready when there is work, with `true` if messages can be sent.
     fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<Flow<bool>> {
+        self.socket.wire.save_memory(self.broker.env().memory().must_save());
         self.socket.flush(cx);
         self.count_buffers();
         if self.expires_at.is_some_and(|at| at <= Instant::now()) {
@@ -198,23 +203,14 @@ impl Client {
         if self.session.is_revoked() {
             return (false, Some(Close::revoked()));
         }
-        let mut too_large = None;
-        let polled = self.session.mailbox.with(|state| {
-            // Most polls find the queue empty, and need no window.
-            let window = (is_writable && state.queue.has_waiting()).then(|| self.window(state));
-            let can_send =
-                is_writable && state.close.is_none() && state.subscribing == 0 && self.logged.can_send(state, window);
+        self.session.mailbox.with(|state| {
+            let can_send = is_writable && state.close.is_none() && state.subscribing == 0 && self.can_send(state);
             state.is_blocked = !can_send && state.queue.counts().0 > 0;
             if !can_send {
                 state.waker.get_or_insert_with(|| cx.waker().clone());
-                too_large = window.and_then(|window| self.logged.awaiting_memory(&state.queue, None, window));
             }
             (can_send, state.close.clone())
-        });
-        if let Some((key, size)) = too_large {
-            self.broker.env().memory().wait_for_turn(self.session.lane(), &self.session.mailbox, key, size);
-        }
-        polled
+        })
     }
 
     /// Enforces the deadlines that have passed, and returns whether the timer fired.

@@ -1,6 +1,7 @@
 //! Reads and decodes the messages that the log holds.
 
 mod large;
+mod reader;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -9,7 +10,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use ciqadamq_codec::{Decoder, event_message, from_qos, message_annex};
 use ciqadamq_core::AnnexReader;
-use ciqadamq_session_log::{Payload, SessionLog};
+use ciqadamq_session_log::{Bookmark, Payload, SessionLog};
 use ciqadamq_session_state::{self as state, Blob, PayloadId};
 use ciqadamq_transfer::SMALL_BYTES;
 use parking_lot::Mutex;
@@ -17,15 +18,18 @@ use rmqtt::types::{From, Publish};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use self::large::LargeMessages;
+use self::large::{LargeMessages, Loaded};
+pub(crate) use self::reader::Reader;
+use self::reader::Reads;
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::list_property::without_list;
+use crate::base::mailbox::Mailbox;
 use crate::base::message::{Delivery, Message};
 
 const CACHE_SLOTS: usize = 4096;
 const KEPT_BYTES_MAX: usize = 4 << 20;
-/// Stands for the size of a large message that is already in memory. Its next receiver needs only room for the first piece.
-const SHARED_BYTES: usize = SMALL_BYTES / 2;
+
+thread_local!(static DECODER: RefCell<Decoder> = RefCell::default());
 
 /// A delivery from the log. Its content stays readable after the state has released it.
 ///
@@ -37,10 +41,27 @@ pub(crate) struct Stored {
     generation: u64,
 }
 
+/// A large delivery that a connection is about to write. Unlike a [`Stored`], it may wait for a client.
+pub(crate) struct Bookmarked {
+    pub(crate) delivery: state::Delivery,
+    pub(crate) bookmark: Option<Arc<Bookmark>>,
+    generation: u64,
+}
+
+/// A large message that has been read whole. Drop it before waiting for a client.
+pub(crate) struct Opened {
+    pub(crate) delivery: Delivery,
+    /// The AMQP part.
+    pub(crate) annex: Vec<u8>,
+    /// `None` if the recipient's payload is small, or is not the stored one.
+    pub(crate) reader: Option<Box<Reader>>,
+}
+
 /// Lets the recipients of a message share one decoded copy.
 pub(crate) struct Contents {
     slots: Vec<Mutex<(Key, Weak<Message>)>>,
     large: LargeMessages,
+    reads: Reads,
     kept: Mutex<Kept>,
 }
 
@@ -68,10 +89,7 @@ impl Stored {
 
     /// Reads the encoded message.
     pub(crate) async fn content(&self) -> Result<Blob, Failure> {
-        match self.cached() {
-            Some(content) => Ok(content),
-            None => read(vec![self.payload.clone()]).await?.pop().ok_or_else(missing),
-        }
+        read_one(self.payload.clone()).await
     }
 
     /// When the message was published, or when the event happened. `None` if that cannot be read.
@@ -139,17 +157,41 @@ impl Stored {
     }
 }
 
+impl Bookmarked {
+    /// The caller holds the state's lock.
+    pub(crate) fn new(log: &SessionLog, delivery: state::Delivery) -> Self {
+        Self { bookmark: log.bookmark(delivery.payload).map(Arc::new), generation: log.generation(), delivery }
+    }
+}
+
 impl Default for Contents {
     fn default() -> Self {
         let slots = std::iter::repeat_with(Mutex::default).take(CACHE_SLOTS).collect();
-        Self { slots, large: LargeMessages::default(), kept: Mutex::default() }
+        Self { slots, large: LargeMessages::default(), reads: Reads::default(), kept: Mutex::default() }
     }
 }
 
 impl Contents {
-    /// The size that loading a message adds to the memory.
-    pub(crate) fn bytes_to_load(&self, stored: &Stored) -> usize {
-        if stored.is_large() && self.large.has(stored.key()) { SHARED_BYTES } else { stored.delivery.size as usize }
+    /// Reads a large message once, for its checksum, the hooks and its header. The reader closes the connection of
+    /// `mailbox` if it fails.
+    pub(crate) async fn open(
+        &self,
+        Bookmarked { delivery, bookmark, generation }: &Bookmarked,
+        mailbox: &Arc<Mailbox>,
+        annex_reader: Option<&dyn AnnexReader<Publish>>,
+    ) -> Result<Opened, Failure> {
+        let bookmark = bookmark.clone().ok_or_else(missing)?;
+        let stored = Stored { delivery: delivery.clone(), payload: bookmark.payload(), generation: *generation };
+        let Loaded { message, annex, layout, permit } = self.load_large(&stored).await?;
+        let reader = layout.filter(|_| delivery.event().is_none()).map(|layout| {
+            let source = reader::Source { bookmark, layout, reads: self.reads.clone() };
+            Box::new(Reader::new(source, message.publish.payload.clone(), permit, mailbox.clone()))
+        });
+        Ok(Opened {
+            delivery: stored.with(Arc::new(message)),
+            annex: stored.derive_annex(&annex, annex_reader),
+            reader,
+        })
     }
 
     /// Loads deliveries. A run of small messages takes at most one trip to the disk.
@@ -177,7 +219,7 @@ impl Contents {
         let mut loaded = Vec::with_capacity(all.len());
         for stored in all {
             if stored.is_large() {
-                let (message, annex) = Box::pin(self.load_large(stored)).await?;
+                let Loaded { message, annex, .. } = Box::pin(self.load_large(stored)).await?;
                 loaded.push((stored.derive(&message).unwrap_or(message), stored.derive_annex(&annex, reader)));
             } else {
                 let blob = blobs.next().ok_or_else(missing)?;
@@ -203,7 +245,7 @@ impl Contents {
         if let [stored] = run
             && stored.is_large()
         {
-            let (message, _) = self.load_large(stored).await?;
+            let Loaded { message, .. } = self.load_large(stored).await?;
             loaded.push(stored.with(Arc::new(message)));
             return Ok(());
         }
@@ -214,13 +256,14 @@ impl Contents {
         Ok(())
     }
 
-    async fn load_large(&self, stored: &Stored) -> Result<(Message, Bytes), Failure> {
+    async fn load_large(&self, stored: &Stored) -> Result<Loaded, Failure> {
         let (shared, is_read_again) = self.large.entry(stored.key());
-        let (message, annex) = shared.load(stored).await?;
+        let loaded = shared.load(stored, &self.reads).await?;
         if is_read_again {
+            let message = &loaded.message;
             self.kept.lock().push(Arc::new(Message::new(message.from.clone(), message.publish.clone())));
         }
-        Ok((message, annex))
+        Ok(loaded)
     }
 
     fn decode(&self, stored: &Stored, content: impl FnOnce() -> Option<Blob>) -> Option<Delivery> {
@@ -252,8 +295,25 @@ impl Kept {
     }
 }
 
+/// The recipient's copy of a message, as hooks expect it. A payload that was left in the log is read again, and is empty if
+/// that fails.
+pub(crate) async fn with_payload(delivery: &Delivery) -> (From, Publish) {
+    let (from, mut publish) = delivery.to_publish(None);
+    if let Some(bookmark) = &delivery.message.bookmark
+        && let Ok(content) = Box::pin(read_one(bookmark.payload())).await
+        && let Some(message) = decode_shared(&Bytes::from_owner(content.0))
+    {
+        publish.payload = message.publish.payload.clone();
+    }
+    (from, publish)
+}
+
+/// Like [`decode`], without a copy of the payload.
+fn decode_shared(bytes: &Bytes) -> Option<Message> {
+    DECODER.with_borrow_mut(|decoder| decoder.shared_message(bytes)).map(|(from, publish)| Message::new(from, publish))
+}
+
 pub(crate) fn decode(bytes: &[u8]) -> Option<Message> {
-    thread_local!(static DECODER: RefCell<Decoder> = RefCell::default());
     DECODER.with_borrow_mut(|decoder| decoder.message(bytes)).map(|(from, publish)| Message::new(from, publish))
 }
 
@@ -272,6 +332,13 @@ pub(crate) async fn read(payloads: Vec<Option<Payload>>) -> Result<Vec<Blob>, Fa
         });
     }
     Ok(contents)
+}
+
+async fn read_one(payload: Option<Payload>) -> Result<Blob, Failure> {
+    match payload.as_ref().and_then(Payload::cached) {
+        Some(content) => Ok(content),
+        None => read(vec![payload]).await?.pop().ok_or_else(missing),
+    }
 }
 
 fn missing() -> Failure {

@@ -18,7 +18,6 @@ use crate::base::limits::NEAR_LIMIT;
 use crate::base::limits::discards::Discards;
 use crate::base::limits::holder::Holder;
 use crate::base::mailbox::Mailbox;
-use crate::base::mailbox::memory::Lane;
 use crate::base::settings::Settings;
 use crate::sessions::accounts::Account;
 use crate::sessions::slots::Slot;
@@ -69,10 +68,6 @@ impl Session {
     /// replaced the number may name another session.
     pub(crate) fn logged<'a>(&self, state: &'a State) -> Option<&'a state::Session> {
         state.session_by_id(self.handle.session).filter(|session| session.identity() == self.identity)
-    }
-
-    pub(crate) fn lane(&self) -> Lane {
-        if self.caller.is_trusted() { Lane::Backend } else { Lane::Device }
     }
 
     /// Closes the connection if its user has been added to or removed from the trusted users. The client must log in

@@ -4,5 +4,6 @@
 mod bridges;
 mod hook_messages;
 mod hook_order;
+mod replaced_payloads;
 mod start_up;
 mod support;

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{Provenance, QueueError, QueueReply, QueueRequest};
-use crate::{Address, ExchangeName, ExchangeRequest, Principal, Secret};
+use crate::{Address, ExchangeName, ExchangeRequest, PayloadReader, Principal, Secret};
 
 /// Logs connections in, with the plugins and limits that apply to MQTT.
 #[async_trait]
@@ -154,6 +154,20 @@ pub trait QueueConnection<M>: Send + Sync {
     /// when it may have ended.
     fn read_bytes_max(&self) -> u32 {
         u32::MAX
+    }
+
+    /// Like [`Self::read`] for one large message. If that comes with a reader, write the payload from the reader and drop
+    /// the message, so that a slow client holds no memory.
+    async fn open(
+        &mut self,
+        position: u64,
+    ) -> Result<Option<(StoredMessage<M>, Option<Box<dyn PayloadReader>>)>, QueueError> {
+        Ok(self.read(&[position]).await?.pop().flatten().map(|message| (message, None)))
+    }
+
+    /// Whether the connection should keep its output and the kernel's queue short.
+    fn must_save_memory(&self) -> bool {
+        false
     }
 
     /// Reports the memory of the connection's buffers. A node that is short of memory closes the stalled connections

@@ -111,10 +111,6 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
             "Add a node, or raise mqtt.max_connections if the node has the memory, which needs a restart. Trusted \
              logins have a small reserve beyond the limit."
         }
-        "send-buffers" => {
-            "The messages arrive in turn. To serve more clients at once, raise the container's limit or \
-             limits.memory_bytes, which needs a restart. Otherwise send links instead of large payloads."
-        }
         "session-erasure" => {
             "Free disk space, start the nodes that are down, and let a running backup end. If the disk is too slow for \
              the limit, raise the limit, which needs a restart."

@@ -1,9 +1,10 @@
 //! A node's memory does not depend on slow receivers, and its memory alarm stops the publishers.
 
 mod alarm;
-mod budget;
 mod checkpoints;
-mod overtaking;
+mod crowds;
+mod mid_packet;
+mod order;
 mod phones;
 mod receivers;
 mod rooms;
@@ -55,6 +56,13 @@ fn payload(stream: usize, number: usize, bytes: usize) -> Vec<u8> {
     payload[..8].copy_from_slice(&(number as u64).to_be_bytes());
     payload[8..16].copy_from_slice(&(stream as u64).to_be_bytes());
     payload
+}
+
+/// No piece of it equals the next, so a piece that is lost or repeated shows.
+fn picture(bytes: usize) -> Vec<u8> {
+    let mut picture = Vec::from_iter(0..251).repeat(bytes.div_ceil(251));
+    picture.truncate(bytes);
+    picture
 }
 
 /// Checks a payload, and returns its number.

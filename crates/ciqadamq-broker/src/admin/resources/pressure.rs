@@ -38,8 +38,6 @@ const RELEASE_TIME: Duration = Duration::from_secs(2);
 const GROWTH_BYTES_PER_MILLI: u64 = 4 << 20;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// While receivers wait for the buffers, a fast one gets one large message for each measurement.
-const PAUSE_MAX_WHILE_WAITING: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(super) struct Pressure {
@@ -59,7 +57,6 @@ pub(super) struct Sample {
     /// The part of the used memory that the connections' output takes.
     pub(super) output_bytes: u64,
     pub(super) connections: u64,
-    pub(super) has_waiting_receivers: bool,
 }
 
 pub(super) struct Countermeasures {
@@ -71,6 +68,8 @@ pub(super) struct Countermeasures {
     pub(super) is_almost_exhausted: bool,
     /// The input of all connections from which paused publishers are read no further.
     pub(super) input_bytes_max: u64,
+    /// The connections must keep the kernel's queues short. The output's budget sees only those of full sockets.
+    pub(super) is_short: bool,
     pub(super) buffered_bytes_max: u64,
     /// The memory that queues must free now.
     pub(super) excess_bytes: Option<u64>,
@@ -86,7 +85,7 @@ impl Pressure {
     }
 
     pub(super) fn review(&mut self, sample: Sample, now: Instant) -> Countermeasures {
-        let Sample { used_bytes: used, limit_bytes, output_bytes, connections, has_waiting_receivers } = sample;
+        let Sample { used_bytes: used, limit_bytes, output_bytes, connections } = sample;
         let limit = if limit_bytes == 0 { u64::MAX } else { limit_bytes };
         let percent = self.one_percent_of(limit);
 
@@ -110,17 +109,17 @@ impl Pressure {
         let last_room = (LAST_ROOM_PERCENT * (limit / 100)).max(LAST_ROOM_BYTES_MIN);
         let is_almost_exhausted = limit.saturating_sub(used) < last_room;
         let time_to_limit = Duration::from_millis(limit.saturating_sub(used) / GROWTH_BYTES_PER_MILLI);
-        let pause_max = if has_waiting_receivers { PAUSE_MAX_WHILE_WAITING } else { PAUSE_MAX };
         Countermeasures {
             has_alarm: self.has_alarm,
             refuses_untrusted: is_at_cap || is_exhausted,
             is_exhausted,
             is_almost_exhausted,
             input_bytes_max: if is_almost_exhausted { LAST_INPUT_PERCENT * percent } else { u64::MAX },
+            is_short: used > BUFFER_TO_PERCENT * percent,
             buffered_bytes_max: buffer_room.clamp(BUFFERS_MIN_PERCENT * percent, BUFFERS_MAX_PERCENT * percent),
             excess_bytes: sheds.then(|| used - SHED_TO_PERCENT * percent),
             kept_bytes: KEPT_PERCENT * percent,
-            pause: time_to_limit.clamp(PAUSE_MIN, pause_max),
+            pause: time_to_limit.clamp(PAUSE_MIN, PAUSE_MAX),
         }
     }
 
@@ -146,13 +145,7 @@ mod tests {
 
     /// A node with a limit of 1,000 MB.
     fn using(megabytes: u64) -> Sample {
-        Sample {
-            used_bytes: megabytes * MB,
-            limit_bytes: 1000 * MB,
-            output_bytes: 0,
-            connections: 0,
-            has_waiting_receivers: false,
-        }
+        Sample { used_bytes: megabytes * MB, limit_bytes: 1000 * MB, output_bytes: 0, connections: 0 }
     }
 
     #[test]
@@ -214,14 +207,5 @@ mod tests {
             Pressure::default().review(sample, Instant::now()).buffered_bytes_max / MB
         });
         assert_eq!(budgets, [250, 100, 100, 40]);
-    }
-
-    #[test]
-    fn a_large_node_measures_often_only_while_receivers_wait() {
-        let pauses = [false, true].map(|has_waiting_receivers| {
-            let sample = Sample { limit_bytes: 16_000 * MB, has_waiting_receivers, ..using(5000) };
-            Pressure::default().review(sample, Instant::now()).pause.as_millis()
-        });
-        assert_eq!(pauses, [1000, 100]);
     }
 }

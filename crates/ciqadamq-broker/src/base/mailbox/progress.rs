@@ -9,13 +9,13 @@ pub(crate) const MEASURE_EVERY: Duration = Duration::from_secs(1);
 const STEP_BYTES: u64 = 8 * 1024;
 /// A connection has stalled after this time without progress. A mobile link can pause for three seconds, and TCP then
 /// waits as long again before it retransmits.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(10);
 /// The same for a client that has shown that it reads. Its socket or its proxy may take the bytes in rare, large bursts.
 const PATIENCE_WITH_READER: Duration = Duration::from_secs(30);
 /// Earlier progress shows nothing, because the kernel of a client that has stopped takes the first bytes too.
 const FIRST_BYTES: Duration = Duration::from_secs(2);
 
-/// The progress of one connection's buffers, and its place among those that wait for memory.
+/// The progress of one connection's buffers.
 #[derive(Default)]
 pub(crate) struct Progress {
     /// When the buffers last began to fill.
@@ -24,15 +24,13 @@ pub(crate) struct Progress {
     moved_at: Option<Instant>,
     /// The transferred bytes at the last progress.
     transferred: u64,
-    waiting_since: Option<Instant>,
 }
 
 impl Progress {
-    /// Notes that the buffers hold something new, which ends the wait for a turn.
+    /// Notes that the buffers hold something new.
     pub(crate) fn note_filled(&mut self, now: Instant) {
         self.filled_at = Some(now);
         self.moved_at = Some(now);
-        self.end_wait();
     }
 
     /// Takes a figure of [`ciqadamq_core::QueueConnection::report_buffers`].
@@ -41,18 +39,6 @@ impl Progress {
             self.moved_at = Some(now);
             self.transferred = bytes;
         }
-    }
-
-    pub(crate) fn note_waiting(&mut self, now: Instant) {
-        self.waiting_since.get_or_insert(now);
-    }
-
-    pub(super) fn end_wait(&mut self) {
-        self.waiting_since = None;
-    }
-
-    pub(crate) fn waiting_since(&self) -> Option<Instant> {
-        self.waiting_since
     }
 
     /// The age of the buffers' content. Like the next two figures, it has a meaning only while they are not empty.
@@ -106,17 +92,5 @@ mod tests {
             (progress_secs..60).find(|secs| progress.has_stalled(at(*secs)))
         };
         assert_eq!([1, 5].map(first_stall_after), [Some(11), Some(35)]);
-    }
-
-    #[test]
-    fn a_connection_keeps_its_place_until_it_has_had_its_turn() {
-        let [first, second] = [0, 1].map(|secs| Instant::now() + Duration::from_secs(secs));
-        let mut progress = Progress::default();
-        progress.note_waiting(first);
-        progress.note_waiting(second);
-        assert_eq!(progress.waiting_since(), Some(first));
-        progress.note_filled(second);
-        progress.note_waiting(second);
-        assert_eq!(progress.waiting_since(), Some(second));
     }
 }

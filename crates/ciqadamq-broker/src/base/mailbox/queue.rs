@@ -13,7 +13,7 @@ use rmqtt::types::{HashMap, QoS};
 
 use self::cursors::Cursors;
 use crate::base::mailbox::retained::Cursor;
-use crate::base::message::{Delivery, Message, PayloadKey};
+use crate::base::message::{Delivery, Message};
 
 /// The number of messages that a loop over a whole queue handles before it lets other tasks run.
 pub(crate) const BATCH: usize = 32;
@@ -33,8 +33,8 @@ pub(crate) struct Limit {
 
 /// A QoS 1 or 2 message that was sent and whose exchange is not complete.
 pub(crate) struct InFlight {
-    /// A direct message is never sent again, so it is kept only for the hooks.
-    pub(crate) delivery: Option<Delivery>,
+    /// A direct message is never sent again, so it is kept only for the hooks. The box keeps the table small.
+    pub(crate) delivery: Option<Box<Delivery>>,
     size: u32,
     qos: QoS,
     /// The client has sent PUBREC.
@@ -55,8 +55,6 @@ pub(crate) struct Window {
     pub(crate) quota: usize,
     /// No new message is sent while more bytes than this are in flight.
     pub(crate) bytes_max: usize,
-    /// A larger message waits for memory.
-    pub(crate) message_bytes_max: u32,
     /// Whether to keep the messages in flight, because a hook needs them.
     pub(crate) keeps_sent: bool,
 }
@@ -110,7 +108,7 @@ impl Queue {
     /// Estimates the queue's memory. The size of a message is divided among the queues that hold it.
     pub(crate) fn memory_bytes(&self) -> usize {
         let waiting = self.waiting.iter().step_by(self.waiting.len() / SAMPLES + 1);
-        let in_flight = self.in_flight.values().take(SAMPLES).filter_map(|sent| sent.delivery.as_ref());
+        let in_flight = self.in_flight.values().take(SAMPLES).filter_map(|sent| sent.delivery.as_deref());
         let entries = (self.waiting.len() + self.in_flight.len()) * size_of::<Delivery>();
         entries + own_share(self.waiting_bytes, waiting) + own_share(self.kept_bytes, in_flight) + self.cursor_bytes()
     }
@@ -206,18 +204,9 @@ impl Queue {
         true
     }
 
-    /// The payload and the size of the next message, if they are known.
-    pub(crate) fn next_payload(&self) -> Option<(PayloadKey, u32)> {
-        match self.due_cursor() {
-            Some(cursor) => cursor.next().map(|(id, size)| (PayloadKey::Stored(id), size)),
-            None => self.front().map(|next| (next.message.key_of(&next.message.publish.payload), next.size)),
-        }
-    }
-
     /// Whether [`take_cursor`](Self::take_cursor) would return a cursor.
     pub(crate) fn can_read_cursor(&self, window: Window) -> bool {
-        let fits = |cursor: &Cursor| self.fits(window, cursor.qos(), cursor.next().map_or(0, |(_, size)| size));
-        self.due_cursor().is_some_and(fits)
+        self.due_cursor().is_some_and(|cursor| self.fits(window, cursor.qos()))
     }
 
     /// Removes the cursor whose messages are next. Call [`put_page`](Self::put_page) before the next `pop`.
@@ -244,21 +233,26 @@ impl Queue {
 
     /// Whether [`pop`](Self::pop) has work to do.
     pub(crate) fn can_pop(&self, window: Window) -> bool {
-        self.waiting.front().is_some_and(|next| self.fits(window, next.qos, next.size)) && self.due_cursor().is_none()
+        self.waiting.front().is_some_and(|next| self.fits(window, next.qos)) && self.due_cursor().is_none()
     }
 
     /// The next message to write. At QoS 1 and 2 it is in flight from now on.
     pub(crate) fn pop(&mut self, window: Window) -> Option<Outbound> {
         let delivery = self.can_pop(window).then(|| self.remove_waiting(0))??;
+        Some(self.begin(delivery, |delivery| window.keeps_sent.then(|| delivery.clone())))
+    }
+
+    /// Puts a message in flight for which the window has room. `keep` returns what the hooks will need of it.
+    pub(crate) fn begin(&mut self, delivery: Delivery, keep: impl FnOnce(&Delivery) -> Option<Delivery>) -> Outbound {
         let packet_id = (delivery.qos != QoS::AtMostOnce).then(|| self.free_id());
         if let Some(id) = packet_id {
             self.in_flight_bytes += delivery.size as usize;
-            let kept = window.keeps_sent.then(|| delivery.clone());
+            let kept = keep(&delivery).map(Box::new);
             let sent = InFlight { delivery: kept, size: delivery.size, qos: delivery.qos, is_received: false };
             self.kept_bytes += sent.kept_bytes();
             self.in_flight.insert(id, sent);
         }
-        Some(Outbound { delivery, packet_id, dup: false })
+        Outbound { delivery, packet_id, dup: false }
     }
 
     pub(crate) fn get_mut(&mut self, id: NonZeroU16) -> Option<&mut InFlight> {
@@ -306,7 +300,8 @@ impl Queue {
         self.cursors = None;
         let empty = LazyCell::new(|| Arc::new(Message::placeholder()).delivery(Duration::ZERO));
         let stand_in = |qos| Delivery { qos, ..Delivery::clone(&empty) };
-        let sent = self.in_flight.drain().map(|(_, sent)| sent.delivery.unwrap_or_else(|| stand_in(sent.qos)));
+        let sent =
+            self.in_flight.drain().map(|(_, sent)| sent.delivery.map_or_else(|| stand_in(sent.qos), |kept| *kept));
         sent.chain(self.waiting.drain(..)).collect()
     }
 
@@ -324,10 +319,10 @@ impl Queue {
         self.cursors.as_ref().map_or(0, |cursors| cursors.bytes())
     }
 
-    fn fits(&self, window: Window, qos: QoS, size: u32) -> bool {
+    fn fits(&self, window: Window, qos: QoS) -> bool {
         let has_room =
             self.in_flight.len() < DIRECT_IDS.into() && window.quota > 0 && self.in_flight_bytes <= window.bytes_max;
-        size <= window.message_bytes_max && (qos == QoS::AtMostOnce || has_room)
+        qos == QoS::AtMostOnce || has_room
     }
 
     fn remove_waiting(&mut self, at: usize) -> Option<Delivery> {
@@ -358,7 +353,7 @@ impl Queue {
 
 impl InFlight {
     fn kept_bytes(&self) -> usize {
-        if self.delivery.is_some() { self.size as usize } else { 0 }
+        self.delivery.as_ref().map_or(0, |kept| kept.size as usize)
     }
 }
 

@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use ciqadamq_core::filter_matches;
-use ciqadamq_session_state::{self as state, Millis, PayloadId, State};
+use ciqadamq_session_state::{self as state, Millis, State};
+use ciqadamq_transfer::SMALL_BYTES;
 use rmqtt::types::{QoS, Subscribe};
 
 /// Approximate memory of a skipped topic, apart from its name.
@@ -20,8 +21,6 @@ pub(crate) struct Cursor {
     skipped: BTreeSet<Box<str>>,
     /// The last topic that was read.
     after: Box<str>,
-    /// The payload and the size of the next message when the last page was read.
-    next: Option<(PayloadId, u32)>,
     is_done: bool,
 }
 
@@ -30,13 +29,11 @@ pub(crate) struct PageLimit {
     pub(crate) messages: usize,
     /// The last message may exceed this.
     pub(crate) bytes: usize,
-    /// The page ends before a larger message.
-    pub(crate) message_bytes: u32,
 }
 
 impl Cursor {
     pub(crate) fn new(subscription: Subscribe, last_id: u64) -> Self {
-        Self { subscription, last_id, skipped: BTreeSet::new(), after: Box::default(), next: None, is_done: false }
+        Self { subscription, last_id, skipped: BTreeSet::new(), after: Box::default(), is_done: false }
     }
 
     pub(crate) fn subscription(&self) -> &Subscribe {
@@ -46,10 +43,6 @@ impl Cursor {
     /// The highest QoS of the cursor's messages.
     pub(crate) fn qos(&self) -> QoS {
         self.subscription.opts.qos()
-    }
-
-    pub(crate) fn next(&self) -> Option<(PayloadId, u32)> {
-        self.next
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -67,17 +60,18 @@ impl Cursor {
         self.skipped.extend(topics.filter(|topic| filter_matches(filter, topic)).map(Box::from));
     }
 
-    /// The next messages, in the order of their topics.
+    /// The next messages, in the order of their topics. A large message has a page of its own.
     pub(crate) fn next_page(&mut self, state: &State, now: Millis, limit: PageLimit) -> Vec<state::Delivery> {
-        let mut page = Vec::new();
+        let mut page = Vec::<state::Delivery>::new();
         let mut bytes = 0;
         let mut last_topic = None;
-        let mut next = None;
+        self.is_done = true;
         for (topic, retained) in state.retained_after(&self.subscription.topic_filter, &self.after, now) {
             let delivery = &retained.delivery;
             if delivery.payload.0 <= self.last_id && !self.skipped.contains(topic) {
-                if page.len() >= limit.messages || bytes >= limit.bytes || delivery.size > limit.message_bytes {
-                    next = Some((delivery.payload, delivery.size));
+                let is_alone = page.first().is_some_and(|first| first.size.max(delivery.size) as usize > SMALL_BYTES);
+                if page.len() >= limit.messages || bytes >= limit.bytes || is_alone {
+                    self.is_done = false;
                     break;
                 }
                 bytes += delivery.size as usize;
@@ -88,7 +82,6 @@ impl Cursor {
         if let Some(topic) = last_topic {
             self.after = topic.into();
         }
-        (self.next, self.is_done) = (next, next.is_none());
         page
     }
 }

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use ciqadamq_core::{Assignment, DeathReason, QueueError, QueueProgress, Settlement, StoredMessage};
-use ciqadamq_transfer::SMALL_BYTES;
+use ciqadamq_core::{Assignment, DeathReason, PayloadReader, QueueError, QueueProgress, Settlement, StoredMessage};
+use ciqadamq_session_state::Delivery;
 use rmqtt::types::{Publish, Reason};
 
 use super::QueueClient;
-use crate::base::message::DropCause;
+use crate::base::message::{DropCause, Message};
+use crate::front::large;
 use crate::front::topology::queue_changes::unavailable;
-use crate::replica::content::Stored;
+use crate::replica::content::{Bookmarked, Opened, Stored};
 
 impl QueueClient {
     /// Adds the new assignments and the deleted queues to `progress`.
@@ -56,42 +57,70 @@ impl QueueClient {
         });
         let (contents, memory) = (self.broker.sessions().contents(), self.broker.env().memory());
         let present: Vec<_> = stored.iter().flatten().collect();
-        let bytes = present.iter().map(|stored| contents.bytes_to_load(stored)).sum();
+        let bytes = present.iter().map(|stored| stored.delivery.size as usize).sum();
         memory.reserve(&self.session.mailbox, bytes);
         let loaded = contents.load_with_annexes(&present, self.broker.annex_reader()).await.map_err(unavailable)?;
-        // If the replica has been replaced, the identifiers may name other messages. A replacement closes the
-        // connection, so this check keeps those messages from being sent.
-        self.check_open()?;
-        let now = replica.log.now();
+        self.check_replica()?;
         let mut loaded = loaded.into_iter();
         let mut messages = Vec::with_capacity(positions.len());
         for (position, stored) in positions.iter().zip(&stored) {
-            let Some((stored, (mut message, annex))) =
-                stored.as_ref().and_then(|stored| Some((stored, loaded.next()?)))
-            else {
-                replica.with_node(|node, _| node.settle(self.session.connection, &[*position], Settlement::Remove));
-                messages.push(None);
-                continue;
-            };
-            // An event is stored without a creation time.
-            message.publish.create_time.get_or_insert(now);
-            // The log cannot tell an expiry equal to `mqtt.message_expiry_secs` from none, so it is checked here.
-            if message.expires_at(Duration::ZERO) <= now && !stored.delivery.is_dead_letter() {
-                let id = self.session.connection;
-                replica.with_node(|node, state| node.give_up(state, id, &[*position], DeathReason::Expired));
-                let hooks = self.broker.scx().extends.hook_mgr();
-                hooks.message_dropped(None, message.from, message.publish, Reason::MessageExpiration).await;
-                messages.push(None);
-                continue;
-            }
-            self.broker.metrics().sent.inc();
-            let payload = &message.publish.payload;
-            if payload.len() > SMALL_BYTES {
-                let shared = memory.share(&self.session.mailbox, message.key_of(payload), payload);
-                message.publish.payload = shared;
-            }
-            messages.push(Some(StoredMessage { message: message.publish, annex }));
+            let found = stored.as_ref().and_then(|stored| Some((&stored.delivery, loaded.next()?)));
+            messages.push(self.unless_ended(*position, found).await);
         }
         Ok(messages)
+    }
+
+    pub(super) async fn open_assigned(
+        &mut self,
+        position: u64,
+    ) -> Result<Option<(StoredMessage<Publish>, Option<Box<dyn PayloadReader>>)>, QueueError> {
+        let assigned = self.unread.remove(&position).ok_or_else(|| unavailable("a stored message is missing"))?;
+        let (replica, mailbox) = (self.broker.replica(), &self.session.mailbox);
+        if assigned.event().is_some() {
+            self.broker.env().memory().count_private(mailbox, assigned.size as usize);
+        }
+        let stored =
+            replica.read(|state| state.has_payload(assigned.payload).then(|| Bookmarked::new(&replica.log, assigned)));
+        let Some(stored) = stored else {
+            self.unless_ended(position, None).await;
+            return Ok(None);
+        };
+        let opened = large::open(&self.broker, mailbox, &stored, self.broker.annex_reader()).await;
+        let Opened { delivery, annex, reader } = opened.map_err(unavailable)?;
+        self.check_replica()?;
+        let message = Message::new(delivery.message.from.clone(), delivery.message.publish.clone());
+        let message = self.unless_ended(position, Some((&stored.delivery, (message, annex)))).await;
+        Ok(message.map(|message| (message, reader.map(|reader| reader as Box<dyn PayloadReader>))))
+    }
+
+    /// If the replica has been replaced, the identifiers may name other messages. A replacement closes the connection, so
+    /// this check keeps those messages from being sent.
+    fn check_replica(&self) -> Result<(), QueueError> {
+        self.check_open()
+    }
+
+    /// Settles a message that is gone or has expired, and counts any other as sent.
+    async fn unless_ended(
+        &self,
+        position: u64,
+        found: Option<(&Delivery, (Message, Vec<u8>))>,
+    ) -> Option<StoredMessage<Publish>> {
+        let (replica, id) = (self.broker.replica(), self.session.connection);
+        let Some((delivery, (mut message, annex))) = found else {
+            replica.with_node(|node, _| node.settle(id, &[position], Settlement::Remove));
+            return None;
+        };
+        let now = replica.log.now();
+        // An event is stored without a creation time.
+        message.publish.create_time.get_or_insert(now);
+        // The log cannot tell an expiry equal to `mqtt.message_expiry_secs` from none, so it is checked here.
+        if message.expires_at(Duration::ZERO) <= now && !delivery.is_dead_letter() {
+            replica.with_node(|node, state| node.give_up(state, id, &[position], DeathReason::Expired));
+            let hooks = self.broker.scx().extends.hook_mgr();
+            hooks.message_dropped(None, message.from, message.publish, Reason::MessageExpiration).await;
+            return None;
+        }
+        self.broker.metrics().sent.inc();
+        Some(StoredMessage { message: message.publish, annex })
     }
 }

@@ -15,7 +15,6 @@ use super::Client;
 use crate::base::close::Close;
 use crate::base::env::guarded;
 use crate::base::failure::COMMIT_WAIT;
-use crate::base::mailbox::memory::Memory;
 use crate::base::message::{DropCause, seconds};
 use crate::replica::content::Stored;
 
@@ -51,6 +50,7 @@ impl Client {
             self.socket.abandon_if_full();
         }
         self.held = None;
+        self.large = None;
         self.count_buffers();
         broker.subscriptions().remove_routes(&session).await;
         guarded(self.leave(&close)).await;
@@ -172,7 +172,8 @@ impl Client {
         let memory = self.broker.env().memory();
         let bytes = in_flight.iter().map(|(_, stored)| stored.delivery.size as usize).sum();
         if bytes > SMALL_BYTES {
-            memory.wait_until(COMMIT_WAIT, Memory::has_room).await;
+            memory.wait_until(COMMIT_WAIT, |memory| memory.has_room(false)).await;
+            memory.count_private(&self.session.mailbox, bytes);
             memory.reserve(&self.session.mailbox, bytes);
         }
         let mut messages = Vec::with_capacity(in_flight.len());

@@ -85,6 +85,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         hooks: broker.scx().extends.hook_mgr().hook(session.engine.clone()),
         encoder: Default::default(),
         logged: Default::default(),
+        large: None,
         pacer: Default::default(),
         in_flight_max: session.engine.fitter.max_inflight(),
         broker,

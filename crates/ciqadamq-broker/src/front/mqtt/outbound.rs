@@ -3,17 +3,21 @@
 use std::num::NonZeroU16;
 
 use ciqadamq_codec::to_qos;
+use ciqadamq_protocol::Millis;
 use ciqadamq_session_state::{self as state, Decline, Feature, PACKET_IDS, PayloadId};
 use ciqadamq_transfer::SMALL_BYTES;
 use rmqtt::types::{HashMap, QoS};
 use tracing::error;
 
+use super::large::{Large, Origin, is_private};
+use super::send::{Clock, Source};
 use super::{Client, Flow};
 use crate::base::failure::Failure;
 use crate::base::mailbox::State;
 use crate::base::mailbox::queue::{BATCH, Outbound, Queue, Window};
-use crate::base::message::{Delivery, DropCause, PayloadKey};
-use crate::replica::content::Stored;
+use crate::base::mailbox::retained::Cursor;
+use crate::base::message::{Delivery, DropCause};
+use crate::replica::content::{Bookmarked, Stored, with_payload};
 
 /// The most queued bytes that are encoded for one write. A slow link gets fewer.
 const BATCH_BYTES: usize = 128 * 1024;
@@ -33,9 +37,17 @@ pub(super) struct Logged {
     /// The oldest message that waits in the log. Newer direct messages wait behind it.
     next: Option<PayloadId>,
     /// Whether to ask the log again, although the log has sent no signal.
-    is_due: bool,
+    pub(super) is_due: bool,
     /// The messages that this connection has sent, and whether the client has sent PUBREC. The log has their content.
     pub(super) in_flight: HashMap<NonZeroU16, bool>,
+}
+
+/// What the mailbox has for the next batch.
+enum Taken {
+    Batch(Vec<Outbound>),
+    Cursor(Box<Cursor>),
+    /// The log must be asked too.
+    Nothing,
 }
 
 enum Next {
@@ -53,12 +65,13 @@ struct Settled {
 }
 
 enum Acknowledged {
-    Direct(Delivery),
+    Direct(Box<Delivery>),
     Logged(Stored),
 }
 
 /// The bytes that a batch may still take.
-pub(super) struct Budget {
+#[derive(Clone, Copy)]
+struct Budget {
     /// Counted by the size that messages have in their queue.
     queued: usize,
     /// Counted by the approximate size of messages on the wire.
@@ -66,7 +79,7 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub(super) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.queued.min(self.encoded)
     }
 
@@ -90,30 +103,6 @@ impl Logged {
         self.is_due |= self.next.is_some();
     }
 
-    /// `window` may be `None` if nothing waits in the mailbox's queue.
-    pub(super) fn can_send(&self, mailbox: &State, window: Option<Window>) -> bool {
-        mailbox.is_signalled || self.is_due || window.is_some_and(|window| self.can_send_direct(&mailbox.queue, window))
-    }
-
-    /// The key and the size of the next message, if only the memory holds it back. That is the first direct message, or
-    /// else the one that the log has `offered`.
-    pub(super) fn awaiting_memory(
-        &self,
-        queue: &Queue,
-        offered: Option<&state::Delivery>,
-        window: Window,
-    ) -> Option<(PayloadKey, u32)> {
-        if window.message_bytes_max == u32::MAX {
-            return None;
-        }
-        let next = if self.can_send_direct(queue, Window { message_bytes_max: u32::MAX, ..window }) {
-            queue.next_payload()
-        } else {
-            offered.map(|next| (PayloadKey::Stored(next.payload), next.size))
-        };
-        next.filter(|(_, size)| *size > window.message_bytes_max)
-    }
-
     fn can_send_direct(&self, queue: &Queue, window: Window) -> bool {
         self.is_behind(queue) && queue.can_pop(window) || queue.can_read_cursor(window)
     }
@@ -125,32 +114,42 @@ impl Logged {
 }
 
 impl Client {
-    pub(super) fn window(&self, mailbox: &State) -> Window {
+    /// Whether [`Self::send_queued`] has work to do.
+    pub(super) fn can_send(&self, mailbox: &State) -> bool {
+        // Most polls find the queue empty, and need no window.
+        let has_direct = || mailbox.queue.has_waiting() && self.logged.can_send_direct(&mailbox.queue, self.window());
+        mailbox.is_signalled || self.large.is_none() && (self.logged.is_due || has_direct())
+    }
+
+    pub(super) fn window(&self) -> Window {
         let quota = if self.pacer.room() > 0 { self.socket.mqtt.send_quota() } else { 0 };
-        let env = self.broker.env();
         let unused = self.broker.unused_hooks();
         Window {
             quota,
-            bytes_max: env.queue_bytes_max(),
-            message_bytes_max: env.memory().message_bytes_max(self.session.lane(), mailbox),
+            bytes_max: self.broker.env().queue_bytes_max(),
             keeps_sent: !(unused.delivery && unused.undelivered),
         }
     }
 
-    /// Encodes the next batch of messages.
+    /// Encodes the next batch of messages, and the large one that ends it.
     pub(super) async fn send_queued(&mut self) -> Flow {
+        if self.large.is_none() {
+            self.send_batch().await?;
+        }
+        if let Some(large) = self.large.take() {
+            Box::pin(self.send_large(large)).await?;
+        }
+        self.session.mailbox.set_logged_in_flight(self.logged.in_flight.len());
+        Ok(())
+    }
+
+    async fn send_batch(&mut self) -> Flow {
         let began = self.socket.now();
-        let batch_bytes = self.socket.wire.batch_bytes(began);
-        let largest_read = if self.session.is_persistent { 0 } else { self.read_retained(batch_bytes).await? };
-        let (window, direct) = self.session.mailbox.with(|state| {
-            let mut window = self.window(state);
-            // A message that has been read takes its memory already. In the queue, it would not count against the budget.
-            window.message_bytes_max = window.message_bytes_max.max(largest_read);
-            (window, self.take_direct(state, window, batch_bytes))
-        });
-        let (batch, has_logged) = match direct {
-            Some(batch) => (batch, false),
-            None => (self.take_merged(window, batch_bytes).await?, true),
+        let (window, budget) = (self.window(), self.budget(began));
+        let batch = match self.take_direct(window, budget) {
+            Taken::Batch(batch) => batch,
+            Taken::Cursor(cursor) => return Box::pin(self.read_retained(*cursor, window, budget.bytes())).await,
+            Taken::Nothing => self.take_merged(window, budget).await?,
         };
         // Sending counts less than publishing, so that one subscriber keeps up with several publishers.
         self.work += batch.len() / super::FAN_OUT_DISCOUNT;
@@ -160,22 +159,24 @@ impl Client {
             self.socket.mqtt.reserve_output(copied.map(|len| len + PUBLISH_OVERHEAD).sum());
         }
         for next in batch {
-            let before = self.socket.output_bytes();
-            match (self.send(&next, clock).await, next.packet_id) {
-                (Ok(()), Some(id)) => {
-                    self.pacer.sent(id, self.socket.output_bytes() - before, began);
-                    if is_logged(id) {
-                        self.logged.in_flight.insert(id, false);
-                    }
-                }
-                (Ok(()), None) => {}
-                (Err(cause), _) => Box::pin(self.skip(next, *cause)).await,
-            }
-        }
-        if has_logged {
-            self.session.mailbox.set_logged_in_flight(self.logged.in_flight.len());
+            self.send_or_skip(next, Source::Shared, clock, began).await;
         }
         Ok(())
+    }
+
+    /// `now` is a time of the socket's clock.
+    pub(super) async fn send_or_skip(&mut self, next: Outbound, source: Source, clock: Clock, now: Millis) {
+        let before = self.socket.output_bytes();
+        match (self.send(&next, source, clock).await, next.packet_id) {
+            (Ok(()), Some(id)) => {
+                self.pacer.sent(id, self.socket.output_bytes() - before, now);
+                if is_logged(id) {
+                    self.logged.in_flight.insert(id, false);
+                }
+            }
+            (Ok(()), None) => {}
+            (Err(cause), _) => Box::pin(self.skip(next, *cause)).await,
+        }
     }
 
     /// Handles a PUBACK, a PUBCOMP, or a PUBREC that refuses the message. A refused message does not count as
@@ -197,7 +198,7 @@ impl Client {
         }
         let Some(message) = message.filter(|_| !self.broker.unused_hooks().delivery) else { return };
         let (from, mut publish) = match message {
-            Acknowledged::Direct(delivery) => delivery.to_publish(None),
+            Acknowledged::Direct(delivery) => Box::pin(with_payload(&delivery)).await,
             Acknowledged::Logged(stored) => Box::pin(self.broker.sessions().contents().for_hooks(&stored)).await,
         };
         publish.packet_id = Some(packet_id);
@@ -264,44 +265,51 @@ impl Client {
         }
     }
 
-    pub(super) fn budget(&self, batch_bytes: usize, window: Window) -> Budget {
+    fn budget(&mut self, now: Millis) -> Budget {
+        let batch_bytes = self.socket.wire.batch_bytes(now);
         let encoded = match self.pacer.room() {
             // The pacer has no room, so only QoS 0 messages can be sent, and it does not limit those.
             0 => batch_bytes,
             room => batch_bytes.min(room),
         };
-        let queued = BATCH_BYTES.min(window.message_bytes_max as usize);
-        Budget { queued, encoded }
+        Budget { queued: BATCH_BYTES, encoded }
     }
 
-    /// The next direct messages. `None` if the log must be asked too.
-    fn take_direct(&self, state: &mut State, mut window: Window, batch_bytes: usize) -> Option<Vec<Outbound>> {
-        if state.is_signalled || self.logged.is_due || self.logged.next.is_some() {
-            return None;
-        }
-        let mut budget = self.budget(batch_bytes, window);
-        let mut batch = Vec::with_capacity(state.queue.counts().0.min(BATCH));
-        while !budget.is_spent()
-            && state.subscribing == 0
-            && let Some(next) = state.queue.pop(window)
-        {
-            budget.spend_direct(&next.delivery);
-            window.quota -= usize::from(next.packet_id.is_some());
-            batch.push(next);
-        }
-        Some(batch)
+    fn take_direct(&mut self, mut window: Window, mut budget: Budget) -> Taken {
+        self.session.mailbox.with(|state| {
+            if let Some(cursor) = state.queue.take_cursor(window) {
+                return Taken::Cursor(Box::new(cursor));
+            }
+            if state.is_signalled || self.logged.is_due || self.logged.next.is_some() {
+                return Taken::Nothing;
+            }
+            let mut batch = Vec::with_capacity(state.queue.counts().0.min(BATCH));
+            while !budget.is_spent()
+                && state.subscribing == 0
+                && let Some(next) = state.queue.pop(window)
+            {
+                if is_private(self.broker.env().memory(), &next.delivery) {
+                    self.large = Some(Large::new(Origin::Direct(next)));
+                    break;
+                }
+                budget.spend_direct(&next.delivery);
+                window.quota -= usize::from(next.packet_id.is_some());
+                batch.push(next);
+            }
+            Taken::Batch(batch)
+        })
     }
 
     /// The next direct and logged messages, oldest first.
-    async fn take_merged(&mut self, window: Window, batch_bytes: usize) -> Flow<Vec<Outbound>> {
-        let (order, stored) = self.merge(window, self.budget(batch_bytes, window));
+    async fn take_merged(&mut self, window: Window, budget: Budget) -> Flow<Vec<Outbound>> {
+        let (order, stored) = self.merge(window, budget);
         Ok(arrange(order, self.load(&stored).await?))
     }
 
     /// Reads messages that are about to be written. `None` stands for one that cannot be read.
     pub(super) async fn load(&self, stored: &[Stored]) -> Flow<Vec<Option<Delivery>>> {
         let contents = self.broker.sessions().contents();
-        let bytes = stored.iter().map(|stored| contents.bytes_to_load(stored)).sum();
+        let bytes = stored.iter().map(|stored| stored.delivery.size as usize).sum();
         self.broker.env().memory().reserve(&self.session.mailbox, bytes);
         match contents.load(stored).await {
             Ok(all) => Ok(all.into_iter().map(Some).collect()),
@@ -309,13 +317,16 @@ impl Client {
         }
     }
 
-    /// Loads messages one by one after a batch has failed, and skips the unreadable ones. The log drops those that are
-    /// damaged. This fails instead if the failure may be temporary, or if another node has a copy.
-    async fn load_readable(&self, stored: &[Stored], failure: Failure) -> Flow<Vec<Option<Delivery>>> {
+    /// Reports a failed read. The message may be skipped, and the log drops it, unless the failure may be temporary or
+    /// another node has a copy.
+    pub(super) fn may_skip_unreadable(&self, failure: Failure) -> Flow {
         error!(client_id = &*self.engine.id.client_id, reason = %failure, "stored messages cannot be read");
-        if failure.can_pass() || !self.broker.replica().log.has_only_copy() {
-            return Err(failure.into());
-        }
+        if failure.can_pass() || !self.broker.replica().log.has_only_copy() { Err(failure.into()) } else { Ok(()) }
+    }
+
+    /// Loads messages one by one after a batch has failed, and skips the unreadable ones.
+    async fn load_readable(&self, stored: &[Stored], failure: Failure) -> Flow<Vec<Option<Delivery>>> {
+        self.may_skip_unreadable(failure)?;
         let mut loaded = Vec::new();
         for one in stored.chunks(1) {
             match self.broker.sessions().contents().load(one).await {
@@ -331,11 +342,10 @@ impl Client {
     fn merge(&mut self, mut window: Window, mut budget: Budget) -> (Vec<Next>, Vec<Stored>) {
         let has_room = self.pacer.room() > 0;
         let mut taken = 0;
-        let mut too_large = None;
         let mut order = Vec::new();
         let mut stored = Vec::new();
         let window_max = self.in_flight_max.saturating_add(WINDOW_SLACK).min(WINDOW_MAX);
-        let Self { broker, session, logged, socket, engine, .. } = self;
+        let Self { broker, session, logged, large, socket, engine, .. } = self;
         broker.replica().with_outbox(&session.mailbox, |mut outbox| {
             session.mailbox.with(|mailbox| {
                 mailbox.is_signalled = false;
@@ -348,21 +358,26 @@ impl Client {
                     if logged.is_behind(&mailbox.queue)
                         && let Some(next) = mailbox.queue.pop(window)
                     {
+                        if is_private(broker.env().memory(), &next.delivery) {
+                            *large = Some(Large::new(Origin::Direct(next)));
+                            break true;
+                        }
                         budget.spend_direct(&next.delivery);
                         taken += usize::from(next.packet_id.is_some());
                         order.push(Next::Direct(next));
                         continue;
                     }
-                    let has_memory = |next: &state::Delivery| {
-                        too_large = logged.awaiting_memory(&mailbox.queue, Some(next), window);
-                        too_large.is_none()
-                    };
-                    match outbox.as_mut().and_then(|outbox| outbox.poll_send_if(window.quota > 0, has_memory)) {
+                    match outbox.as_mut().and_then(|outbox| outbox.poll_send(window.quota > 0)) {
                         Some(state::Outbound::Release(packet_id)) => {
                             broker.recorder().sent(&engine.id, || format!("PUBREL id={packet_id}"));
                             socket.mqtt.release(packet_id);
                         }
                         Some(state::Outbound::Publish { delivery, packet_id, dup }) => {
+                            if delivery.size as usize > SMALL_BYTES {
+                                let stored = Bookmarked::new(&broker.replica().log, delivery);
+                                *large = Some(Large::new(Origin::Logged(stored, packet_id, dup)));
+                                break true;
+                            }
                             budget.spend(delivery.size, delivery.size as usize);
                             taken += usize::from(packet_id.is_some());
                             order.push(Next::Logged(packet_id, dup));
@@ -378,9 +393,7 @@ impl Client {
                 outbox.widen(window_max);
             }
         });
-        if let Some((key, size)) = too_large {
-            broker.env().memory().wait_for_turn(session.lane(), &session.mailbox, key, size);
-        } else if logged.next.is_some() && window.quota > 0 && !logged.is_due {
+        if logged.next.is_some() && window.quota > 0 && !logged.is_due {
             // Only the session's window in the log holds the next message back, so commit the acknowledgements now.
             broker.replica().hurry();
         }

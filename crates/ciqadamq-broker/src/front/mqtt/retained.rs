@@ -1,42 +1,43 @@
 //! Reads the next Retained Messages of a cursor into the mailbox, just before they are written.
 
-use rmqtt::types::QoS;
+use ciqadamq_session_state::Millis;
+use ciqadamq_transfer::SMALL_BYTES;
+use rmqtt::types::{QoS, Subscribe};
 
+use super::large::{Large, Origin};
 use super::{Client, Flow};
-use crate::base::mailbox::retained::PageLimit;
-use crate::base::message::Message;
-use crate::replica::content::Stored;
+use crate::base::mailbox::queue::Window;
+use crate::base::mailbox::retained::{Cursor, PageLimit};
+use crate::base::message::{Delivery, Message};
+use crate::replica::content::{Bookmarked, Stored};
 
 impl Client {
-    /// Reads one page of Retained Messages into the mailbox, if a cursor is first in the queue. Returns the size of the
-    /// largest message, or 0.
-    pub(super) async fn read_retained(&mut self, batch_bytes: usize) -> Flow<u32> {
-        let taken = self.session.mailbox.with(|state| {
-            let window = state.queue.has_cursor().then(|| self.window(state))?;
-            Some((state.queue.take_cursor(window)?, window))
-        });
-        let Some((mut cursor, window)) = taken else { return Ok(0) };
-        let page_bytes = self.budget(batch_bytes, window).bytes();
+    /// Reads one page of Retained Messages into the mailbox. A large message bypasses the mailbox, and is sent next.
+    pub(super) async fn read_retained(&mut self, mut cursor: Cursor, window: Window, page_bytes: usize) -> Flow {
         let messages = if cursor.qos() == QoS::AtMostOnce { usize::MAX } else { window.quota };
-        let limit = PageLimit { messages, bytes: page_bytes, message_bytes: window.message_bytes_max };
         let replica = self.broker.replica();
         let now = replica.log.now();
         let stored: Vec<Stored> = replica.read(|state| {
-            let page = cursor.next_page(state, now, limit);
+            let mut page = cursor.next_page(state, now, PageLimit { messages, bytes: page_bytes });
+            if let Some(large) = page.pop_if(|last| last.size as usize > SMALL_BYTES) {
+                let large = Bookmarked::new(&replica.log, large);
+                self.large = Some(Large::new(Origin::Retained(large, cursor.subscription().clone())));
+            }
             page.into_iter().map(|delivery| Stored::new(&replica.log, delivery)).collect()
         });
-        let expiry_max = self.broker.env().listener().message_expiry_interval;
-        let page = Box::pin(self.load(&stored)).await?.into_iter().flatten().map(|delivery| {
-            let (from, mut publish, _) = delivery.to_retained(now);
-            publish.retain = true;
-            let mut message = Message::new(from, publish.create_time(now));
-            message.stored_as = delivery.message.stored_as;
-            message.replay_to(cursor.subscription(), expiry_max)
-        });
-        let page: Vec<_> = page.collect();
-        let largest = page.iter().map(|delivery| delivery.size).max().unwrap_or(0);
+        let loaded = self.load(&stored).await?;
+        let page = loaded.iter().flatten().map(|one| self.as_retained(one, cursor.subscription(), now)).collect();
         let rest = (!cursor.is_done()).then_some(cursor);
         self.session.mailbox.with(|state| state.queue.put_page(page, rest));
-        Ok(largest)
+        Ok(())
+    }
+
+    /// A stored Retained Message as a new subscription gets it. One that has expired since it was found stays expired.
+    pub(super) fn as_retained(&self, stored: &Delivery, subscription: &Subscribe, now: Millis) -> Delivery {
+        let (from, mut publish, _) = stored.to_retained(now.min(stored.expires_at));
+        publish.retain = true;
+        let expiry_max = self.broker.env().listener().message_expiry_interval;
+        let delivery = Message::new(from, publish.create_time(now)).replay_to(subscription, expiry_max);
+        Delivery { expires_at: delivery.expires_at.min(stored.expires_at), ..delivery }
     }
 }

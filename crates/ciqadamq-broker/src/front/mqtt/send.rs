@@ -3,17 +3,21 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ciqadamq_protocol::{Expiry, Outgoing};
 use ciqadamq_session_state::Millis;
 use ciqadamq_transfer::SMALL_BYTES;
 use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
 
 use super::Client;
+use super::socket::Body;
 use crate::base::control_characters::without_controls;
 use crate::base::list_property::without_list;
+use crate::base::mailbox::payloads::Keeper;
 use crate::base::mailbox::queue::Outbound;
-use crate::base::message::{Delivery, DropCause, seconds};
+use crate::base::message::{Delivery, DropCause, seconds, tie};
 use crate::replica::SKEW_TOLERATED;
+use crate::replica::content::Reader;
 use crate::sessions::access::kept;
 
 /// The clocks at the start of a batch.
@@ -25,6 +29,15 @@ pub(super) struct Clock {
     skew: Option<Millis>,
 }
 
+/// Where a large payload is.
+pub(super) enum Source {
+    /// The payload is in memory for all its receivers.
+    Shared,
+    Stored(Box<Reader>),
+    /// The payload was made for this receiver.
+    Private,
+}
+
 /// Why a message is not sent.
 type Dropped = Box<DropCause>;
 
@@ -34,22 +47,33 @@ impl Client {
         Clock { now: log.now(), skew: (!self.broker.unused_hooks().delivery).then(|| log.clock_skew()) }
     }
 
-    pub(super) async fn send(&mut self, next: &Outbound, Clock { now, skew }: Clock) -> Result<(), Dropped> {
+    pub(super) async fn send(
+        &mut self,
+        next: &Outbound,
+        source: Source,
+        Clock { now, skew }: Clock,
+    ) -> Result<(), Dropped> {
         let delivery = &next.delivery;
         if !kept::may_deliver(self.broker.owners(), &self.session, delivery).await {
             return Err(DropCause::Forbidden.into());
         }
         if let Some(skew) = skew {
-            return Box::pin(self.send_with_hooks(next, now, skew)).await;
+            return Box::pin(self.send_with_hooks(next, source, now, skew)).await;
         }
         let expiry_max = self.broker.env().listener().message_expiry_interval;
         let expiry = expiry(next, remaining_lifetime(delivery, expiry_max, now), expiry_max, now)?;
-        self.write_publish(next, &delivery.message.publish, delivery.retain, expiry)?;
+        self.write_publish(next, source, &delivery.message.publish, delivery.retain, expiry)?;
         self.broker.recorder().sent_publish_with(&self.engine.id, || as_sent(next).1);
         Ok(())
     }
 
-    async fn send_with_hooks(&mut self, next: &Outbound, now: Millis, skew: Millis) -> Result<(), Dropped> {
+    async fn send_with_hooks(
+        &mut self,
+        next: &Outbound,
+        source: Source,
+        now: Millis,
+        skew: Millis,
+    ) -> Result<(), Dropped> {
         let (from, mut publish) = as_sent(next);
         let expiry_max = self.broker.env().listener().message_expiry_interval;
         let extension = next.delivery.extension(expiry_max);
@@ -63,7 +87,7 @@ impl Client {
         }
         let expiry = expiry(next, remaining, expiry_max, now)?;
         let publish = self.hooks.message_delivered(from, &publish).await.unwrap_or(publish);
-        self.write_publish(next, &publish, publish.retain, expiry)?;
+        self.write_publish(next, source, &publish, publish.retain, expiry)?;
         self.broker.recorder().sent_publish(&self.engine.id, &publish);
         Ok(())
     }
@@ -81,6 +105,7 @@ impl Client {
     fn write_publish(
         &mut self,
         next: &Outbound,
+        source: Source,
         message: &Publish,
         retain: bool,
         expiry: Expiry,
@@ -89,10 +114,10 @@ impl Client {
         let subscription_ids = delivery.subscription_ids.as_deref().unwrap_or_default();
         let message = &*without_controls(without_list(message), &self.broker.settings());
         let outgoing = Outgoing { message, qos: delivery.qos, retain, dup, packet_id, subscription_ids, expiry };
-        let written = if message.payload.len() > SMALL_BYTES {
-            let key = delivery.message.key_of(&message.payload);
-            let payload = self.broker.env().memory().share(&self.session.mailbox, key, &message.payload);
-            self.socket.publish_shared(outgoing, payload)
+        let written = if message.payload.len() > SMALL_BYTES
+            && let Some(body) = self.body(source, &delivery.message.publish.payload, &message.payload)
+        {
+            self.socket.publish_from(outgoing, body)
         } else {
             self.socket.mqtt.publish(outgoing)
         };
@@ -103,6 +128,25 @@ impl Client {
         }
         self.broker.metrics().sent.inc();
         Ok(())
+    }
+
+    /// Returns `None` if the payload must be copied. A hook may have replaced the message's `own` by the one that is `sent`.
+    #[inline(never)]
+    fn body(&self, source: Source, own: &[u8], sent: &Bytes) -> Option<Body> {
+        let (memory, mailbox) = (self.broker.env().memory(), &self.session.mailbox);
+        if !std::ptr::eq(own, &sent[..]) {
+            memory.note_replaced_payload();
+            memory.count_private(mailbox, sent.len());
+            return None;
+        }
+        match source {
+            Source::Shared => {
+                let hold = memory.payloads().hold(mailbox, sent, Keeper::Receivers);
+                Some(Body::Shared(tie(sent.clone(), hold)))
+            }
+            Source::Stored(reader) => Some(Body::Stored(reader)),
+            Source::Private => None,
+        }
     }
 }
 

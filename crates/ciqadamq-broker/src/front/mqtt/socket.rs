@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ciqadamq_core::PayloadReader;
 use ciqadamq_gate::{CloseReason, Stream};
 use ciqadamq_protocol::code::PACKET_TOO_LARGE;
 use ciqadamq_protocol::{Config, Connection, Millis, Outgoing, TooLarge};
@@ -22,6 +23,12 @@ const ALIVE_BYTES: u64 = 1024;
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 /// Limits the sockets that wait for their client to close. Further ones are closed at once.
 static LINGERING: Semaphore = Semaphore::const_new(1024);
+
+/// The source of a payload that is not copied.
+pub(super) enum Body {
+    Shared(Bytes),
+    Stored(Box<dyn PayloadReader>),
+}
 
 pub(super) struct Socket {
     pub(super) mqtt: Connection,
@@ -77,12 +84,15 @@ impl Socket {
         self.wire.stream.unread_bytes().is_some_and(|bytes| bytes > 0)
     }
 
-    /// Sends a PUBLISH without copying its payload. `payload` must have the bytes of the message's payload.
-    pub(super) fn publish_shared(&mut self, outgoing: Outgoing<'_>, payload: Bytes) -> Result<(), TooLarge> {
+    /// Sends a PUBLISH without copying its payload. `body` must have the bytes of the message's payload.
+    pub(super) fn publish_from(&mut self, outgoing: Outgoing<'_>, body: Body) -> Result<(), TooLarge> {
         if self.mqtt.publish_without_payload(outgoing)? {
             self.parts.push_copy(self.mqtt.output());
             self.mqtt.consume(self.mqtt.output().len());
-            self.parts.push_shared(payload);
+            match body {
+                Body::Shared(payload) => self.parts.push_shared(payload),
+                Body::Stored(reader) => self.parts.push_stored(reader, usize::MAX, |_, _| ()),
+            }
         }
         Ok(())
     }

@@ -1,7 +1,6 @@
 //! Keeps one copy of each large stored message in memory, for as long as anybody has its payload.
 //!
-//! A slow receiver holds a payload for seconds. The next receivers must find that copy, and many receivers that ask at the
-//! same time must cause only one read.
+//! Many receivers that ask at the same time, such as those of a room, must cause only one read.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -9,10 +8,11 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use ciqadamq_codec::message_annex;
 use parking_lot::Mutex;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, OwnedSemaphorePermit};
 use tokio::time::timeout;
 
-use super::{Key, Stored, decode, malformed};
+use super::reader::{Layout, Reads};
+use super::{Key, Stored, decode_shared, malformed};
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::message::{Message, tie};
 
@@ -27,14 +27,21 @@ pub(super) struct Shared(Arc<OnceCell<Content>>);
 struct Content {
     message: Message,
     annex: Bytes,
+    layout: Option<Layout>,
+}
+
+/// A message as it is stored.
+pub(super) struct Loaded {
+    /// Its payload keeps the entry alive.
+    pub(super) message: Message,
+    /// The AMQP part.
+    pub(super) annex: Bytes,
+    pub(super) layout: Option<Layout>,
+    /// Set for the caller that has read the message from the disk.
+    pub(super) permit: Option<OwnedSemaphorePermit>,
 }
 
 impl LargeMessages {
-    /// Whether the message is in memory, or is being read.
-    pub(super) fn has(&self, key: Key) -> bool {
-        self.0.lock().get(&key).is_some_and(|entry| entry.strong_count() > 0)
-    }
-
     /// Finds or adds a message's entry. Also returns whether the message was in memory before, and has left it.
     pub(super) fn entry(&self, key: Key) -> (Shared, bool) {
         let mut all = self.0.lock();
@@ -53,18 +60,21 @@ impl LargeMessages {
 }
 
 impl Shared {
-    /// The message as it is stored, and its AMQP part. The message's payload keeps the entry alive.
-    pub(super) async fn load(&self, stored: &Stored) -> Result<(Message, Bytes), Failure> {
+    pub(super) async fn load(&self, stored: &Stored, reads: &Reads) -> Result<Loaded, Failure> {
+        let mut permit = None;
         let reading = self.0.get_or_try_init(|| async {
-            let blob = stored.content().await?;
-            let annex = Bytes::copy_from_slice(message_annex(&blob.0));
-            decode(&blob.0).map(|message| Content { message, annex }).ok_or_else(malformed)
+            if let Some(on_disk) = stored.payload.as_ref().filter(|payload| payload.cached().is_none()) {
+                permit = Some(reads.permit(on_disk.size()).await?);
+            }
+            let content = Bytes::from_owner(stored.content().await?.0);
+            let message = decode_shared(&content).ok_or_else(malformed)?;
+            let layout = Layout::of(&content, &message.publish.payload);
+            Ok::<_, Failure>(Content { message, annex: Bytes::copy_from_slice(message_annex(&content)), layout })
         });
         // After a failure the waiting readers try one after another, so the wait needs a limit of its own.
         let content = timeout(COMMIT_WAIT, reading).await.map_err(|_| Failure::TimedOut)??;
         let mut message = Message::new(content.message.from.clone(), content.message.publish.clone());
         message.publish.payload = tie(content.message.publish.payload.clone(), self.clone());
-        message.stored_as = Some(stored.delivery.payload);
-        Ok((message, content.annex.clone()))
+        Ok(Loaded { message, annex: content.annex.clone(), layout: content.layout.clone(), permit })
     }
 }

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::mqtt::{Publish, Value, id};
+use ciqadamq_tests::mqtt::{Publish, Value, id, kind};
 use ciqadamq_tests::{Account, Client, Connect, Version};
 
 use super::{clean, connect, payload, subscriber};
@@ -31,6 +31,8 @@ pub struct Phone {
     pub received_bytes: usize,
     /// The length of the PUBLISH, once its first bytes have arrived.
     packet_bytes: Option<usize>,
+    /// The bytes of the PUBLISH before its payload.
+    head: Vec<u8>,
     pub is_disconnected: bool,
 }
 
@@ -39,7 +41,15 @@ impl Phone {
         let socket = client.stream.socket().unwrap();
         socket.set_nonblocking(true).unwrap();
         let last_read = Instant::now();
-        Self { client, socket, last_read, received_bytes: 0, packet_bytes: None, is_disconnected: false }
+        Self {
+            client,
+            socket,
+            last_read,
+            received_bytes: 0,
+            packet_bytes: None,
+            head: Vec::new(),
+            is_disconnected: false,
+        }
     }
 
     /// Keeps the kernel from growing the socket's buffer until it takes the whole message from the broker.
@@ -50,7 +60,8 @@ impl Phone {
     /// Reads what the link has carried since the last call, and compares it with the message's payload.
     pub fn read(&mut self, payload: &[u8], bytes_per_sec: usize) {
         let elapsed = std::mem::replace(&mut self.last_read, Instant::now()).elapsed().min(CATCH_UP);
-        let mut buffer = vec![0; (bytes_per_sec * elapsed.as_millis() as usize / 1000).max(4)];
+        let unread = self.packet_bytes.unwrap_or(payload.len()) - self.received_bytes;
+        let mut buffer = vec![0; (bytes_per_sec * elapsed.as_millis() as usize / 1000).max(4).min(unread)];
         let bytes = match self.socket.read(&mut buffer) {
             Ok(len @ 1..) => &buffer[..len],
             Err(error) if error.kind() == ErrorKind::WouldBlock => return,
@@ -63,6 +74,7 @@ impl Phone {
         let of_payload = bytes.get(head_bytes.saturating_sub(self.received_bytes)..).unwrap_or_default();
         let at = self.received_bytes.saturating_sub(head_bytes);
         assert!(payload[at..].starts_with(of_payload), "the payload differs after {at} bytes");
+        self.head.extend(&bytes[..bytes.len() - of_payload.len()]);
         self.received_bytes += bytes.len();
     }
 
@@ -73,6 +85,15 @@ impl Phone {
 
     pub fn has_message(&self) -> bool {
         self.packet_bytes == Some(self.received_bytes)
+    }
+
+    /// Acknowledges the message, and returns the next one's payload.
+    pub fn next_payload(&mut self) -> Vec<u8> {
+        let number_at = |at: usize| u16::from_be_bytes([self.head[at], self.head[at + 1]]);
+        let packet_id = number_at(6 + usize::from(number_at(4)));
+        self.socket.set_nonblocking(false).unwrap();
+        self.client.ack(kind::PUBACK, packet_id);
+        self.client.message().payload
     }
 
     pub fn ping(mut self) -> bool {
@@ -103,6 +124,18 @@ impl Room {
         let list = Value::Pair("x-userids".into(), userids.join(",").into());
         Publish::new("chat/{userid}/room", payload, 1).with(id::USER_PROPERTY, list)
     }
+}
+
+/// Connects devices that each subscribe to a topic of their own. Returns them with their topics.
+pub fn with_own_topics(node: &Native, devices: usize, session: Session) -> Vec<(Client, String)> {
+    let users = users(node, "owner", devices);
+    let device = |number: usize| {
+        let user = &users[number / DEVICES_PER_USER];
+        let login = session(user.connect(Version::V5, &format!("owner{number}")).keep_alive(0));
+        let topic = format!("chat/{}/{number}", user.userid);
+        (subscriber(node, &login, &topic), topic)
+    };
+    (0..devices).map(device).collect()
 }
 
 /// Connects devices that each have a stored message of their own waiting. Returns them and the messages' content.

@@ -22,7 +22,6 @@ fn a_picture_reaches_200_slow_phones_with_clean_sessions() {
     send_a_picture_to_200_phones(CLEAN);
 }
 
-/// A copy for each phone would take one and a half times the budget of the buffers.
 fn send_a_picture_to_200_phones(session: Session) {
     let node = Native::start(limited());
     let mut room = Room::join(&node, 200, session);

@@ -1,4 +1,5 @@
-//! The receivers of one message share its payload, whatever its source and their transport.
+//! The receivers of one message share its payload, whatever its source and their transport. They hold no copy of one
+//! that is on the disk.
 
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
@@ -8,7 +9,7 @@ use ciqadamq_tests::amqp::Queue;
 use ciqadamq_tests::mqtt::{self, Publish};
 use ciqadamq_tests::{BrokerOptions, Client, Connect, Link, Version, eventually, free_addresses, programs};
 
-use super::{clean, connect, options, persistent, subscriber};
+use super::{clean, connect, options, persistent, picture, subscriber};
 use crate::backends::amqp::native::Native;
 use crate::process::tls_files::{P256, issue};
 
@@ -17,13 +18,6 @@ const BYTES: usize = 4_000_000;
 
 fn start(options: BrokerOptions) -> Native {
     Native::start(options.set("mqtt.max_packet_size", 2 * BYTES as i64))
-}
-
-/// No piece of it equals the next, so a piece that is lost or repeated shows.
-fn video() -> Vec<u8> {
-    let mut video = Vec::from_iter(0..251).repeat(BYTES / 250);
-    video.truncate(BYTES);
-    video
 }
 
 fn publish(node: &Native, message: Publish) {
@@ -40,7 +34,7 @@ fn metric(node: &Native, name: &str) -> usize {
 
 /// Runs a step that gives the video to all receivers, none of which reads it yet.
 #[track_caller]
-fn assert_one_copy<T>(node: &Native, step: impl FnOnce() -> T) -> T {
+fn assert_copies<T>(node: &Native, copies: usize, step: impl FnOnce() -> T) -> T {
     let before_kb = node.broker.resident_kb().unwrap();
     let result = step();
     eventually("all receivers are being written to", || {
@@ -48,8 +42,8 @@ fn assert_one_copy<T>(node: &Native, step: impl FnOnce() -> T) -> T {
     });
     let growth = node.broker.resident_kb().unwrap().saturating_sub(before_kb) as usize * 1024;
     assert!(growth < RECEIVERS * BYTES / 2, "the node has grown by {growth} bytes");
-    eventually("the payload counts once", || {
-        (BYTES..3 * BYTES).contains(&metric(node, "ciqadamq_buffered_bytes")).then_some(())
+    eventually("the buffers count these copies", || {
+        (copies * BYTES..(2 * copies + 1) * BYTES).contains(&metric(node, "ciqadamq_buffered_bytes")).then_some(())
     });
     result
 }
@@ -67,10 +61,10 @@ fn assert_all_get(node: &Native, mut receivers: Vec<Client>, video: &[u8]) {
 
 #[test]
 fn clean_sessions_share_a_payload_over_tcp_and_websocket() {
-    let (node, video) = (start(options()), video());
+    let (node, video) = (start(options()), picture(BYTES));
     let receiver = |(name, link): (String, Link)| subscriber(&node, &Connect { link, ..clean(&node, &name) }, "video");
     let mut receivers: Vec<_> = names().zip(Link::both().into_iter().cycle()).map(receiver).collect();
-    assert_one_copy(&node, || publish(&node, Publish::new("video", &video, 1)));
+    assert_copies(&node, 1, || publish(&node, Publish::new("video", &video, 1)));
 
     // A receiver that leaves in the middle releases its reference too.
     receivers.truncate(RECEIVERS - 2);
@@ -79,36 +73,44 @@ fn clean_sessions_share_a_payload_over_tcp_and_websocket() {
 
 #[test]
 fn persistent_sessions_share_a_payload_that_is_read_from_the_disk() {
-    let (mut node, video) = (start(options()), video());
+    let (mut node, video) = (start(options()), picture(BYTES));
     let logins: Vec<_> = names().map(|name| persistent(&node, &name)).collect();
     logins.iter().for_each(|login| subscriber(&node, login, "video").disconnect());
     publish(&node, Publish::new("video", &video, 1));
     node.broker.restart();
-    let receivers = assert_one_copy(&node, || logins.iter().map(|login| connect(&node, login)).collect());
+    let receivers = assert_copies(&node, 0, || logins.iter().map(|login| connect(&node, login)).collect());
+    assert_all_get(&node, receivers, &video);
+}
+
+#[test]
+fn a_store_in_memory_shares_its_payload() {
+    let (node, video) = (start(options().set("mqtt.durability", "memory")), picture(BYTES));
+    let receivers = names().map(|name| subscriber(&node, &persistent(&node, &name), "video")).collect();
+    assert_copies(&node, 1, || publish(&node, Publish::new("video", &video, 1)));
     assert_all_get(&node, receivers, &video);
 }
 
 #[test]
 fn shared_groups_share_a_payload() {
-    let (node, video) = (start(options()), video());
+    let (node, video) = (start(options()), picture(BYTES));
     let member = |name: String| subscriber(&node, &persistent(&node, &name), &format!("$share/{name}/video"));
     let receivers = names().map(member).collect();
-    assert_one_copy(&node, || publish(&node, Publish::new("video", &video, 1)));
+    assert_copies(&node, 0, || publish(&node, Publish::new("video", &video, 1)));
     assert_all_get(&node, receivers, &video);
 }
 
 #[test]
 fn subscribers_share_a_retained_payload() {
-    let (node, video) = (start(options()), video());
+    let (node, video) = (start(options()), picture(BYTES));
     publish(&node, Publish::new("video", &video, 1).retained());
     let logins = names().zip([clean, persistent].into_iter().cycle()).map(|(name, login)| login(&node, &name));
-    let receivers = assert_one_copy(&node, || logins.map(|login| subscriber(&node, &login, "video")).collect());
+    let receivers = assert_copies(&node, 0, || logins.map(|login| subscriber(&node, &login, "video")).collect());
     assert_all_get(&node, receivers, &video);
 }
 
 #[test]
 fn amqp_consumers_share_a_payload() {
-    let (node, video) = (start(options()), video());
+    let (node, video) = (start(options()), picture(BYTES));
     let consumer = |name: String| {
         let mut client = node.backend();
         client.declare_bound(&Queue::durable(&name), &["video"]);
@@ -116,13 +118,22 @@ fn amqp_consumers_share_a_payload() {
         client
     };
     let mut consumers: Vec<_> = names().map(consumer).collect();
-    assert_one_copy(&node, || publish(&node, Publish::new("video", &video, 1)));
+    assert_copies(&node, 0, || publish(&node, Publish::new("video", &video, 1)));
     assert!(consumers.iter_mut().all(|consumer| consumer.delivery().message.body == video));
     assert_released(&node);
 }
 
 #[test]
 fn tls_clients_share_a_payload_with_and_without_websocket() {
+    send_over_tls(false);
+}
+
+#[test]
+fn tls_clients_get_a_stored_payload_with_and_without_websocket() {
+    send_over_tls(true);
+}
+
+fn send_over_tls(is_stored: bool) {
     const CONNACK_AND_SUBACK_BYTES: usize = 9;
     let ([tls, wss], dir) = (free_addresses(), issue(P256));
     let file = |name: &str| dir.path().join(name).display().to_string();
@@ -135,11 +146,19 @@ fn tls_clients_share_a_payload_with_and_without_websocket() {
         client.read(CONNACK_AND_SUBACK_BYTES);
         client
     };
-    let receivers: Vec<_> = names().zip([tls, wss].into_iter().cycle()).map(receiver).collect();
-    let video = video();
-    assert_one_copy(&node, || publish(&node, Publish::new("video", &video, 1)));
+    let subscribe = || names().zip([tls, wss].into_iter().cycle()).map(receiver).collect::<Vec<_>>();
+    let mut video = Publish::new("video", picture(BYTES), 0);
+    let receivers = if is_stored {
+        video = video.retained();
+        publish(&node, Publish { qos: 1, ..video.clone() });
+        assert_copies(&node, 0, subscribe)
+    } else {
+        let receivers = subscribe();
+        assert_copies(&node, 1, || publish(&node, Publish { qos: 1, ..video.clone() }));
+        receivers
+    };
 
-    let expected = mqtt::publish(Version::V311, &Publish::new("video", &video, 0), 0);
+    let expected = mqtt::publish(Version::V311, &video, 0);
     for mut client in receivers {
         assert!(client.read(expected.len()) == expected, "WebSocket: {}", client.is_websocket);
     }
@@ -150,6 +169,8 @@ fn tls_clients_share_a_payload_with_and_without_websocket() {
 struct TlsClient {
     process: Child,
     is_websocket: bool,
+    /// The rest of the last WebSocket frame.
+    unread: Vec<u8>,
 }
 
 impl TlsClient {
@@ -160,7 +181,7 @@ impl TlsClient {
         let mut command = programs::find("openssl");
         command.args(["s_client", "-quiet", "-connect", &addr.to_string()]).stderr(Stdio::null());
         let process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut client = Self { process, is_websocket };
+        let mut client = Self { process, is_websocket, unread: Vec::new() };
         if is_websocket {
             client.write(UPGRADE);
             let mut response = Vec::new();
@@ -173,13 +194,13 @@ impl TlsClient {
         client
     }
 
-    /// Reads bytes of MQTT. Over WebSocket they must end with a frame.
+    /// Reads bytes of MQTT.
     fn read(&mut self, len: usize) -> Vec<u8> {
         if !self.is_websocket {
             return self.read_raw(len);
         }
         let number = |bytes: Vec<u8>| bytes.iter().fold(0, |number, byte| number << 8 | usize::from(*byte));
-        let mut received = Vec::with_capacity(len);
+        let mut received = std::mem::take(&mut self.unread);
         while received.len() < len {
             let frame_len = match self.read_raw(2)[..] {
                 [0x82, 126] => number(self.read_raw(2)),
@@ -189,6 +210,7 @@ impl TlsClient {
             };
             received.append(&mut self.read_raw(frame_len));
         }
+        self.unread = received.split_off(len);
         received
     }
 

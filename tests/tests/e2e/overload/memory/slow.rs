@@ -1,15 +1,14 @@
-//! A client that makes progress keeps its connection, however long others wait for the memory of its buffers.
+//! A client that makes progress keeps its connection, however long private copies wait for memory.
 
 use std::thread;
-use std::time::{Duration, Instant};
 
 use ciqadamq_tests::amqp::{self, Login, Queue};
-use ciqadamq_tests::mqtt::{self, Publish, kind};
+use ciqadamq_tests::mqtt::{self, Publish, Value, id, kind};
 use ciqadamq_tests::slow_link::{self, Bottleneck};
-use ciqadamq_tests::{Client, Version, WAIT, eventually, eventually_within};
+use ciqadamq_tests::{Client, Version, WAIT, eventually};
 
-use super::phones::{self, PERSISTENT, Phone, Room, TICK, with_own_messages};
-use super::{assert_peak_within_limit, clean, connect, limited, options, payload, shed_connections, subscriber};
+use super::phones::TICK;
+use super::{assert_peak_within_limit, clean, connect, limited, payload, persistent, shed_connections, subscriber};
 use crate::backends::amqp::native::Native;
 
 #[test]
@@ -20,8 +19,13 @@ fn stalled_receivers_are_disconnected_but_no_slow_reader_or_sender_beside_them()
     let large = payload(0, 1, BYTES);
     let mut backend = connect(&node, &clean(&node, "backend"));
     let names: Vec<_> = (0..90).map(|number| format!("stalled{number}")).collect();
-    let _stalled: Vec<_> = names.iter().map(|name| subscriber(&node, &clean(&node, name), name)).collect();
-    let mut late = subscriber(&node, &clean(&node, "late"), "late");
+    let sessions = names.iter().zip([clean, persistent].into_iter().cycle());
+    let _stalled: Vec<_> = sessions.map(|(name, login)| subscriber(&node, &login(&node, name), "stalled")).collect();
+    let mut late = [clean(&node, "late-1"), persistent(&node, "late-2")].map(|login| subscriber(&node, &login, "late"));
+    let with_properties = |topic| {
+        let property = || Value::Pair("name".into(), "v".repeat(60_000).into());
+        (0..15).fold(Publish::new(topic, "text", 1), |message, _| message.with(id::USER_PROPERTY, property()))
+    };
 
     let link = |addr| slow_link::open(addr, BYTES_PER_SEC, Bottleneck::Direct);
     let mut reader = Client::connect(&clean(&node, "reader"), link(node.broker.tcp)).accepted().0;
@@ -35,12 +39,12 @@ fn stalled_receivers_are_disconnected_but_no_slow_reader_or_sender_beside_them()
     backend.publish_burst([Publish::new("slow", &large, 1)]);
     node.backend().publish(&amqp::Message::direct("slow", &large)).unwrap();
     thread::scope(|scope| {
-        // These messages exceed the budget, so the later ones get their turn only from receivers that are disconnected.
+        // The copies of the properties exceed the budget, so the later ones get room only from disconnected receivers.
         scope.spawn(|| {
-            for topic in names.iter().map(String::as_str).chain(["late"]) {
-                backend.publish_burst([Publish::new(topic, &large, 1)]);
-            }
-            assert!(late.message_within(8 * WAIT).unwrap().payload == large);
+            backend.publish_burst([with_properties("stalled"), Publish::new("late", &large, 1)]);
+            assert!(late.iter_mut().all(|late| late.message_within(8 * WAIT).unwrap().payload == large));
+            backend.publish_burst([with_properties("late")]);
+            assert!(late.iter_mut().all(|late| late.message_within(8 * WAIT).unwrap().payload == b"text"));
         });
         scope.spawn(|| assert!(reader.message_within(8 * WAIT).unwrap().payload == large));
         scope.spawn(|| assert!(consumer.delivery().message.body == large));
@@ -52,7 +56,7 @@ fn stalled_receivers_are_disconnected_but_no_slow_reader_or_sender_beside_them()
         assert_eq!(sender.expect_ack(kind::PUBACK, 1), 0);
     });
 
-    assert!(shed_connections(&node) > 0.0);
+    eventually("stalled receivers are disconnected", || (shed_connections(&node) > 0.0).then_some(()));
     let last_disconnect =
         |name| node.broker.rest.get(&format!("/api/v1/sessions/{name}")).json()["last_disconnect"].take();
     let cause =
@@ -62,63 +66,4 @@ fn stalled_receivers_are_disconnected_but_no_slow_reader_or_sender_beside_them()
     assert!(reader.ping());
     consumer.inspect("slow").unwrap();
     assert_peak_within_limit(&node.broker);
-}
-
-#[test]
-fn a_long_wait_for_the_budget_spares_a_room_and_is_a_problem_until_it_ends() {
-    let node = Native::start(limited());
-    let mut room = Room::join(&node, 20, PERSISTENT);
-    let mut backend = connect(&node, &clean(&node, "backend"));
-    let (mut viewers, video) = with_own_messages(&node, 110, 1_000_000);
-    let picture = payload(0, 1, 500_000);
-    backend.publish_burst([room.message(&picture)]);
-    while !room.phones.iter().all(Phone::has_message) {
-        thread::sleep(TICK);
-        viewers.iter_mut().for_each(|viewer| viewer.read(&video, phones::BYTES_PER_SEC / 4));
-        room.phones.iter_mut().for_each(|phone| phone.read(&picture, 8 * phones::BYTES_PER_SEC));
-        assert!(!viewers.iter().all(Phone::has_begun), "the room has waited for all videos");
-    }
-
-    let is_listed = || node.broker.rest.get("/api/v1/problems").text().contains("send-buffers");
-    eventually_within(8 * WAIT, "the wait is listed", || {
-        thread::sleep(TICK);
-        viewers.iter_mut().for_each(|viewer| viewer.read(&video, phones::BYTES_PER_SEC / 4));
-        is_listed().then_some(())
-    });
-    assert_eq!(node.broker.rest.get("/ready").status, 200);
-    assert_eq!(shed_connections(&node), 0.0);
-
-    drop(viewers);
-    eventually("the problem ends", || (!is_listed()).then_some(()));
-}
-
-#[test]
-fn a_line_of_slow_phones_leaves_room_for_a_fast_reader() {
-    /// The reserve opens fully in this time.
-    const OPENING: Duration = Duration::from_secs(13);
-    // With less memory, the budget would depend on the size of the build.
-    let node = Native::start(options().set("limits.memory_bytes", 512 << 20));
-    let mut backend = connect(&node, &clean(&node, "backend"));
-    let device = node.broker.user("reader").connect(Version::V5, "reader").keep_alive(0);
-    let mut reader = subscriber(&node, &device, "chat/reader/m");
-    let (mut viewers, video) = with_own_messages(&node, 145, 1_000_000);
-    viewers.iter().for_each(Phone::limit_receive_buffer);
-    let mut watch = || {
-        viewers.iter_mut().for_each(|viewer| viewer.read(&video, phones::BYTES_PER_SEC / 5));
-        assert!(viewers.iter().all(|viewer| viewer.received_bytes < 700_000), "the reader waits for the videos");
-    };
-    let began = Instant::now();
-    while began.elapsed() < OPENING {
-        watch();
-        thread::sleep(TICK);
-    }
-
-    for picture in (0..3).map(|number| payload(0, number, 200_000)) {
-        backend.publish_burst([Publish::new("chat/reader/m", &picture, 1)]);
-        while !reader.message_within(TICK).is_ok_and(|message| message.payload == picture) {
-            watch();
-        }
-    }
-    assert!(!viewers.iter().all(Phone::has_begun), "no video waits");
-    assert_eq!(shed_connections(&node), 0.0);
 }

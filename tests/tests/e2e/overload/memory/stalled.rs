@@ -1,5 +1,5 @@
-//! Many receivers stop reading. The node keeps within its memory, serves other receivers, and disconnects the stalled ones.
-//! Their stored messages arrive later.
+//! Many receivers stop reading. The node keeps within its memory, and serves other receivers. It disconnects only
+//! those whose messages are not stored.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -18,8 +18,7 @@ use crate::backends::amqp::native::Native;
 
 /// Near the default limit of a packet, so that each stalled connection has as much in its buffers as it can.
 const BYTES: usize = 1_000_000;
-/// A reader may have to wait until stalled receivers are disconnected.
-const TURN_WAIT: Duration = Duration::from_secs(240);
+const READ_WAIT: Duration = Duration::from_secs(60);
 const CHAT_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy)]
@@ -96,7 +95,8 @@ fn clean_sessions(node: &Native, size: Size) {
     let stall = |stream| subscriber(node, &clean(node, &topic(stream)), &topic(stream));
     let stalled: Vec<_> = (0..size.receivers).map(stall).collect();
     publish(node, size.receivers, size.messages);
-    leave(node, stalled);
+    eventually_within(READ_WAIT, "receivers are disconnected", || (shed_connections(node) > 0.0).then_some(()));
+    drop(stalled);
     let mut late = subscriber(node, &clean(node, "late"), &topic(0));
     publish(node, 1, 1);
     expect_all(&mut late, 0, 1);
@@ -106,8 +106,8 @@ fn persistent_sessions(node: &Native, size: Size) {
     let login = |stream| persistent(node, &topic(stream));
     let stalled: Vec<_> = (0..size.receivers).map(|stream| subscriber(node, &login(stream), &topic(stream))).collect();
     publish(node, size.receivers, size.messages);
-    serve_a_room(node, size);
-    leave(node, stalled);
+    serve_a_room(node);
+    drop(stalled);
     for_each_stream(size.receivers, |stream| expect_all(&mut resume(node, &login(stream)), stream, size.messages));
 }
 
@@ -118,8 +118,8 @@ fn shared_groups(node: &Native, size: Size) {
     let join = |group, member| subscriber(node, &login(group, member), &format!("$share/workers/{}", topic(group)));
     let stalled: Vec<_> = (0..groups).map(|group| [join(group, 0), join(group, 1)]).collect();
     publish(node, groups, 2 * size.messages);
-    serve_a_room(node, size);
-    leave(node, stalled);
+    serve_a_room(node);
+    drop(stalled);
     for_each_stream(groups, |group| expect_all(&mut resume(node, &login(group, 0)), group, 2 * size.messages));
 }
 
@@ -127,7 +127,7 @@ fn amqp_consumers(node: &Native, size: Size) {
     let queue = |stream: usize| format!("queue-{stream}");
     let consumer = |stream| {
         let mut client = node.backend();
-        client.timeout = TURN_WAIT;
+        client.timeout = READ_WAIT;
         client.declare(&Queue::durable(&queue(stream))).unwrap();
         client.consume(&queue(stream)).unwrap();
         client
@@ -143,8 +143,8 @@ fn amqp_consumers(node: &Native, size: Size) {
     }
     assert!(backend.await_confirms(0).unwrap());
 
-    serve_a_room(node, size);
-    leave(node, stalled);
+    serve_a_room(node);
+    drop(stalled);
     for_each_stream(size.receivers, |stream| {
         let mut client = consumer(stream);
         let mut missing = BTreeSet::from_iter(0..size.messages);
@@ -191,25 +191,16 @@ fn publish(node: &Native, streams: usize, messages: usize) {
     }
 }
 
-/// A small room gets its messages while most of the stalled receivers, which came first, are still connected.
-fn serve_a_room(node: &Native, size: Size) {
-    let shed_before = shed_connections(node);
+/// A small room gets its messages while the stalled receivers, which came first, are still connected.
+fn serve_a_room(node: &Native) {
     let mut members =
         [clean(node, "reader-1"), persistent(node, "reader-2")].map(|login| subscriber(node, &login, "room"));
     let messages = [500_000, 16, 300_000, 100_000].map(|bytes| payload(0, 0, bytes));
     connect(node, &clean(node, "sender")).publish_burst(messages.iter().map(|bytes| Publish::new("room", bytes, 1)));
     for member in &mut members {
-        assert!(messages.iter().all(|expected| member.message_within(TURN_WAIT).unwrap().payload == *expected));
+        assert!(messages.iter().all(|expected| member.message_within(READ_WAIT).unwrap().payload == *expected));
     }
-    let shed = shed_connections(node) - shed_before;
-    println!("the room has waited for {shed} disconnects");
-    assert!(shed < size.receivers as f64 / 2.0);
-}
-
-/// Waits until the node disconnects stalled receivers, and closes the rest. The node would take 10 s for each budget.
-fn leave<T>(node: &Native, stalled: Vec<T>) {
-    eventually_within(TURN_WAIT, "stalled receivers are disconnected", || (shed_connections(node) > 0.0).then_some(()));
-    drop(stalled);
+    assert_eq!(shed_connections(node), 0.0);
 }
 
 /// Runs `read` for each stream, in several threads, because each login and acknowledgement waits for the disk.
@@ -233,7 +224,7 @@ fn resume(node: &Native, login: &Connect) -> Client {
 fn expect_all(client: &mut Client, stream: usize, messages: usize) {
     let mut missing = BTreeSet::from_iter(0..messages);
     while !missing.is_empty() {
-        let message = client.message_within(TURN_WAIT).unwrap_or_else(|event| panic!("stream {stream}: {event:?}"));
+        let message = client.message_within(READ_WAIT).unwrap_or_else(|event| panic!("stream {stream}: {event:?}"));
         missing.remove(&number_of(&message.payload, stream, BYTES));
     }
     assert!(client.ping());

@@ -54,6 +54,19 @@ fn web_hook_posts_every_event() {
     broker.rest.wait_offline("watch");
     broker.client(&broker.superuser("sender"), Version::V5, "sender").publish_ok("chat/uc/x", "later", 1);
     service.expect(&json!({"action": "offline_message", "clientid": "watch", "topic": "chat/uc/x"}));
+
+    // A connection does not keep a large Retained Message, and reads it again for these hooks.
+    let mut viewer = broker.client(&broker.superuser("viewer"), Version::V5, "viewer");
+    for (topic, is_acknowledged) in [("message_acked", true), ("message_dropped", false)] {
+        viewer.publish_burst([Publish::new(topic, "aaa".repeat(30_000), 1).retained()]);
+        viewer.auto_ack = is_acknowledged;
+        viewer.subscribe(&[topic]);
+        viewer.message();
+    }
+    viewer.disconnect();
+    for event in ["message_acked", "message_dropped"] {
+        service.expect(&json!({"action": event, "topic": event, "payload": "YWFh".repeat(30_000)}));
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use ciqadamq_protocol::QoS::{AtLeastOnce, AtMostOnce};
 
 use super::*;
 
-const OPEN: Window = Window { quota: 1, bytes_max: usize::MAX, message_bytes_max: u32::MAX, keeps_sent: true };
+const OPEN: Window = Window { quota: 1, bytes_max: usize::MAX, keeps_sent: true };
 
 /// The expiry time doubles as the message's number.
 fn message(number: Millis, qos: QoS) -> Delivery {
@@ -160,12 +160,6 @@ fn a_sent_message_is_kept_only_for_a_hook() {
         assert_eq!((queue.bytes(), Arc::strong_count(&sent.delivery.message) > 1), (bytes, keeps_sent));
         assert_eq!(queue.drain().iter().map(|dropped| dropped.qos).collect::<Vec<_>>(), [AtLeastOnce]);
     }
-}
-
-#[test]
-fn a_large_message_waits_for_memory() {
-    let queue = queue_of(1, AtMostOnce);
-    assert_eq!([9, 10].map(|message_bytes_max| queue.can_pop(Window { message_bytes_max, ..OPEN })), [false, true]);
 }
 
 #[test]

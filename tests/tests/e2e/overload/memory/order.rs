@@ -1,22 +1,16 @@
-//! A phone that reads does not wait for the stalled receivers before it, however its message reaches the line.
+//! A picture keeps its place among the other messages of its receiver, and respects its Receive Maximum.
 
-use std::thread;
 use std::time::Duration;
 
 use ciqadamq_tests::mqtt::{Event, Message, Publish, kind};
 use ciqadamq_tests::{Client, Version};
 
-use super::phones::{CLEAN, PERSISTENT, Session, with_own_messages};
-use super::{clean, connect, limited, payload, shed_connections};
+use super::phones::{CLEAN, PERSISTENT, Session};
+use super::{clean, connect, options, payload};
 use crate::backends::amqp::native::Native;
 
-/// Their messages fill the buffers about four times.
-const STALLED: usize = 200;
-const STALLED_BYTES: usize = 1_000_000;
 const PICTURE_BYTES: usize = 300_000;
-const TURN_WAIT: Duration = Duration::from_secs(240);
-/// A pass that is issued at the start of this time expires within it.
-const ACK_DELAY: Duration = Duration::from_secs(4);
+const ACK_DELAY: Duration = Duration::from_millis(300);
 
 type Story = fn(&mut Chat);
 
@@ -30,28 +24,21 @@ const STORIES: [(&str, Session, Story); 6] = [
 ];
 
 #[test]
-fn a_picture_overtakes_stalled_receivers() {
-    let node = &Native::start(limited());
-    let chats = STORIES.map(|(name, session, story)| (name, Chat::open(node, name, session), story));
-    let _stalled = with_own_messages(node, STALLED, STALLED_BYTES);
-    let shed_before = shed_connections(node);
-    let disconnects = thread::scope(|scope| {
-        let running = chats.map(|(name, mut chat, story)| {
-            scope.spawn(move || {
-                story(&mut chat);
-                (name, shed_connections(node) - shed_before)
-            })
-        });
-        running.map(|story| story.join().unwrap())
-    });
-    println!("the phones have waited for these disconnects: {disconnects:?}");
-    assert!(disconnects.iter().all(|(_, shed)| *shed < STALLED as f64 / 2.0));
+fn pictures_and_texts_arrive_in_their_order() {
+    let node = Native::start(options());
+    for (name, session, story) in STORIES {
+        story(&mut Chat::open(&node, name, session));
+    }
 }
 
 fn retained_picture(chat: &mut Chat) {
-    chat.backend.publish_burst([chat.message(PICTURE_BYTES, 1).retained()]);
+    let sizes = [16, PICTURE_BYTES, PICTURE_BYTES + 1, 17, 18, PICTURE_BYTES + 2];
+    for (number, bytes) in sizes.into_iter().enumerate() {
+        let topic = format!("{}/{number}", chat.topic);
+        chat.backend.publish_burst([Publish::new(topic, payload(0, 0, bytes), 1 + number as u8 % 2).retained()]);
+    }
     chat.subscribe();
-    chat.expect(PICTURE_BYTES);
+    assert!(sizes.into_iter().all(|bytes| chat.expect(bytes).retain));
 }
 
 fn picture_behind_a_late_acknowledgement(chat: &mut Chat) {
@@ -111,7 +98,7 @@ impl Chat {
     }
 
     fn subscribe(&mut self) {
-        assert_eq!(self.phone.try_subscribe(&[(&self.topic, 2)]), [2]);
+        assert_eq!(self.phone.try_subscribe(&[(&format!("{}/#", self.topic), 2)]), [2]);
     }
 
     fn message(&self, bytes: usize, qos: u8) -> Publish {
@@ -119,7 +106,7 @@ impl Chat {
     }
 
     fn expect(&mut self, bytes: usize) -> Message {
-        let message = self.phone.message_within(TURN_WAIT).unwrap();
+        let message = self.phone.message();
         assert!(message.payload == payload(0, 0, bytes), "{} got {} bytes", self.topic, message.payload.len());
         message
     }
