@@ -71,13 +71,17 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
     in_force.acl.publish_topics.clone_from(&config.acl.publish_topics);
     ciqadamq_logging::set_filter(&config.log.0)?;
     let mut changed = changed_keys(started, &config);
-    let fanout_prefixes = settings::policy(&config).fanout_prefixes;
+    let fanout_prefixes = settings::cluster_settings(&config).fanout_prefixes;
     let certificates = running.certificates.clone();
     let tls = spawn_blocking(move || certificates.reload(&config)).await?;
-    running.log.change_policies(|policies| {
-        policies.policy.fanout_prefixes = fanout_prefixes;
-        policies.accounts = settings::account_policy(&in_force);
-        policies.delivery.delayed_per_user = in_force.limits.delayed_per_user;
+    let reloaded = settings::cluster_settings(&in_force);
+    running.log.change_settings(|settings| {
+        settings.fanout_prefixes = fanout_prefixes;
+        settings.account_bytes = reloaded.account_bytes;
+        settings.input_messages = reloaded.input_messages;
+        settings.input_bytes = reloaded.input_bytes;
+        settings.quorum_delivery_limit = reloaded.quorum_delivery_limit;
+        settings.delayed_per_user = reloaded.delayed_per_user;
     });
     running.connections.reload(settings::broker(&in_force));
     if running.rules.replace(&rules) {

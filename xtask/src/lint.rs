@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::cargo::{COMPAT, KAFKA, cargo, cmake, execute, locate, root, target_directory};
 use crate::phases::Phases;
 use crate::tools::Tool;
-use crate::{chat, deny, features, layers, perf, requirements, rustdoc, simulate, tools};
+use crate::{chat, deny, features, layers, perf, requirements, rustdoc, simulate, tools, wire_forms};
 
 /// The features that clippy and rustdoc add to each crate's default ones.
 pub const FEATURES: [&str; 2] = [COMPAT, KAFKA];
@@ -16,9 +16,10 @@ pub const FEATURES: [&str; 2] = [COMPAT, KAFKA];
 type Check = fn() -> anyhow::Result<()>;
 
 /// Each check with its name.
-pub const CHECKS: [(&str, Check); 11] = [
+pub const CHECKS: [(&str, Check); 12] = [
     ("formatting", formatting),
     ("layers", layers::check),
+    ("wire forms", wire_forms::check),
     ("clippy", clippy),
     ("clippy without compat", features::lint_broker),
     ("clippy on the simulation", simulate::lint),

@@ -37,6 +37,7 @@ mod suite;
 mod targets;
 mod test;
 mod tools;
+mod wire_forms;
 mod workspace;
 
 use std::process::ExitCode;

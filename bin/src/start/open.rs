@@ -112,10 +112,7 @@ async fn open_sessions(
         (settings::session_log(config), Duration::from_secs(config.mqtt.message_expiry_secs.into()));
     let mut options = LogOptions::default();
     options.version_max = config.cluster.version_max;
-    options.policy = settings::policy(config);
-    options.delivery_policy = settings::delivery_policy(config);
-    options.account_policy = settings::account_policy(config);
-    options.backend_policy = settings::backend_policy(config);
+    options.settings = Some(settings::cluster_settings(config));
     options.memory_bytes = ciqadamq_config::memory_limit(config).unwrap_or(u64::MAX);
     options.erase_within = Duration::from_secs(config.mqtt.erase_within_secs.into());
     options.is_only_member = voters == [settings.node];

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use ciqadamq_codec::{Encoder, from_qos, to_qos};
 use ciqadamq_session_state::{
-    self as state, Audience, Command, Feature, Identities, LossReason, Retain, SessionId, SessionIdentity, Submitter,
+    self as state, Audience, Feature, LossReason, Publication, Retain, SessionId, SessionIdentity, Submitter,
 };
 use rmqtt::types::{self as engine, QoS, Reason};
 use tokio::task::yield_now;
@@ -226,10 +226,9 @@ impl Dispatcher {
         let proposing = async {
             self.replica.check_disk()?;
             let message = self.encode(&Message::new(from, publish), &[], retain, Plan::to(audience))?;
-            let identities = Identities { session: None, addressee };
             let flush = Flush::now_if(delivery.qos != QoS::AtMostOnce);
             // A newer message for the session must not overtake this one.
-            self.replica.propose_for(Submitter::Urgent, Command::Publish(message), identities, flush).await
+            self.replica.publish(Submitter::Urgent, Box::new(Publication::new(*message)), addressee, flush).await
         };
         proposing.await.inspect_err(|failure| self.env.report_unstored(&delivery.message, failure)).ok()
     }
@@ -238,7 +237,7 @@ impl Dispatcher {
     pub(crate) async fn enqueue(&self, deliveries: Vec<(Arc<Mailbox>, Delivery)>) {
         self.env.metrics().delivered.inc_by(deliveries.len() as u64);
         let follows = self.replica.last_id();
-        let is_fanout = |topic: &str| self.replica.log.policies().policy.is_fanout(topic);
+        let is_fanout = |topic: &str| self.replica.log.settings().is_fanout(topic);
         for (mailbox, delivery) in deliveries {
             let (dropped, reason) = mailbox.with(|state| {
                 match () {

@@ -19,7 +19,7 @@ use std::time::Duration;
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
     self as state, Attach, Client, Command, ConnectionId, Detach, Feature, Identities, Node, NodeConfig, Operation,
-    OutboxGuard, ProposeError, Request, SessionIdentity, State, Submitter, Urgency,
+    OutboxGuard, ProposeError, Publication, Request, SessionIdentity, State, Submitter, Urgency,
 };
 use parking_lot::Mutex;
 use rmqtt::types::{HashMap, Publish};
@@ -327,18 +327,26 @@ impl Replica {
 
     /// Proposes a change to a connection's session.
     pub(crate) async fn request(&self, id: ConnectionId, request: Request, flush: Flush) -> Result<Commit, Failure> {
-        self.request_checked(id, request, None, flush).await
+        self.submit(Submitter::Connection(id), flush, |node| node.request(id, request)).await
     }
 
-    /// Like [`Self::request`], for a message that may have an addressee.
-    pub(crate) async fn request_checked(
+    /// Proposes a message, which may have an addressee. A connection's message is refused once it has lost its session.
+    pub(crate) async fn publish(
         &self,
-        id: ConnectionId,
-        request: Request,
+        submitter: Submitter,
+        publication: Box<Publication>,
         addressee: Option<SessionIdentity>,
         flush: Flush,
     ) -> Result<Commit, Failure> {
-        self.submit(Submitter::Connection(id), flush, |node| node.request_checked(id, request, addressee)).await
+        let version = self.version();
+        if version < publication.version() {
+            return Err(Failure::OldVersion(publication.version()));
+        }
+        let connection = if let Submitter::Connection(id) = submitter { Some(id) } else { None };
+        self.submit(submitter, flush, |node| {
+            node.propose_message(version, submitter, connection, *publication, addressee)
+        })
+        .await
     }
 
     /// Proposes a change to a session that may be connected elsewhere, or not at all.
@@ -410,12 +418,12 @@ impl Replica {
     pub(crate) async fn propose_unawaited(
         &self,
         submitter: Submitter,
-        message: Box<state::Message>,
-        identities: Identities,
+        publication: Box<Publication>,
+        addressee: Option<SessionIdentity>,
         last_id: u64,
     ) -> Result<(), Failure> {
         let proposed = self.when_there_is_room(submitter, Flush::Later, |inner| {
-            let ticket = inner.node.propose_for(submitter, Command::Publish(message), identities)?;
+            let ticket = inner.node.propose_message(self.version(), submitter, None, *publication, addressee)?;
             inner.unawaited.insert(ticket, last_id);
             Ok(())
         });

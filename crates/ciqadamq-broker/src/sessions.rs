@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use ciqadamq_core::Principals;
 use ciqadamq_session_state::{
-    self as state, Command, Identities, NodeId, Operation, Owner, Refusal, Reply, Request, State, Submitter, Totals,
+    self as state, Command, Identities, NodeId, Operation, Owner, Refusal, Request, State, Submitter, Totals,
 };
 use futures::FutureExt as _;
 use rmqtt::context::ServerContext;
@@ -175,7 +175,7 @@ impl Sessions {
                 outcome => {
                     let committed = outcome?.durable()?;
                     self.replica.reach_everywhere(committed.index).await?;
-                    return Ok(Some(if let Reply::Published(count) = committed.reply { count } else { 0 }));
+                    return Ok(Some(committed.reply.discarded_messages().unwrap_or(0)));
                 }
             }
         }

@@ -208,7 +208,7 @@ impl Start {
         let Connections { env, sessions, health, restored, .. } = &*self.connections;
         let replica = sessions.replica();
         let affinity = turns::affinity(env.scx());
-        replica.log.change_policies(|policies| policies.delivery.affinity = affinity);
+        replica.log.change_settings(|settings| settings.affinity = affinity);
         let importer = Importer::new(env.clone(), replica.clone(), health.clone());
         let broker = self.build(membership, store, plugins).await;
         self.events.add_hooks().await;

@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn the_default_account_holds_the_subscriptions_that_the_operator_allows() {
-        let account_bytes = |text| settings::account_policy(&from_text(text).unwrap()).account_bytes;
+        let account_bytes = |text| settings::cluster_settings(&from_text(text).unwrap()).account_bytes;
         assert_eq!(account_bytes(""), 32 << 20);
         let fleet = account_bytes("[limits]\nsessions_per_user = 10000\nsubscriptions_per_session = 20");
         assert_eq!(fleet, 10_000 * 20 * 854);

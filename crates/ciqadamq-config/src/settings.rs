@@ -24,7 +24,7 @@ use ciqadamq_peers::PeersConfig;
 use ciqadamq_rest::RestConfig;
 use ciqadamq_secrets::{Configured, ConfiguredTokens, Files, Hyperion, Secrets, Setup, SetupError, Source};
 use ciqadamq_session_log::LogConfig;
-use ciqadamq_session_state::{AccountPolicy, BackendPolicy, DeliveryPolicy, Policy, SubscriptionKey};
+use ciqadamq_session_state::{ClusterSettings, SubscriptionKey};
 use ciqadamq_topic_acl::{AclConfig, Limits};
 use ciqadamq_user_store::RaftConfig;
 use rmqtt::codec::types::QoS;
@@ -39,41 +39,30 @@ pub use pepper::add_pepper_file;
 
 use crate::values::{Config, Durability, Mqtt, OTHER_AUTHENTICATION, OnDeny, RetainFor, SecretsProvider};
 
-/// The settings that this node writes into the session log while it leads.
-pub fn policy(config: &Config) -> Policy {
-    let mut policy = Policy::default();
-    policy.overflow = config.mqtt.store_overflow;
-    policy.stream_subscribers = config.mqtt.stream_subscribers;
-    policy.presence_grace_secs = config.presence.grace_secs;
-    policy.message_expiry_secs =
-        if config.mqtt.message_expiry_secs == 0 { u32::MAX } else { config.mqtt.message_expiry_secs };
-    let prefixes = config.acl.fanout_prefixes.iter().chain(&config.acl.admin_prefixes);
-    policy.fanout_prefixes = prefixes.map(|prefix| prefix.as_str().into()).collect();
-    policy
-}
-
-/// The delivery settings that a leader writes into the session log from cluster version 4 on. The connection plugin
-/// adds the affinity of shared groups.
-pub fn delivery_policy(config: &Config) -> DeliveryPolicy {
+/// The settings that this node writes into the session log while it leads. The connection plugin adds the affinity of
+/// shared groups.
+pub fn cluster_settings(config: &Config) -> ClusterSettings {
     /// The bytes that an event's PUBLISH needs apart from its payload.
     const EVENT_HEADER_BYTES: u32 = 512;
+    let mut settings = ClusterSettings::default();
+    settings.overflow = config.mqtt.store_overflow;
+    settings.stream_subscribers = config.mqtt.stream_subscribers;
+    settings.presence_grace_secs = config.presence.grace_secs;
+    settings.message_expiry_secs =
+        if config.mqtt.message_expiry_secs == 0 { u32::MAX } else { config.mqtt.message_expiry_secs };
+    let prefixes = config.acl.fanout_prefixes.iter().chain(&config.acl.admin_prefixes);
+    settings.fanout_prefixes = prefixes.map(|prefix| prefix.as_str().into()).collect();
     let fitting = config.mqtt.max_packet_size.saturating_sub(EVENT_HEADER_BYTES);
-    let mut policy = DeliveryPolicy::default();
-    policy.delayed_per_user = config.limits.delayed_per_user;
-    policy.push_wait_secs = config.events.push_wait_secs;
-    policy.push_per_device = config.events.push_per_device;
-    policy.event_bytes = if config.events.max_bytes == 0 { fitting } else { config.events.max_bytes.min(fitting) };
-    policy
-}
-
-/// The limits of accounts that a leader writes into the session log from cluster version 5 on.
-pub fn account_policy(config: &Config) -> AccountPolicy {
-    let mut policy = AccountPolicy::default();
-    policy.account_bytes = config.limits.account_bytes.unwrap_or_else(|| default_account_bytes(config));
-    policy.input_messages = config.limits.input_messages_per_user;
-    policy.input_bytes = config.limits.input_bytes_per_user;
-    policy.quorum_delivery_limit = Some(config.rabbitmq.quorum_delivery_limit.into()).filter(|limit| *limit > 0);
-    policy
+    settings.delayed_per_user = config.limits.delayed_per_user;
+    settings.push_wait_secs = config.events.push_wait_secs;
+    settings.push_per_device = config.events.push_per_device;
+    settings.event_bytes = if config.events.max_bytes == 0 { fitting } else { config.events.max_bytes.min(fitting) };
+    settings.account_bytes = config.limits.account_bytes.unwrap_or_else(|| default_account_bytes(config));
+    settings.input_messages = config.limits.input_messages_per_user;
+    settings.input_bytes = config.limits.input_bytes_per_user;
+    settings.quorum_delivery_limit = Some(config.rabbitmq.quorum_delivery_limit.into()).filter(|limit| *limit > 0);
+    settings.abandoned_after_secs = config.mqtt.abandoned_after_secs;
+    settings
 }
 
 /// The default of `limits.account_bytes`: enough for all subscriptions that the operator allows, each with a long
@@ -96,13 +85,6 @@ fn default_account_bytes(config: &Config) -> u64 {
         SubscriptionKey { filter: filter.into(), share: None }.memory_bytes()
     };
     BYTES_MIN.max(allowed.saturating_mul(cost))
-}
-
-/// The settings that this node writes into the session log from cluster version 6 on.
-pub fn backend_policy(config: &Config) -> BackendPolicy {
-    let mut policy = BackendPolicy::default();
-    policy.abandoned_after_secs = config.mqtt.abandoned_after_secs;
-    policy
 }
 
 /// Whether the topic ACL runs. It also applies the limits of subscriptions and the publish rate.

@@ -7,7 +7,7 @@ use crate::{Config, settings};
 /// The thresholds of a configuration. `None` if the node keeps no sessions, or its store has no limit.
 pub fn of_config(config: &Config) -> Option<String> {
     let limits = settings::session_log(config).limits;
-    let quota = settings::account_policy(config).input_quota(&limits);
+    let quota = settings::cluster_settings(config).input_quota(&limits);
     let text = describe([limits.store_messages, limits.store_bytes], [quota.messages, quota.bytes]);
     text.filter(|_| config.keeps_sessions())
 }

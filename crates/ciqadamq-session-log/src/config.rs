@@ -6,7 +6,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use std::{fmt, io};
 
 use ciqadamq_core::{ClusterPart, InternalServices, NodeId, Peers, UserDirectory};
-use ciqadamq_session_state::{AccountPolicy, BackendPolicy, DeliveryPolicy, LATEST_VERSION, Limits, Millis, Policy};
+use ciqadamq_session_state::{
+    AccountPolicy, BackendPolicy, ClusterSettings, DeliveryPolicy, LATEST_VERSION, Limits, Millis, Policy,
+};
 
 use crate::clock::millis;
 
@@ -94,6 +96,8 @@ pub struct LogOptions {
     /// The bytes of a message or session leave the store's files within this time after it has ended. The health
     /// condition `session-erasure` says if the node cannot keep that. With zero, only sizes decide when they leave.
     pub erase_within: Duration,
+    /// The settings that this node writes into the log while it leads. They replace the four policies above.
+    pub settings: Option<ClusterSettings>,
 }
 
 /// The settings that a node writes into the log while it leads.
@@ -110,6 +114,25 @@ pub struct Policies {
     pub backend: BackendPolicy,
 }
 
+impl Policies {
+    pub(crate) fn of(settings: &ClusterSettings) -> Self {
+        let (policy, delivery, accounts, backend) = settings.into();
+        Self { policy, delivery, accounts, backend }
+    }
+
+    pub(crate) fn into_settings(self) -> ClusterSettings {
+        (self.policy, self.delivery, self.accounts, self.backend).into()
+    }
+}
+
+impl LogOptions {
+    pub(crate) fn cluster_settings(&self) -> ClusterSettings {
+        let of_policies =
+            || (self.policy.clone(), self.delivery_policy, self.account_policy, self.backend_policy).into();
+        self.settings.clone().unwrap_or_else(of_policies)
+    }
+}
+
 impl Default for LogOptions {
     fn default() -> Self {
         let wall_clock = Arc::new(|| millis(UNIX_EPOCH.elapsed().unwrap_or_default()));
@@ -124,6 +147,7 @@ impl Default for LogOptions {
             backend_policy: BackendPolicy::default(),
             memory_bytes: u64::MAX,
             erase_within: Duration::ZERO,
+            settings: None,
         }
     }
 }

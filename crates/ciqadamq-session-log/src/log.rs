@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ciqadamq_consensus::RaftGauges;
 use ciqadamq_core::{ClusterPart, ClusterVersion, Health, MembersError, NodeId, RaftView};
-use ciqadamq_session_state::{Estimate, Millis, PayloadId, Process, SessionId, State};
+use ciqadamq_session_state::{ClusterSettings, Estimate, Millis, PayloadId, Process, SessionId, State};
 use parking_lot::{Mutex, RwLockReadGuard};
 use prometheus::Registry;
 use tokio::sync::watch;
@@ -122,12 +122,26 @@ impl SessionLog {
 
     /// This node's policies. [`State::policy`] has those in force, which are the leader's.
     pub fn policies(&self) -> Arc<Policies> {
-        self.group.policies()
+        Arc::new(Policies::of(&self.settings()))
     }
 
     /// Changes this node's policies. A leader puts the change in force with its next entry.
     pub fn change_policies(&self, change: impl FnOnce(&mut Policies)) {
-        self.group.change_policies(change);
+        self.change_settings(|settings| {
+            let mut policies = Policies::of(settings);
+            change(&mut policies);
+            *settings = policies.into_settings();
+        });
+    }
+
+    /// The settings that this node writes into the log while it leads. This replaces [`Self::policies`].
+    pub fn settings(&self) -> Arc<ClusterSettings> {
+        self.group.settings()
+    }
+
+    /// Changes those settings. A leader puts the change in force with its next entry.
+    pub fn change_settings(&self, change: impl FnOnce(&mut ClusterSettings)) {
+        self.group.change_settings(change);
     }
 
     /// The user directory's voters, or only this node if there are none.

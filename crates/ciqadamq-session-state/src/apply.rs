@@ -14,9 +14,8 @@ use crate::events::{EventTopic, Losses, PendingEvent};
 use crate::state::{Data, Index};
 use crate::store::{Counts, Payer, Sender};
 use crate::{
-    Applied, Author, Change, Effect, Effects, EncodingError, Entry, Identities, Limits, Millis, OfflineNotices,
-    PreparedEntry, Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, amqp, events, sessions, store,
-    streams, userids,
+    Applied, Author, Effect, Effects, EncodingError, Entry, Identities, Limits, Millis, OfflineNotices, PreparedEntry,
+    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, amqp, events, sessions, store, streams, userids,
 };
 
 pub(crate) type Outcome = Result<Reply, Refusal>;
@@ -32,7 +31,7 @@ impl State {
         }
         let mut apply = self.begin(log_index, entry.leader, entry.time, entry.limits);
         for record in &entry.records {
-            apply.change(|apply| apply.record(record, Identities::default()));
+            apply.change(|apply| apply.step(&record.decode(Identities::default())));
         }
         apply.finish().effects
     }
@@ -68,20 +67,7 @@ impl State {
             apply.upgrade_from(superseded);
         }
         for change in &entry.changes {
-            apply.change(|apply| match change {
-                Change::Record(record, identities) => apply.record(record, *identities),
-                Change::DropUnreadable(payloads) => apply.drop_unreadable(payloads),
-                Change::Operation { process, sequence, identities, operation } => {
-                    apply.proposal(*process, *sequence, |apply| {
-                        apply.check_operation(operation, *identities)?;
-                        apply.operation(*sequence, operation)
-                    });
-                }
-                Change::Configure(policy) => apply.data.policy.clone_from(policy),
-                Change::ConfigureDelivery(policy) => apply.data.delivery_policy = *policy,
-                Change::ConfigureAccounts(policy) => apply.data.account_policy = *policy,
-                Change::ConfigureBackend(policy) => apply.data.backend_policy = *policy,
-            });
+            apply.change(|apply| apply.step(&change.decode().1));
         }
         let applied = apply.finish();
         if let Some(history) = &mut self.data.history {
@@ -105,7 +91,7 @@ impl State {
         if self.data.rules.ranks_queues && self.data.limits.replace(limits) != Some(limits) {
             self.index.counts = Counts::of(&self.data);
         }
-        let budget = self.data.policy.work_per_entry.max(1) as usize;
+        let budget = self.data.settings.work_per_entry.max(1) as usize;
         let out = Output {
             origin: leader,
             sequence: 0,
@@ -153,7 +139,7 @@ pub(crate) struct Apply<'a> {
     pub(crate) leader: Process,
     pub(crate) now: Millis,
     pub(crate) limits: Limits,
-    /// The remainder of [`crate::Policy::work_per_entry`]. Versions without a budget ignore it.
+    /// The remainder of [`crate::ClusterSettings::work_per_entry`]. Versions without a budget ignore it.
     pub(crate) budget: usize,
     pub(crate) budgets: Budgets,
     /// The session whose request the current change is.
@@ -253,7 +239,7 @@ impl Apply<'_> {
     }
 
     pub(crate) fn work_per_entry(&self) -> usize {
-        self.data.policy.work_per_entry.max(1) as usize
+        self.data.settings.work_per_entry.max(1) as usize
     }
 
     pub(crate) fn spend(&mut self, work: usize) {

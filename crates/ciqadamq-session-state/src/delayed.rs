@@ -190,7 +190,7 @@ fn userid_key(owner: &Owner, delayed: Delayed) -> Option<(u64, Delayed)> {
 }
 
 fn has_too_many_delayed(cx: &Apply<'_>, owner: &Owner) -> bool {
-    let count_max = cx.data.delivery_policy.delayed_per_user as usize;
+    let count_max = cx.data.settings.delayed_per_user as usize;
     let count = cx.index.delayed_by_user.get(&owner.username).map_or(0, |owned| owned.len());
     count_max > 0 && count >= count_max || store::owns_too_much(cx, &owner.username)
 }

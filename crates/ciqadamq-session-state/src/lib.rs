@@ -7,6 +7,7 @@ mod collections;
 mod delayed;
 mod entry;
 mod events;
+mod model;
 mod node;
 mod publish;
 mod queue;
@@ -21,21 +22,23 @@ mod timers;
 mod transfer;
 mod types;
 mod userids;
+mod wire;
 
 pub use amqp::{
-    Creator, ExchangeCommand, Flow, KeyedMessage, ObjectLimit, QueueCommand, QueueFlow, Referral, Resolution,
-    RoutedMessage, SavedLetters, Ticket, exchange_result, queue_result,
+    Creator, ExchangeCommand, Flow, ObjectLimit, QueueCommand, QueueFlow, Referral, Resolution, SavedLetters, Ticket,
+    exchange_result, queue_result,
 };
 pub use ciqadamq_core::GroupDeclaration;
 pub use delayed::Delayed;
 pub use entry::{
     AccountPolicy, Ack, Affinity, Applied, Attach, Audience, Author, BackendPolicy, Change, Claim, Client, CloseReason,
     Command, Decline, Delay, DeliveryPolicy, Detach, Discard, DiscardCause, DropReason, Effect, Effects, EndReason,
-    Entry, FromAmqp, GroupChange, HolderKind, Identities, Inbound, LATEST_VERSION, Leave, Limits, ListedUser,
-    Management, Message, Notice, OfflineNotices, Operation, Overflow, Policy, Publication, Record, Refusal, Reply,
-    Request, Retain, SessionIdentity, Token, TopologyChange, UseridChange, VersionedEntry, Will,
+    Entry, FromAmqp, GroupChange, HolderKind, Identities, Inbound, KeyedMessage, LATEST_VERSION, Leave, Limits,
+    ListedUser, Management, Message, Notice, OfflineNotices, Operation, Overflow, Policy, Publication, Record, Refusal,
+    Reply, Request, Retain, RoutedMessage, SessionIdentity, Token, TopologyChange, UseridChange, VersionedEntry, Will,
 };
 pub use events::{EVENT_PREFIX, LossReason, MessageEvent, MessageEventKind, Presence, PushReason, UserEvent};
+pub use model::{Class, ClusterSettings, SyncNeed};
 pub use node::{Event, Node, NodeConfig, Outbound, Outbox, OutboxGuard, ProposeError, Submitter, Urgency};
 pub use queue::{Delivery, PACKET_IDS};
 pub use retained::Retained;
@@ -55,3 +58,4 @@ pub use types::{
     RetainHandling, SessionId, ShareId, Subscription, SubscriptionKey,
 };
 pub use userids::{BANS_MAX, Restriction};
+pub use wire::SettingsParts;

@@ -8,7 +8,6 @@ mod reports;
 mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroU16;
 use std::sync::{Mutex, mpsc};
 
 use thiserror::Error;
@@ -17,11 +16,11 @@ pub use self::outbox::{Outbound, Outbox, OutboxGuard, Urgency};
 use self::proposer::{Pending, Proposer, Purpose};
 pub use self::turns::Submitter;
 use self::turns::{Place, Sender};
-use crate::rules::Rules;
+use crate::wire::{Encoded, encode_connect};
 use crate::{
-    Attach, Change, Client, CloseReason, Command, ConnectionId, Delay, Detach, DueWill, Effect, Epoch, Handle,
-    Identities, Inbound, Leave, Message, Notice, Operation, Process, Record, Refusal, Reply, Request, Session,
-    SessionIdentity, State,
+    Attach, Change, Class, Client, CloseReason, Command, ConnectionId, Delay, Detach, DueWill, Effect, Epoch, Handle,
+    Identities, Inbound, Leave, Message, Notice, Operation, Process, Publication, Record, Refusal, Reply, Request,
+    Session, SessionIdentity, State,
 };
 
 /// Limits of the proposals that a node has made and not yet applied.
@@ -153,7 +152,12 @@ impl Node {
 
     /// The ticket of the proposal with this sequence number, until its result has been taken.
     pub fn ticket(&self, sequence: u64) -> Option<u64> {
-        self.proposer.ticket(sequence)
+        Some(self.proposer.get(sequence)?.ticket)
+    }
+
+    /// The class of that proposal.
+    pub fn class(&self, sequence: u64) -> Option<Class> {
+        Some(self.proposer.get(sequence)?.change.class())
     }
 
     /// The ticket of the newest proposal.
@@ -187,58 +191,23 @@ impl Node {
         state.data.attached(self.connections.get(&id)?.handle, (self.process, id))
     }
 
-    /// Asks for a session. `Accepted`, `Refused` or `Close` follows, unless the driver detaches first.
-    pub fn attach(&mut self, attach: Attach) -> Result<ConnectionId, ProposeError> {
-        self.attach_checked(attach, None)
-    }
-
-    /// Like [`Self::attach`], with the identity of the session that [`Attach::claim`] was decided against.
-    pub fn attach_checked(
-        &mut self,
-        attach: Attach,
-        holder: Option<SessionIdentity>,
-    ) -> Result<ConnectionId, ProposeError> {
-        self.attach_limited(attach, holder, None)
-    }
-
-    /// Like [`Self::attach_checked`], with the client's Receive Maximum. Pass one only once version 3 is in force.
-    pub fn attach_limited(
-        &mut self,
-        attach: Attach,
-        holder: Option<SessionIdentity>,
-        receive_max: Option<NonZeroU16>,
-    ) -> Result<ConnectionId, ProposeError> {
-        match receive_max {
-            Some(max) => self.attach_with(attach, holder, |attach| Ok(Operation::Attach(attach, max))),
-            None => self.attach_with(attach, holder, |attach| Err(Command::Attach(attach))),
-        }
-    }
-
-    /// Like [`Self::attach_checked`], with the facts about the client that the version in force can carry.
+    /// Asks for a session, with the facts about the client that the version in force can carry. `Accepted`, `Refused` or
+    /// `Close` follows, unless the driver detaches first. `holder` is the session that [`Attach::claim`] was decided against.
     pub fn connect(
         &mut self,
         version: u16,
         attach: Attach,
         holder: Option<SessionIdentity>,
-        mut client: Client,
+        client: Client,
     ) -> Result<ConnectionId, ProposeError> {
-        let rules = Rules::of(version);
-        if !rules.proposes_roles {
-            return self.attach_limited(attach, holder, rules.proposes_receive_max.then_some(client.receive_max));
-        }
-        let token = client.token.take().filter(|_| rules.proposes_tokens);
-        self.attach_with(attach, holder, |attach| match token {
-            Some(token) => Ok(Operation::ConnectWithToken(attach, client, token)),
-            None => Ok(Operation::Connect(attach, client)),
-        })
+        self.attach_with(attach, holder, |attach| encode_connect(version, attach, client))
     }
 
-    /// `proposal` returns an operation, or else a command of version 1.
-    fn attach_with(
+    pub(crate) fn attach_with(
         &mut self,
         attach: Attach,
         holder: Option<SessionIdentity>,
-        proposal: impl FnOnce(Box<Attach>) -> Result<Operation, Command>,
+        proposal: impl FnOnce(Box<Attach>) -> Encoded,
     ) -> Result<ConnectionId, ProposeError> {
         self.check_room()?;
         // The login's sequence number is its connection's id, so it cannot wait for a turn. The takeover would make the
@@ -247,10 +216,7 @@ impl Node {
         self.flush_all();
         let purpose = Purpose::Attach(attach.client_id.clone(), SessionIdentity::new(&attach.client_id, &attach.owner));
         let identities = Identities { session: holder, addressee: None };
-        match proposal(Box::new(attach)) {
-            Ok(operation) => self.proposer.push_operation(place, operation, identities, purpose),
-            Err(command) => self.proposer.push(place, command, identities, purpose),
-        };
+        self.proposer.push(place, proposal(Box::new(attach)), identities, purpose);
         let id = ConnectionId(self.proposer.last_sequence());
         self.attaching.insert(id);
         Ok(id)
@@ -266,14 +232,8 @@ impl Node {
             detach.publish_will &= connection.is_accepted;
             let unsent = connection.outbox.progress().unsent;
             let Connection { has_successor, idle_millis, .. } = connection;
-            if idle_millis > 0 {
-                let leave = Leave { detach, unsent, has_successor, idle_millis };
-                self.proposer.push_for(connection.session(), |handle| Operation::Leave(handle, leave));
-            } else if has_successor {
-                self.proposer.push_for(connection.session(), |handle| Operation::Yield(handle, detach, unsent));
-            } else {
-                self.proposer.push_request(connection.session(), Request::Detach(detach, unsent));
-            }
+            let leave = Leave { detach, unsent, has_successor, idle_millis };
+            self.proposer.push_for(connection.session(), |handle| leave.encode(handle));
         }
     }
 
@@ -311,7 +271,7 @@ impl Node {
     ) -> Result<u64, ProposeError> {
         let place = self.place(submitter);
         self.check_room()?;
-        Ok(self.proposer.push_operation(place, operation, identities, Purpose::Command))
+        Ok(self.proposer.push(place, operation.into(), identities, Purpose::Command))
     }
 
     /// Whether the next batch should be sent without waiting for more, because messages wait for its acknowledgements.
@@ -331,12 +291,27 @@ impl Node {
         request: Request,
         addressee: Option<SessionIdentity>,
     ) -> Result<u64, ProposeError> {
-        let connection = self.connections.get(&id).filter(|connection| connection.is_accepted);
-        let (handle, identity) = connection.ok_or(ProposeError::NotAttached)?.session();
-        let place = Place::Turn(Sender::Session(identity));
+        self.operate(id, addressee, |handle| Command::Session(handle, request))
+    }
+
+    /// Proposes a message under the cluster version in force, which must be at least [`Publication::version`].
+    ///
+    /// The message of a `connection` takes that connection's turn, and is refused once it has lost its session. Any other
+    /// takes the turn of `submitter`. `addressee` is the identity of the message's [`crate::Audience::Direct`].
+    pub fn propose_message(
+        &mut self,
+        version: u16,
+        submitter: Submitter,
+        connection: Option<ConnectionId>,
+        publication: Publication,
+        addressee: Option<SessionIdentity>,
+    ) -> Result<u64, ProposeError> {
+        if let Some(id) = connection {
+            return self.operate(id, addressee, |handle| publication.encode(version, Some(handle)));
+        }
         self.check_room()?;
-        let identities = Identities { session: Some(identity), addressee };
-        Ok(self.proposer.push(place, Command::Session(handle, request), identities, Purpose::Request(id)))
+        let identities = Identities { session: None, addressee };
+        Ok(self.proposer.push(self.place(submitter), publication.encode(version, None), identities, Purpose::Command))
     }
 
     /// Proposes a command that belongs to no connection, and returns its sequence number.
@@ -363,7 +338,7 @@ impl Node {
             self.proposed_wills.insert(epoch);
             purpose = Purpose::Will(epoch);
         }
-        Ok(self.proposer.push(place, command, identities, purpose))
+        Ok(self.proposer.push(place, command.into(), identities, purpose))
     }
 
     /// Detaches a connection, and publishes the Will that becomes due by that. The driver has run its hooks already.
@@ -382,7 +357,7 @@ impl Node {
             self.proposed_wills.insert(epoch);
             let identities = message.as_deref().map(|message| state.identities_of(message)).unwrap_or_default();
             let command = Command::PublishWill { client_id, epoch, message };
-            self.proposer.push(place, command, identities, Purpose::Will(epoch));
+            self.proposer.push(place, command.into(), identities, Purpose::Will(epoch));
         }
     }
 
@@ -488,8 +463,8 @@ impl Node {
         for session in state.index.connections_of(self.process).filter_map(|(_, id)| state.session_by_id(id)) {
             let is_abandoned = session.connection().is_some_and(|(_, id)| !self.connections.contains_key(&id));
             if is_abandoned {
-                let detach = Request::Detach(Detach { publish_will: true, ..Detach::default() }, u64::MAX);
-                self.proposer.push_request((session.handle(), session.identity()), detach);
+                let leave = Leave::new(Detach { publish_will: true, ..Detach::default() }, u64::MAX);
+                self.proposer.push_for((session.handle(), session.identity()), |handle| leave.encode(handle));
             }
         }
         events
@@ -568,7 +543,7 @@ impl Node {
         if !self.is_rejoining && state.data.member(self.process).is_some_and(|member| member.is_down) {
             self.is_rejoining = true;
             self.proposer.number_all();
-            self.proposer.push(Place::Now(None), Command::Rejoin, Identities::default(), Purpose::Rejoin);
+            self.proposer.push(Place::Now(None), Command::Rejoin.into(), Identities::default(), Purpose::Rejoin);
         }
     }
 }

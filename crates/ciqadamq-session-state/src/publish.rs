@@ -11,17 +11,18 @@ use std::borrow::Cow;
 use ciqadamq_core::{Routing, topic_name_fault};
 
 use self::distribution::{Leg, distribute};
-pub(crate) use self::legacy::publish_keyed;
+use self::legacy::publish_by_key;
 use self::list::publish_to_users;
 pub(crate) use self::obstacles::{check_delayed_input, obstacle};
 pub(crate) use self::recipients::{are_all_online, private_recipients};
 use self::recipients::{recipients, session_recipients};
 use crate::amqp::{Entering, ExchangeRoute};
 use crate::apply::{Apply, Outcome};
+use crate::model::{Publish, Way};
 use crate::store::{Quota, Room};
 use crate::{
-    Blob, Delivery, FromAmqp, Inbound, Matches, Message, Millis, Publication, QoS, Refusal, Reply, Retain, Route,
-    RoutedMessage, SessionId, retained, sessions, store,
+    Blob, Delivery, Inbound, Matches, Message, Millis, QoS, Refusal, Reply, Retain, Route, SessionId, retained,
+    sessions, store,
 };
 
 /// Publishes a QoS 2 message unless its exchange is open already.
@@ -42,25 +43,23 @@ pub(crate) fn publish(cx: &mut Apply<'_>, message: &Message, quota: Quota) -> Ou
     publish_to_topic(cx, message, quota, Entering::PLAIN)
 }
 
-/// Applies the command of version 6.
-pub(crate) fn publish_fully(cx: &mut Apply<'_>, publication: &Publication, quota: Quota) -> Outcome {
-    if !publication.users.is_empty() {
-        return publish_to_users(cx, publication, quota);
+/// Publishes a proposed message.
+pub(crate) fn publish_fully(cx: &mut Apply<'_>, publish: &Publish<'_>, quota: Quota) -> Outcome {
+    if !publish.users.is_empty() {
+        return publish_to_users(cx, publish, quota);
     }
-    let entering = Entering { may_have_direct_recipients: publication.has_direct_recipients, ..Entering::PLAIN };
-    match &publication.from_amqp {
-        None => publish_to_topic(cx, &publication.message, quota, entering),
-        Some(FromAmqp { routing, expiry_millis, priority }) => {
-            let entering = Entering { expiry_millis: *expiry_millis, ..entering };
-            publish_to_exchange(cx, &publication.message, (routing, *priority), entering)
-        }
+    let Publish { message, expiry_millis, reaches_sessions, has_direct_recipients, .. } = *publish;
+    let entering = Entering {
+        expiry_millis,
+        reaches_sessions,
+        may_have_direct_recipients: has_direct_recipients,
+        ..Entering::PLAIN
+    };
+    match publish.way {
+        Way::Topic => publish_to_topic(cx, message, quota, entering),
+        Way::Exchange { routing, priority } => publish_to_exchange(cx, message, (routing, priority), entering),
+        Way::Key { key, is_direct } => publish_by_key(cx, message, (key, is_direct), entering),
     }
-}
-
-pub(crate) fn publish_routed(cx: &mut Apply<'_>, routed: &RoutedMessage, priority: u8) -> Outcome {
-    let RoutedMessage { reaches_sessions, expiry_millis, .. } = *routed;
-    let entering = Entering { expiry_millis, reaches_sessions, ..Entering::PLAIN };
-    publish_to_exchange(cx, &routed.message, (&routed.routing, priority), entering)
 }
 
 /// Gives a dead letter to the subscribers of its topic. `can_wait` says that its queue will try again after a refusal.
@@ -76,13 +75,13 @@ pub(crate) fn publish_to_subscribers(cx: &mut Apply<'_>, message: &Message, can_
 
 /// Whether the publisher chose the expiry. The broker's limit does not apply to named queues and durable groups.
 pub(crate) fn has_own_expiry(cx: &Apply<'_>, message: &Message) -> bool {
-    let limit = cx.data.policy.message_expiry_secs;
+    let limit = cx.data.settings.message_expiry_secs;
     let is_longer = message.expiry_secs > limit && message.expiry_secs < u32::MAX;
     message.expiry_secs < limit || cx.data.rules.applies_message_expiry && is_longer
 }
 
 pub(crate) fn session_expiry_secs(cx: &Apply<'_>, message: &Message) -> u32 {
-    let limit = if cx.data.rules.applies_message_expiry { cx.data.policy.message_expiry_secs } else { u32::MAX };
+    let limit = if cx.data.rules.applies_message_expiry { cx.data.settings.message_expiry_secs } else { u32::MAX };
     message.expiry_secs.min(limit)
 }
 

@@ -26,10 +26,10 @@ use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::Timers;
 use crate::transfer::{ByTransfer, Migration};
 use crate::userids::{ByUserids, Restrictions, Sweep};
+use crate::wire::SettingsInForce;
 use crate::{
-    AccountPolicy, BackendPolicy, Change, Delayed, DeliveryPolicy, DueWill, Epoch, Estimator, ImportPhase, Limits,
-    Matches, Millis, NodeId, PayloadId, Policy, Process, RestoreProgress, Retained, Route, RoutingHeaders, Session,
-    SessionId, ShareId, SubscriptionKey,
+    Change, ClusterSettings, Delayed, DueWill, Epoch, Estimator, ImportPhase, Limits, Matches, Millis, NodeId,
+    PayloadId, Process, RestoreProgress, Retained, Route, RoutingHeaders, Session, SessionId, ShareId, SubscriptionKey,
 };
 
 /// A process that is marked down counts as alive for this long after its last proposal.
@@ -62,7 +62,7 @@ pub(crate) struct Data {
     pub(crate) restore: Owned<Option<RestoreProgress>, ByTransfer>,
     pub(crate) rules: Rules,
     pub(crate) history: Option<History>,
-    pub(crate) policy: Policy,
+    pub(crate) settings: SettingsInForce,
     /// [`Limits::queue_messages`] of the last entry, for queries.
     pub(crate) queue_messages: u32,
     pub(crate) streams: Owned<Streams, ByStreams>,
@@ -71,15 +71,12 @@ pub(crate) struct Data {
     pub(crate) delayed: Owned<Table<Delayed, DelayedMessage>, ByDelayed>,
     /// By userid.
     pub(crate) absences: Owned<Table<Box<str>, Absence>, ByEvents>,
-    pub(crate) delivery_policy: DeliveryPolicy,
     /// The limits of the last entry, which the ranking of the queues depends on.
     pub(crate) limits: Option<Limits>,
     /// The messages that a full store has dropped.
     pub(crate) evicted: Owned<u64, ByStore>,
     pub(crate) reports: Owned<Reports, ByEvents>,
     pub(crate) exchanges: Owned<Exchanges, ByAmqp>,
-    pub(crate) account_policy: AccountPolicy,
-    pub(crate) backend_policy: BackendPolicy,
     /// The last start of the cluster, or its upgrade to version 6. No queue is unserved for longer than that.
     pub(crate) started_at: Owned<Millis, BySessions>,
     /// See [`State::ended_groups`].
@@ -150,30 +147,15 @@ impl State {
         self.data.rules.version()
     }
 
-    /// The settings in force. They have no effect before version 3.
-    pub fn policy(&self) -> &Policy {
-        &self.data.policy
-    }
-
-    /// The settings in force that version 4 has added.
-    pub fn delivery_policy(&self) -> &DeliveryPolicy {
-        &self.data.delivery_policy
-    }
-
-    /// The settings in force that version 5 has added.
-    pub fn account_policy(&self) -> &AccountPolicy {
-        &self.data.account_policy
-    }
-
-    /// The settings in force that version 6 has added.
-    pub fn backend_policy(&self) -> &BackendPolicy {
-        &self.data.backend_policy
+    /// The settings in force.
+    pub fn settings(&self) -> &ClusterSettings {
+        &self.data.settings
     }
 
     /// Whether applying these changes may publish an event. They must then be on disk first, or a power failure could
     /// repeat the event with another time.
     pub fn may_publish_events(&self, changes: &[Change]) -> bool {
-        self.index.has_event_takers() && changes.iter().any(Change::may_cause_events)
+        self.index.has_event_takers() && changes.iter().any(|change| change.class().may_cause_events)
     }
 
     /// Whether a large message should come with a stub. See [`crate::Message::attach_stub`].

@@ -117,12 +117,12 @@ pub(crate) fn text_of(state: &State, limits: &Limits, cause: DiscardCause) -> Op
             let quota = state.input_quota();
             format!("the sender's quota of {}", both(quota.messages, quota.bytes))
         }
-        DiscardCause::AccountFull => match state.account_policy().account_bytes {
+        DiscardCause::AccountFull => match state.settings().account_bytes {
             0 => "the user's share of the cluster's limits".into(),
             bytes => format!("the user's account of {}, or its share of the cluster's limits", size(bytes)),
         },
         DiscardCause::DelayedLimit => {
-            format!("the limit of {} delayed messages", state.delivery_policy().delayed_per_user)
+            format!("the limit of {} delayed messages", state.settings().delayed_per_user)
         }
         _ => return None,
     })

@@ -1,7 +1,7 @@
 //! Applies a reloaded ACL to existing subscriptions.
 
 use ciqadamq_core::{Binding, Destination, ExchangeName, QueueRequest, covering_filter};
-use ciqadamq_session_state::{Operation, Options, QueueCommand, Subscription, SubscriptionKey};
+use ciqadamq_session_state::{Management, Options, QueueCommand, Subscription, SubscriptionKey, TopologyChange};
 use futures::{StreamExt as _, stream};
 
 use crate::base::failure::Failure;
@@ -83,7 +83,8 @@ async fn unbind_if_forbidden(
         let filter = SubscriptionKey { filter: covering_filter(&binding.key).into(), share: None };
         if !broker.owners().may_keep(&who, &Subscription { key: filter, options: Options::default() }) {
             let command = QueueCommand { session: None, name, request: QueueRequest::unbind(binding) };
-            last_commit = Some(broker.replica().propose_operation(Operation::Queue(Box::new(command)), None).await?);
+            let operation = Management::new(TopologyChange::Queue(command)).encode(broker.replica().version());
+            last_commit = Some(broker.replica().propose_operation(operation, None).await?);
         }
     }
     match last_commit {

@@ -87,7 +87,7 @@ impl Delays {
             return Err(self.refuse(&user.username, "the delay is over limits.max_delay_secs"));
         }
         let has_too_many = |state: &State| {
-            let count_max = state.delivery_policy().delayed_per_user as usize;
+            let count_max = state.settings().delayed_per_user as usize;
             let count_with_new = state.delayed_count_of(&user.username) + 1;
             if count_max == 0 || (count_with_new as f64) < count_max as f64 * NEAR_LIMIT {
                 return false;

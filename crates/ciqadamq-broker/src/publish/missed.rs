@@ -52,7 +52,7 @@ impl Publisher {
         let topic = &routed.message.publish.topic;
         let readers = if self.is_for_backend(&routed.message) {
             Readers::Backend
-        } else if routed.count > 0 || self.replica.log.policies().policy.is_fanout(topic) {
+        } else if routed.count > 0 || self.replica.log.settings().is_fanout(topic) {
             Readers::Devices
         } else {
             Readers::Unknown
@@ -70,7 +70,7 @@ impl Publisher {
     fn is_for_backend(&self, Message { from, publish, .. }: &Message) -> bool {
         let is_untrusted = |state: &State| state.session(&from.client_id).is_some_and(|sender| !sender.is_trusted());
         self.input_holder(&publish.topic).is_some()
-            || self.replica.read(is_untrusted) && !self.replica.log.policies().policy.is_fanout(&publish.topic)
+            || self.replica.read(is_untrusted) && !self.replica.log.settings().is_fanout(&publish.topic)
     }
 
     /// A site without declared groups has not asked for its users' messages to be kept.

@@ -4,12 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_codec::encode_message;
-use ciqadamq_core::{ExchangeName, UserList};
+use ciqadamq_core::UserList;
 use ciqadamq_session_log::Fault;
-use ciqadamq_session_state::{
-    self as state, Audience, Command, ConnectionId, Feature, FromAmqp, Identities, KeyedMessage, Operation,
-    Publication, Request, Retain, RoutedMessage, SessionIdentity, Submitter,
-};
+use ciqadamq_session_state::{self as state, Audience, Command, FromAmqp, Identities, Publication, Retain};
 use rmqtt::types::{self as engine, MsgID, QoS};
 
 use super::{Envelope, Origin, Publisher, Staged};
@@ -233,11 +230,9 @@ impl Publisher {
         if retain != Retain::Clear || plan.has_recipients || matches!(replica.log.fault(), Some(Fault::Broken(_))) {
             replica.check_disk()?;
         }
-        let flush = plan.flush;
+        let Plan { mut flush, addressee, is_for_one_queue, .. } = plan;
         let unawaited = plan.unawaited.filter(|_| !matches!(origin, Origin::Api(_)));
-        let identities = plan.identities();
         let users = std::mem::take(&mut plan.users);
-        let may_be_refused = plan.is_for_one_queue && replica.has(Feature::RefusalBySoleQueue);
         let annex: &[u8] = if let Origin::Amqp { envelope, .. } = &origin { &envelope.annex } else { &[] };
         let mut encoded = match &origin {
             Origin::Mqtt { encoder, .. } => self.dispatcher.encode_with(encoder, message, annex, retain, plan)?,
@@ -245,91 +240,24 @@ impl Publisher {
         };
         self.attach_stub(message, &mut encoded)?;
         replica.wait_if_large(&encoded).await?;
-        if let Some(last_id) = unawaited {
-            return replica.propose_unawaited(origin.submitter(), encoded, identities, last_id).await.map(|()| None);
-        }
-        if may_be_refused || !users.is_empty() {
-            let mut publication = Publication::new(*encoded);
-            publication.users = users;
-            publication.has_direct_recipients = !may_be_refused;
-            return self.propose_publication(publication, origin, flush).await.map(Some);
-        }
-        let commit = match origin {
-            Origin::Mqtt { connection, inbound, .. } => {
-                let request = Request::Publish(encoded, inbound);
-                replica.request_checked(connection, request, identities.addressee, flush).await
-            }
-            Origin::Amqp { connection, envelope, .. } => {
-                let flush = Flush::now_if(envelope.is_confirmed || message.publish.qos != QoS::AtMostOnce);
-                self.propose_routed(connection, *encoded, *envelope, identities.addressee, flush).await
-            }
-            Origin::Api(_) | Origin::Plugin(_) => {
-                replica.propose_for(origin.submitter(), Command::Publish(encoded), identities, flush).await
-            }
-        };
-        commit.map(Some)
-    }
-
-    /// Proposes a [`Publication`]. Such a message is for the subscribers of its topic, and names no session.
-    async fn propose_publication(
-        &self,
-        mut publication: Publication,
-        origin: Origin<'_>,
-        flush: Flush,
-    ) -> Result<Commit, Failure> {
         let submitter = origin.submitter();
+        let mut publication = Box::new(Publication::new(*encoded));
+        if let Some(last_id) = unawaited {
+            return replica.propose_unawaited(submitter, publication, addressee, last_id).await.map(|()| None);
+        }
+        publication.users = users;
+        publication.has_direct_recipients = !is_for_one_queue;
         match origin {
-            Origin::Mqtt { connection, inbound, .. } => {
-                publication.inbound = inbound;
-                self.replica.submit(submitter, flush, |node| node.publish(connection, publication, None)).await
-            }
-            Origin::Amqp { connection, envelope, .. } => {
-                let Envelope { routing, expiry_millis, priority, is_confirmed, .. } = *envelope;
-                let flush = Flush::now_if(is_confirmed || publication.message.qos != state::QoS::AtMostOnce);
+            Origin::Mqtt { inbound, .. } => publication.inbound = inbound,
+            Origin::Amqp { envelope, .. } => {
+                let Envelope { reaches_mqtt, routing, expiry_millis, priority, is_confirmed, .. } = *envelope;
                 publication.from_amqp = Some(FromAmqp { routing, expiry_millis, priority });
-                self.replica.submit(submitter, flush, |node| node.publish(connection, publication, None)).await
+                publication.skips_sessions = !reaches_mqtt;
+                flush = Flush::now_if(is_confirmed || message.publish.qos != QoS::AtMostOnce);
             }
-            Origin::Api(_) | Origin::Plugin(_) => {
-                let operation = Operation::Publish(None, Box::new(publication));
-                let identities = Identities::default();
-                self.replica
-                    .submit(submitter, flush, |node| node.propose_operation_for(submitter, operation, identities))
-                    .await
-            }
+            Origin::Api(_) | Origin::Plugin(_) => {}
         }
-    }
-
-    async fn propose_routed(
-        &self,
-        connection: ConnectionId,
-        message: state::Message,
-        Envelope { reaches_mqtt: reaches_sessions, routing, priority, expiry_millis, .. }: Envelope,
-        addressee: Option<SessionIdentity>,
-        flush: Flush,
-    ) -> Result<Commit, Failure> {
-        let submitter = Submitter::Connection(connection);
-        if self.replica.has(Feature::Exchanges) {
-            let routed = RoutedMessage { message, reaches_sessions, routing, expiry_millis };
-            if priority > 0 && self.replica.has(Feature::Priorities) {
-                return self
-                    .replica
-                    .submit(submitter, flush, |node| {
-                        node.publish_with_priority(connection, routed, addressee, priority)
-                    })
-                    .await;
-            }
-            return self
-                .replica
-                .submit(submitter, flush, |node| node.publish_routed(connection, routed, addressee))
-                .await;
-        }
-        let is_direct = match routing.address.exchange {
-            ExchangeName::Default if addressee.is_none() => true,
-            ExchangeName::Mqtt => false,
-            _ => return Err(Failure::OldVersion(Feature::Exchanges.first_version())),
-        };
-        let keyed = KeyedMessage { message, reaches_sessions, key: routing.address.key, is_direct, expiry_millis };
-        self.replica.submit(submitter, flush, |node| node.publish_keyed(connection, keyed)).await
+        replica.publish(submitter, publication, addressee, flush).await.map(Some)
     }
 
     /// Returns what the log must do about a message's RETAIN flag. If a plugin keeps the Retained Messages, this also

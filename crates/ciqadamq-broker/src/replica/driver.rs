@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use ciqadamq_session_log::{Batch, Changes, Driver};
 use ciqadamq_session_state::{
-    Ack, Audience, Blob, Change, CloseReason, Command, DiscardCause, Effects, Event, Feature, Notice, OfflineNotices,
-    Record, Refusal, Reply, Request, State, StreamNotice, UserEvent,
+    Audience, Blob, Change, CloseReason, DiscardCause, Effect, Effects, Event, Feature, Node, Notice, OfflineNotices,
+    Process, Refusal, Reply, State, StreamNotice, SyncNeed, UserEvent,
 };
 
 use super::{Attached, Committed, Inner, Published, Replica};
@@ -31,13 +31,8 @@ impl Driver for Replica {
             self.schedule.hurry();
         }
         let is_flushed = |sequence| inner.node.ticket(sequence).is_none_or(|ticket| ticket <= inner.sync_until);
-        let needs_sync = changes.iter().any(|change| match change {
-            Change::Record(Record::Proposal { sequence, command, .. }, _) => {
-                is_flushed(*sequence) || must_be_synced(state, command)
-            }
-            Change::Operation { sequence, .. } => is_flushed(*sequence),
-            _ => true,
-        });
+        let needs_sync =
+            changes.iter().any(|change| change.sequence().is_none_or(is_flushed) || must_be_synced(state, change));
         Changes::new(changes, needs_sync)
     }
 
@@ -51,6 +46,7 @@ impl Driver for Replica {
             let for_all = effects.wills.into_iter().filter(|message| message.audience == Audience::All);
             self.published.extend(for_all.map(|message| self.published_form(message.content)).collect());
         }
+        self.count_published(&inner.node, &effects.addressed);
         let events = inner.node.applied(state, effects.addressed);
         self.dispatch(&mut inner, state, events, is_durable);
     }
@@ -98,6 +94,20 @@ impl Driver for Replica {
 }
 
 impl Replica {
+    /// Counts the messages that this node has proposed. A purge has the same reply, and is left out.
+    fn count_published(&self, node: &Node, effects: &[(Process, Effect)]) {
+        let own = self.log.process();
+        for (process, effect) in effects {
+            if let Effect::Reply(sequence, Ok(Reply::Published(count))) = effect
+                && *process == own
+                && node.class(*sequence).is_some_and(|class| class.is_message)
+            {
+                self.env.metrics().delivered.inc_by(*count as u64);
+                self.env.metrics().stored.inc();
+            }
+        }
+    }
+
     fn published_form(&self, content: Blob) -> Published {
         match UserEvent::decode(&content.0) {
             Some(UserEvent::About(delivery)) => Published::Event(Stored::new(&self.log, delivery)),
@@ -152,20 +162,13 @@ impl Replica {
                 Some(cause) if refusal == Refusal::StoreFull && is_user_limit(cause) => Failure::UserLimit(cause),
                 _ => Failure::Refused(refusal),
             });
-            match outcome {
-                Ok(Reply::Published(count)) => {
-                    self.env.metrics().delivered.inc_by(count as u64);
-                    self.env.metrics().stored.inc();
+            if matches!(outcome, Err(Failure::Refused(Refusal::StoreFull))) {
+                self.env.metrics().refused.inc();
+                // From cluster version 5 on, the state names every limit but the store's own, so a refusal without
+                // a name is the store's.
+                if limit.is_none() && Feature::NamedRefusals.is_in(state.version()) {
+                    self.env.metrics().discards.note_refusal(state, &Holder::store(), DiscardCause::StoreFull);
                 }
-                Err(Failure::Refused(Refusal::StoreFull)) => {
-                    self.env.metrics().refused.inc();
-                    // From cluster version 5 on, the state names every limit but the store's own, so a refusal without
-                    // a name is the store's.
-                    if limit.is_none() && Feature::NamedRefusals.is_in(state.version()) {
-                        self.env.metrics().discards.note_refusal(state, &Holder::store(), DiscardCause::StoreFull);
-                    }
-                }
-                _ => {}
             }
             inner.unawaited.remove(&ticket);
             if let Some(waiter) = inner.waiters.remove(&ticket) {
@@ -182,14 +185,11 @@ impl Replica {
     }
 }
 
-/// Whether losing a command that `Node` proposes by itself could repeat a QoS 2 message or a Will.
-fn must_be_synced(state: &State, command: &Command) -> bool {
-    match command {
-        Command::Session(_, Request::Bind(_)) | Command::PublishWill { .. } => true,
-        Command::Session(handle, Request::Acknowledge(acks)) => {
-            acks.iter().any(|(_, ack)| *ack == Ack::Received)
-                && state.session_by_id(handle.session).is_some_and(|session| session.is_persistent)
-        }
-        _ => false,
+/// Whether a change must be synced although nobody has asked for that.
+fn must_be_synced(state: &State, change: &Change) -> bool {
+    match change.class().sync {
+        SyncNeed::IfAsked => false,
+        SyncNeed::IfPersistent(id) => state.session_by_id(id).is_some_and(|session| session.is_persistent),
+        _ => true,
     }
 }

@@ -82,7 +82,7 @@ impl Session {
     ///
     /// Accounts are checked as they grow, because finding the fullest one would visit all users.
     pub(crate) fn watch_account(&self, state: &State, discards: &Discards, bytes: u64) {
-        let margin = (state.account_policy().account_bytes as f64 * (1.0 - NEAR_LIMIT)) as u64;
+        let margin = (state.settings().account_bytes as f64 * (1.0 - NEAR_LIMIT)) as u64;
         let is_nearly_full = self.logged(state).is_some_and(|logged| {
             !state.has_room_in_account(logged, bytes + margin) || state.object_share_ratio(logged) >= NEAR_LIMIT
         });

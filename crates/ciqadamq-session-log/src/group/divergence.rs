@@ -8,7 +8,7 @@ use ciqadamq_consensus::leadership::{Uptime, contradicts};
 use ciqadamq_consensus::runtime::Safeguard;
 use ciqadamq_consensus::tasks::{Host as _, Refusal, admit_leader};
 use ciqadamq_core::NodeId;
-use ciqadamq_session_state::{Change, Command, Record, Request, VersionedEntry};
+use ciqadamq_session_state::VersionedEntry;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 
@@ -175,7 +175,8 @@ impl Group {
             _ => None,
         });
         // The count misses the entries that were purged, and those before the index.
-        let messages = match decoded.flat_map(|entry| entry.changes).filter(is_message).count() {
+        let messages = match decoded.flat_map(|entry| entry.changes).filter(|change| change.class().is_message).count()
+        {
             0 => "unknown".to_owned(),
             count => format!("at least {count}"),
         };
@@ -199,9 +200,4 @@ impl Group {
         store.faults.divergence.get_or_init(|| divergence);
         self.replica.lease.exclude();
     }
-}
-
-fn is_message(change: &Change) -> bool {
-    let Some(Record::Proposal { command, .. }) = change.record() else { return false };
-    matches!(command, Command::Publish(_) | Command::Session(_, Request::Publish(..)))
 }

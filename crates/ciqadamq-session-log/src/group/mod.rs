@@ -50,7 +50,7 @@ use ciqadamq_consensus::runtime::{blocking, inherit, random};
 use ciqadamq_consensus::tasks::{Signals, run_campaigns, run_handovers};
 use ciqadamq_consensus::{Incarnation, Membership, Metrics, Request, Transport};
 use ciqadamq_core::{Condition, Health, LogBudget, NodeId};
-use ciqadamq_session_state::{Millis, Process};
+use ciqadamq_session_state::{ClusterSettings, Millis, Process};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, watch};
 use tokio::task::JoinSet;
@@ -63,7 +63,7 @@ use crate::replica::Replica;
 use crate::stopwatch::Stopwatch;
 use crate::store::{CORRUPT, Opening, Store, set_aside};
 use crate::types::{Raft, Vote};
-use crate::{Availability, ClusterDeps, Driver, Fault, LogConfig, LogOptions, Policies};
+use crate::{Availability, ClusterDeps, Driver, Fault, LogConfig, LogOptions};
 
 /// The limit of batches that wait at the leader. Each node's window limits its own, in number and in bytes.
 const QUEUED_BATCHES_MAX: usize = 256;
@@ -82,8 +82,8 @@ pub(crate) struct Group {
     pub(crate) clock: Clock,
     pub(crate) counters: Counters,
     pub(crate) options: LogOptions,
-    /// This node's policies. They start as those of `options`, and a reload can change them.
-    policies: Mutex<Arc<Policies>>,
+    /// This node's settings. They start as those of `options`, and a reload can change them.
+    settings: Mutex<Arc<ClusterSettings>>,
     health: Arc<Health>,
     store: RwLock<Arc<Store>>,
     raft: RwLock<Option<Raft>>,
@@ -153,12 +153,7 @@ impl Group {
             config,
             clock,
             counters,
-            policies: Mutex::new(Arc::new(Policies {
-                policy: options.policy.clone(),
-                delivery: options.delivery_policy,
-                accounts: options.account_policy,
-                backend: options.backend_policy,
-            })),
+            settings: Mutex::new(Arc::new(options.cluster_settings())),
             options,
             health,
             store: RwLock::new(store),

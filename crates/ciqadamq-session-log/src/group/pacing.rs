@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use ciqadamq_session_state::{Ack, Change, Command, Operation, Record, Request};
 use tokio::time::Instant;
 
 /// A pause has up to [`steps_max`] steps of this length, which tokio's timer rounds up to about twice as much.
@@ -54,20 +53,6 @@ impl Pacing {
 /// arrive during each.
 pub(super) fn steps_max(is_clustered: bool) -> u32 {
     if is_clustered { 2 } else { 3 }
-}
-
-/// Whether a change can wait for a pause. A login or a step of a QoS 2 exchange cannot, because its client waits for
-/// several commits in a row.
-pub(super) fn can_wait(change: &Change) -> bool {
-    match change {
-        Change::Record(Record::Proposal { command, .. }, _) => match command {
-            Command::Publish(_) | Command::Session(_, Request::Publish(_, None)) => true,
-            Command::Session(_, Request::Acknowledge(acks)) => acks.iter().all(|(_, ack)| *ack == Ack::Settled),
-            _ => false,
-        },
-        Change::Operation { operation, .. } => matches!(operation, Operation::PublishKeyed(..) | Operation::Flow(..)),
-        _ => false,
-    }
 }
 
 /// Judges a pause after a step, counted from 1. Returns `None` if the pause continues, and otherwise whether it was

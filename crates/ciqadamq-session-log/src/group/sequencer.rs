@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_consensus::tasks::Host as _;
-use ciqadamq_session_state::{Change, Feature, PreparedEntry, VersionedEntry};
+use ciqadamq_session_state::{ClusterSettings, PreparedEntry, VersionedEntry};
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep_until};
 use super::Group;
 use super::batch::SizedChanges;
 use super::window::Window;
+use crate::Changes;
 use crate::types::{Data, GROUP};
-use crate::{Changes, Policies};
 
 /// No further batch is merged into an entry that has reached this size.
 const ENTRY_BYTES: usize = 1 << 20;
@@ -81,32 +81,12 @@ impl Group {
         }
     }
 
-    /// The changes that put this node's policies in force.
-    fn policy_changes(&self, version: u16) -> Vec<Change> {
-        let wanted = self.policies();
-        let state = self.replica.state.read();
-        let mut changes = Vec::new();
-        if Feature::Policy.is_in(version) && *state.policy() != wanted.policy {
-            changes.push(Change::Configure(Box::new(wanted.policy.clone())));
-        }
-        if Feature::DeliveryPolicy.is_in(version) && *state.delivery_policy() != wanted.delivery {
-            changes.push(Change::ConfigureDelivery(wanted.delivery));
-        }
-        if Feature::AccountPolicy.is_in(version) && *state.account_policy() != wanted.accounts {
-            changes.push(Change::ConfigureAccounts(wanted.accounts));
-        }
-        if Feature::BackendPolicy.is_in(version) && *state.backend_policy() != wanted.backend {
-            changes.push(Change::ConfigureBackend(wanted.backend));
-        }
-        changes
+    pub(crate) fn settings(&self) -> Arc<ClusterSettings> {
+        self.settings.lock().clone()
     }
 
-    pub(crate) fn policies(&self) -> Arc<Policies> {
-        self.policies.lock().clone()
-    }
-
-    pub(crate) fn change_policies(&self, change: impl FnOnce(&mut Policies)) {
-        change(Arc::make_mut(&mut self.policies.lock()));
+    pub(crate) fn change_settings(&self, change: impl FnOnce(&mut ClusterSettings)) {
+        change(Arc::make_mut(&mut self.settings.lock()));
     }
 
     /// Commits one entry as the leader, and returns its index once it is applied.
@@ -117,7 +97,8 @@ impl Group {
         let proposing = self.proposing.lock().await;
         let version = self.entry_version().await;
         let needs_sync = needs_sync || self.replica.state.read().may_publish_events(&changes);
-        changes.splice(..0, self.policy_changes(version));
+        let wanted = self.settings();
+        changes.splice(..0, self.replica.state.read().changes_to(&wanted, version));
         let entry = VersionedEntry {
             version,
             leader: self.replica.process,

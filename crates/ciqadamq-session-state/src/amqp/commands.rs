@@ -11,25 +11,22 @@ use super::messages::assign_next;
 use super::policies::{govern_queue, start_review};
 use super::queue::{Consumption, NamedQueue, QueuePart};
 use crate::apply::{Apply, Outcome};
+use crate::model::{Manage, Target};
 use crate::store::{Cost, Object, Resource};
-use crate::{
-    Creator, DiscardCause, Management, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, TopologyChange,
-    sessions,
-};
+use crate::{Creator, DiscardCause, Millis, QueueCommand, Refusal, Reply, SessionId, ShareId, sessions};
 
-pub(crate) fn manage(cx: &mut Apply<'_>, Management { change, author, retired_creator }: &Management) -> Outcome {
-    cx.author.clone_from(author);
-    let user = author.as_ref().map(|author| &*author.username);
-    let outcome = match change {
-        TopologyChange::Queue(command) => queue_command(cx, command, user, retired_creator.as_deref()),
-        TopologyChange::Exchange(command) => exchange_command(cx, command),
+pub(crate) fn manage(cx: &mut Apply<'_>, manage: &Manage<'_>) -> Outcome {
+    cx.author = manage.author.cloned();
+    let outcome = match manage.target {
+        Target::Queue(command) => queue_command(cx, command, manage.username, manage.retired_creator),
+        Target::Exchange(command) => exchange_command(cx, command),
     };
     cx.author = None;
     outcome
 }
 
-/// `user` is the one for whom an administrator acts. See also [`Management::retired_creator`].
-pub(crate) fn queue_command(
+/// `user` is the one for whom an administrator acts. See also [`crate::Management::retired_creator`].
+fn queue_command(
     cx: &mut Apply<'_>,
     QueueCommand { session, name, request }: &QueueCommand,
     user: Option<&str>,
@@ -43,13 +40,13 @@ pub(crate) fn queue_command(
         (Some(id), _) => *id,
         (None, request) => match request.declaration() {
             Some(declaration) => declare_queue(cx, name, &declaration, session)?,
-            None => return Ok(Reply::Existed(false)),
+            None => return Ok(Reply::NOT_FOUND),
         },
     };
     let share = cx.data.shares.get(&id).ok_or(Refusal::Stale)?;
     let queue = share.queue.as_ref().ok_or(Refusal::Stale)?;
     if queue.owner.zip(session).is_some_and(|(owner, session)| owner != session) {
-        return Err(Refusal::NotOwner);
+        return Err(Refusal::QUEUE_LOCKED);
     }
     let is_in_use = !share.online.is_empty();
     let is_empty = share.backlog.items().is_empty();
@@ -74,11 +71,11 @@ pub(crate) fn queue_command(
         (QueueRequest::UnbindFrom(binding), _) => remove_binding(cx, &Destination::Queue(name.clone()), binding),
         (QueueRequest::Purge, _) => {
             purge_retried(cx, id);
-            return Ok(Reply::Published(sessions::purge_share(cx, id, DiscardCause::Purged)));
+            return Ok(Reply::discarded(sessions::purge_share(cx, id, DiscardCause::Purged)));
         }
-        (QueueRequest::Delete { if_unused: true, .. }, _) if is_in_use => return Err(Refusal::Conflict),
-        (QueueRequest::Delete { if_empty: true, .. }, _) if !is_empty => return Err(Refusal::NotEmpty),
-        (QueueRequest::Delete { .. }, _) => return Ok(Reply::Published(delete_queue(cx, id))),
+        (QueueRequest::Delete { if_unused: true, .. }, _) if is_in_use => return Err(Refusal::IN_USE),
+        (QueueRequest::Delete { if_empty: true, .. }, _) if !is_empty => return Err(Refusal::QUEUE_NOT_EMPTY),
+        (QueueRequest::Delete { .. }, _) => return Ok(Reply::discarded(delete_queue(cx, id))),
         (QueueRequest::Consume { is_exclusive }, Some(session)) => add_consumer(cx, id, session, *is_exclusive)?,
         (QueueRequest::Cancel, Some(session)) => remove_consumers(cx, id, session, 1),
         (QueueRequest::Get, Some(session)) => {
@@ -120,14 +117,14 @@ fn complete_declaration(cx: &mut Apply<'_>, id: ShareId, wanted: &QueueDeclarati
 fn compare_declaration(cx: &Apply<'_>, queue: &NamedQueue, mut wanted: QueueDeclaration) -> Result<(), Refusal> {
     if cx.data.rules.checks_exclusive_flag {
         if wanted.settings.is_exclusive != queue.settings.is_exclusive {
-            return Err(Refusal::NotOwner);
+            return Err(Refusal::QUEUE_LOCKED);
         }
         // An exclusive queue ends with its connection, whatever this flag says.
         if queue.settings.is_exclusive {
             wanted.settings.is_durable = queue.settings.is_durable;
         }
     }
-    if queue.declaration().difference(&wanted).is_none() { Ok(()) } else { Err(Refusal::Conflict) }
+    if queue.declaration().difference(&wanted).is_none() { Ok(()) } else { Err(Refusal::DECLARED_DIFFERENTLY) }
 }
 
 pub(crate) fn declare_queue(
@@ -155,7 +152,7 @@ pub(crate) fn create_queue(
         return Err(Refusal::Invalid);
     }
     if cx.index.queues.len() >= Object::Queue.cluster_max() {
-        return Err(Refusal::TooManySubscribers);
+        return Err(Refusal::TOO_MANY_OBJECTS);
     }
     let mut queue = QueuePart::default();
     *queue.edit() = Some(Box::new(NamedQueue { settings: settings.clone(), owner, ..NamedQueue::default() }));
@@ -175,7 +172,7 @@ pub(crate) fn bind_queue(cx: &mut Apply<'_>, id: ShareId, key: &str) -> Result<(
         return Err(Refusal::Invalid);
     }
     if cx.index.bindings.len() + cx.index.exchanges.bindings >= Object::Binding.cluster_max() {
-        return Err(Refusal::TooManySubscribers);
+        return Err(Refusal::TOO_MANY_OBJECTS);
     }
     let destination = Destination::Queue(share.key.filter.clone());
     let binding = Binding::to_mqtt(key);
@@ -250,7 +247,7 @@ fn add_consumer(cx: &mut Apply<'_>, id: ShareId, session: SessionId, is_exclusiv
     let is_in_use = has_consumers(cx, id);
     let queue = cx.data.queue_mut(id).ok_or(Refusal::Stale)?;
     if is_in_use && (is_exclusive || queue.has_exclusive_consumer) {
-        return Err(Refusal::Conflict);
+        return Err(Refusal::IN_USE);
     }
     queue.has_exclusive_consumer = is_exclusive;
     sessions::set_consuming(cx, id, session, true);

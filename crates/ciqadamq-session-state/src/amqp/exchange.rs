@@ -16,7 +16,7 @@ use super::policies::govern_exchange;
 use crate::apply::{Apply, Outcome};
 use crate::collections::Table;
 use crate::store::{Cost, Object, Resource};
-use crate::{Handle, Message, Refusal, Reply, State};
+use crate::{Handle, Refusal, Reply, State};
 
 /// A change to an exchange. [`exchange_result`] explains its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,19 +27,6 @@ pub struct ExchangeCommand {
     pub name: ExchangeName,
     /// The request.
     pub request: ExchangeRequest,
-}
-
-/// A message for an exchange.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoutedMessage {
-    /// Its topic matters only if it reaches sessions.
-    pub message: Message,
-    /// Whether it also goes to its MQTT recipients.
-    pub reaches_sessions: bool,
-    /// The message's route to the queues.
-    pub routing: Routing,
-    /// How long the message may wait in a queue.
-    pub expiry_millis: Option<u64>,
 }
 
 /// The exchanges and bindings, as a snapshot holds them.
@@ -78,17 +65,19 @@ pub fn exchange_result(
     outcome: Result<Reply, Refusal>,
 ) -> Result<(), QueueError> {
     Err(match (outcome, request) {
-        (Ok(Reply::Existed(false)), _) => QueueError::NoExchange(name.as_str().into()),
+        (Ok(Reply::NOT_FOUND), _) => QueueError::NoExchange(name.as_str().into()),
         (Ok(_), _) => return Ok(()),
-        (Err(Refusal::OutOfOrder), ExchangeRequest::Bind(binding)) => {
+        (Err(Refusal::NO_SUCH_EXCHANGE), ExchangeRequest::Bind(binding)) => {
             QueueError::NoExchange(binding.source.as_str().into())
         }
-        (Err(Refusal::NotOwner), _) => QueueError::Denied("the name is reserved for the server's exchanges".into()),
-        (Err(Refusal::Conflict), ExchangeRequest::Declare(wanted)) => QueueError::ExchangeDiffers(
+        (Err(Refusal::RESERVED_NAME), _) => {
+            QueueError::Denied("the name is reserved for the server's exchanges".into())
+        }
+        (Err(Refusal::DECLARED_DIFFERENTLY), ExchangeRequest::Declare(wanted)) => QueueError::ExchangeDiffers(
             existing.and_then(|existing| existing.difference(wanted)).unwrap_or("arguments"),
         ),
-        (Err(Refusal::Conflict), _) => QueueError::ExchangeInUse,
-        (Err(Refusal::TooManySubscribers), _) => QueueError::TooMany,
+        (Err(Refusal::IN_USE), _) => QueueError::ExchangeInUse,
+        (Err(Refusal::TOO_MANY_OBJECTS), _) => QueueError::TooMany,
         (Err(Refusal::Invalid), _) => QueueError::Invalid("a name or a binding is not valid".into()),
         (Err(other), _) => QueueError::Unavailable(other.to_string()),
     })
@@ -169,17 +158,17 @@ pub(crate) fn exchange_command(cx: &mut Apply<'_>, ExchangeCommand { name, reque
     let destination = Destination::Exchange(name.clone());
     let is_in_use = cx.index.exchanges.bindings_from(name).next().is_some();
     match (request, cx.data.exchanges.settings(name)) {
-        _ if *name == ExchangeName::Default => return Err(Refusal::NotOwner),
+        _ if *name == ExchangeName::Default => return Err(Refusal::RESERVED_NAME),
         (ExchangeRequest::Declare(wanted), None) => create_exchange(cx, name, wanted)?,
         (ExchangeRequest::Declare(wanted), Some(existing)) if *wanted == existing => {
             if let ExchangeName::Named(own) = name {
                 renew_creation(cx, Resource::Exchange(own.clone()));
             }
         }
-        (ExchangeRequest::Declare(_), Some(_)) => return Err(Refusal::Conflict),
-        (ExchangeRequest::Delete { .. }, _) if name.is_reserved() => return Err(Refusal::NotOwner),
-        (_, None) => return Ok(Reply::Existed(false)),
-        (ExchangeRequest::Delete { if_unused: true }, _) if is_in_use => return Err(Refusal::Conflict),
+        (ExchangeRequest::Declare(_), Some(_)) => return Err(Refusal::DECLARED_DIFFERENTLY),
+        (ExchangeRequest::Delete { .. }, _) if name.is_reserved() => return Err(Refusal::RESERVED_NAME),
+        (_, None) => return Ok(Reply::NOT_FOUND),
+        (ExchangeRequest::Delete { if_unused: true }, _) if is_in_use => return Err(Refusal::IN_USE),
         (ExchangeRequest::Delete { .. }, _) => delete_exchanges(cx, vec![name.clone()]),
         (ExchangeRequest::Bind(binding), _) => add_binding(cx, &destination, binding)?,
         (ExchangeRequest::Unbind(binding), _) => remove_binding(cx, &destination, binding),
@@ -196,14 +185,14 @@ pub(crate) fn create_exchange(
 ) -> Result<(), Refusal> {
     let own = match name {
         ExchangeName::Named(own) if !name.is_reserved() => own,
-        _ => return Err(Refusal::NotOwner),
+        _ => return Err(Refusal::RESERVED_NAME),
     };
     if !(1..=QUEUE_NAME_BYTES_MAX).contains(&own.len()) {
         return Err(Refusal::Invalid);
     }
     let has_no_link_left = settings.alternate.is_some() && cx.index.exchanges.links >= Object::Link.cluster_max();
     if cx.data.exchanges.declared.len() >= Object::Exchange.cluster_max() || has_no_link_left {
-        return Err(Refusal::TooManySubscribers);
+        return Err(Refusal::TOO_MANY_OBJECTS);
     }
     let cost = Cost::of_exchange(own, settings);
     check_account(cx, &cost)?;
@@ -217,7 +206,7 @@ pub(crate) fn create_exchange(
 /// The destination must exist. A queue's plain bindings do not belong here.
 pub(crate) fn add_binding(cx: &mut Apply<'_>, destination: &Destination, binding: &Binding) -> Result<(), Refusal> {
     binding.validate().map_err(|_| Refusal::Invalid)?;
-    let kind = cx.data.exchanges.settings(&binding.source).ok_or(Refusal::OutOfOrder)?.kind;
+    let kind = cx.data.exchanges.settings(&binding.source).ok_or(Refusal::NO_SUCH_EXCHANGE)?.kind;
     if cx.data.exchanges.bindings.get(destination).is_some_and(|all| all.contains(binding)) {
         return Ok(());
     }
@@ -226,7 +215,7 @@ pub(crate) fn add_binding(cx: &mut Apply<'_>, destination: &Destination, binding
         || matches!(destination, Destination::Exchange(_)) && counts.links >= Object::Link.cluster_max()
         || kind == ExchangeKind::Headers && counts.header_bindings >= Object::HeaderBinding.cluster_max()
     {
-        return Err(Refusal::TooManySubscribers);
+        return Err(Refusal::TOO_MANY_OBJECTS);
     }
     let cost = Cost::of_binding(kind, destination, binding);
     check_account(cx, &cost)?;

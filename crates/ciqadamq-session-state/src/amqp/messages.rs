@@ -12,10 +12,11 @@ use super::legacy::publish_legacy_dead_letters;
 use super::route::{Reach, Via, address_of};
 use super::trail::{Marks, Trail};
 use crate::apply::Apply;
+use crate::model::Settle;
 use crate::sessions::Share;
 use crate::store::Room;
 use crate::types::after_millis;
-use crate::{Delivery, Flow, Millis, QoS, QueueFlow, RoutingHeaders, SessionId, ShareId, publish, sessions};
+use crate::{Delivery, Flow, Millis, QoS, RoutingHeaders, SessionId, ShareId, publish, sessions};
 
 /// How a message enters its queues.
 #[derive(Clone, Copy)]
@@ -193,9 +194,9 @@ pub(super) fn give_up_overflow(cx: &mut Apply<'_>, id: ShareId) -> bool {
     true
 }
 
-pub(crate) fn apply_queue_flow(cx: &mut Apply<'_>, session: SessionId, flow: &QueueFlow) {
-    apply_flow(cx, session, &flow.basic);
-    for (position, reason) in &flow.given_up {
+pub(crate) fn settle(cx: &mut Apply<'_>, session: SessionId, flow: &Settle<'_>) {
+    apply_flow(cx, session, flow.basic);
+    for (position, reason) in flow.given_up {
         let Some(delivery) = take_assigned(cx, session, *position) else { continue };
         match delivery.source() {
             Some(source) if has_dead_lettering(cx, source.share) => give_up(cx, source.share, delivery, *reason),
@@ -206,7 +207,7 @@ pub(crate) fn apply_queue_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Qu
             }
         }
     }
-    for (id, rank) in &flow.ranks {
+    for (id, rank) in flow.ranks.into_iter().flatten() {
         let is_consuming = cx.data.shares.get(id).is_some_and(|share| share.online.contains(&session));
         if let Some(queue) = cx.data.queue_mut(*id).filter(|_| is_consuming) {
             queue.turns.ranks.insert(session, *rank);
@@ -214,7 +215,7 @@ pub(crate) fn apply_queue_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Qu
     }
 }
 
-pub(crate) fn apply_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Flow) {
+fn apply_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Flow) {
     if cx.data.sessions.get(&session).is_some_and(|session| !sessions::may_consume(cx, session)) {
         // The session's window was at its limit, so its queues have waited for these settlements.
         let memberships = cx.index.memberships.range((session, ShareId(0))..=(session, ShareId(u64::MAX)));

@@ -20,7 +20,7 @@ use crate::queue::Backlog;
 use crate::rules::Rules;
 use crate::state::{Data, Index};
 use crate::store::Cost;
-use crate::{Creator, Delivery, Handle, Message, Millis, Operation, Refusal, Reply, SessionId, ShareId, State};
+use crate::{Creator, Delivery, Handle, Millis, Refusal, Reply, SessionId, ShareId, State};
 
 /// A request about a queue. [`queue_result`] explains its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,21 +31,6 @@ pub struct QueueCommand {
     pub name: Box<str>,
     /// The request.
     pub request: QueueRequest,
-}
-
-/// A message that has a routing key of its own.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyedMessage {
-    /// Its topic matters only if it reaches sessions.
-    pub message: Message,
-    /// Whether it also goes to the subscribers of its topic.
-    pub reaches_sessions: bool,
-    /// The routing key.
-    pub key: Box<str>,
-    /// The key is the name of a queue, and no binding applies.
-    pub is_direct: bool,
-    /// How long the message may wait in a queue.
-    pub expiry_millis: Option<u64>,
 }
 
 /// A connection's settlements, by window position, and its credit. [`crate::Node`] proposes this.
@@ -65,17 +50,6 @@ pub struct QueueFlow {
     /// Removed messages that their queues may dead-letter.
     pub(crate) given_up: Vec<(u64, DeathReason)>,
     pub(crate) ranks: BTreeMap<ShareId, ConsumerRank>,
-}
-
-impl QueueFlow {
-    /// The operation of the lowest version that can carry this flow.
-    pub(crate) fn into_operation(self: Box<Self>, handle: Handle) -> Operation {
-        if self.given_up.is_empty() && self.ranks.is_empty() {
-            Operation::Flow(handle, Box::new(self.basic))
-        } else {
-            Operation::QueueFlow(handle, self)
-        }
-    }
 }
 
 /// The part of a queue that a group does not have. Its arguments are those in force, with its policies applied.
@@ -182,23 +156,23 @@ pub fn queue_result(
     outcome: Result<Reply, Refusal>,
 ) -> Result<u64, QueueError> {
     Err(match (outcome, request) {
-        (Ok(Reply::Published(count)), _) => return Ok(count as u64),
-        (Ok(Reply::Existed(false)), _) => QueueError::NotFound,
-        (Ok(_), _) => return Ok(0),
-        (Err(Refusal::NotOwner), _) => QueueError::Locked,
-        (Err(Refusal::Conflict), QueueRequest::Declare(wanted) | QueueRequest::DeclareFully(wanted, ..)) => {
-            QueueError::Differs(existing.and_then(|existing| existing.difference(wanted)).unwrap_or("arguments"))
-        }
-        (Err(Refusal::Conflict), QueueRequest::DeclareWith(wanted)) => QueueError::Differs(
+        (Ok(Reply::NOT_FOUND), _) => QueueError::NotFound,
+        (Ok(reply), _) => return Ok(reply.discarded_messages().unwrap_or(0) as u64),
+        (Err(Refusal::QUEUE_LOCKED), _) => QueueError::Locked,
+        (
+            Err(Refusal::DECLARED_DIFFERENTLY),
+            QueueRequest::Declare(wanted) | QueueRequest::DeclareFully(wanted, ..),
+        ) => QueueError::Differs(existing.and_then(|existing| existing.difference(wanted)).unwrap_or("arguments")),
+        (Err(Refusal::DECLARED_DIFFERENTLY), QueueRequest::DeclareWith(wanted)) => QueueError::Differs(
             existing.and_then(|existing| existing.difference(&wanted.settings)).unwrap_or("arguments"),
         ),
-        (Err(Refusal::OutOfOrder), QueueRequest::BindTo(binding)) => {
+        (Err(Refusal::NO_SUCH_EXCHANGE), QueueRequest::BindTo(binding)) => {
             QueueError::NoExchange(binding.source.as_str().into())
         }
-        (Err(Refusal::Conflict), QueueRequest::Consume { .. }) => QueueError::ExclusiveUse,
-        (Err(Refusal::Conflict), _) => QueueError::InUse,
-        (Err(Refusal::NotEmpty), _) => QueueError::NotEmpty,
-        (Err(Refusal::TooManySubscribers), _) => QueueError::TooMany,
+        (Err(Refusal::IN_USE), QueueRequest::Consume { .. }) => QueueError::ExclusiveUse,
+        (Err(Refusal::IN_USE), _) => QueueError::InUse,
+        (Err(Refusal::QUEUE_NOT_EMPTY), _) => QueueError::NotEmpty,
+        (Err(Refusal::TOO_MANY_OBJECTS), _) => QueueError::TooMany,
         (Err(Refusal::Invalid), _) => {
             QueueError::Invalid("a name must have 1 to 255 bytes, and only a connection can own or consume".into())
         }

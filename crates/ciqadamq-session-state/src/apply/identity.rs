@@ -1,32 +1,18 @@
 //! Refuses a command whose numbers name other sessions here than on the proposer's replica.
 
 use super::Apply;
-use crate::{
-    Attach, Audience, Command, Handle, Identities, Message, Operation, Refusal, Request, Session, SessionIdentity,
-    sessions,
-};
+use crate::model::{Action, Publish, Way};
+use crate::{Attach, Audience, Handle, Identities, Message, Refusal, Session, SessionIdentity, sessions};
 
 impl Apply<'_> {
-    pub(super) fn check_command(&mut self, command: &Command, meant: Identities) -> Result<(), Refusal> {
-        match command {
-            Command::Attach(attach) => self.check_claim(attach, meant),
-            Command::Session(handle, Request::Publish(message, _)) => self.check(Some(*handle), Some(message), meant),
-            Command::Session(handle, _) => self.check(Some(*handle), None, meant),
-            Command::Publish(message) => self.check(None, Some(message), meant),
-            Command::PublishWill { message, .. } => self.check(None, message.as_deref(), meant),
-            _ => Ok(()),
-        }
-    }
-
-    pub(super) fn check_operation(&mut self, operation: &Operation, meant: Identities) -> Result<(), Refusal> {
-        let message = match operation {
-            Operation::Attach(attach, _) | Operation::Connect(attach, _) => return self.check_claim(attach, meant),
-            Operation::ConnectWithToken(attach, ..) => return self.check_claim(attach, meant),
-            Operation::PublishRouted(_, routed) | Operation::PublishWithPriority(_, routed, _) => Some(&routed.message),
-            Operation::Publish(_, publication) => Some(&publication.message),
-            _ => None,
+    pub(super) fn check_identities(&mut self, action: &Action<'_>, meant: Identities) -> Result<(), Refusal> {
+        let message = match action {
+            Action::Connect(connect) => return self.check_claim(connect.attach, meant),
+            // The releases check no addressee of these, and every replica must get their result.
+            Action::PublishDelayed(..) | Action::Publish(_, Publish { way: Way::Key { .. }, .. }) => None,
+            _ => action.message(),
         };
-        self.check(operation.handle(), message, meant)
+        self.check(action.handle(), message, meant)
     }
 
     /// Checks the session that a login would take over.

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 pub enum GroupChange {
     /// Creates the group, adopts it with its messages and members, or replaces its declaration.
     ///
-    /// [`crate::Reply::Existed`] says whether it was declared before. [`crate::Refusal::Conflict`] means that one of
+    /// [`crate::Reply::Existed`] says whether it was declared before. [`crate::Refusal::UNTRUSTED_MEMBER`] means that one of
     /// its members is not trusted.
     Declare(GroupDeclaration),
     /// Ends any group. Its members lose their subscriptions, and their connections are closed.
     ///
-    /// [`crate::Reply::Published`] has the number of discarded messages, unless the group does not exist.
+    /// [`crate::Reply::discarded_messages`] has the number of discarded messages, unless the group does not exist.
     Delete,
 }

@@ -6,9 +6,8 @@ use ciqadamq_core::{PolicyName, QueuePolicy, Routing};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, GroupChange, Handle, Inbound, KeyedMessage, LossReason,
-    Message, QueueCommand, QueueFlow, Resolution, RoutedMessage, SavedExtra, SessionId, ShareId, SubscriptionKey,
-    Ticket, Token, UseridChange,
+    Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, GroupChange, Handle, Inbound, LossReason, Message,
+    QueueCommand, QueueFlow, Resolution, SavedExtra, SessionId, ShareId, SubscriptionKey, Ticket, Token, UseridChange,
 };
 
 /// A change that a node proposes once version 3 is in force. It shares its sequence numbers with [`crate::Command`].
@@ -109,6 +108,12 @@ pub enum Decline {
     Return,
 }
 
+impl Leave {
+    pub(crate) fn new(detach: Detach, unsent: u64) -> Self {
+        Self { detach, unsent, has_successor: false, idle_millis: 0 }
+    }
+}
+
 impl Client {
     /// A client with this Receive Maximum.
     pub fn new(receive_max: NonZeroU16, is_superuser: bool) -> Self {
@@ -127,49 +132,35 @@ pub struct Delay {
     pub publisher: Option<(Handle, Option<Inbound>)>,
 }
 
-impl Operation {
-    /// The session that it changes.
-    pub(crate) fn handle(&self) -> Option<Handle> {
-        match self {
-            Self::Yield(handle, ..) | Self::Purge(handle) => Some(*handle),
-            Self::PublishKeyed(handle, _) | Self::Flow(handle, _) => Some(*handle),
-            Self::PublishRouted(handle, _) | Self::QueueFlow(handle, _) => Some(*handle),
-            Self::PublishWithPriority(handle, ..) => Some(*handle),
-            Self::Queue(command) | Self::QueueFor(command, _) => command.session,
-            Self::Resolve(..) | Self::SetPolicy(..) => None,
-            Self::Exchange(command) => command.session,
-            Self::Publish(handle, _) => *handle,
-            Self::Manage(management) => match &management.change {
-                TopologyChange::Queue(command) => command.session,
-                TopologyChange::Exchange(command) => command.session,
-            },
-            Self::Delay(delay) => delay.publisher.map(|(handle, _)| handle),
-            Self::Leave(handle, _) | Self::Decline(handle, _) => Some(*handle),
-            Self::ReportLoss(handle, _) | Self::Suspend(handle, _) => Some(*handle),
-            Self::Attach(..) | Self::PublishDelayed(..) | Self::Restore(_) => None,
-            Self::Connect(..) | Self::ForgetPresence(_) | Self::PurgeGroup(_) | Self::ChangeGroup(..) => None,
-            Self::ConnectWithToken(..) | Self::ChangeUserid(..) => None,
-        }
-    }
-
-    /// The first cluster version that has this operation.
-    pub fn version(&self) -> u16 {
-        match self {
-            Self::Restore(restore) => restore.2.version(),
-            Self::Attach(..) | Self::Yield(..) | Self::Purge(_) | Self::Delay(_) | Self::PublishDelayed(..) => 3,
-            Self::Queue(command) => command.request.version(),
-            Self::PublishKeyed(..) | Self::Flow(..) => 3,
-            Self::Exchange(_) | Self::PublishRouted(..) | Self::QueueFlow(..) => 4,
-            Self::Connect(..) | Self::Leave(..) | Self::Decline(..) | Self::ReportLoss(..) | Self::Suspend(..) => 4,
-            Self::ForgetPresence(_) | Self::PurgeGroup(_) => 4,
-            Self::PublishWithPriority(..) | Self::QueueFor(..) | Self::Resolve(..) | Self::SetPolicy(..) => 5,
-            Self::Publish(..) | Self::Manage(_) => 6,
-            Self::ChangeGroup(..) | Self::ConnectWithToken(..) | Self::ChangeUserid(..) => 7,
-        }
-    }
+/// A message that has a routing key of its own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyedMessage {
+    /// Its topic matters only if it reaches sessions.
+    pub message: Message,
+    /// Whether it also goes to the subscribers of its topic.
+    pub reaches_sessions: bool,
+    /// The routing key.
+    pub key: Box<str>,
+    /// The key is the name of a queue, and no binding applies.
+    pub is_direct: bool,
+    /// How long the message may wait in a queue.
+    pub expiry_millis: Option<u64>,
 }
 
-/// A message with the details that the commands of earlier versions cannot carry.
+/// A message for an exchange.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutedMessage {
+    /// Its topic matters only if it reaches sessions.
+    pub message: Message,
+    /// Whether it also goes to its MQTT recipients.
+    pub reaches_sessions: bool,
+    /// The message's route to the queues.
+    pub routing: Routing,
+    /// How long the message may wait in a queue.
+    pub expiry_millis: Option<u64>,
+}
+
+/// A message with all its details. [`crate::Node::propose_message`] encodes it for any cluster version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Publication {
@@ -177,12 +168,15 @@ pub struct Publication {
     pub message: Message,
     /// The exchange of a client's QoS 2 message.
     pub inbound: Option<Inbound>,
-    /// Set for a message that was sent over AMQP, and also goes to the subscribers of its topic.
+    /// Set for a message that a connection has sent over AMQP.
     pub from_amqp: Option<FromAmqp>,
     /// If this is not empty, the message goes to each of these users' topics. Only the backend may send a list.
     pub users: Vec<ListedUser>,
     /// Whether the driver delivers it to somebody outside the log. If not, a sole recipient with `reject-publish` may refuse it.
     pub has_direct_recipients: bool,
+    /// Whether a message from AMQP without a list is only for named queues. Only [`crate::Node::propose_message`] reads this.
+    #[serde(skip)]
+    pub skips_sessions: bool,
 }
 
 /// The route of a [`Publication`] through the exchanges.
@@ -240,7 +234,14 @@ pub struct Author {
 impl Publication {
     /// A publication that has the same effect as [`crate::Command::Publish`] with this message.
     pub fn new(message: Message) -> Self {
-        Self { message, inbound: None, from_amqp: None, users: Vec::new(), has_direct_recipients: true }
+        Self {
+            message,
+            inbound: None,
+            from_amqp: None,
+            users: Vec::new(),
+            has_direct_recipients: true,
+            skips_sessions: false,
+        }
     }
 }
 

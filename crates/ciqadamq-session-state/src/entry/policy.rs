@@ -1,24 +1,25 @@
-//! Settings that change the result of applying an entry. The leader writes its own into the log.
+//! The parts of [`ClusterSettings`], as the versions encode them.
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Limits, Usage};
+use crate::model::has_prefix;
+use crate::{ClusterSettings, Limits, Usage};
 
 /// The settings of cluster version 3. The order of the fields is part of the format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Policy {
-    /// The action of a full store when a new message arrives.
+    /// See [`ClusterSettings::overflow`].
     pub overflow: Overflow,
-    /// A filter gets a stream when it has this many persistent subscribers.
+    /// See [`ClusterSettings::stream_subscribers`].
     pub stream_subscribers: u32,
-    /// The sessions and messages that one entry handles for work that can be continued later.
+    /// See [`ClusterSettings::work_per_entry`].
     pub work_per_entry: u32,
-    /// How long a user counts as online after their last device has left.
+    /// See [`ClusterSettings::presence_grace_secs`].
     pub presence_grace_secs: u32,
-    /// How long a message may wait for a session. It applies to events, and not to named queues. `u32::MAX` means no limit.
+    /// See [`ClusterSettings::message_expiry_secs`].
     pub message_expiry_secs: u32,
-    /// Messages under these topic prefixes cause no push event, and a full queue drops them before private ones.
+    /// See [`ClusterSettings::fanout_prefixes`].
     pub fanout_prefixes: Vec<Box<str>>,
 }
 
@@ -37,15 +38,15 @@ pub enum Overflow {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DeliveryPolicy {
-    /// The key that keeps a group's messages with one member. With `None`, the members take turns.
+    /// See [`ClusterSettings::affinity`].
     pub affinity: Option<Affinity>,
-    /// Delayed messages of one user who is not a superuser. 0 means no limit.
+    /// See [`ClusterSettings::delayed_per_user`].
     pub delayed_per_user: u32,
-    /// How long a connected device has to acknowledge a message before its push event. 0 means no limit.
+    /// See [`ClusterSettings::push_wait_secs`].
     pub push_wait_secs: u32,
-    /// Whether each device has push events of its own.
+    /// See [`ClusterSettings::push_per_device`].
     pub push_per_device: bool,
-    /// The size to which the driver shortens an event about a message. 0 means no limit.
+    /// See [`ClusterSettings::event_bytes`].
     pub event_bytes: u32,
 }
 
@@ -53,30 +54,21 @@ pub struct DeliveryPolicy {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AccountPolicy {
-    /// The memory of one user's subscriptions, queues, exchanges, bindings and routing data. 0 means no limit.
+    /// See [`ClusterSettings::account_bytes`].
     pub account_bytes: u64,
-    /// One user's messages that wait in one of the backend's queues, or under version 5 in all of them. 0 means a quarter
-    /// of [`Limits::store_messages`], and at least 10,000.
+    /// See [`ClusterSettings::input_messages`].
     pub input_messages: u64,
-    /// The bytes of those messages. 0 means a quarter of [`Limits::store_bytes`], and at least 64 MiB.
+    /// See [`ClusterSettings::input_bytes`].
     pub input_bytes: u64,
-    /// The delivery limit of a quorum queue that has none from an argument or a policy.
+    /// See [`ClusterSettings::quorum_delivery_limit`].
     pub quorum_delivery_limit: Option<u64>,
 }
-
-/// The least default quota. One ordinary sender may fill more than a quarter of a small store.
-const DEFAULT_INPUT_MIN: Usage = Usage { messages: 10_000, bytes: 64 << 20 };
 
 impl AccountPolicy {
     /// The quota of one user in the backend's queues. 0 means no limit.
     pub fn input_quota(&self, limits: &Limits) -> Usage {
-        let quota = |own: u64, store: u64, least: u64| {
-            if own > 0 || store == 0 { own } else { (store / 4).max(least) }
-        };
-        Usage {
-            messages: quota(self.input_messages, limits.store_messages, DEFAULT_INPUT_MIN.messages),
-            bytes: quota(self.input_bytes, limits.store_bytes, DEFAULT_INPUT_MIN.bytes),
-        }
+        let Self { input_messages, input_bytes, .. } = *self;
+        ClusterSettings { input_messages, input_bytes, ..ClusterSettings::default() }.input_quota(limits)
     }
 }
 
@@ -84,7 +76,7 @@ impl AccountPolicy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BackendPolicy {
-    /// One of the backend's queues is abandoned after this time without a consumer. 0 means never.
+    /// See [`ClusterSettings::abandoned_after_secs`].
     pub abandoned_after_secs: u32,
 }
 
@@ -122,7 +114,6 @@ impl Default for Policy {
 impl Policy {
     /// Whether a topic has one of the fan-out prefixes.
     pub fn is_fanout(&self, topic: &str) -> bool {
-        let mut rests = self.fanout_prefixes.iter().filter_map(|prefix| topic.strip_prefix(&**prefix));
-        rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
+        has_prefix(&self.fanout_prefixes, topic)
     }
 }

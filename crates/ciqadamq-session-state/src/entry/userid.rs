@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub enum UseridChange {
     /// Ends its sessions without their Wills, and refuses the tokens that were issued until now.
     LogOut,
-    /// Logs it out, and refuses all its logins. [`crate::Refusal::Conflict`] means that [`crate::BANS_MAX`] is reached.
+    /// Logs it out, and refuses all its logins. [`crate::Refusal::TOO_MANY_BANS`] means that [`crate::BANS_MAX`] is reached.
     Ban,
     /// Ends a ban. The time of the logout stays.
     LiftBan,

@@ -16,8 +16,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AccountPolicy, BackendPolicy, Command, DeliveryPolicy, Effects, Identities, Limits, Millis, Operation, PayloadId,
-    Policy, Process, Record, Request, Retain, SessionId, StreamNotice,
+    AccountPolicy, BackendPolicy, DeliveryPolicy, Effects, Identities, Limits, Millis, Operation, PayloadId, Policy,
+    Process, Record, SessionId, StreamNotice,
 };
 
 /// The highest cluster version that this build knows.
@@ -73,53 +73,6 @@ impl Change {
         match self {
             Self::Record(record, _) => Some(record),
             _ => None,
-        }
-    }
-
-    /// A message for persistent sessions is left out, because it is on disk before it is applied in any case.
-    pub(crate) fn may_cause_events(&self) -> bool {
-        match self {
-            Self::Record(Record::Proposal { command, .. }, _) => {
-                !matches!(command, Command::Beat | Command::Publish(_) | Command::Session(_, Request::Publish(..)))
-            }
-            Self::Operation { operation, .. } => !matches!(
-                operation,
-                Operation::Publish(..)
-                    | Operation::PublishKeyed(..)
-                    | Operation::PublishRouted(..)
-                    | Operation::PublishWithPriority(..)
-                    | Operation::Flow(..)
-                    | Operation::QueueFlow(..)
-            ),
-            _ => true,
-        }
-    }
-
-    /// The topic whose Retained Message this change replaces or removes.
-    pub(crate) fn retained_topic(&self) -> Option<&str> {
-        let message = match self {
-            Self::Record(Record::Proposal { command, .. }, _) => match command {
-                Command::Publish(message) | Command::Session(_, Request::Publish(message, _)) => message,
-                Command::PublishWill { message, .. } => message.as_deref()?,
-                _ => return None,
-            },
-            Self::Operation { operation: Operation::Publish(_, publication), .. } => &publication.message,
-            Self::Operation { operation: Operation::PublishDelayed(_, message), .. } => message.as_deref()?,
-            _ => return None,
-        };
-        matches!(message.retain, Retain::Set { .. } | Retain::Clear).then_some(&message.topic)
-    }
-
-    /// The first version that has this change.
-    pub(crate) fn version(&self) -> u16 {
-        match self {
-            Self::Record(..) => 1,
-            Self::DropUnreadable(_) => 2,
-            Self::Operation { operation, .. } => operation.version(),
-            Self::Configure(_) => 3,
-            Self::ConfigureDelivery(_) => 4,
-            Self::ConfigureAccounts(_) => 5,
-            Self::ConfigureBackend(_) => 6,
         }
     }
 }

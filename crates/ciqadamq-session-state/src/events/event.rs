@@ -23,7 +23,7 @@ pub struct MessageEvent {
     pub at: Millis,
     /// When the message expires in its session.
     pub expires_at: Millis,
-    /// [`crate::DeliveryPolicy::event_bytes`].
+    /// [`crate::ClusterSettings::event_bytes`].
     pub bytes_max: u32,
 }
 
@@ -45,7 +45,7 @@ pub enum PushReason {
     Offline,
     /// The last connection that got it has ended.
     Disconnected,
-    /// [`crate::DeliveryPolicy::push_wait_secs`] have passed.
+    /// [`crate::ClusterSettings::push_wait_secs`] have passed.
     Timeout,
     /// The message has a list that names the user, and none of its sessions or connections has subscribed to its topic.
     NoSession,

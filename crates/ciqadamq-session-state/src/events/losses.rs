@@ -114,7 +114,7 @@ pub(crate) fn publish_losses(cx: &mut Apply<'_>) {
         cx.spend(1);
         let Loss { userid, client_id, reason, at } = loss;
         let event = UserEvent::Dropped { userid, client_id, reason, at };
-        let expiry_secs = cx.data.policy.message_expiry_secs;
+        let expiry_secs = cx.data.settings.message_expiry_secs;
         if event_message(cx, &event, expiry_secs).is_some_and(|message| !has_room_for(cx, &message)) {
             cx.data.reports.edit().are_losses_blocked = true;
             return;

@@ -52,7 +52,7 @@ pub(crate) fn device_left(cx: &mut Apply<'_>, userid: &str, visit: Visit) {
     if has_other_devices || !cx.data.rules.tracks_presence {
         return;
     }
-    let announce_at = after(cx.now, visit.grace_secs.max(cx.data.policy.presence_grace_secs));
+    let announce_at = after(cx.now, visit.grace_secs.max(cx.data.settings.presence_grace_secs));
     set_absence(cx, userid, Absence { since, announce_at: Some(announce_at) });
     cx.departed_users.push(userid.into());
 }
@@ -83,7 +83,7 @@ fn publish_presence(cx: &mut Apply<'_>, userid: &str, online: bool, at: Millis) 
     if cx.data.rules.defers_presence_events {
         cx.pending_events.push_back(PendingEvent::User(event));
     } else {
-        publish_user_event(cx, &event, cx.data.policy.message_expiry_secs);
+        publish_user_event(cx, &event, cx.data.settings.message_expiry_secs);
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) fn is_reported(cx: &Apply<'_>, message: &Message) -> bool {
     message.qos != QoS::AtMostOnce
         && cx.index.has_event_takers()
         && !message.topic.starts_with('$')
-        && !cx.data.policy.is_fanout(&message.topic)
+        && !cx.data.settings.is_fanout(&message.topic)
 }
 
 /// Queues an event about a stored message.
@@ -35,7 +35,7 @@ pub(super) fn report(cx: &mut Apply<'_>, message: &Delivery, event: MessageEvent
 
 pub(crate) fn publish_pending(cx: &mut Apply<'_>, event: PendingEvent) {
     match event {
-        PendingEvent::User(event) => publish_user_event(cx, &event, cx.data.policy.message_expiry_secs),
+        PendingEvent::User(event) => publish_user_event(cx, &event, cx.data.settings.message_expiry_secs),
         PendingEvent::Message(delivery, has_own_expiry) => publish_message_event(cx, delivery, has_own_expiry),
     }
 }

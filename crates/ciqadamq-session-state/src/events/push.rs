@@ -52,7 +52,7 @@ pub(crate) fn await_acknowledgements(
         cx.data.stubs.edit().insert(delivery.payload, (stored, size));
     }
     cx.data.reports.edit().receipts.extend(receipts);
-    let wait_secs = cx.data.delivery_policy.push_wait_secs;
+    let wait_secs = cx.data.settings.push_wait_secs;
     let due_at = if wait_secs == 0 { Millis::MAX } else { after(cx.now, wait_secs) };
     for (key, pending, connected) in pushes {
         if connected.is_empty() {
@@ -97,7 +97,7 @@ pub(crate) fn note_acknowledgement(cx: &mut Apply<'_>, id: SessionId, position: 
         let event = event(cx, MessageEventKind::Delivered, delivery, userid.clone(), Some(session.client_id.clone()));
         let (payload, size) =
             cx.data.stubs.get(&delivery.payload).copied().unwrap_or((delivery.payload, delivery.size));
-        let expires_at = after(cx.now, cx.data.policy.message_expiry_secs);
+        let expires_at = after(cx.now, cx.data.settings.message_expiry_secs);
         let content = Delivery { payload, size, expires_at, ..Delivery::default() };
         report(cx, &content.with_userid(delivery.shared_userid()), event, false);
         release_unneeded_stub(cx, of_user.0);
@@ -178,7 +178,7 @@ fn pushes_for(
         userid: devices.userid.into(),
         client_id: client_id.map(Into::into),
     };
-    if cx.data.delivery_policy.push_per_device {
+    if cx.data.settings.push_per_device {
         let of_device = |(number, device): (&u64, &Device<'_>)| {
             ((delivery.payload, *number), push(Some(device.client_id)), device.connected.as_slice().into())
         };
@@ -203,7 +203,7 @@ fn event(
     userid: Box<str>,
     client_id: Option<Box<str>>,
 ) -> MessageEvent {
-    let bytes_max = cx.data.delivery_policy.event_bytes;
+    let bytes_max = cx.data.settings.event_bytes;
     MessageEvent { kind, userid, client_id, at: cx.now, expires_at: message.expires_at, bytes_max }
 }
 

@@ -70,7 +70,7 @@ impl Node {
         let session = connection.session();
         requests.into_iter().for_each(|request| self.proposer.push_request(session, request));
         if let Some(flow) = flow {
-            self.proposer.push_for(session, |handle| flow.into_operation(handle));
+            self.proposer.push_for(session, |handle| flow.encode(handle));
         }
         if !declined.is_empty() {
             self.proposer.push_for(session, |handle| Operation::Decline(handle, declined));

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 
 use super::turns::{Place, Sender, Turns};
+use crate::wire::Encoded;
 use crate::{
-    Change, Command, ConnectionId, Epoch, Flow, Handle, Identities, NodeConfig, Operation, Process, QueueFlow, Record,
-    Request, SessionIdentity, State,
+    Change, Command, ConnectionId, Epoch, Handle, Identities, NodeConfig, Process, Record, Request, SessionIdentity,
+    State,
 };
 
 /// The most sequence numbers that one batch uses up; see [`Proposer::fill_gap`].
@@ -101,9 +102,9 @@ impl Proposer {
         self.applied + self.pending.len() as u64
     }
 
-    pub(super) fn ticket(&self, sequence: u64) -> Option<u64> {
+    pub(super) fn get(&self, sequence: u64) -> Option<&Pending> {
         let position = usize::try_from(sequence.checked_sub(self.applied + 1)?).ok()?;
-        Some(self.pending.get(position)?.ticket)
+        self.pending.get(position)
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -126,27 +127,11 @@ impl Proposer {
     }
 
     /// Returns the proposal's ticket.
-    pub(super) fn push(&mut self, place: Place, command: Command, identities: Identities, purpose: Purpose) -> u64 {
-        let proposal = |process, sequence| Change::Record(Record::Proposal { process, sequence, command }, identities);
-        self.push_change(place, proposal, purpose)
-    }
-
-    pub(super) fn push_operation(
-        &mut self,
-        place: Place,
-        operation: Operation,
-        identities: Identities,
-        purpose: Purpose,
-    ) -> u64 {
-        let proposal = |process, sequence| Change::Operation { process, sequence, identities, operation };
-        self.push_change(place, proposal, purpose)
-    }
-
-    fn push_change(&mut self, place: Place, change: impl FnOnce(Process, u64) -> Change, purpose: Purpose) -> u64 {
+    pub(super) fn push(&mut self, place: Place, proposal: Encoded, identities: Identities, purpose: Purpose) -> u64 {
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         // The ticket stands in for the sequence number, which has about the same size.
-        let change = change(self.process, ticket);
+        let change = proposal.into_change(self.process, ticket, identities);
         let is_in_reserve = !self.has_room() && self.has_reserve();
         let proposal = Pending { ticket, bytes: change.encoded_len(), is_in_reserve, purpose, change };
         self.bytes += proposal.bytes;
@@ -171,11 +156,7 @@ impl Proposer {
 
     /// Gives a proposal the next sequence number.
     fn number(&mut self, mut proposal: Pending) {
-        if let Change::Record(Record::Proposal { sequence, .. }, _) | Change::Operation { sequence, .. } =
-            &mut proposal.change
-        {
-            *sequence = self.last_sequence() + 1;
-        }
+        proposal.change.set_sequence(self.last_sequence() + 1);
         self.unsent_bytes += proposal.bytes;
         self.pending.push_back(proposal);
     }
@@ -188,41 +169,24 @@ impl Proposer {
     }
 
     /// Proposes a request whose result nobody waits for.
-    pub(super) fn push_request(&mut self, (handle, identity): (Handle, SessionIdentity), request: Request) {
-        let identities = Identities { session: Some(identity), addressee: None };
-        let place = Place::Turn(Sender::Session(identity));
-        self.push(place, Command::Session(handle, request), identities, Purpose::Internal);
+    pub(super) fn push_request(&mut self, session: (Handle, SessionIdentity), request: Request) {
+        self.push_for(session, |handle| Command::Session(handle, request));
     }
 
-    /// Proposes an operation whose result nobody waits for.
-    pub(super) fn push_for(
+    /// Proposes any change to a session whose result nobody waits for.
+    pub(super) fn push_for<P: Into<Encoded>>(
         &mut self,
         (handle, identity): (Handle, SessionIdentity),
-        operation: impl FnOnce(Handle) -> Operation,
+        proposal: impl FnOnce(Handle) -> P,
     ) {
         let identities = Identities { session: Some(identity), addressee: None };
-        self.push_operation(Place::Turn(Sender::Session(identity)), operation(handle), identities, Purpose::Internal);
+        self.push(Place::Turn(Sender::Session(identity)), proposal(handle).into(), identities, Purpose::Internal);
     }
 
     /// Withdraws what pending requests say about window positions, which may hold other messages in a new replica.
     pub(super) fn forget_positions(&mut self) {
         self.number_all();
-        for pending in &mut self.pending {
-            match &mut pending.change {
-                Change::Operation { operation: Operation::Yield(_, _, unsent), .. } => *unsent = u64::MAX,
-                Change::Operation { operation: Operation::Flow(_, flow), .. } => **flow = Flow::default(),
-                Change::Operation { operation: Operation::QueueFlow(_, flow), .. } => **flow = QueueFlow::default(),
-                Change::Operation { operation: Operation::Leave(_, leave), .. } => leave.unsent = u64::MAX,
-                Change::Operation { operation: Operation::Decline(_, declined), .. } => declined.clear(),
-                _ => {}
-            }
-            let Change::Record(Record::Proposal { command, .. }, _) = &mut pending.change else { continue };
-            match command {
-                Command::Session(_, Request::Acknowledge(_) | Request::Bind(_)) => *command = Command::Beat,
-                Command::Session(_, Request::Detach(_, unsent)) => *unsent = u64::MAX,
-                _ => {}
-            }
-        }
+        self.pending.iter_mut().for_each(|pending| pending.change.forget_positions());
         self.rewind();
     }
 

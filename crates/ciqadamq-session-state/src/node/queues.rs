@@ -5,9 +5,10 @@ use ciqadamq_core::{ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, Qu
 use super::Connection;
 use super::proposer::Purpose;
 use super::turns::{Place, Sender};
+use crate::wire::Encoded;
 use crate::{
-    ConnectionId, Delivery, ExchangeCommand, Handle, Identities, KeyedMessage, Management, Node, Operation,
-    ProposeError, Publication, QueueCommand, QueueFlow, RoutedMessage, SessionIdentity, ShareId, State, TopologyChange,
+    ConnectionId, Delivery, ExchangeCommand, Handle, Identities, LATEST_VERSION, Management, Node, ProposeError,
+    QueueCommand, QueueFlow, SessionIdentity, ShareId, State, TopologyChange,
 };
 
 impl Node {
@@ -15,44 +16,7 @@ impl Node {
     pub fn request_queue(&mut self, id: ConnectionId, name: &str, request: QueueRequest) -> Result<u64, ProposeError> {
         self.flush(id);
         let command = |handle| QueueCommand { session: Some(handle), name: name.into(), request };
-        self.operate(id, None, |handle| Operation::Queue(Box::new(command(handle))))
-    }
-
-    /// Proposes a connection's message, and returns its sequence number. Needs version 3.
-    pub fn publish_keyed(&mut self, id: ConnectionId, message: KeyedMessage) -> Result<u64, ProposeError> {
-        self.operate(id, None, |handle| Operation::PublishKeyed(handle, Box::new(message)))
-    }
-
-    /// Like [`Self::publish_keyed`], but through any exchange, with the identity of the message's
-    /// [`crate::Audience::Direct`]. Needs version 4.
-    pub fn publish_routed(
-        &mut self,
-        id: ConnectionId,
-        message: RoutedMessage,
-        addressee: Option<SessionIdentity>,
-    ) -> Result<u64, ProposeError> {
-        self.operate(id, addressee, |handle| Operation::PublishRouted(handle, Box::new(message)))
-    }
-
-    /// [`Self::publish_routed`] for a message with a priority. Needs version 5.
-    pub fn publish_with_priority(
-        &mut self,
-        id: ConnectionId,
-        message: RoutedMessage,
-        addressee: Option<SessionIdentity>,
-        priority: u8,
-    ) -> Result<u64, ProposeError> {
-        self.operate(id, addressee, |handle| Operation::PublishWithPriority(handle, Box::new(message), priority))
-    }
-
-    /// Proposes a connection's message with a list of users or other details. Needs version 6.
-    pub fn publish(
-        &mut self,
-        id: ConnectionId,
-        publication: Publication,
-        addressee: Option<SessionIdentity>,
-    ) -> Result<u64, ProposeError> {
-        self.operate(id, addressee, |handle| Operation::Publish(Some(handle), Box::new(publication)))
+        self.operate(id, None, |handle| Management::new(TopologyChange::Queue(command(handle))).encode(LATEST_VERSION))
     }
 
     /// [`Self::request_queue`] for a queue whose creator has this name, and is disabled or deleted. Needs version 6.
@@ -67,7 +31,7 @@ impl Node {
         self.operate(id, None, |handle| {
             let change = TopologyChange::Queue(QueueCommand { session: Some(handle), name: name.into(), request });
             let retired_creator = Some(retired_creator.into());
-            Operation::Manage(Box::new(Management { change, author: None, retired_creator }))
+            Management { change, author: None, retired_creator }.encode(LATEST_VERSION)
         })
     }
 
@@ -80,7 +44,9 @@ impl Node {
     ) -> Result<u64, ProposeError> {
         self.flush(id);
         let command = |handle| ExchangeCommand { session: Some(handle), name, request };
-        self.operate(id, None, |handle| Operation::Exchange(Box::new(command(handle))))
+        self.operate(id, None, |handle| {
+            Management::new(TopologyChange::Exchange(command(handle))).encode(LATEST_VERSION)
+        })
     }
 
     /// The next message in the window, its position, and the queue or group that it came from.
@@ -139,17 +105,17 @@ impl Node {
         }
     }
 
-    pub(super) fn operate(
+    pub(crate) fn operate<P: Into<Encoded>>(
         &mut self,
         id: ConnectionId,
         addressee: Option<SessionIdentity>,
-        operation: impl FnOnce(Handle) -> Operation,
+        proposal: impl FnOnce(Handle) -> P,
     ) -> Result<u64, ProposeError> {
         let connection = self.connections.get(&id).filter(|connection| connection.is_accepted);
         let (handle, identity) = connection.ok_or(ProposeError::NotAttached)?.session();
         let place = Place::Turn(Sender::Session(identity));
         self.check_room()?;
         let identities = Identities { session: Some(identity), addressee };
-        Ok(self.proposer.push_operation(place, operation(handle), identities, Purpose::Request(id)))
+        Ok(self.proposer.push(place, proposal(handle).into(), identities, Purpose::Request(id)))
     }
 }

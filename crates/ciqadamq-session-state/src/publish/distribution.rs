@@ -82,7 +82,7 @@ pub(super) fn distribute(cx: &mut Apply<'_>, quota: Quota, stub: Option<&Blob>, 
     // The queues must decide as the checks above did, or an accepted message would be dropped.
     let admitted = cx.data.rules.fixes_room_at_admission.then(|| store::room(cx, quota));
     let mut delivery = store_message(cx, message, after(cx.now, session_expiry_secs(cx, message)));
-    delivery.is_fanout = legs.len() > 1 || cx.data.rules.marks_fanout && cx.data.policy.is_fanout(&message.topic);
+    delivery.is_fanout = legs.len() > 1 || cx.data.rules.marks_fanout && cx.data.settings.is_fanout(&message.topic);
     retained::retain(cx, message, &delivery, cx.now);
     let room = admitted.unwrap_or_else(|| store::room(cx, quota));
     let room = if entering.is_refusable { room.without_refusals() } else { room };

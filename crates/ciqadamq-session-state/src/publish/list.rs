@@ -11,11 +11,12 @@ use super::recipients::{is_online, is_served, keeps_up, private_recipients};
 use super::{detach_stub, from_mqtt};
 use crate::amqp::{Entering, ExchangeRoute, Reach};
 use crate::apply::{Apply, Outcome};
+use crate::model::{Publish, Way};
 use crate::state::{Data, Index};
 use crate::store::Quota;
 use crate::{
-    Audience, DiscardCause, FromAmqp, ListedUser, Matches, Message, Publication, QoS, Refusal, Retain, SessionId,
-    ShareId, State, events, sessions,
+    Audience, DiscardCause, ListedUser, Matches, Message, QoS, Refusal, Retain, SessionId, ShareId, State, events,
+    sessions,
 };
 
 impl State {
@@ -42,26 +43,30 @@ impl State {
     }
 }
 
-pub(super) fn publish_to_users(cx: &mut Apply<'_>, publication: &Publication, quota: Quota) -> Outcome {
-    let (message, stub) = detach_stub(cx, &publication.message);
+pub(super) fn publish_to_users(cx: &mut Apply<'_>, publication: &Publish<'_>, quota: Quota) -> Outcome {
+    let (message, stub) = detach_stub(cx, publication.message);
     let is_plain = message.retain == Retain::No && message.audience == Audience::All;
     if !is_plain || publication.users.len() > LISTED_USERS_MAX {
         return Err(Refusal::Invalid);
     }
     let mut seen = BTreeSet::new();
     let users = publication.users.iter().filter(|user| seen.insert(&user.userid));
-    let copies = users.map(|user| UserCopy::new(cx, &message, publication.from_amqp.as_ref(), user));
+    let copies = users.map(|user| UserCopy::new(cx, &message, publication.way, user));
     let copies = copies.collect::<Option<Vec<_>>>().ok_or(Refusal::Invalid)?;
-    let routes: Vec<_> = copies.iter().map(|copy| copy.route(publication.from_amqp.as_ref()?)).collect();
+    let routes: Vec<_> = copies.iter().map(|copy| copy.route(publication.way)).collect();
 
     let mut legs = Vec::with_capacity(copies.len());
     for (UserCopy { user, message, .. }, route) in copies.iter().zip(&routes) {
         let mut matches = private_recipients(cx, &message.topic, &message.publisher);
         let mut entering = from_mqtt(cx, message, quota, Entering::PLAIN);
-        if let Some((route, from_amqp)) = route.as_ref().zip(publication.from_amqp.as_ref()) {
+        if let Some(route) = route {
             matches.queues = route.reach.queues.keys().copied().collect();
-            entering =
-                Entering { expiry_millis: from_amqp.expiry_millis, is_refusable: true, route: Some(route), ..entering };
+            entering = Entering {
+                expiry_millis: publication.expiry_millis,
+                is_refusable: true,
+                route: Some(route),
+                ..entering
+            };
         }
         let is_unreached = !user.is_reached_directly
             && !includes_user(cx.data, &matches, &user.userid)
@@ -121,26 +126,22 @@ struct UserCopy<'a> {
 
 impl<'a> UserCopy<'a> {
     /// `None` if the user has no valid topic or routing key.
-    fn new(cx: &Apply<'_>, message: &Message, from_amqp: Option<&FromAmqp>, user: &'a ListedUser) -> Option<Self> {
+    fn new(cx: &Apply<'_>, message: &Message, way: Way<'_>, user: &'a ListedUser) -> Option<Self> {
         let is_level = !user.userid.is_empty() && !user.userid.contains(['/', '.']);
         let topic = topic_of_user(&message.topic, &user.userid)
             .filter(|topic| is_level && topic_name_fault(topic).is_none())?;
         let message = Message { topic: topic.into(), members: user.members.clone(), ..message.clone() };
-        let Some(FromAmqp { routing, .. }) = from_amqp else { return Some(Self { user, message, way: None }) };
+        let Way::Exchange { routing, .. } = way else { return Some(Self { user, message, way: None }) };
         let key = key_of_user(&routing.address.key, &user.userid).filter(|key| key.len() <= QUEUE_NAME_BYTES_MAX)?;
         let address = Address { key: key.into(), ..routing.address.clone() };
         let reach = cx.index.reach(&address, routing.may_enter_mqtt);
         Some(Self { user, message, way: Some((address, reach)) })
     }
 
-    fn route(&self, from_amqp: &FromAmqp) -> Option<ExchangeRoute<'_>> {
+    fn route(&self, way: Way<'_>) -> Option<ExchangeRoute<'_>> {
         let (address, reach) = self.way.as_ref()?;
-        Some(ExchangeRoute {
-            address,
-            reach,
-            body_bytes: Some(from_amqp.routing.body_bytes),
-            priority: from_amqp.priority,
-        })
+        let Way::Exchange { routing, priority } = way else { return None };
+        Some(ExchangeRoute { address, reach, body_bytes: Some(routing.body_bytes), priority })
     }
 }
 

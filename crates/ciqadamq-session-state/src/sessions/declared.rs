@@ -22,9 +22,9 @@ pub(crate) fn change_group(cx: &mut Apply<'_>, key: &SubscriptionKey, change: &G
     }
     match (change, cx.index.shares.get(key).copied()) {
         (GroupChange::Declare(declaration), id) => declare(cx, key, id, *declaration),
-        (GroupChange::Delete, Some(id)) => Ok(Reply::Published(delete(cx, id))),
-        (GroupChange::Delete, None) if forget_group(cx, key) => Ok(Reply::Published(0)),
-        (GroupChange::Delete, None) => Ok(Reply::Existed(false)),
+        (GroupChange::Delete, Some(id)) => Ok(Reply::discarded(delete(cx, id))),
+        (GroupChange::Delete, None) if forget_group(cx, key) => Ok(Reply::discarded(0)),
+        (GroupChange::Delete, None) => Ok(Reply::NOT_FOUND),
     }
 }
 
@@ -92,7 +92,7 @@ fn declare(cx: &mut Apply<'_>, key: &SubscriptionKey, id: Option<ShareId>, decla
         return Err(Refusal::Invalid);
     }
     if id.is_some_and(|id| members(cx, id).any(|member| !member.may_join_declared())) {
-        return Err(Refusal::Conflict);
+        return Err(Refusal::UNTRUSTED_MEMBER);
     }
     let was_declared = id.is_some_and(|id| is_declared(cx.data, id));
     set_declaration(cx, key, declaration);

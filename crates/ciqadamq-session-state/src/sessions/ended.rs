@@ -31,7 +31,7 @@ impl State {
     }
 
     /// Whether a session has got this message from a durable group or a named queue. Those ignore
-    /// [`crate::Policy::message_expiry_secs`].
+    /// [`crate::ClusterSettings::message_expiry_secs`].
     pub fn is_from_durable_queue(&self, delivery: &Delivery) -> bool {
         let source = delivery.source().and_then(|source| self.data.shares.get(&source.share));
         source.is_some_and(Share::has_own_expiry)

@@ -22,12 +22,12 @@ use crate::{
 pub(crate) fn with_affinity(cx: &Apply<'_>, delivery: &Delivery, message: &Message) -> Delivery {
     // An event has no publisher, and its topic names its user.
     let has_publisher = !message.publisher.is_empty();
-    let is_by_publisher = cx.data.delivery_policy.affinity == Some(Affinity::Publisher) && has_publisher;
+    let is_by_publisher = cx.data.settings.affinity == Some(Affinity::Publisher) && has_publisher;
     with_affinity_to(cx, delivery, if is_by_publisher { &message.publisher } else { &message.topic })
 }
 
 pub(crate) fn with_affinity_to(cx: &Apply<'_>, delivery: &Delivery, key: &str) -> Delivery {
-    match cx.data.delivery_policy.affinity {
+    match cx.data.settings.affinity {
         Some(_) => delivery.clone().with_affinity(crc32fast::hash(key.as_bytes())),
         None => delivery.clone(),
     }
@@ -81,7 +81,7 @@ pub(crate) fn append_shared(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery,
 
 pub(crate) fn purge_group(cx: &mut Apply<'_>, key: &SubscriptionKey) -> Outcome {
     let id = cx.index.shares.get(key).copied();
-    Ok(id.map_or(Reply::Existed(false), |id| Reply::Published(purge_share(cx, id, DiscardCause::Purged))))
+    Ok(id.map_or(Reply::NOT_FOUND, |id| Reply::discarded(purge_share(cx, id, DiscardCause::Purged))))
 }
 
 /// Gives the backlog of a group or a queue to the connected members.
@@ -167,7 +167,7 @@ pub(crate) fn give_back(cx: &mut Apply<'_>, delivery: Delivery, was_sent: bool) 
         None => delivery.with(source.qos, source.retain, &[]),
         Some(queue) => {
             let deliveries = delivery.deliveries().saturating_add(was_sent.into());
-            let limit = queue.delivery_limit(cx.data.account_policy.quorum_delivery_limit);
+            let limit = queue.delivery_limit(cx.data.settings.quorum_delivery_limit);
             if limit.is_some_and(|limit| u64::from(deliveries) > limit) {
                 return amqp::give_up(cx, source.share, delivery, DeathReason::DeliveryLimit);
             }

@@ -12,7 +12,7 @@ use crate::{DiscardCause, Millis, ShareId, State};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Service {
-    /// The queue has had no consumer for [`crate::BackendPolicy::abandoned_after_secs`].
+    /// The queue has had no consumer for [`crate::ClusterSettings::abandoned_after_secs`].
     Abandoned,
     /// The queue has no consumer now.
     Unserved,
@@ -60,7 +60,7 @@ impl Data {
 
     /// When a queue without a consumer is abandoned.
     fn abandoned_at(&self, share: &Share) -> Millis {
-        let secs = self.backend_policy.abandoned_after_secs;
+        let secs = self.settings.abandoned_after_secs;
         let can_be_abandoned = self.rules.abandons_queues && secs > 0 && !share.is_durable();
         if can_be_abandoned { after(share.served_at.max(*self.started_at), secs) } else { Millis::MAX }
     }

@@ -73,7 +73,7 @@ impl State {
     pub fn effective_declaration(&self, id: ShareId) -> Option<QueueDeclaration> {
         let queue = self.data.queue(id)?;
         let mut settings = queue.settings.clone();
-        settings.delivery_limit = queue.delivery_limit(self.data.account_policy.quorum_delivery_limit);
+        settings.delivery_limit = queue.delivery_limit(self.data.settings.quorum_delivery_limit);
         Some(QueueDeclaration::new(settings, queue.dead_lettering.clone()).with_options(queue.extension.options))
     }
 

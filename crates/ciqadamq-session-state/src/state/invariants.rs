@@ -89,7 +89,7 @@ impl State {
     }
 
     fn check_accounts(&self) -> Result<(), Violation> {
-        let bytes_max = self.data.account_policy.account_bytes;
+        let bytes_max = self.data.settings.account_bytes;
         let mut sums = BTreeMap::<&str, u64>::new();
         for (resource, creation) in self.data.creations.iter() {
             if !self.index.has_resource(&self.data, resource) {

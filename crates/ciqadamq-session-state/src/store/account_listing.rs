@@ -14,7 +14,7 @@ use crate::{Limits, ShareId, State, Usage};
 pub struct Account {
     /// The user.
     pub userid: Box<str>,
-    /// The bytes that count against [`crate::AccountPolicy::account_bytes`].
+    /// The bytes that count against [`crate::ClusterSettings::account_bytes`].
     pub memory_bytes: u64,
     /// The named queues that it has created.
     pub queues: usize,
@@ -78,7 +78,7 @@ impl State {
 
     /// The most messages and bytes that one user may have waiting in one of the backend's queues. 0 means no limit.
     pub fn input_quota(&self) -> Usage {
-        self.data.limits.map(|limits| self.data.account_policy.input_quota(&limits)).unwrap_or_default()
+        self.data.limits.map(|limits| self.data.settings.input_quota(&limits)).unwrap_or_default()
     }
 
     /// The queue in which a user is nearest to its quota, and its load there. Before version 6 the quota is for all queues.
@@ -97,7 +97,7 @@ impl State {
 
     /// The largest part that an account has of one of its limits.
     fn fullness(&self, account: &Account, limits: &Limits) -> u64 {
-        let memory = part(account.memory_bytes, self.data.account_policy.account_bytes);
+        let memory = part(account.memory_bytes, self.data.settings.account_bytes);
         memory.max(self.part_of_quota(account.input)).max(account.queued.share(limits))
     }
 

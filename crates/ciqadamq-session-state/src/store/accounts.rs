@@ -169,7 +169,7 @@ impl Index {
 
     /// Whether a user's account has room for something.
     pub(crate) fn can_afford(&self, data: &Data, user: u64, cost: &Cost) -> bool {
-        let bytes_max = data.account_policy.account_bytes;
+        let bytes_max = data.settings.account_bytes;
         let has_bytes_left = bytes_max == 0 || self.account_bytes(user) + cost.bytes <= bytes_max;
         has_bytes_left && self.accounts.has_objects_left(user, &cost.objects)
     }

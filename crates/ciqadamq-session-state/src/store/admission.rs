@@ -75,7 +75,7 @@ pub(crate) fn admit(cx: &mut Apply<'_>, demand: &Demand) -> Result<(), Refusal> 
     }
     let reserve = demand.reserve_tenths();
     drop_outlived_events(cx, demand);
-    if cx.data.policy.overflow == Overflow::DropOldest && could_fit(cx, demand) {
+    if cx.data.settings.overflow == Overflow::DropOldest && could_fit(cx, demand) {
         // A new message that will wait for a long time drops older ones, and leaves the reserve free.
         let is_lasting = !demand.is_for_online && (demand.quota.has_publisher() || demand.quota == Quota::Will);
         evict_for(cx, demand, if is_lasting { 0 } else { reserve });
@@ -108,7 +108,7 @@ pub(crate) fn room(cx: &Apply<'_>, quota: Quota) -> Room {
         return Room::Legacy(LegacyRoom::new(cx.limits, budget));
     }
     // Under `DropOldest`, a full store drops from the backend's queues in version 4, so they need not refuse earlier.
-    let may_close = cx.data.rules.keeps_backend_input || cx.data.policy.overflow == Overflow::Refuse;
+    let may_close = cx.data.rules.keeps_backend_input || cx.data.settings.overflow == Overflow::Refuse;
     let is_accepted = matches!(quota, Quota::Delayed { .. } | Quota::Stored);
     let closed = if may_close && !is_accepted { closed_queues(cx, usage) } else { Closed::None };
     Room::Limited { limits: cx.limits, budget, closed, rules: cx.data.rules }

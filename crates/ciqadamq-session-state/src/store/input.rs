@@ -213,7 +213,7 @@ fn has_quota(cx: &Apply<'_>, sender: &Sender, share: &Share) -> bool {
 }
 
 fn reaches_quota(cx: &Apply<'_>, load: Usage) -> bool {
-    let quota = cx.data.account_policy.input_quota(&cx.limits);
+    let quota = cx.data.settings.input_quota(&cx.limits);
     let has_reached = |used: u64, limit: u64| limit > 0 && used >= limit;
     has_reached(load.messages, quota.messages) || has_reached(load.bytes, quota.bytes)
 }

@@ -13,7 +13,7 @@ pub(super) fn admit_by_size(cx: &mut Apply<'_>, demand: &Demand) -> Result<(), R
     if matches!(demand.quota, Quota::Event | Quota::Delayed { .. }) {
         return Ok(());
     }
-    if cx.data.policy.overflow == Overflow::DropOldest && could_fit(cx, demand) {
+    if cx.data.settings.overflow == Overflow::DropOldest && could_fit(cx, demand) {
         drop_from_largest(cx, demand, if demand.is_for_online { demand.reserve_tenths() } else { 0 });
     }
     if fits(cx, demand, demand.reserve_tenths()) { Ok(()) } else { Err(Refusal::StoreFull) }

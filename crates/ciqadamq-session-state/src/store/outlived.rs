@@ -43,7 +43,7 @@ fn must_give_way(cx: &Apply<'_>, demand: &Demand) -> bool {
     let is_over_share = |events: Usage| (ranking.backend_load + events).share(&cx.limits).min(used) > WHOLE / 2;
     // A store that can drop old messages keeps the events of a worker that is only restarting. All events count here,
     // because the estimate of the outlived ones is too low where several devices hold the same messages.
-    let drops_by_age = cx.data.rules.keeps_events_within_share && cx.data.policy.overflow == Overflow::DropOldest;
+    let drops_by_age = cx.data.rules.keeps_events_within_share && cx.data.settings.overflow == Overflow::DropOldest;
     let is_spared = drops_by_age && !is_over_share(ranking.event_load);
     is_over_share(ranking.outlived_events(cx.index.payloads.usage()))
         || !is_spared && !fits(cx, demand, 0) && could_fit(cx, demand)

@@ -93,7 +93,7 @@ impl State {
             false => !ranking.offline_queues.is_empty(),
         };
         (has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes))
-            && !(self.policy().overflow == crate::Overflow::DropOldest && can_drop())
+            && !(self.settings().overflow == crate::Overflow::DropOldest && can_drop())
     }
 
     /// The queues with waiting messages, largest first. If over a thousand differ by less than a quarter, their order

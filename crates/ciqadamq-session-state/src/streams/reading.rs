@@ -53,7 +53,7 @@ pub(crate) fn open_stream_if_wide(cx: &mut Apply<'_>, filter: &str) {
 
 /// Whether a filter has enough persistent subscribers for a stream, and no stream yet.
 pub(crate) fn lacks_stream(data: &Data, index: &Index, filter: &str) -> bool {
-    let threshold = data.policy.stream_subscribers.max(1) as usize;
+    let threshold = data.settings.stream_subscribers.max(1) as usize;
     data.rules.has_streams && index.routes.persistent(filter).nth(threshold - 1).is_some()
 }
 

@@ -20,6 +20,7 @@ use crate::state::Data;
 use crate::store::Input;
 use crate::streams::StreamLoss;
 use crate::userids::Restrictions;
+use crate::wire::SettingsPart;
 use crate::{Delayed, EncodingError, Owner, PayloadId, RaftGroupId, Session, SessionId, ShareId};
 
 const DISAGREEMENT: EncodingError = EncodingError::Damaged("the parts of a snapshot disagree");
@@ -136,7 +137,8 @@ fn read_version_1(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 
 /// This part begins with a flag that is always set.
 fn version_3(data: &Data) -> impl Serialize {
-    let Data { policy, queue_messages, streams, departures, delayed, absences, .. } = data;
+    let (policy, ..) = data.settings.parts();
+    let Data { queue_messages, streams, departures, delayed, absences, .. } = data;
     let sessions = each_session(data, |session| -> SessionFields {
         (session.cursor, session.keeps_backlog, session.link.as_ref().and_then(|link| link.receive_max))
     });
@@ -148,7 +150,7 @@ fn read_version_3(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
     if !reader.next::<bool>()? {
         return Err(DISAGREEMENT);
     }
-    data.policy = reader.next()?;
+    data.settings.set(SettingsPart::Version3(&reader.next()?));
     data.queue_messages = reader.next()?;
     parts.streams = reader.next()?;
     data.departures = reader.next()?;
@@ -167,7 +169,8 @@ fn read_version_3(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 }
 
 fn version_4(data: &Data) -> impl Serialize {
-    let Data { delivery_policy, limits, evicted, reports, .. } = data;
+    let (_, delivery_policy, ..) = data.settings.parts();
+    let Data { limits, evicted, reports, .. } = data;
     let standings = each_session(data, |session| session.standing);
     let owners: Vec<_> =
         data.delayed.iter().filter_map(|(key, message)| Some((key, message.owner.as_ref()?))).collect();
@@ -180,7 +183,7 @@ fn version_4(data: &Data) -> impl Serialize {
 }
 
 fn read_version_4(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
-    data.delivery_policy = reader.next()?;
+    data.settings.set(SettingsPart::Version4(reader.next()?));
     data.limits = reader.next()?;
     data.evicted = reader.next()?;
     data.reports = reader.next()?;
@@ -204,7 +207,8 @@ fn read_version_4(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 }
 
 fn version_5(data: &Data) -> impl Serialize {
-    let Data { account_policy, creations, input, routing_headers, stubs, dead_letters, .. } = data;
+    let (_, _, account_policy, _) = data.settings.parts();
+    let Data { creations, input, routing_headers, stubs, dead_letters, .. } = data;
     let purged: Vec<_> = data.purged.iter().filter(|_| !data.rules.has_compact_backlogs).collect();
     let queues: Vec<(ShareId, &Extension)> = data.queues().map(|(id, queue)| (id, &queue.extension)).collect();
     let of_queues = (queues, &data.referred, &data.queue_policies);
@@ -212,7 +216,7 @@ fn version_5(data: &Data) -> impl Serialize {
 }
 
 fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
-    data.account_policy = reader.next()?;
+    data.settings.set(SettingsPart::Version5(reader.next()?));
     data.creations = reader.next()?;
     data.input = owned(reader.next::<Input>()?.with_sums());
     data.routing_headers = reader.next()?;
@@ -230,11 +234,13 @@ fn read_version_5(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 
 fn version_6(data: &Data) -> impl Serialize {
     let shares: Vec<_> = data.shares.iter().map(|(id, share)| (id, share.served_at, share.event_cursor)).collect();
-    (data.backend_policy, &data.started_at, shares)
+    let (.., backend_policy) = data.settings.parts();
+    (backend_policy, &data.started_at, shares)
 }
 
 fn read_version_6(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
-    (data.backend_policy, data.started_at) = reader.next()?;
+    data.settings.set(SettingsPart::Version6(reader.next()?));
+    data.started_at = reader.next()?;
     for (id, served_at, event_cursor) in reader.next::<Vec<(ShareId, _, _)>>()? {
         let share = parts.shares.uncounted().get_mut(&id).ok_or(DISAGREEMENT)?;
         share.served_at = served_at;

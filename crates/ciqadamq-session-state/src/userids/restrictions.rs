@@ -75,7 +75,7 @@ impl Restrictions {
             return Ok(());
         }
         if self.bans.len() >= count_max {
-            return Err(Refusal::Conflict);
+            return Err(Refusal::TOO_MANY_BANS);
         }
         self.bans.insert(userid.into(), at);
         Ok(())
@@ -122,7 +122,10 @@ mod tests {
     #[test]
     fn a_ban_beyond_the_limit_is_refused_until_another_is_lifted() {
         let mut all = Restrictions::default();
-        assert_eq!(["ann", "ann", "bob"].map(|userid| all.ban(userid, 1, 1)), [Ok(()), Ok(()), Err(Refusal::Conflict)]);
+        assert_eq!(
+            ["ann", "ann", "bob"].map(|userid| all.ban(userid, 1, 1)),
+            [Ok(()), Ok(()), Err(Refusal::TOO_MANY_BANS)]
+        );
         all.lift_ban("ann");
         assert_eq!(all.ban("bob", 2, 1), Ok(()));
     }

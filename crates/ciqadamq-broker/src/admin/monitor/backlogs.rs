@@ -113,7 +113,7 @@ impl Backlogs {
             };
             let queues = queues.iter().map(describe).collect();
             let object_limits = state.object_limits().into();
-            let drops_oldest = state.policy().overflow == Overflow::DropOldest;
+            let drops_oldest = state.settings().overflow == Overflow::DropOldest;
             (Sample { queues, queue_count, senders: senders(state), object_limits, drops_oldest }, firsts)
         });
         *dates = read_dates(firsts.iter().flatten(), dates, now).await;

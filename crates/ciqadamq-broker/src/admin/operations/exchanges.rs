@@ -5,14 +5,13 @@ use ciqadamq_core::{
     Address, Binding, Destination, ExchangeName, ExchangeRequest, ExchangeSettings, ExchangeStatus, Exchanges, Page,
     QueueError,
 };
-use ciqadamq_session_state::{
-    ExchangeCommand, Feature, Identities, Management, Node, Operation, Submitter, TopologyChange,
-};
+use ciqadamq_session_state::{Author, ExchangeCommand, Identities, Management, Node, Submitter, TopologyChange};
 
 use crate::admin::connections::Connections;
 use crate::front::topology::authors::author;
 use crate::front::topology::exchange_changes::change;
 use crate::front::topology::queue_changes::unavailable;
+use crate::replica::Replica;
 
 #[async_trait]
 impl Exchanges for Connections {
@@ -56,15 +55,7 @@ impl Exchanges for Connections {
     }
 
     async fn change_exchange(&self, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError> {
-        let propose = |node: &mut Node, name, request| {
-            let command = ExchangeCommand { session: None, name, request };
-            node.propose_operation_for(
-                Submitter::Operator,
-                Operation::Exchange(Box::new(command)),
-                Identities::default(),
-            )
-        };
-        change(self.started().map_err(unavailable)?.replica(), name, request, propose).await
+        change_by(self.started().map_err(unavailable)?.replica(), None, name, request).await
     }
 
     async fn change_exchange_for(
@@ -74,20 +65,22 @@ impl Exchanges for Connections {
         request: ExchangeRequest,
     ) -> Result<(), QueueError> {
         let broker = self.started().map_err(unavailable)?;
-        if !broker.replica().has(Feature::Management) {
-            return self.change_exchange(name, request).await;
-        }
         let author = author(broker, username, false).map_err(unavailable)?;
-        let propose = |node: &mut Node, name, request| {
-            let command = ExchangeCommand { session: None, name, request };
-            let mut management = Management::new(TopologyChange::Exchange(command));
-            management.author = Some(author);
-            node.propose_operation_for(
-                Submitter::Operator,
-                Operation::Manage(Box::new(management)),
-                Identities::default(),
-            )
-        };
-        change(broker.replica(), name, request, propose).await
+        change_by(broker.replica(), Some(author), name, request).await
     }
+}
+
+async fn change_by(
+    replica: &Replica,
+    author: Option<Author>,
+    name: &ExchangeName,
+    request: ExchangeRequest,
+) -> Result<(), QueueError> {
+    let propose = |node: &mut Node, name, request| {
+        let mut management =
+            Management::new(TopologyChange::Exchange(ExchangeCommand { session: None, name, request }));
+        management.author = author;
+        node.propose_operation_for(Submitter::Operator, management.encode(replica.version()), Identities::default())
+    };
+    change(replica, name, request, propose).await
 }

@@ -61,10 +61,12 @@ pub(super) async fn declare(
     match commit(replica, Operation::ChangeGroup(key.clone(), Box::new(GroupChange::Declare(declaration)))).await {
         Ok(Reply::Existed(true)) => Ok(DeclareOutcome::Replaced),
         Ok(_) => Ok(DeclareOutcome::Declared),
-        Err(Failure::Refused(Refusal::Conflict)) => Ok(DeclareOutcome::UntrustedMember(replica.read(|state| {
-            let member = state.consumers_of(state.share(&key)?).find(|member| !member.may_join_declared())?;
-            Some(member.client_id.to_string())
-        }))),
+        Err(Failure::Refused(Refusal::UNTRUSTED_MEMBER)) => {
+            Ok(DeclareOutcome::UntrustedMember(replica.read(|state| {
+                let member = state.consumers_of(state.share(&key)?).find(|member| !member.may_join_declared())?;
+                Some(member.client_id.to_string())
+            })))
+        }
         Err(failure) => Err(failure.into()),
     }
 }
@@ -91,7 +93,7 @@ fn check_joinable(name: &str, filter: &str) -> Result<(), OperationError> {
 /// Returns the number of discarded messages, or `None` if the group does not exist.
 async fn discard(connections: &Connections, operation: Operation) -> Result<Option<usize>, OperationError> {
     let reply = commit(connections.started()?.replica(), operation).await?;
-    Ok(if let Reply::Published(count) = reply { Some(count) } else { None })
+    Ok(reply.discarded_messages())
 }
 
 /// Waits until a change is durable and in effect on every node.

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use ciqadamq_core::{Exchanges, Page, QueueError, QueuePolicies, QueueReply, QueueRequest, QueueStatus, Queues};
-use ciqadamq_session_state::{Feature, Management, Operation, QueueCommand, ShareId, State, TopologyChange};
+use ciqadamq_session_state::{Management, QueueCommand, ShareId, State, TopologyChange};
 
 use crate::admin::connections::Connections;
 use crate::base::trust::declares_lasting_queue;
@@ -66,17 +66,10 @@ async fn change(
     replica.hold().await;
     let request = within_version(replica, request)?;
     let command = QueueCommand { session: None, name: name.into(), request: request.clone() };
-    let operation = match username {
-        _ if replica.has(Feature::Management) => {
-            let author = username.map(|username| author(broker, username, declares_lasting_queue(name, &request)));
-            let mut management = Management::new(TopologyChange::Queue(command));
-            management.author = author.transpose().map_err(unavailable)?;
-            management.retired_creator = retired_creator(broker, name, &request);
-            Operation::Manage(Box::new(management))
-        }
-        Some(username) if replica.has(Feature::Creators) => Operation::QueueFor(Box::new(command), username.into()),
-        _ => Operation::Queue(Box::new(command)),
-    };
-    let commit = replica.operate(operation).await.map_err(unavailable)?;
+    let author = username.map(|username| author(broker, username, declares_lasting_queue(name, &request)));
+    let mut management = Management::new(TopologyChange::Queue(command));
+    management.author = author.transpose().map_err(unavailable)?;
+    management.retired_creator = retired_creator(broker, name, &request);
+    let commit = replica.operate(management.encode(replica.version())).await.map_err(unavailable)?;
     complete(replica, name, &request, commit).await
 }

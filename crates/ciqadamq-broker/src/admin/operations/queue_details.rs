@@ -73,7 +73,7 @@ fn describe_consumer(session: &Session) -> QueueConsumer {
 
 fn group_losses(state: &State, declaration: Option<GroupDeclaration>) -> Vec<String> {
     let is_durable = declaration.is_some_and(|declaration| declaration.is_durable);
-    let expiry_secs = Some(state.policy().message_expiry_secs).filter(|secs| *secs < u32::MAX && !is_durable);
+    let expiry_secs = Some(state.settings().message_expiry_secs).filter(|secs| *secs < u32::MAX && !is_durable);
     let mut losses =
         vec![expiry_secs.map(|secs| format!("A message expires after {secs} s (mqtt.message_expiry_secs)."))];
     match declaration {

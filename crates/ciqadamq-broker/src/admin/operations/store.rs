@@ -22,11 +22,11 @@ pub(super) async fn status(connections: &Connections, limit: usize) -> Result<St
     let (largest, oldest) = replica.read(|state| {
         status.messages = state.charged().messages;
         status.bytes = state.charged().bytes;
-        status.drops_oldest = state.policy().overflow == Overflow::DropOldest;
+        status.drops_oldest = state.settings().overflow == Overflow::DropOldest;
         status.evicted = state.evicted();
         status.delayed = state.delayed_count() as u64;
         status.accounts = state.largest_accounts(limit).into_iter().map(describe_account).collect();
-        status.account_bytes_max = state.account_policy().account_bytes;
+        status.account_bytes_max = state.settings().account_bytes;
         status.input_messages_max = state.input_quota().messages;
         status.input_bytes_max = state.input_quota().bytes;
         let largest: Vec<_> = state.largest_queues().take(limit).map(|queue| describe(replica, queue)).collect();

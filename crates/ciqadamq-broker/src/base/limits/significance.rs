@@ -39,7 +39,7 @@ fn of_user(state: &State, limits: &Limits, discard: &Discard) -> Significance {
         && is_limited_by_store(state, limits, &Holder::new(discard.holder, &discard.name));
     let is_for_room = is_crowding || discard.cause == DiscardCause::StoreFull;
     match discard.holder {
-        _ if is_for_room && state.policy().overflow == Overflow::DropOldest => Significance::Expected,
+        _ if is_for_room && state.settings().overflow == Overflow::DropOldest => Significance::Expected,
         HolderKind::Group | HolderKind::Queue => Significance::UserLoss,
         _ if is_crowding => Significance::Crowding,
         _ => Significance::Expected,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_codec::Encoder;
-use ciqadamq_session_state::{Audience, Command, Identities, Submitter};
+use ciqadamq_session_state::{Audience, Publication, Submitter};
 use rmqtt::retain::RetainStorage;
 use rmqtt::types::{Retain, TopicFilter, TopicName};
 use rmqtt::utils::StatsMergeMode;
@@ -66,7 +66,7 @@ impl RetainStorage for RetainedMessages {
             replica.check_disk()?;
         }
         let nobody = Plan::to(Audience::Only(Default::default(), Vec::new()));
-        let command = Command::Publish(encode(
+        let publication = Publication::new(*encode(
             &self.env,
             &Encoder::default(),
             &message,
@@ -74,7 +74,7 @@ impl RetainStorage for RetainedMessages {
             self.retention.retention(&message, expiry),
             nobody,
         )?);
-        let commit = replica.propose_for(Submitter::Operator, command, Identities::default(), Flush::Now).await?;
+        let commit = replica.publish(Submitter::Operator, Box::new(publication), None, Flush::Now).await?;
         let committed = commit.done().await?.durable()?;
         Ok(replica.reach_everywhere(committed.index).await?)
     }

@@ -24,7 +24,7 @@ impl Headroom {
         let limits = &replica.log.config().limits;
         replica.read(|state| {
             let (store, backend) = (state.charged(), state.backend_load());
-            let refuses = state.policy().overflow == Overflow::Refuse;
+            let refuses = state.settings().overflow == Overflow::Refuse;
             Self(Usage {
                 messages: left(limits.store_messages, store.messages, backend.messages, refuses),
                 bytes: left(limits.store_bytes, store.bytes, backend.bytes, refuses),

@@ -62,6 +62,7 @@ fn an_operator_lists_purges_and_deletes_queues() {
     assert!(run(&["purge", "in/box"]).contains("discarded 2 messages"));
     send();
     assert!(run(&["delete", "in/box"]).contains("deleted in/box, and discarded 1 message"));
+    assert_eq!(broker.rest.metric("ciqadamq_session_store_stored_total", &[]), 3.0, "a purge counts as a message");
     assert_eq!(column(&broker, "queues", "name"), ["jobs"]);
     for command in ["show", "purge", "delete"] {
         assert!(run(&[command, "in/box"]).contains("no such queue; `ciqadamq queues list`"), "{command}");

@@ -16,7 +16,7 @@ pub(super) fn filling_store(facts: &Facts<'_>) -> Vec<Finding> {
     let used = facts.state.charged().ratio(facts.limits);
     let by_backend = facts.state.backend_load().ratio(facts.limits);
     // With `drop_oldest`, a full store is the normal state, for as long as it has messages that it may drop.
-    let makes_room = facts.state.policy().overflow == Overflow::DropOldest && !facts.state.is_full(facts.limits);
+    let makes_room = facts.state.settings().overflow == Overflow::DropOldest && !facts.state.is_full(facts.limits);
     if (used < NEAR_LIMIT || makes_room) && by_backend < BACKEND_RATIO {
         return Vec::new();
     }

@@ -1,0 +1,145 @@
+//! Converts between [`ClusterSettings`] and the part of it that each version has added.
+
+use std::ops::Deref;
+
+use crate::{AccountPolicy, BackendPolicy, Change, ClusterSettings, DeliveryPolicy, Policy, State};
+
+/// The parts of versions 3 to 6.
+pub type SettingsParts = (Policy, DeliveryPolicy, AccountPolicy, BackendPolicy);
+
+#[derive(Clone, Copy)]
+pub(crate) enum SettingsPart<'a> {
+    Version3(&'a Policy),
+    Version4(DeliveryPolicy),
+    Version5(AccountPolicy),
+    Version6(BackendPolicy),
+}
+
+/// A replica's settings. It keeps their parts too, because snapshots encode those and released methods lend them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct SettingsInForce {
+    whole: ClusterSettings,
+    parts: SettingsParts,
+}
+
+impl Deref for SettingsInForce {
+    type Target = ClusterSettings;
+
+    fn deref(&self) -> &ClusterSettings {
+        &self.whole
+    }
+}
+
+impl SettingsInForce {
+    pub(crate) fn parts(&self) -> &SettingsParts {
+        &self.parts
+    }
+
+    pub(crate) fn set(&mut self, part: SettingsPart<'_>) {
+        let (policy, delivery, accounts, backend) = &mut self.parts;
+        match part {
+            SettingsPart::Version3(new) => policy.clone_from(new),
+            SettingsPart::Version4(new) => *delivery = new,
+            SettingsPart::Version5(new) => *accounts = new,
+            SettingsPart::Version6(new) => *backend = new,
+        }
+        self.whole = self.parts.clone().into();
+    }
+}
+
+impl Default for ClusterSettings {
+    fn default() -> Self {
+        SettingsParts::default().into()
+    }
+}
+
+impl From<SettingsParts> for ClusterSettings {
+    fn from((policy, delivery, accounts, backend): SettingsParts) -> Self {
+        Self {
+            overflow: policy.overflow,
+            stream_subscribers: policy.stream_subscribers,
+            work_per_entry: policy.work_per_entry,
+            presence_grace_secs: policy.presence_grace_secs,
+            message_expiry_secs: policy.message_expiry_secs,
+            fanout_prefixes: policy.fanout_prefixes,
+            affinity: delivery.affinity,
+            delayed_per_user: delivery.delayed_per_user,
+            push_wait_secs: delivery.push_wait_secs,
+            push_per_device: delivery.push_per_device,
+            event_bytes: delivery.event_bytes,
+            account_bytes: accounts.account_bytes,
+            input_messages: accounts.input_messages,
+            input_bytes: accounts.input_bytes,
+            quorum_delivery_limit: accounts.quorum_delivery_limit,
+            abandoned_after_secs: backend.abandoned_after_secs,
+        }
+    }
+}
+
+impl From<&ClusterSettings> for SettingsParts {
+    fn from(all: &ClusterSettings) -> Self {
+        let policy = Policy {
+            overflow: all.overflow,
+            stream_subscribers: all.stream_subscribers,
+            work_per_entry: all.work_per_entry,
+            presence_grace_secs: all.presence_grace_secs,
+            message_expiry_secs: all.message_expiry_secs,
+            fanout_prefixes: all.fanout_prefixes.clone(),
+        };
+        let delivery = DeliveryPolicy {
+            affinity: all.affinity,
+            delayed_per_user: all.delayed_per_user,
+            push_wait_secs: all.push_wait_secs,
+            push_per_device: all.push_per_device,
+            event_bytes: all.event_bytes,
+        };
+        let accounts = AccountPolicy {
+            account_bytes: all.account_bytes,
+            input_messages: all.input_messages,
+            input_bytes: all.input_bytes,
+            quorum_delivery_limit: all.quorum_delivery_limit,
+        };
+        let backend = BackendPolicy { abandoned_after_secs: all.abandoned_after_secs };
+        (policy, delivery, accounts, backend)
+    }
+}
+
+impl State {
+    /// The changes that put as much of these settings in force as an entry of this version can carry.
+    pub fn changes_to(&self, wanted: &ClusterSettings, version: u16) -> Vec<Change> {
+        if self.settings() == wanted {
+            return Vec::new();
+        }
+        let pairs = changes(wanted.into()).into_iter().zip(changes(self.data.settings.parts.clone()));
+        pairs.filter(|(new, old)| new != old && new.class().version <= version).map(|(new, _)| new).collect()
+    }
+
+    /// The settings in force. They have no effect before version 3.
+    pub fn policy(&self) -> &Policy {
+        &self.data.settings.parts.0
+    }
+
+    /// The settings in force that version 4 has added.
+    pub fn delivery_policy(&self) -> &DeliveryPolicy {
+        &self.data.settings.parts.1
+    }
+
+    /// The settings in force that version 5 has added.
+    pub fn account_policy(&self) -> &AccountPolicy {
+        &self.data.settings.parts.2
+    }
+
+    /// The settings in force that version 6 has added.
+    pub fn backend_policy(&self) -> &BackendPolicy {
+        &self.data.settings.parts.3
+    }
+}
+
+fn changes((policy, delivery, accounts, backend): SettingsParts) -> [Change; 4] {
+    [
+        Change::Configure(Box::new(policy)),
+        Change::ConfigureDelivery(delivery),
+        Change::ConfigureAccounts(accounts),
+        Change::ConfigureBackend(backend),
+    ]
+}
