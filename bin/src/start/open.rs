@@ -25,6 +25,7 @@ impl<'a> Node<'a> {
     pub(super) async fn open(config: &'a Config) -> anyhow::Result<(Self, Option<Gate>, Option<OldStore>)> {
         let metrics = Registry::new();
         let health = Arc::new(Health::new());
+        health.watch_tasks();
         health.set(LISTENERS, Condition::Unmet("not open yet".into()));
         let principals = Arc::new(Principals::new());
         let rules = Arc::new(settings::access_rules(config)?);

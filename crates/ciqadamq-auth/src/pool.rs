@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use ciqadamq_core::{HashError, LineBudgets, PasswordHash, PasswordHashing, Secret, User};
+use ciqadamq_core::{HashError, LineBudgets, PasswordHash, PasswordHashing, Secret, User, watched_thread};
 use ciqadamq_resources::Usage;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -125,7 +125,9 @@ impl HashPool {
         });
         for n in 0..threads.max(1) {
             let shared = shared.clone();
-            thread::Builder::new().name(format!("hash-{n}")).spawn(move || work(&shared, n))?;
+            thread::Builder::new()
+                .name(format!("hash-{n}"))
+                .spawn(watched_thread("password hashes", move || work(&shared, n)))?;
         }
         Ok(Self { shared, fast: OnceLock::new() })
     }

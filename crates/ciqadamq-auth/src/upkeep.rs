@@ -7,7 +7,7 @@ mod sender;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_core::{InternalServices, Peers, UserDirectory};
+use ciqadamq_core::{InternalServices, Peers, UserDirectory, watched};
 use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -42,8 +42,10 @@ impl Upkeep {
     /// Starts the work that a single node has too.
     pub(crate) fn start(&self, tasks: &mut JoinSet<()>) {
         match self.fast.verifiers() {
-            Some(verifiers) => tasks.spawn(self.clone().sweep_regularly(verifiers.clone())),
-            None => tasks.spawn(self.clone().warn_of_storms()),
+            Some(verifiers) => {
+                tasks.spawn(watched("the expiry of verifiers", self.clone().sweep_regularly(verifiers.clone())))
+            }
+            None => tasks.spawn(watched("the warning of login storms", self.clone().warn_of_storms())),
         };
     }
 
@@ -52,7 +54,10 @@ impl Upkeep {
         services.offer(protocol::SERVICE, Arc::new(receiver::Receiver::new(self.clone())));
         let Some(verifiers) = self.fast.verifiers() else { return };
         let learned = broadcast::Sender::new(BACKLOG);
-        tasks.spawn(sender::run(self.clone(), verifiers.clone(), peers, learned.clone()));
+        tasks.spawn(watched(
+            "the exchange of verifiers",
+            sender::run(self.clone(), verifiers.clone(), peers, learned.clone()),
+        ));
         // Sending fails only while there is no peer.
         self.fast.on_learned(move |username| drop(learned.send(username.clone())));
     }

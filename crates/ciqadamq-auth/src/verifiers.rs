@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ciqadamq_core::{LogBudget, Revision, Secret};
+use ciqadamq_core::{LogBudget, Revision, Secret, watched_thread};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
@@ -122,7 +122,9 @@ impl Verifiers {
             }
         };
         // If the thread cannot start, a later call tries again.
-        drop(std::thread::Builder::new().name("verifiers".into()).spawn(reopen));
+        drop(
+            std::thread::Builder::new().name("verifiers".into()).spawn(watched_thread("the file of verifiers", reopen)),
+        );
     }
 }
 

@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use async_trait::async_trait;
 use ciqadamq_core::{
     AUDIT, ApiScope, Command, Condition, Health, InternalService, NewValues, PasswordHashing, ServiceError,
-    UserDirectory,
+    UserDirectory, watched,
 };
 use ciqadamq_session_log::{Commits, SessionLog};
 use ciqadamq_session_state::Blob;
@@ -69,7 +69,7 @@ impl BackupService {
     /// ends with the service.
     pub fn start(deps: BackupDeps) -> Arc<Self> {
         let service = Arc::new(Self { deps, backup: Slot(Mutex::default()), restore: Slot(Mutex::default()) });
-        tokio::spawn(maintain(Arc::downgrade(&service)));
+        tokio::spawn(watched("unfinished backups", maintain(Arc::downgrade(&service))));
         service
     }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
 use ciqadamq_config::{CertificateFile, Config, reload};
-use ciqadamq_core::file_text;
+use ciqadamq_core::{file_text, watched_thread};
 use ciqadamq_gate::{ClientTls, Gate, ServerTls, tls_config};
 use ciqadamq_peers::HttpPeers;
 use parking_lot::Mutex;
@@ -108,7 +108,9 @@ impl Certificates {
         }
         if !this.watched.lock().is_empty() {
             let weak = Arc::downgrade(&this);
-            std::thread::Builder::new().name("certificates".into()).spawn(move || watch(&weak))?;
+            std::thread::Builder::new()
+                .name("certificates".into())
+                .spawn(watched_thread("certificates", move || watch(&weak)))?;
         }
         Ok(this)
     }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
-use ciqadamq_core::{Condition, Forwarding, FrameHandler, InternalService, NodeId, ServiceError, SessionQuery};
+use ciqadamq_core::{
+    Condition, Forwarding, FrameHandler, InternalService, NodeId, ServiceError, SessionQuery, watched,
+};
 use ciqadamq_gate::{ClientTls, ServerTls};
 use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
@@ -143,10 +145,10 @@ impl Cluster {
     pub async fn form(self: &Arc<Self>, admitted: impl Future<Output = ()>) -> anyhow::Result<()> {
         let member = &self.member;
         for node in &member.others {
-            tokio::spawn(member.liveness.clone().follow(*node));
-            tokio::spawn(introduction::request(member.clone(), *node));
+            tokio::spawn(watched("the liveness of a node", member.liveness.clone().follow(*node)));
+            tokio::spawn(watched("the introduction to a node", introduction::request(member.clone(), *node)));
         }
-        tokio::spawn(member.clone().watch_reach(self.links.clone()));
+        tokio::spawn(watched("the reach of the nodes", member.clone().watch_reach(self.links.clone())));
         let say = |why: String| member.deps.health.set(CONDITION, Condition::Unmet(why));
         if !member.has_plugin() {
             return formation::wait_for_admission(member, admitted, say).await;

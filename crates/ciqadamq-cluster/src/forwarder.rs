@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{Forwarding, FrameHandler, NodeId};
+use ciqadamq_core::{Forwarding, FrameHandler, NodeId, watched};
 use ciqadamq_ticks::sleep_to_tick;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -46,15 +46,21 @@ impl Forwarder {
         }
         let (liveness, deadline) = (&self.member.liveness, Instant::now() + START_LIMIT);
         for (node, remote) in &self.remote {
-            tokio::spawn(feed::follow(self.member.clone(), *node, remote.clone()));
+            tokio::spawn(watched(
+                "the routes of another node",
+                feed::follow(self.member.clone(), *node, remote.clone()),
+            ));
         }
         liveness.update(|state| state.serves = true);
         // This makes the node a target of the others, including those that start at the same moment.
         join_all(self.member.others.iter().map(|node| liveness.probe(*node))).await;
         if let Some(table) = &self.table {
-            tokio::spawn(Reconciler::new(self.member.clone(), self.local.clone(), table.clone()).run());
+            tokio::spawn(watched(
+                "the routes of this node",
+                Reconciler::new(self.member.clone(), self.local.clone(), table.clone()).run(),
+            ));
         }
-        tokio::spawn(self.clone().prune());
+        tokio::spawn(watched("unused routes", self.clone().prune()));
         while let Some(node) = self.unlinked() {
             if Instant::now() >= deadline {
                 warn!(node, "starting without a link to node; messages for it are queued");

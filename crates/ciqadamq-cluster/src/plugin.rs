@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use ciqadamq_core::watched;
 use rmqtt::Result;
 use rmqtt::context::ServerContext;
 use rmqtt::macros::Plugin;
@@ -41,7 +42,7 @@ impl Plugin for ClusterPlugin {
             member.liveness.set_phase(Phase::Running);
             raft_plugin::supervise(&self.cluster);
         } else {
-            tokio::spawn(member.clone().watch_quorum());
+            tokio::spawn(watched("the quorum", member.clone().watch_quorum()));
         }
         info!(plugin = NAME, "started");
         Ok(())

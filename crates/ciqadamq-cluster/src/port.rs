@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use ciqadamq_core::{LogBudget, NodeId};
+use ciqadamq_core::{LogBudget, NodeId, watched};
 use ciqadamq_gate::{Duplex, bind_socket};
 use rmqtt::context::ServerContext;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -58,7 +58,10 @@ pub(crate) async fn open(
     let listener = bind("cluster.grpc_laddr", addr)?;
     let engine = start_engine(&member.scx).await?;
     let port = Arc::new(Port { member, links, filters, engine, refusals: refusals() });
-    tokio::spawn(accept(listener, CONNECTIONS, move |socket, peer| port.clone().serve(socket, peer)));
+    tokio::spawn(watched(
+        "the cluster's port",
+        accept(listener, CONNECTIONS, move |socket, peer| port.clone().serve(socket, peer)),
+    ));
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ciqadamq_core::NodeId;
+use ciqadamq_core::{NodeId, watched};
 use rmqtt::grpc::{GrpcClient, GrpcClients};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpSocket, TcpStream};
@@ -36,7 +36,10 @@ struct Tunnel {
 pub(crate) fn open(member: Arc<Member>, node: NodeId, socket: TcpSocket) -> anyhow::Result<()> {
     let listener = socket.listen(port::BACKLOG).with_context(|| format!("cannot listen for calls to node {node}"))?;
     let tunnel = Arc::new(Tunnel { member, node });
-    tokio::spawn(port::accept(listener, CONNECTIONS, move |local, _| tunnel.clone().forward(local)));
+    tokio::spawn(watched(
+        "the tunnel to a node",
+        port::accept(listener, CONNECTIONS, move |local, _| tunnel.clone().forward(local)),
+    ));
     Ok(())
 }
 

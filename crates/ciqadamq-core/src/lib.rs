@@ -79,6 +79,7 @@ mod secrets;
 mod sessions;
 mod sparkplug;
 mod store;
+mod tasks;
 mod text;
 mod token_verifier;
 mod topic;
@@ -165,6 +166,7 @@ pub use secrets::{LookedAgain, SecretName, SecretRefresh, SecretSource};
 pub use sessions::{HashError, PasswordHashing, PasswordLogins, SessionControl, SessionInfo, SessionQuery};
 pub use sparkplug::{escape_sparkplug, unescape_sparkplug};
 pub use store::{DelayedId, DelayedMessage, DelayedQuery, StoreAccount, StoreStatus, StoredQueue};
+pub use tasks::{TASKS_CONDITION, watched, watched_thread};
 pub use text::file_text;
 pub use token_verifier::{TokenRefusal, TokenVerifier, VerifiedToken};
 pub use topic::{

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_core::watched;
 use ipnet::IpNet;
 use prometheus::Registry;
 use socket2::{SockRef, TcpKeepalive};
@@ -233,7 +234,7 @@ impl Gate {
         ));
         for (listener, door) in self.listeners {
             // The task ends with the stage, or with the last handle, whose drop closes the channel.
-            tokio::spawn(accept(listener, door, shared.clone(), self.stage.subscribe()));
+            tokio::spawn(watched("a listener", accept(listener, door, shared.clone(), self.stage.subscribe())));
         }
         GateHandle {
             stage: Arc::new(self.stage),

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ciqadamq_broker::BridgeReporter;
-use ciqadamq_core::LineBudgets;
+use ciqadamq_core::{LineBudgets, watched};
 use parking_lot::Mutex;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::error::KafkaError;
@@ -71,7 +71,7 @@ impl Worker {
             let properties = properties.ignored.join(", ");
             warn!(bridge = self.bridge, properties, "the Kafka bridge sets these properties itself; remove them");
         }
-        tokio::spawn(watch::run(Arc::downgrade(self), properties, trial));
+        tokio::spawn(watched("the state of a Kafka client", watch::run(Arc::downgrade(self), properties, trial)));
     }
 
     fn note(&self, part: Part, trouble: Trouble) {

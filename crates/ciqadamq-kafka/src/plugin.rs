@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::anyhow;
 use async_trait::async_trait;
 use ciqadamq_broker::{BridgeReporter, Bridges};
+use ciqadamq_core::watched;
 use prometheus::Registry;
 use rmqtt::context::ServerContext;
 use rmqtt::plugin::{DynPlugin, DynPluginResult, PackageInfo, Plugin};
@@ -85,7 +86,7 @@ impl Bridge {
             let node = self.shared.scx.node.id();
             let reporter = self.reporter("egress", route.bridge()).for_queues(QUEUE_KIND, &route.queue_name);
             let worker = self.add_worker("egress", route.bridge(), route.index, route.client_id(node), reporter);
-            tokio::spawn(producer::run(worker, route, queue));
+            tokio::spawn(watched("a Kafka producer", producer::run(worker, route, queue)));
         }
         Ok(())
     }

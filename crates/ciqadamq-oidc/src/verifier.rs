@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use ciqadamq_core::{Health, ServiceRefusal, TokenRefusal, TokenVerifier, VerifiedToken};
+use ciqadamq_core::{Health, ServiceRefusal, TokenRefusal, TokenVerifier, VerifiedToken, watched};
 use prometheus::Registry;
 use tokio::task::JoinSet;
 
@@ -36,9 +36,12 @@ impl Verifier {
         let file = KeyFile::new(&config, health.clone());
         let report = Arc::new(RefusalReport::new(health));
         let mut tasks = JoinSet::new();
-        tasks.spawn(keys.clone().follow(provider, file.clone(), config.refresh));
-        tasks.spawn(file.keep_current());
-        tasks.spawn(report.clone().expire());
+        tasks.spawn(watched(
+            "the identity provider's keys",
+            keys.clone().follow(provider, file.clone(), config.refresh),
+        ));
+        tasks.spawn(watched("the file of the provider's keys", file.keep_current()));
+        tasks.spawn(watched("the report of refused tokens", report.clone().expire()));
         Ok(Self { config, keys, report, metrics, _tasks: tasks })
     }
 

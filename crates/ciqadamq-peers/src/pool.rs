@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ciqadamq_core::watched;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -59,7 +60,7 @@ impl Pool {
         state.idle.push_back(Idle { connection, expires_at: Instant::now() + IDLE });
         if !std::mem::replace(&mut state.is_watched, true) {
             drop(state);
-            tokio::spawn(close_expired(Arc::downgrade(&self.0)));
+            tokio::spawn(watched("idle connections to nodes", close_expired(Arc::downgrade(&self.0))));
         }
     }
 

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use async_trait::async_trait;
 use ciqadamq_core::{
     AccessRules, AuthBackends, ClusterParts, Health, InternalServices, LoopbackUsers, PasswordHashing, PasswordLogins,
-    Pattern, RABBITMQ_IMPORT_SERVICE, SessionControl, UserDirectory,
+    Pattern, RABBITMQ_IMPORT_SERVICE, SessionControl, UserDirectory, watched,
 };
 use ciqadamq_gate::{ProxyProtocol, ServerTls};
 use rmqtt::Result;
@@ -191,8 +191,8 @@ impl Plugin for RabbitmqPlugin {
             let listener = management::bind(addr, &self.app.listener).await;
             let listener = listener.with_context(|| format!("rabbitmq.management_addr: cannot listen on {addr}"))?;
             info!(addr = %listener.local_addr(), "RabbitMQ management API listens");
-            self.server.spawn(management::serve(self.app.clone(), listener));
-            self.server.spawn(management::measure_rates(self.app.clone()));
+            self.server.spawn(watched("the RabbitMQ management API", management::serve(self.app.clone(), listener)));
+            self.server.spawn(watched("the rates of queues", management::measure_rates(self.app.clone())));
         }
         self.hooks.start().await;
         Ok(())

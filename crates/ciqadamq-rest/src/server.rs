@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ciqadamq_core::{LineBudgets, LogBudget};
+use ciqadamq_core::{LineBudgets, LogBudget, watched};
 use ciqadamq_http::{Caller, Listener, ListenerConfig, Peer, ProxyHeader};
 use parking_lot::RwLock;
 use salvo::Service;
@@ -130,7 +130,9 @@ impl Server {
             None => None,
         };
         let (stop, stopped) = watch::channel(false);
-        let run = |listener, scope| tokio::spawn(serve(listener, app.clone(), scope, stopped.clone()));
+        let run = |listener, scope| {
+            tokio::spawn(watched("the REST API", serve(listener, app.clone(), scope, stopped.clone())))
+        };
         let scope = if internal.is_some() { Scope::Public } else { Scope::All };
         let task = run(listener, scope);
         let internal = internal.map(|listener| (listener.local_addr(), run(listener, Scope::Internal)));

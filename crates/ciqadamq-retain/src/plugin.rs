@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
-use ciqadamq_core::UserDirectory;
+use ciqadamq_core::{UserDirectory, watched};
 use rmqtt::Result;
 use rmqtt::context::ServerContext;
 use rmqtt::macros::Plugin;
@@ -59,7 +59,7 @@ impl Plugin for RetainPlugin {
         };
         self.keeper.read(&inner).await.context("retained messages cannot be read")?;
         // The task runs until the process exits, because the plugin cannot be stopped.
-        tokio::spawn(self.keeper.clone().run(inner));
+        tokio::spawn(watched("Retained Messages", self.keeper.clone().run(inner)));
         info!(plugin = NAME, "started");
         Ok(())
     }

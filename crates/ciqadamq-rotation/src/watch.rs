@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ciqadamq_core::{Condition, Health, LogBudget, NodeId, PeerError, Peers as _, Reachability, Secret, with_causes};
+use ciqadamq_core::{
+    Condition, Health, LogBudget, NodeId, PeerError, Peers as _, Reachability, Secret, watched, with_causes,
+};
 use ciqadamq_peers::HttpPeers;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
@@ -37,8 +39,8 @@ impl Rotation {
         health: Arc<Health>,
     ) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
-        tasks.spawn(self.clone().keep_saved());
-        tasks.spawn(self.watch_nodes(peers, members, health));
+        tasks.spawn(watched("the file of token hashes", self.clone().keep_saved()));
+        tasks.spawn(watched("the rotation of tokens", self.watch_nodes(peers, members, health)));
         tasks
     }
 
@@ -57,7 +59,7 @@ impl Rotation {
             self.tokens.lock().set_members(others.clone());
             for node in others {
                 if probed.insert(node) {
-                    probes.spawn(self.clone().watch_node(peers.clone(), node));
+                    probes.spawn(watched("the token of a node", self.clone().watch_node(peers.clone(), node)));
                 }
             }
             let warning = self.warning();

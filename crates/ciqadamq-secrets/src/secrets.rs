@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{Condition, Health, LookedAgain, Secret, SecretName, SecretRefresh, SecretSource};
+use ciqadamq_core::{Condition, Health, LookedAgain, Secret, SecretName, SecretRefresh, SecretSource, watched};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::task::JoinHandle;
@@ -233,8 +233,12 @@ impl Secrets {
     pub fn watch(&self) {
         let Some(source) = &self.source else { return };
         let mut tasks = self.tasks.lock();
-        tasks.extend(self.slots.iter().map(|slot| tokio::spawn(slot.clone().run())));
-        tasks.push(tokio::spawn(keep_alive(source.clone(), self.health.clone(), self.metrics.clone())));
+        tasks
+            .extend(self.slots.iter().map(|slot| tokio::spawn(watched("the refresh of a secret", slot.clone().run()))));
+        tasks.push(tokio::spawn(watched(
+            "the vault's token",
+            keep_alive(source.clone(), self.health.clone(), self.metrics.clone()),
+        )));
     }
 
     /// Ends the watching, and revokes the token that this node has obtained from its vault. The values stay in force.

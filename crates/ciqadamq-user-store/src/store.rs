@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use ciqadamq_consensus::runtime::from_thread;
 use ciqadamq_core::{
     Account, Applied, Command, DirectoryError, DirectoryStatus, ExecuteError, PROFILE_BYTES_MAX, PasswordHash,
-    Rejection, Revision, User, UserDirectory, UserObserver, UserPage, UserQuery,
+    Rejection, Revision, User, UserDirectory, UserObserver, UserPage, UserQuery, watched_thread,
 };
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
@@ -79,7 +79,7 @@ impl UserStore {
         };
         let handle = thread::Builder::new()
             .name("user-store".into())
-            .spawn(move || writer.run(jobs))
+            .spawn(watched_thread("the user store's writes", move || writer.run(jobs)))
             .map_err(OpenError::Thread)?;
         let writer_id = handle.thread().id();
         let (queue, writer) = (RwLock::new(Some(queue)), Mutex::new(Some(handle)));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_core::{Lane, NodeId, Peers, Username};
+use ciqadamq_core::{Lane, NodeId, Peers, Username, watched};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::broadcast::{Receiver, Sender};
 use tokio::task::JoinSet;
@@ -39,7 +39,7 @@ pub(super) async fn run(upkeep: Upkeep, verifiers: Arc<Verifiers>, peers: Arc<dy
                     boot: None,
                     has_other_pepper: false,
                 };
-                tasks.spawn(link.run());
+                tasks.spawn(watched("the exchange of verifiers", link.run()));
             }
         }
         sleep(PEERS_INTERVAL).await;

@@ -2,15 +2,12 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::{Condition, Health};
+use ciqadamq_core::{Condition, Health, TASKS_CONDITION};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tracing::error;
 
 use crate::base::env::guarded;
-
-/// The condition of readiness that stands for all background tasks.
-const CONDITION: &str = "tasks";
 
 /// Tasks that run until they are cancelled. Dropping this cancels them.
 pub(crate) struct Tasks {
@@ -40,7 +37,7 @@ impl Tasks {
 /// Makes the node unready until it restarts. A task is not started again, because it may have left its work half done.
 pub(crate) fn report_stopped(health: &Health, name: &str) {
     error!(task = name, "a background task has stopped; restart the node");
-    health.set(CONDITION, Condition::Unmet(format!("the task for {name} has stopped; restart the node")));
+    health.set(TASKS_CONDITION, Condition::Unmet(format!("the task for {name} has stopped; restart the node")));
 }
 
 #[cfg(test)]

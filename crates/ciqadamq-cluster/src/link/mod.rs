@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ciqadamq_core::{FrameHandler, NodeId};
+use ciqadamq_core::{FrameHandler, NodeId, watched};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ impl Links {
         }
         for (node, queue) in &self.queues {
             queue.note_progress();
-            tokio::spawn(send::run(self.member.clone(), *node, queue.clone()));
+            tokio::spawn(watched("the link to a node", send::run(self.member.clone(), *node, queue.clone())));
         }
         true
     }

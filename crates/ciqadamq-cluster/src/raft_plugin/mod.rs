@@ -34,15 +34,17 @@ pub(crate) mod table;
 pub(crate) mod voters;
 pub(crate) mod watch;
 
+use ciqadamq_core::watched;
+
 use crate::cluster::Cluster;
 
 /// Starts the tasks that accompany the plugin, once it has started. They run as long as the process, as the plugin does.
 pub(crate) fn supervise(cluster: &Cluster) {
     let member = &cluster.member;
     cluster.leader_search.close();
-    tokio::spawn(member.clone().supervise());
-    tokio::spawn(member.clone().keep_voters(cluster.raft.clone()));
-    tokio::spawn(nodelay::send_at_once(member.plugin_raft_addr()));
+    tokio::spawn(watched("the routing plugin", member.clone().supervise()));
+    tokio::spawn(watched("the routing plugin's voters", member.clone().keep_voters(cluster.raft.clone())));
+    tokio::spawn(watched("the routing plugin's sockets", nodelay::send_at_once(member.plugin_raft_addr())));
     #[cfg(target_os = "linux")]
-    tokio::spawn(dead_connections::watch(member.clone()));
+    tokio::spawn(watched("the routing plugin's connections", dead_connections::watch(member.clone())));
 }

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_core::{LogBudget, NodeId};
+use ciqadamq_core::{LogBudget, NodeId, watched};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
@@ -74,7 +74,8 @@ impl RaftGuard {
         let listener = port::bind("cluster.raft_laddr", self.laddr)?;
         let guard = self.clone();
         let serve = move |socket, peer| guard.clone().serve(socket, peer);
-        *self.accepting.lock() = Some(tokio::spawn(port::accept(listener, port::CONNECTIONS, serve)));
+        *self.accepting.lock() =
+            Some(tokio::spawn(watched("the routing plugin's port", port::accept(listener, port::CONNECTIONS, serve))));
         *self.reservation.lock() = None;
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use ciqadamq_broker::{BridgePublisher, Unpublishable};
+use ciqadamq_core::watched_thread;
 use rdkafka::bindings::rd_kafka_get_watermark_offsets;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
@@ -48,7 +49,7 @@ pub(crate) fn spawn(worker: Arc<Worker>, source: Source, publisher: BridgePublis
         let _context = runtime.enter();
         reader.run();
     };
-    thread::Builder::new().name("kafka-ingress".into()).spawn(work).map(drop)
+    thread::Builder::new().name("kafka-ingress".into()).spawn(watched_thread("a Kafka consumer", work)).map(drop)
 }
 
 struct Reader {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ciqadamq_broker::BridgeMessage;
+use ciqadamq_core::watched;
 use rdkafka::error::RDKafkaErrorCode as Code;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::timeout;
@@ -59,7 +60,7 @@ impl Probe {
                     outcomes: vec![(0, NO_RESPONSE); records.len()],
                     in_flight: 0,
                 };
-                tokio::spawn(offering.run(sender));
+                tokio::spawn(watched("a Kafka probe", offering.run(sender)));
             }
             Err(problem) => worker.report_properties(problem),
         }

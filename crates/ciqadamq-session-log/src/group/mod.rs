@@ -49,7 +49,7 @@ use ciqadamq_consensus::leadership::TICK;
 use ciqadamq_consensus::runtime::{blocking, inherit, random};
 use ciqadamq_consensus::tasks::{Signals, run_campaigns, run_handovers};
 use ciqadamq_consensus::{Incarnation, Membership, Metrics, Request, Transport};
-use ciqadamq_core::{Condition, Health, LogBudget, NodeId};
+use ciqadamq_core::{Condition, Health, LogBudget, NodeId, watched};
 use ciqadamq_session_state::{ClusterSettings, Millis, Process};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, watch};
@@ -196,18 +196,18 @@ impl Group {
         if let Some(cluster) = cluster {
             let service = service::Service { group: Arc::downgrade(self), queue: queue.clone() };
             self.cluster.get_or_init(|| cluster).services.offer(Call::SERVICE, Arc::new(service));
-            tasks.spawn(inherit(self.clone().follow_directory()));
-            tasks.spawn(inherit(run_handovers(self.clone())));
+            tasks.spawn(watched("the session log's members", inherit(self.clone().follow_directory())));
+            tasks.spawn(watched("the session log's handovers", inherit(run_handovers(self.clone()))));
         }
-        tasks.spawn(inherit(self.clone().supervise()));
-        tasks.spawn(inherit(monitor::run(self.clone())));
-        tasks.spawn(inherit(run_campaigns(self.clone())));
-        tasks.spawn(inherit(self.clone().propose(queue)));
-        tasks.spawn(inherit(self.clone().sequence(queued)));
-        tasks.spawn(inherit(self.clone().maintain_log()));
-        tasks.spawn(inherit(self.clone().take_checkpoints()));
-        tasks.spawn(inherit(self.clone().scrub()));
-        tasks.spawn(inherit(self.clone().repair_payloads()));
+        tasks.spawn(watched("the session log's raft", inherit(self.clone().supervise())));
+        tasks.spawn(watched("the session log's leases", inherit(monitor::run(self.clone()))));
+        tasks.spawn(watched("the session log's elections", inherit(run_campaigns(self.clone()))));
+        tasks.spawn(watched("the session log's proposals", inherit(self.clone().propose(queue))));
+        tasks.spawn(watched("the session log's entries", inherit(self.clone().sequence(queued))));
+        tasks.spawn(watched("the session log's files", inherit(self.clone().maintain_log())));
+        tasks.spawn(watched("checkpoints", inherit(self.clone().take_checkpoints())));
+        tasks.spawn(watched("the checksums of messages", inherit(self.clone().scrub())));
+        tasks.spawn(watched("the repair of messages", inherit(self.clone().repair_payloads())));
         tasks
     }
 

@@ -11,6 +11,7 @@ use ciqadamq_consensus::tasks::{retire, run_campaigns, run_handovers};
 use ciqadamq_core::{
     Account, Applied, ClusterPart, Command, DirectoryError, DirectoryStatus, ExecuteError, Health, InternalServices,
     MembersError, NodeId, Peers, RaftRole, RaftView, Revision, User, UserDirectory, UserObserver, UserPage, UserQuery,
+    watched,
 };
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -100,12 +101,15 @@ impl ReplicatedUsers {
         identity::note_members(&node);
         services.offer(SERVICE, Arc::new(UsersService { node: node.clone() }));
         let proposer = Proposer::start(node.clone());
-        let mut tasks = vec![spawn(formation::run(node.clone(), proposer.clone())), spawn(node.clone().beat())];
+        let mut tasks = vec![
+            spawn(watched("the user log's members", formation::run(node.clone(), proposer.clone()))),
+            spawn(watched("the user log's heartbeats", node.clone().beat())),
+        ];
         if !is_alone {
-            tasks.push(spawn(probes::run(node.clone())));
-            tasks.push(spawn(run_campaigns(node.clone())));
-            tasks.push(spawn(run_handovers(node.clone())));
-            tasks.push(spawn(rewound::run(node.clone())));
+            tasks.push(spawn(watched("the user log's probes", probes::run(node.clone()))));
+            tasks.push(spawn(watched("the user log's elections", run_campaigns(node.clone()))));
+            tasks.push(spawn(watched("the user log's handovers", run_handovers(node.clone()))));
+            tasks.push(spawn(watched("the user log's history", rewound::run(node.clone()))));
         }
         if is_alone {
             let caught_up = async {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ciqadamq_consensus::leadership::{self, Leadership};
 use ciqadamq_consensus::runtime::{sleep_to_tick, spawn};
 use ciqadamq_consensus::tasks::{Signals, openraft_config};
-use ciqadamq_core::{ClusterIdentity, Condition, Health, NodeId, Peers, UserDirectory};
+use ciqadamq_core::{ClusterIdentity, Condition, Health, NodeId, Peers, UserDirectory, watched};
 use openraft::{
     CommittedLeaderId, EntryPayload, LogId, Membership, ServerState, SnapshotPolicy, StoredMembership, Vote,
 };
@@ -226,13 +226,13 @@ impl Node {
             node.set_problem(if marks.is_diverged { NotRunning::Diverged } else { repairing });
             drop(log);
             let node = node.clone();
-            spawn(async move {
+            spawn(watched("the user log's raft", async move {
                 node.restart().await;
                 node.watch().await;
-            })
+            }))
         } else {
             node.run(log).await.map_err(StartError::raft)?;
-            spawn(node.clone().watch())
+            spawn(watched("the user log's raft", node.clone().watch()))
         };
         *node.watch.write() = Some(watch);
         Ok(node)

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciqadamq_consensus::runtime::{random, spawn};
-use ciqadamq_core::{Applied, Command, ExecuteError, NodeId};
+use ciqadamq_core::{Applied, Command, ExecuteError, NodeId, watched};
 use openraft::RaftMetrics;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -53,7 +53,7 @@ impl Proposer {
     /// Starts the task, which ends when all clones of the handle are dropped.
     pub(crate) fn start(node: Arc<Node>) -> Self {
         let (queue, proposals) = mpsc::channel(QUEUE);
-        spawn(work(node, proposals));
+        spawn(watched("the user log's proposals", work(node, proposals)));
         Self { queue }
     }
 
