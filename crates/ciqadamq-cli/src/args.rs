@@ -141,8 +141,8 @@ pub enum ImportCommand {
     },
 }
 
-fn userid_pattern(regex: &str) -> Result<String, String> {
-    ciqadamq_core::Pattern::with_one_group(regex).map(|_| regex.into())
+fn userid_pattern(regex: &str) -> anyhow::Result<String> {
+    ciqadamq_core::Pattern::with_one_group(regex).map(|_| regex.into()).map_err(anyhow::Error::msg)
 }
 
 #[derive(Debug, Subcommand)]

@@ -11,6 +11,7 @@ mod store;
 
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use ciqadamq_api::{AddMember, Store};
 use ciqadamq_config::load_strictly;
 use clap::Subcommand;
@@ -107,9 +108,9 @@ struct Change<'a> {
 }
 
 impl Change<'_> {
-    fn check_with_brokers(&self, members: &Members, running: &Store) -> Result<&'static str, String> {
+    fn check_with_brokers(&self, members: &Members, running: &Store) -> anyhow::Result<&'static str> {
         if let Some(problem) = members.beyond(self.replicas) {
-            return Err(problem);
+            bail!(problem);
         }
         if let Some(store) = &self.store {
             store.check_usage(running)?;
@@ -117,11 +118,11 @@ impl Change<'_> {
         Ok("every member keeps its pod")
     }
 
-    async fn check_without_brokers(&self, server: &ApiServer) -> Result<&'static str, String> {
+    async fn check_without_brokers(&self, server: &ApiServer) -> anyhow::Result<&'static str> {
         let verdict = server.scale(self.name).await.and_then(|scale| scale.check_change(self.replicas));
         let reason = verdict.map_err(|problem| {
-            format!(
-                "cannot tell whether every member keeps its pod: {problem}. Let this job reach the brokers' API and \
+            anyhow!(
+                "cannot tell whether every member keeps its pod: {problem:#}. Let this job reach the brokers' API and \
                  Kubernetes' API server"
             )
         })?;
@@ -141,13 +142,15 @@ async fn check(cluster: &Cluster<'_>, change: &Change<'_>) -> Result<Done, Failu
         match cluster.state().await {
             Ok((members, _)) if members.is_removing && started.elapsed() < REMOVAL_MAX => sleep(POLL).await,
             Ok((members, store)) => {
-                let reason = change.check_with_brokers(&members, &store).map_err(Failure::Refused)?;
+                let reason = change
+                    .check_with_brokers(&members, &store)
+                    .map_err(|problem| Failure::Refused(format!("{problem:#}")))?;
                 return Ok(reason.to_owned().into());
             }
             Err(silence @ Failure::Unreachable(_)) if started.elapsed() >= SILENCE_MAX => {
                 return match change.check_without_brokers(&server).await {
                     Ok(reason) => Ok(reason.to_owned().into()),
-                    Err(problem) => Err(Failure::Refused(format!("{problem}. The brokers' API: {silence}"))),
+                    Err(problem) => Err(Failure::Refused(format!("{problem:#}. The brokers' API: {silence}"))),
                 };
             }
             Err(failure @ Failure::Usage(_)) => return Err(failure),
@@ -162,7 +165,7 @@ async fn roll_out(cluster: &Cluster<'_>, name: &str, timeout: Duration) -> Resul
     let mut deadline = Instant::now() + timeout;
     let mut last_obstacle = String::new();
     loop {
-        match advance(cluster, &server, name).await {
+        match advance(cluster, &server, name).await.map_err(|obstacle| format!("{obstacle:#}")) {
             Ok(None) => return Ok("all pods are ready and up to date".to_owned().into()),
             Ok(Some(action)) => {
                 eprintln!("{action}");
@@ -186,9 +189,9 @@ async fn roll_out(cluster: &Cluster<'_>, name: &str, timeout: Duration) -> Resul
 }
 
 /// Takes the next step and describes it, or returns `None` if the rollout is complete. The error is a reason to wait.
-async fn advance(cluster: &Cluster<'_>, server: &ApiServer, name: &str) -> Result<Option<String>, String> {
+async fn advance(cluster: &Cluster<'_>, server: &ApiServer, name: &str) -> anyhow::Result<Option<String>> {
     let set = server.stateful_set(name).await?;
-    let members = cluster.members().await.map_err(|failure| failure.to_string());
+    let members = cluster.members().await.map_err(anyhow::Error::msg);
     let action = match plan::next_step(&set, members)? {
         Step::Finish => return Ok(None),
         Step::Evict(pod) => {
@@ -200,7 +203,7 @@ async fn advance(cluster: &Cluster<'_>, server: &ApiServer, name: &str) -> Resul
             format!("deleted {}", pod.name)
         }
         Step::Add { id, url } => {
-            cluster.add(&AddMember { id, url }).await.map_err(|failure| format!("cannot add node {id}: {failure}"))?;
+            cluster.add(&AddMember { id, url }).await.map_err(|failure| anyhow!("cannot add node {id}: {failure}"))?;
             format!("added node {id}")
         }
     };

@@ -8,6 +8,7 @@ use std::net::Ipv6Addr;
 use std::time::Duration;
 use std::{env, fs};
 
+use anyhow::{Context as _, anyhow, bail};
 use reqwest::{Certificate, Client, Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -28,15 +29,15 @@ pub(super) struct ApiServer {
 impl ApiServer {
     pub fn of_this_pod() -> Result<Self, Failure> {
         Self::open()
-            .map_err(|error| Failure::Usage(format!("{error}; run this command in a pod with a service account")))
+            .map_err(|error| Failure::Usage(format!("{error:#}; run this command in a pod with a service account")))
     }
 
     /// The StatefulSet and its pods.
-    pub async fn stateful_set(&self, name: &str) -> Result<StatefulSet, String> {
-        let set = self.get_stateful_set(name).await?.ok_or(format!("there is no StatefulSet `{name}`"))?;
+    pub async fn stateful_set(&self, name: &str) -> anyhow::Result<StatefulSet> {
+        let set = self.get_stateful_set(name).await?.with_context(|| format!("there is no StatefulSet `{name}`"))?;
         let status = &set["status"];
         if set["metadata"]["generation"] != status["observedGeneration"] {
-            return Err("the StatefulSet controller has not seen the change".into());
+            bail!("the StatefulSet controller has not seen the change");
         }
         let replicas = set["spec"]["replicas"].as_u64().unwrap_or(0);
         let mut pods = BTreeMap::new();
@@ -50,20 +51,20 @@ impl ApiServer {
     }
 
     /// A StatefulSet that does not exist has no pods.
-    pub async fn scale(&self, name: &str) -> Result<Scale, String> {
+    pub async fn scale(&self, name: &str) -> anyhow::Result<Scale> {
         let set = self.get_stateful_set(name).await?.unwrap_or_default();
         let count = |value: &Value| value.as_u64().unwrap_or(0);
         Ok(Scale { replicas: count(&set["spec"]["replicas"]), ready: count(&set["status"]["readyReplicas"]) })
     }
 
     /// The limits in messages and bytes that the chart has noted on the StatefulSet, if that exists.
-    pub async fn store_limits(&self, name: &str) -> Result<Option<[u64; 2]>, String> {
+    pub async fn store_limits(&self, name: &str) -> anyhow::Result<Option<[u64; 2]>> {
         let set = self.get_stateful_set(name).await?.unwrap_or_default();
         Ok(serde_json::from_str(&text(&set["metadata"]["annotations"]["ciqadamq/store-limits"])).ok())
     }
 
     /// Whether any of these pods has a volume claim. The claims outlive the StatefulSet.
-    pub async fn has_volume(&self, name: &str, replicas: u64) -> Result<bool, String> {
+    pub async fn has_volume(&self, name: &str, replicas: u64) -> anyhow::Result<bool> {
         for id in 1..=replicas {
             let path =
                 format!("api/v1/namespaces/{}/persistentvolumeclaims/data-{}-{id}", self.namespace, encode(name));
@@ -74,32 +75,32 @@ impl ApiServer {
         Ok(false)
     }
 
-    pub async fn evict(&self, pod: &Pod) -> Result<(), String> {
+    pub async fn evict(&self, pod: &Pod) -> anyhow::Result<()> {
         let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod.name},
             "deleteOptions": not_its_successor(pod)});
         self.call(Method::POST, &format!("{}/eviction", self.pod_path(&pod.name)), Some(eviction)).await.map(drop)
     }
 
-    pub async fn delete(&self, pod: &Pod) -> Result<(), String> {
+    pub async fn delete(&self, pod: &Pod) -> anyhow::Result<()> {
         self.call(Method::DELETE, &self.pod_path(&pod.name), Some(not_its_successor(pod))).await.map(drop)
     }
 
-    fn open() -> Result<Self, String> {
+    fn open() -> anyhow::Result<Self> {
         let host = env::var("KUBERNETES_SERVICE_HOST").ok().filter(|host| !host.is_empty());
         let port = env::var("KUBERNETES_SERVICE_PORT").ok().and_then(|port| port.parse::<u16>().ok());
         let (host, port) =
-            host.zip(port).ok_or("KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT name no host and port")?;
+            host.zip(port).context("KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT name no host and port")?;
         let authorities = Certificate::from_pem_bundle(account_file("ca.crt")?.as_bytes());
-        let authorities = authorities.map_err(|error| format!("`{ACCOUNT}/ca.crt`: {error}"))?;
+        let authorities = authorities.with_context(|| format!("`{ACCOUNT}/ca.crt`"))?;
         // No proxy and no other host may see the token.
         let builder = Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
         let builder = builder.use_rustls_tls().tls_built_in_root_certs(false).timeout(TIMEOUT);
         let client = authorities.into_iter().fold(builder, reqwest::ClientBuilder::add_root_certificate).build();
-        let client = client.map_err(|error| format!("HTTP client cannot be set up: {error}"))?;
+        let client = client.context("HTTP client cannot be set up")?;
         Ok(Self { client, base_url: base_url(&host, port), namespace: account_file("namespace")? })
     }
 
-    async fn get_stateful_set(&self, name: &str) -> Result<Option<Value>, String> {
+    async fn get_stateful_set(&self, name: &str) -> anyhow::Result<Option<Value>> {
         let path = format!("apis/apps/v1/namespaces/{}/statefulsets/{}", self.namespace, encode(name));
         self.call(Method::GET, &path, None).await
     }
@@ -109,21 +110,20 @@ impl ApiServer {
     }
 
     /// Returns `None` if the object does not exist.
-    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Option<Value>, String> {
+    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> anyhow::Result<Option<Value>> {
         // The kubelet renews the token.
         let mut request =
             self.client.request(method, format!("{}/{path}", self.base_url)).bearer_auth(account_file("token")?);
         if let Some(body) = body {
             request = request.json(&body);
         }
-        let failed = |error: reqwest::Error| format!("Kubernetes' API server: {:#}", anyhow::Error::new(error));
-        let response = request.send().await.map_err(failed)?;
+        let response = request.send().await.context("Kubernetes' API server")?;
         let status = response.status();
-        let body = response.json::<Value>().await.map_err(failed)?;
+        let body = response.json::<Value>().await.context("Kubernetes' API server")?;
         match status {
             StatusCode::NOT_FOUND => Ok(None),
             _ if status.is_success() => Ok(Some(body)),
-            _ => Err(format!("Kubernetes responded with {status}: {}", text(&body["message"]))),
+            _ => Err(anyhow!("Kubernetes responded with {status}: {}", text(&body["message"]))),
         }
     }
 }
@@ -133,9 +133,9 @@ fn base_url(host: &str, port: u16) -> String {
     if host.parse::<Ipv6Addr>().is_ok() { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") }
 }
 
-fn account_file(name: &str) -> Result<String, String> {
+fn account_file(name: &str) -> anyhow::Result<String> {
     let content = fs::read_to_string(format!("{ACCOUNT}/{name}"));
-    Ok(content.map_err(|error| format!("`{ACCOUNT}/{name}`: {error}"))?.trim().to_owned())
+    Ok(content.with_context(|| format!("`{ACCOUNT}/{name}`"))?.trim().to_owned())
 }
 
 /// Options for a deletion that spare a newer pod of the same name.

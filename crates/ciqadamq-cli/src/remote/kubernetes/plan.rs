@@ -8,6 +8,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use anyhow::{anyhow, bail};
+
 use super::members::Members;
 
 #[derive(Debug)]
@@ -43,7 +45,7 @@ pub(super) enum Step<'a> {
 }
 
 /// The next step, or the reason to wait.
-pub(super) fn next_step(set: &StatefulSet, members: Result<Members, String>) -> Result<Step<'_>, String> {
+pub(super) fn next_step(set: &StatefulSet, members: anyhow::Result<Members>) -> anyhow::Result<Step<'_>> {
     // A new pod without a machine would take that of the next member that stops.
     let unplaced = members.as_ref().ok().and_then(|members| unplaced_newcomer(set, members));
     let is_voter = |id: &u64| members.as_ref().is_ok_and(|members| members.voters.contains(id));
@@ -52,24 +54,25 @@ pub(super) fn next_step(set: &StatefulSet, members: Result<Members, String>) -> 
     if let Some((_, pod)) = set.pods.iter().filter(may_stop).find(|(_, pod)| pod.is_outdated && pod.unready.is_some()) {
         return Ok(Step::Evict(pod));
     }
-    let members = members.map_err(|error| (1..=set.replicas).find_map(|id| unready_pod(set, id)).unwrap_or(error))?;
+    let members = members
+        .map_err(|error| (1..=set.replicas).find_map(|id| unready_pod(set, id)).map_or(error, anyhow::Error::msg))?;
     let mismatch = members.beyond(set.replicas).or_else(|| members.removed(set.replicas));
     if let Some(obstacle) = mismatch.or(unplaced).or_else(|| unready_member(set, &members)) {
-        return Err(obstacle);
+        bail!(obstacle);
     }
     let outdated = set.pods.values().rev().find(|pod| pod.is_outdated);
     let newcomer = (1..=set.replicas).find(|id| !members.voters.contains(id));
     match (outdated, newcomer) {
         (None, None) => Ok(Step::Finish),
         (Some(pod), None) => Ok(Step::Evict(pod)),
-        (Some(_), Some(id)) if members.voters.len() == 2 => Err(format!(
+        (Some(_), Some(id)) if members.voters.len() == 2 => Err(anyhow!(
             "two members cannot restart without losing the quorum; add node {id} with `ciqadamq cluster add`"
         )),
         // The budget counts the new pods as disrupted, so it refuses every eviction. No drain can interfere either.
         (Some(pod), Some(_)) => Ok(Step::Delete(pod)),
         (None, Some(id)) => match members.urls.get(&id) {
             Some(url) => Ok(Step::Add { id, url: url.clone() }),
-            None => Err(format!("node {id} is not in the configuration; change the number of pods only with Helm")),
+            None => Err(anyhow!("node {id} is not in the configuration; change the number of pods only with Helm")),
         },
     }
 }

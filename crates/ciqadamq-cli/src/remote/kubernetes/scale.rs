@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod tests;
 
+use anyhow::anyhow;
+
 /// The pods of a StatefulSet, as Kubernetes counts them.
 #[derive(Debug)]
 pub(super) struct Scale {
@@ -12,14 +14,14 @@ pub(super) struct Scale {
 
 impl Scale {
     /// Why the change to this number of pods is safe, or why it may not be.
-    pub fn check_change(&self, replicas: u64) -> Result<&'static str, String> {
+    pub fn check_change(&self, replicas: u64) -> anyhow::Result<&'static str> {
         if replicas >= self.replicas {
             Ok("the change removes no pod")
         } else if self.ready == 0 {
             // The change may be the repair.
             Ok("no pod is ready, so there is no quorum to protect")
         } else {
-            Err(format!("{} of {} pods are ready, and replicas falls to {replicas}", self.ready, self.replicas))
+            Err(anyhow!("{} of {} pods are ready, and replicas falls to {replicas}", self.ready, self.replicas))
         }
     }
 }

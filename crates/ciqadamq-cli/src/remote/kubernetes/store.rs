@@ -6,6 +6,7 @@
 #[cfg(test)]
 mod tests;
 
+use anyhow::{anyhow, bail};
 use ciqadamq_api::Store;
 use ciqadamq_config::{Config, settings};
 
@@ -28,7 +29,7 @@ impl NewStore {
     }
 
     /// Refuses a change that leaves too little room for the messages of the running store.
-    pub fn check_usage(&self, store: &Store) -> Result<(), String> {
+    pub fn check_usage(&self, store: &Store) -> anyhow::Result<()> {
         let starts_dropping = self.drops_oldest && store.overflow != "drop_oldest";
         let running = [(store.messages, store.messages_max), (store.bytes, store.bytes_max)];
         for ((key, new), (used, old)) in KEYS.into_iter().zip(self.limits).zip(running) {
@@ -41,7 +42,7 @@ impl NewStore {
                 continue;
             };
             let result = if self.drops_oldest { "delete acknowledged messages" } else { "refuse publishers" };
-            return Err(format!(
+            return Err(anyhow!(
                 "{problem}, so it could {result}. The limit follows memory, volume.size and mqtt.max_connections \
                  unless config sets it. Raise it, wait until the queues are shorter, or set allowStoreOverflow=true"
             ));
@@ -50,14 +51,15 @@ impl NewStore {
     }
 
     /// Judges the change for a store whose usage is unknown, by its previous limits if those are known.
-    pub fn check_limits(&self, previous: Option<[u64; 2]>) -> Result<(), String> {
+    pub fn check_limits(&self, previous: Option<[u64; 2]>) -> anyhow::Result<()> {
         let may_fall = previous.unwrap_or_default().into_iter().zip(self.limits).any(|(old, new)| falls(old, new));
         // A store that refuses messages loses none, and the change may be the repair.
         if may_fall && self.drops_oldest {
-            return Err("no broker reports the store's usage, and the volumes may hold more than the new limits, so \
+            bail!(
+                "no broker reports the store's usage, and the volumes may hold more than the new limits, so \
                  the store could delete acknowledged messages. Use mqtt.store_overflow = \"refuse\" until the cluster \
                  runs, or set allowStoreOverflow=true"
-                .into());
+            );
         }
         Ok(())
     }

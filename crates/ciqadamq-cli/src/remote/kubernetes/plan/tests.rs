@@ -20,7 +20,7 @@ fn members(count: u64) -> Members {
     Members { voters: (1..=count).collect(), all: (1..=count).collect(), urls, ..Members::default() }
 }
 
-fn step(set: &StatefulSet, members: Result<Members, String>) -> String {
+fn step(set: &StatefulSet, members: anyhow::Result<Members>) -> String {
     match next_step(set, members) {
         Ok(Step::Evict(pod)) => format!("evict {}", pod.name),
         Ok(Step::Delete(pod)) => format!("delete {}", pod.name),
@@ -96,9 +96,9 @@ fn a_member_without_a_pod_stops_the_rollout() {
 
 #[test]
 fn without_a_response_from_the_cluster_only_unready_pods_are_replaced() {
-    assert_eq!(step(&set("noo"), Err("no response".into())), "evict pod-2");
-    assert_eq!(step(&set("OOO"), Err("no response".into())), "wait: no response");
-    assert_eq!(step(&set("nnn"), Err("no response".into())), "wait: pod pod-1 is not ready: Running");
+    assert_eq!(step(&set("noo"), Err(anyhow::anyhow!("no response"))), "evict pod-2");
+    assert_eq!(step(&set("OOO"), Err(anyhow::anyhow!("no response"))), "wait: no response");
+    assert_eq!(step(&set("nnn"), Err(anyhow::anyhow!("no response"))), "wait: pod pod-1 is not ready: Running");
 }
 
 #[test]

@@ -21,10 +21,10 @@ fn refusing(limits: [u64; 2]) -> NewStore {
 fn a_limit_falls_only_if_a_quarter_of_it_stays_free() {
     for old in [[1000, 10_000], [0, 0]] {
         let store = running(old, "drop_oldest");
-        assert_eq!(dropping([400, 4000]).check_usage(&store), Ok(()));
-        let refusal = dropping([396, 4000]).check_usage(&store).unwrap_err();
+        dropping([400, 4000]).check_usage(&store).unwrap();
+        let refusal = dropping([396, 4000]).check_usage(&store).unwrap_err().to_string();
         assert!(refusal.contains("msg_max_msgs falls to 396") && refusal.contains("delete"), "{refusal}");
-        let refusal = refusing([400, 3996]).check_usage(&store).unwrap_err();
+        let refusal = refusing([400, 3996]).check_usage(&store).unwrap_err().to_string();
         assert!(refusal.contains("msg_max_bytes falls to 3996") && refusal.contains("refuse publishers"), "{refusal}");
     }
 }
@@ -32,22 +32,22 @@ fn a_limit_falls_only_if_a_quarter_of_it_stays_free() {
 #[test]
 fn a_full_store_may_keep_or_raise_its_limits() {
     for limits in [[290, 2900], [295, 2950], [0, 0]] {
-        assert_eq!(dropping(limits).check_usage(&running([290, 2900], "drop_oldest")), Ok(()));
-        assert_eq!(refusing(limits).check_usage(&running([290, 2900], "refuse")), Ok(()));
+        dropping(limits).check_usage(&running([290, 2900], "drop_oldest")).unwrap();
+        refusing(limits).check_usage(&running([290, 2900], "refuse")).unwrap();
     }
 }
 
 #[test]
 fn a_store_above_its_limits_does_not_start_to_drop() {
     assert!(dropping([100, 0]).check_usage(&running([100, 0], "refuse")).is_err());
-    assert_eq!(dropping([300, 0]).check_usage(&running([300, 0], "refuse")), Ok(()));
+    dropping([300, 0]).check_usage(&running([300, 0], "refuse")).unwrap();
 }
 
 #[test]
 fn with_an_unknown_usage_only_a_store_that_refuses_may_shrink() {
     for previous in [None, Some([0, 1000]), Some([100, 1001])] {
         assert!(dropping([100, 1000]).check_limits(previous).is_err());
-        assert_eq!(refusing([100, 1000]).check_limits(previous), Ok(()));
+        refusing([100, 1000]).check_limits(previous).unwrap();
     }
-    assert_eq!(dropping([100, 2000]).check_limits(Some([100, 1000])), Ok(()));
+    dropping([100, 2000]).check_limits(Some([100, 1000])).unwrap();
 }
