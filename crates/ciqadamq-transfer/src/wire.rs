@@ -9,8 +9,8 @@ use ciqadamq_gate::Stream;
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::time::Instant;
 
-use crate::Parts;
 use crate::batching::{BYTES_MIN, Batching, Millis};
+use crate::{Parts, SMALL_BYTES};
 
 const READ_BYTES: usize = 32 * 1024;
 
@@ -176,7 +176,9 @@ impl Wire {
             parts.consume(written);
         }
         while !rest.is_empty() {
-            let written = ready!(self.poll_write_once(cx, rest))?;
+            // The kernel gets its limit after the first bytes. Until then it would take megabytes.
+            let len = if self.written_bytes < BYTES_MIN as u64 { rest.len().min(SMALL_BYTES) } else { rest.len() };
+            let written = ready!(self.poll_write_once(cx, &rest[..len]))?;
             *rest = &rest[written..];
         }
         if self.needs_flush {
