@@ -137,37 +137,26 @@ fn a_reader_that_keeps_a_replaced_segment_is_reported() {
 #[test]
 fn a_pass_waits_for_a_bookmark_until_that_ends_or_the_time_is_over() {
     for is_dropped in [true, false] {
-        let (dir, now) = (TempDir::new().unwrap(), Arc::new(AtomicI64::new(TURN - 60_000)));
-        let (mut options, clock) = (within(WEEK), now.clone());
-        options.wall_clock = Arc::new(move || clock.load(SeqCst));
-        let node = start(dir.path(), Arc::default(), options);
-        node.put("kept", KEPT);
+        let (cluster, shift) = cluster_with_clock();
+        let node = &cluster[1];
         node.put("stored", SECRET);
         let bookmark = node.bookmark("stored");
         node.put("stored", b"1");
         node.checkpoint();
-        now.store(TURN, SeqCst);
-        eventually(|| node.log.now() >= TURN);
+        shift.store(PERIOD / 2, SeqCst);
+        eventually(|| node.log.now() >= TURN + PERIOD / 2);
         (0..2).for_each(|_| node.checkpoint());
         assert_eq!(*bookmark.payload().unwrap().read().unwrap().0, *SECRET);
 
-        let kept = (!is_dropped).then_some(bookmark).inspect(|_| now.store(TURN + 3_600_000, SeqCst));
-        eventually(|| !has_secret(dir.path()));
-        assert!(kept.is_none_or(|bookmark| bookmark.payload().is_none()) && node.has("kept", KEPT));
+        let kept = (!is_dropped).then_some(bookmark).inspect(|_| shift.store(PERIOD / 2 + 3_600_000, SeqCst));
+        eventually(|| !has_secret(&cluster.dir(1)));
+        assert!(kept.is_none_or(|bookmark| bookmark.payload().is_none()) && node.has("first", b"first content"));
     }
 }
 
 #[test]
 fn the_leader_keeps_its_log_for_an_absent_member_while_the_limit_allows_it() {
-    let (shift, began) = (Arc::new(AtomicI64::new(0)), Instant::now());
-    let mut cluster = Cluster::stopped(3, Durability::Fsync);
-    cluster.options = within(WEEK);
-    let clock_shift = shift.clone();
-    cluster.options.wall_clock =
-        Arc::new(move || TURN + clock_shift.load(SeqCst) + began.elapsed().as_millis() as Millis);
-    (1..=3).for_each(|id| cluster.start(id));
-    cluster[1].put("first", b"first content");
-    cluster.check();
+    let (mut cluster, shift) = cluster_with_clock();
     let [leader, absent, _] = cluster.roles();
     // The leader keeps no more log than a snapshot would take.
     cluster.purge_log(leader);
@@ -185,4 +174,18 @@ fn the_leader_keeps_its_log_for_an_absent_member_while_the_limit_allows_it() {
     cluster.check();
     assert_eq!(cluster[absent].driver.0.lock().installs, 0);
     eventually(|| !has_secret(&cluster.dir(leader)));
+}
+
+/// Three nodes under a limit of a week, and the milliseconds by which their clocks are ahead of [`TURN`].
+fn cluster_with_clock() -> (Cluster, Arc<AtomicI64>) {
+    let (shift, began) = (Arc::new(AtomicI64::new(0)), Instant::now());
+    let mut cluster = Cluster::stopped(3, Durability::Fsync);
+    cluster.options = within(WEEK);
+    let clock_shift = shift.clone();
+    cluster.options.wall_clock =
+        Arc::new(move || TURN + clock_shift.load(SeqCst) + began.elapsed().as_millis() as Millis);
+    (1..=3).for_each(|id| cluster.start(id));
+    cluster[1].put("first", b"first content");
+    cluster.check();
+    (cluster, shift)
 }

@@ -122,8 +122,9 @@ impl Site {
         let [_, link] = Link::both();
         let browser = subscriber(&node, &Connect { link, ..clean(&node, "browser") }, "video");
         let phones = vec![browser, connect(&node, &persistent(&node, "phone"))];
+        // With no-ack, the store releases its copy before it is written.
         let mut consumer = node.backend();
-        consumer.consume("videos").unwrap();
+        consumer.consume_with("videos", "", [true, false]).unwrap();
         wait_until_begun(&node.broker, 3);
         Self { node, phones, consumer }
     }
