@@ -9,8 +9,8 @@ use ciqadamq_codec::to_qos;
 use ciqadamq_core::{FilterCache, UserId};
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
-    self as state, Audience, ConnectionId, Feature, Identities, ListedUser, Matches, NodeId, Process, Recipient, Route,
-    SessionId, SessionIdentity, ShareId, State,
+    self as state, Audience, ConnectionId, Feature, ListedUser, Matches, NodeId, Process, Recipient, Route, SessionId,
+    SessionIdentity, ShareId, State,
 };
 use rmqtt::router::Router;
 use rmqtt::types::{ClientId, ForwardedRecipients, Id, MsgID, QoS, SharedGroup, SubscriptionOptions, TopicFilter};
@@ -215,10 +215,6 @@ struct Found {
 }
 
 impl Plan {
-    pub(crate) fn identities(&self) -> Identities {
-        Identities { session: None, addressee: self.addressee }
-    }
-
     pub(crate) fn to(audience: Audience) -> Self {
         Self {
             audience,
