@@ -2,6 +2,7 @@
 
 #[cfg(unix)]
 pub mod backup;
+mod commits;
 mod crash;
 #[cfg(unix)]
 mod data_directory;
