@@ -185,5 +185,6 @@ fn users(node: &Native, prefix: &str, devices: usize) -> Vec<Account> {
 
 /// The length of a packet whose Remaining Length takes three bytes.
 fn packet_len(start: &[u8]) -> usize {
+    assert_eq!(start[0] >> 4, kind::PUBLISH, "the phone is disconnected before its message has begun");
     4 + start[1..4].iter().rev().fold(0, |len, byte| len << 7 | usize::from(byte & 0x7f))
 }
