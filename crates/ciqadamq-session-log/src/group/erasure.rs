@@ -63,9 +63,9 @@ struct Pass {
 
 #[derive(Clone, Copy)]
 enum Stage {
+    Inspect,
     /// Waits for the receivers that are in the middle of a payload which was released up to this time.
     Drain(Instant),
-    Inspect,
     Seal,
     /// Waits for a checkpoint that covers the old log, and is later than this number of checkpoints.
     Checkpoint(OldLog, u64),
@@ -133,10 +133,12 @@ impl Group {
         let mut stage = pass.stage;
         let wait = loop {
             stage = match stage {
+                Stage::Inspect if self.has_deferred(Instant::now()) => Stage::Drain(Instant::now()),
                 Stage::Drain(until) if self.waits_for_receivers(pass, until) => break Wait::Receivers,
                 Stage::Drain(until) => {
                     self.replica.release_payloads(|payloads| payloads.release_deferred(until));
-                    Stage::Inspect
+                    // A flush or a compaction may have copied them into a new segment meanwhile.
+                    Stage::Seal
                 }
                 Stage::Inspect if self.must_replace_checkpoint(store, pass)? => Stage::Seal,
                 Stage::Inspect => {
@@ -166,7 +168,11 @@ impl Group {
     fn waits_for_receivers(&self, pass: Pass, until: Instant) -> bool {
         let period = self.options.erase_within / 2;
         let has_time = between(pass.turn, self.now()) < DRAIN_MAX.min(period / 4);
-        has_time && self.replica.payloads.read().deferred(until).next().is_some()
+        has_time && self.has_deferred(until)
+    }
+
+    fn has_deferred(&self, until: Instant) -> bool {
+        self.replica.payloads.read().deferred(until).next().is_some()
     }
 
     fn must_replace_checkpoint(&self, store: &Store, pass: Pass) -> io::Result<bool> {
@@ -237,8 +243,8 @@ impl Erasure {
     /// The unfinished pass. A new turn starts one, and a snapshot from another node makes it start over.
     fn pass_for(&mut self, turn: Millis, generation: u64) -> Option<Pass> {
         let previous = self.turn.replace(turn);
-        let began = Instant::now();
-        let new = Pass { turn, is_repeated: previous.is_none(), began, generation, stage: Stage::Drain(began) };
+        let new =
+            Pass { turn, is_repeated: previous.is_none(), began: Instant::now(), generation, stage: Stage::Inspect };
         match self.pass {
             Some(pass) if pass.generation != generation => Some(new),
             Some(pass) if pass.turn != turn => Some(Pass { began: pass.began, ..new }),
