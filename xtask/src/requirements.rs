@@ -138,7 +138,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         Requirement::Programs(&["cc"]),
         &["alarm::the_worker_gets_in_", "alarm::in_the_last_of_", "ingress::a_node_in_a_memory_alarm_leaves_"],
     ),
-    (Requirement::Programs(&["cc"]), &["crowds::a_large_node_", "mid_packet::a_disk_"]),
+    (Requirement::Programs(&["cc"]), &["crowds::a_large_node_", "crowds::a_short_memory_", "mid_packet::a_disk_"]),
     (Requirement::Probe(procfs), &[WEEK_TESTS]),
     (Requirement::Programs(&["prlimit"]), &["disk_full::a_failed_write_changes_nothing_"]),
     (

@@ -33,6 +33,11 @@ impl Bookmark {
     pub fn payload(&self) -> Option<Payload> {
         self.replica.upgrade()?.payloads.read().bookmarked(self.id, self.serial)
     }
+
+    /// Whether only bookmarks keep the payload, so that it counts against no limit of the store.
+    pub fn is_released(&self) -> bool {
+        self.replica.upgrade().is_some_and(|replica| replica.payloads.read().is_deferred(self.id))
+    }
 }
 
 impl Drop for Bookmark {

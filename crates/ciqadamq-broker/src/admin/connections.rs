@@ -113,7 +113,7 @@ impl Connections {
     /// their number.
     ///
     /// It stops once they free `excess_bytes`, or the others hold at most `kept_bytes`. Stored messages stay. Output
-    /// counts only if its connection makes no progress, or if it is a clean session's unstored payload.
+    /// counts only if its connection makes no progress, or if it is an unstored payload.
     pub fn shed_queues(&self, excess_bytes: usize, kept_bytes: usize) -> usize {
         shedding::shed(&self.env, self.sessions.table().all(), Scope::All, excess_bytes, kept_bytes)
     }

@@ -6,7 +6,6 @@ pub(crate) mod progress;
 pub(crate) mod queue;
 pub(crate) mod retained;
 
-use std::num::NonZeroUsize;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
@@ -19,6 +18,7 @@ use rmqtt::context::ServerContext;
 use rmqtt::types::Id;
 
 use crate::base::close::Close;
+use crate::base::mailbox::payloads::Writing;
 use crate::base::mailbox::progress::{MEASURE_EVERY, Progress};
 use crate::base::mailbox::queue::Queue;
 
@@ -56,8 +56,7 @@ pub(crate) struct State {
     /// The socket or the window is full, so a new message need not wake the task.
     pub(crate) is_blocked: bool,
     pub(crate) progress: Progress,
-    /// The address of the last large payload that the connection began to write, unless the store has that payload.
-    unstored_payload: Option<NonZeroUsize>,
+    writing: Option<Writing>,
     pub(crate) close: Option<Box<Close>>,
     /// Whether the connection has ended, so that the mailbox accepts no more messages.
     pub(crate) has_ended: bool,

@@ -2,8 +2,8 @@
 //!
 //! Dropping only the messages would leave the buffers, and the queue would fill again at once. The queues are
 //! measured only here, so a delivery does no accounting for this. Stalled connections go first, and a shared payload counts
-//! in full for each of them, because any one keeps it in memory. The output of a slow client drains by itself. Only a clean
-//! session's share of an unstored payload counts then, as a part of its queue.
+//! in full for each of them, because any one keeps it in memory. The output of a slow client drains by itself. Only its
+//! share of an unstored payload counts then, as a part of its queue.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(crate) fn shed(
     kept_bytes: usize,
 ) -> usize {
     let now = Instant::now();
-    let candidates = sessions.filter_map(|session| measure(env.memory(), &session, scope, now));
+    let candidates = sessions.filter_map(|session| measure(env.memory(), &session.mailbox, scope, now));
     let chosen = choose(candidates.collect(), excess_bytes, kept_bytes);
     for Candidate { owner, queued_bytes, .. } in &chosen {
         owner.request_close(Close::shed());
@@ -59,8 +59,7 @@ pub(crate) fn shed(
 }
 
 /// Measures a connection's memory. Returns `None` if closing the connection would free nothing.
-fn measure(memory: &Memory, session: &Session, scope: Scope, now: Instant) -> Option<Candidate<Arc<Mailbox>>> {
-    let mailbox = &session.mailbox;
+fn measure(memory: &Memory, mailbox: &Arc<Mailbox>, scope: Scope, now: Instant) -> Option<Candidate<Arc<Mailbox>>> {
     mailbox.with(|state| {
         let (progress, queue) = (&state.progress, &state.queue);
         let is_silent_in_alarm = memory.has_alarm() && progress.silence(now) >= SILENCE_IN_ALARM;
@@ -69,8 +68,8 @@ fn measure(memory: &Memory, session: &Session, scope: Scope, now: Instant) -> Op
             Scope::PrivateCopies if has_stalled => mailbox.private_bytes(),
             Scope::All if progress.age(now) < GRACE => 0,
             Scope::All if has_stalled || !mailbox.holds_output() => mailbox.held_bytes(),
-            Scope::All if !session.is_persistent => memory.payloads().unstored_share(mailbox, state),
-            Scope::All | Scope::PrivateCopies => 0,
+            Scope::All => memory.payloads().unstored_share(mailbox, state),
+            Scope::PrivateCopies => 0,
         };
         // A client is not behind by a message that its connection is about to write.
         let next_bytes = queue.front().filter(|_| !state.is_blocked).map_or(0, |next| next.size as usize);

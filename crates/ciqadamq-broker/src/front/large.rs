@@ -8,7 +8,6 @@ use rmqtt::types::Publish;
 
 use crate::base::failure::Failure;
 use crate::base::mailbox::Mailbox;
-use crate::base::mailbox::payloads::Keeper;
 use crate::front::broker::Broker;
 use crate::replica::content::{Bookmarked, Opened};
 
@@ -25,7 +24,7 @@ pub(super) async fn open(
         && broker.replica().log.config().durability == Durability::Memory
     {
         let payload = &opened.delivery.message.publish.payload;
-        reader.hold = Some(broker.env().memory().payloads().hold(mailbox, payload, Keeper::Store));
+        reader.hold = Some(broker.env().memory().payloads().hold(mailbox, payload, message.bookmark.as_ref()));
     }
     Ok(opened)
 }

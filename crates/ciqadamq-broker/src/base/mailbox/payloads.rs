@@ -1,11 +1,11 @@
 //! Counts each large payload in memory once, however many connections write it.
 
 use std::collections::HashMap;
-use std::num::NonZeroUsize;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use ciqadamq_session_log::Bookmark;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 
@@ -25,13 +25,11 @@ struct Held {
     bytes: usize,
 }
 
-/// What keeps a payload in memory.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Keeper {
-    /// Only its receivers do.
-    Receivers,
-    /// A store without a disk does, at least until the receivers are done.
-    Store,
+/// The last large payload that a connection has begun to write from memory.
+pub(super) struct Writing {
+    address: usize,
+    /// It leads nowhere unless a store without a disk has the payload.
+    bookmark: Weak<Bookmark>,
 }
 
 /// Counts a connection among those that write a payload, until it is dropped.
@@ -51,13 +49,18 @@ impl Payloads {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Counts a payload that a connection is about to write.
-    pub(crate) fn hold(self: &Arc<Self>, mailbox: &Arc<Mailbox>, payload: &[u8], keeper: Keeper) -> Hold {
+    /// Counts a payload that a connection is about to write. A stored one has a `bookmark`.
+    pub(crate) fn hold(
+        self: &Arc<Self>,
+        mailbox: &Arc<Mailbox>,
+        payload: &[u8],
+        bookmark: Option<&Arc<Bookmark>>,
+    ) -> Hold {
         let (address, bytes) = (payload.as_ptr().addr(), payload.len());
         // This comes first, so that the shedding never sees a new payload with the time of an earlier one.
         mailbox.with(|state| {
             state.progress.note_filled(Instant::now());
-            state.unstored_payload = NonZeroUsize::new(address).filter(|_| keeper == Keeper::Receivers);
+            state.writing = Some(Writing { address, bookmark: bookmark.map(Arc::downgrade).unwrap_or_default() });
         });
         let first = || {
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -69,10 +72,11 @@ impl Payloads {
         Hold { payloads: self.clone(), address, mailbox: mailbox.clone(), bytes }
     }
 
-    /// The size of the unstored payloads that a connection is writing, divided among their receivers.
+    /// The size of the payloads that only their receivers keep in memory, divided among those.
     pub(crate) fn unstored_share(&self, mailbox: &Mailbox, state: &State) -> usize {
-        let receivers =
-            state.unstored_payload.and_then(|address| Some(self.held.lock().get(&address.get())?.receivers));
+        let is_unstored = |writing: &&Writing| writing.bookmark.upgrade().is_none_or(|bookmark| bookmark.is_released());
+        let unstored = state.writing.as_ref().filter(is_unstored);
+        let receivers = unstored.and_then(|writing| Some(self.held.lock().get(&writing.address)?.receivers));
         receivers.map_or(0, |receivers| mailbox.shared_bytes() / receivers)
     }
 }

@@ -10,7 +10,7 @@ use rmqtt::types::Subscribe;
 use super::send::Source;
 use super::{Client, Flow};
 use crate::base::mailbox::memory::Memory;
-use crate::base::mailbox::payloads::{Hold, Keeper};
+use crate::base::mailbox::payloads::Hold;
 use crate::base::mailbox::queue::Outbound;
 use crate::base::message::{Delivery, Message};
 use crate::front::large;
@@ -56,8 +56,7 @@ impl Client {
         let bytes = private_bytes(self.broker.env().memory(), &delivery.message, &source);
         if large.private_bytes.is_none() && bytes > SMALL_BYTES && !self.make_room(bytes) {
             let (payloads, payload) = (self.broker.env().memory().payloads(), &delivery.message.publish.payload);
-            large.hold = matches!(source, Source::Shared)
-                .then(|| payloads.hold(&self.session.mailbox, payload, Keeper::Receivers));
+            large.hold = matches!(source, Source::Shared).then(|| payloads.hold(&self.session.mailbox, payload, None));
             large.private_bytes = Some(bytes);
             self.large = Some(large);
             return Ok(());

@@ -13,7 +13,6 @@ use super::Client;
 use super::socket::Body;
 use crate::base::control_characters::without_controls;
 use crate::base::list_property::without_list;
-use crate::base::mailbox::payloads::Keeper;
 use crate::base::mailbox::queue::Outbound;
 use crate::base::message::{Delivery, DropCause, seconds, tie};
 use crate::replica::SKEW_TOLERATED;
@@ -141,7 +140,7 @@ impl Client {
         }
         match source {
             Source::Shared => {
-                let hold = memory.payloads().hold(mailbox, sent, Keeper::Receivers);
+                let hold = memory.payloads().hold(mailbox, sent, None);
                 Some(Body::Shared(tie(sent.clone(), hold)))
             }
             Source::Stored(reader) => Some(Body::Stored(reader)),

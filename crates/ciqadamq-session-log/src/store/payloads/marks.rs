@@ -53,7 +53,7 @@ impl Payloads {
         due.into_iter().map(|id| self.release_now(id)).sum()
     }
 
-    pub(super) fn is_deferred(&self, id: PayloadId) -> bool {
+    pub(crate) fn is_deferred(&self, id: PayloadId) -> bool {
         self.marks.get(&id).is_some_and(|mark| mark.deferred_at.is_some())
     }
 

@@ -55,6 +55,36 @@ fn clean_sessions_hold_no_retained_pictures() {
     assert_peak_within_limit(&node.broker);
 }
 
+#[test]
+fn a_short_memory_costs_a_slow_phone_its_connection_only_if_no_store_has_its_picture() {
+    const LIMIT_BYTES: i64 = 256 << 20;
+    const PHONES: usize = 6;
+    // The last picture is a Retained Message, which the next one replaces.
+    for (qos, is_retained, is_stored) in [(1, false, true), (0, false, false), (0, true, false)] {
+        let host = Host::build();
+        let options = limited().set("mqtt.durability", "memory").set("mqtt.max_packet_size", 5_000_000);
+        let node = Native::start(host.run(options));
+        host.set_resident_bytes(Some(LIMIT_BYTES / 2));
+        let (video, mut backend) = (picture(4_000_000), connect(&node, &clean(&node, "backend")));
+        let mut phones = Vec::new();
+        for (client, topic) in with_own_topics(&node, PHONES, PERSISTENT) {
+            let message = |payload: &[u8]| Publish { retain: is_retained, ..Publish::new(&topic, payload, qos) };
+            backend.publish(&message(&video));
+            backend.publish(&message(b"text"));
+            phones.push(Phone::new(client));
+        }
+        assert_all_have_begun(&node, &phones);
+
+        host.set_resident_bytes(Some(LIMIT_BYTES / 100 * 80));
+        while shed_connections(&node) == 0.0 && !phones.iter().any(Phone::has_message) {
+            thread::sleep(TICK);
+            let rate = if is_stored { 32 * SLOW_BYTES_PER_SEC } else { 4 * SLOW_BYTES_PER_SEC };
+            phones.iter_mut().for_each(|phone| phone.read(&video, rate));
+        }
+        assert_eq!(shed_connections(&node) == 0.0, is_stored, "QoS {qos}, retained: {is_retained}");
+    }
+}
+
 /// Every ninth phone is fast. Returns the others, which read slowly up to `bytes_max`.
 fn serve_the_fast_phones(node: &Native, phones: usize, session: Session, bytes_max: usize) -> Vec<Phone> {
     let (mut slow, mut receivers) = (Vec::new(), Vec::new());
