@@ -8,11 +8,11 @@ use rmqtt::types::Publish;
 
 use crate::base::failure::Failure;
 use crate::base::mailbox::Mailbox;
+use crate::base::mailbox::memory::Direction;
 use crate::front::broker::Broker;
 use crate::replica::content::{Bookmarked, Opened};
 
-/// Without a disk, a bookmark keeps its payload in memory. That counts for the connection, so that the shedding finds a
-/// stalled one.
+/// Reads the message, and counts its memory for the connection.
 pub(super) async fn open(
     broker: &Broker,
     mailbox: &Arc<Mailbox>,
@@ -20,11 +20,15 @@ pub(super) async fn open(
     annex_reader: Option<&dyn AnnexReader<Publish>>,
 ) -> Result<Opened, Failure> {
     let mut opened = broker.sessions().contents().open(message, mailbox, annex_reader).await?;
-    if let Some(reader) = &mut opened.reader
-        && broker.replica().log.config().durability == Durability::Memory
-    {
-        let payload = &opened.delivery.message.publish.payload;
-        reader.hold = Some(broker.env().memory().payloads().hold(mailbox, payload, message.bookmark.as_ref()));
+    let Some(reader) = &mut opened.reader else { return Ok(opened) };
+    let (memory, payload) = (broker.env().memory(), &opened.delivery.message.publish.payload);
+    if broker.replica().log.config().durability == Durability::Memory {
+        // Without a disk, the bookmark keeps its payload in memory.
+        reader.hold = Some(memory.payloads().hold(mailbox, payload, message.bookmark.as_ref()));
+    }
+    // A hook or an authorisation service may be slow. That must delay no other read while the buffers have room.
+    if memory.has_spare_output() && reader.permit.take().is_some() {
+        memory.set_buffered(mailbox, payload.len(), Direction::Output);
     }
     Ok(opened)
 }

@@ -126,8 +126,12 @@ impl Memory {
     /// Whether the connections must keep their output and the kernel's queues short.
     #[inline]
     pub(crate) fn must_save(&self) -> bool {
-        self.is_short.load(Ordering::Relaxed)
-            || self.own_output.load(Ordering::Relaxed) > self.output_max.load(Ordering::Relaxed) / 2
+        self.is_short.load(Ordering::Relaxed) || !self.has_spare_output()
+    }
+
+    #[inline]
+    pub(crate) fn has_spare_output(&self) -> bool {
+        self.own_output.load(Ordering::Relaxed) <= self.output_max.load(Ordering::Relaxed) / 2
     }
 
     pub(crate) fn set_short(&self, is_short: bool) {

@@ -12,7 +12,7 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit};
 use tokio::time::timeout;
 
 use super::reader::{Layout, Reads};
-use super::{Key, Stored, decode_shared, malformed};
+use super::{Key, Stored, decode_shared, malformed, missing};
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::message::{Message, tie};
 
@@ -63,10 +63,9 @@ impl Shared {
     pub(super) async fn load(&self, stored: &Stored, reads: &Reads) -> Result<Loaded, Failure> {
         let mut permit = None;
         let reading = self.0.get_or_try_init(|| async {
-            if let Some(on_disk) = stored.payload.as_ref().filter(|payload| payload.cached().is_none()) {
-                permit = Some(reads.permit(on_disk.size()).await?);
-            }
-            let content = Bytes::from_owner(stored.content().await?.0);
+            let blob;
+            (blob, permit) = reads.whole(stored.payload.clone().ok_or_else(missing)?).await?;
+            let content = Bytes::from_owner(blob.0);
             let message = decode_shared(&content).ok_or_else(malformed)?;
             let layout = Layout::of(&content, &message.publish.payload);
             Ok::<_, Failure>(Content { message, annex: Bytes::copy_from_slice(message_annex(&content)), layout })

@@ -10,7 +10,8 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes};
 use ciqadamq_core::PayloadReader;
-use ciqadamq_session_log::Bookmark;
+use ciqadamq_session_log::{Bookmark, Payload};
+use ciqadamq_session_state::Blob;
 use ciqadamq_transfer::SMALL_BYTES;
 use futures::FutureExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -18,7 +19,6 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::read_one;
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::mailbox::Mailbox;
 use crate::base::mailbox::payloads::Hold;
@@ -31,7 +31,11 @@ const PIECE_BYTES_MAX: usize = 256 << 10;
 
 /// Limits the memory of the reads in progress. Nobody holds a permit while waiting for a socket.
 #[derive(Clone)]
-pub(super) struct Reads(Arc<Semaphore>);
+pub(super) struct Reads {
+    usual: Arc<Semaphore>,
+    /// For the reads that wait for a repair, so that one bad file delays no other.
+    failed: Arc<Semaphore>,
+}
 
 /// Where a payload is in its stored content.
 #[derive(Clone)]
@@ -56,7 +60,7 @@ pub(crate) struct Reader {
     /// The bytes that the socket has taken since the last wait. The next piece is twice as long.
     taken_bytes: usize,
     /// Covers the first buffer, which is the whole payload.
-    permit: Option<OwnedSemaphorePermit>,
+    pub(crate) permit: Option<OwnedSemaphorePermit>,
     /// A task of its own returns its permit even while the connection's task waits for something else.
     reading: Option<JoinHandle<Result<Bytes, Failure>>>,
     failure: Option<Failure>,
@@ -67,16 +71,32 @@ pub(crate) struct Reader {
 
 impl Default for Reads {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(READS_BYTES_MAX)))
+        let [usual, failed] = [READS_BYTES_MAX; 2].map(|bytes| Arc::new(Semaphore::new(bytes)));
+        Self { usual, failed }
     }
 }
 
 impl Reads {
-    /// A huge message takes only half of the permits, so that other reads go on beside it.
-    pub(super) async fn permit(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
-        let counted = bytes.clamp(PIECE_BYTES_MAX, READS_BYTES_MAX / 2);
-        self.0.clone().acquire_many_owned(counted as u32).await.map_err(Failure::other)
+    /// Reads and verifies a whole record. It comes with a permit unless it was in memory.
+    pub(super) async fn whole(&self, payload: Payload) -> Result<(Blob, Option<OwnedSemaphorePermit>), Failure> {
+        if let Some(content) = payload.cached() {
+            return Ok((content, None));
+        }
+        let (permit, handle) = (acquire(&self.usual, payload.size()).await?, payload.clone());
+        if let Ok(content) = spawn_blocking(move || handle.read()).await.map_err(Failure::other)? {
+            return Ok((content, Some(permit)));
+        }
+        drop(permit);
+
+        let permit = acquire(&self.failed, payload.size()).await?;
+        Ok((payload.repaired().await.map_err(Failure::of_read)?, Some(permit)))
     }
+}
+
+/// A huge message takes only half of the permits, so that other reads go on beside it.
+async fn acquire(permits: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
+    let counted = bytes.clamp(PIECE_BYTES_MAX, READS_BYTES_MAX / 2);
+    permits.clone().acquire_many_owned(counted as u32).await.map_err(Failure::other)
 }
 
 impl Layout {
@@ -117,7 +137,7 @@ impl Source {
 
     async fn read_blocks(&self, blocks: &Range<usize>) -> Result<Vec<u8>, Failure> {
         let gone = || Failure::other("the message has left the store while it was being sent");
-        let permit = self.reads.permit(blocks.len()).await?;
+        let permit = acquire(&self.reads.usual, blocks.len()).await?;
         let (payload, range) = (self.bookmark.payload().ok_or_else(gone)?, self.layout.in_content(blocks));
         let read = spawn_blocking(move || payload.read_unverified(range)).await.map_err(Failure::other)?;
         if let Some(piece) = read.ok().filter(|piece| self.layout.matches(blocks, piece)) {
@@ -125,8 +145,7 @@ impl Source {
         }
         drop(permit);
 
-        let _permit = self.reads.permit(self.layout.len).await?;
-        let content = read_one(self.bookmark.payload()).await?;
+        let (content, _permit) = self.reads.whole(self.bookmark.payload().ok_or_else(gone)?).await?;
         let piece = content.0.get(self.layout.in_content(blocks)).filter(|piece| self.layout.matches(blocks, piece));
         piece.map(<[u8]>::to_vec).ok_or_else(gone)
     }
