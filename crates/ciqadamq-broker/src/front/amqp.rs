@@ -210,9 +210,10 @@ impl QueueConnection<Publish> for QueueClient {
 
     fn read_bytes_max(&self) -> u32 {
         let memory = self.broker.env().memory();
-        let is_large_event = |delivery: &Delivery| delivery.event().is_some() && delivery.size as usize > SMALL_BYTES;
+        // Large headers show only once a message is read, and an AMQP delivery cannot wait after that.
+        let is_large = |delivery: &Delivery| delivery.size as usize > SMALL_BYTES;
         let must_wait = !memory.has_room(self.is_trusted())
-            && self.unread.values().any(is_large_event)
+            && self.unread.values().any(is_large)
             && memory.delays_copy(&self.session.mailbox, self.is_trusted());
         if must_wait { SMALL_BYTES as u32 } else { u32::MAX }
     }

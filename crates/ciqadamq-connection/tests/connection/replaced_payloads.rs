@@ -1,5 +1,6 @@
 //! A large payload that a plugin replaces on delivery is a private copy, which waits for memory.
 
+use std::thread;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -58,12 +59,13 @@ fn a_replaced_payload_waits_until_the_previous_one_is_written() {
         assert!(other.ping() && other.message_within(Duration::from_millis(200)).is_err());
     }
     assert!(slow.message().payload == picture.repeat(REPEATS));
-    for mut other in others {
-        let first = eventually("the copy is sent", || {
-            connections.limit_buffers(4_000_000);
-            other.message_within(Duration::from_millis(100)).ok()
-        });
-        assert!(first.payload == picture.repeat(REPEATS));
-        other.expect("second", &"a".repeat(REPEATS));
-    }
+    // Either may get the room first.
+    thread::scope(|scope| {
+        for other in &mut others {
+            scope.spawn(|| {
+                assert!(other.message().payload == picture.repeat(REPEATS));
+                other.expect("second", &"a".repeat(REPEATS));
+            });
+        }
+    });
 }

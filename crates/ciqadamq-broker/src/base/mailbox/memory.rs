@@ -147,13 +147,19 @@ impl Memory {
 
     /// Whether a private copy must wait. If it must, the connection is signalled when it should ask again.
     pub(crate) fn delays_copy(&self, mailbox: &Arc<Mailbox>, is_trusted: bool) -> bool {
-        self.receivers.add_if(!self.has_room(is_trusted), mailbox)
+        // The second look finds room that has opened just before the connection was added.
+        self.receivers.add_if(!self.has_room(is_trusted), mailbox) && !self.has_room(is_trusted)
     }
 
     /// Counts a private copy until the connection's buffers hold no more output.
     pub(crate) fn count_private(&self, mailbox: &Mailbox, bytes: usize) {
+        let rooms = || [true, false].map(|is_trusted| self.has_room(is_trusted));
+        let rooms_before = rooms();
         let before = mailbox.private_bytes.swap(bytes, Ordering::Relaxed);
         self.private.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        if bytes < before && rooms() != rooms_before {
+            self.receivers.signal_all();
+        }
     }
 
     pub(crate) fn replaces_payloads(&self) -> bool {

@@ -33,6 +33,11 @@ impl Progress {
         self.moved_at = Some(now);
     }
 
+    /// Notes that the connection waits for the node, and not for its client.
+    pub(crate) fn note_waiting(&mut self, now: Instant) {
+        self.moved_at = Some(now);
+    }
+
     /// Takes a figure of [`ciqadamq_core::QueueConnection::report_buffers`].
     pub(crate) fn note_transferred(&mut self, bytes: u64, now: Instant) {
         if bytes.abs_diff(self.transferred) >= STEP_BYTES {

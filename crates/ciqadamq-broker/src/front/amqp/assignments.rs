@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ciqadamq_core::{Assignment, DeathReason, PayloadReader, QueueError, QueueProgress, Settlement, StoredMessage};
 use ciqadamq_session_state::Delivery;
+use ciqadamq_transfer::SMALL_BYTES;
 use rmqtt::types::{Publish, Reason};
 
 use super::QueueClient;
@@ -76,8 +77,9 @@ impl QueueClient {
     ) -> Result<Option<(StoredMessage<Publish>, Option<Box<dyn PayloadReader>>)>, QueueError> {
         let assigned = self.unread.remove(&position).ok_or_else(|| unavailable("a stored message is missing"))?;
         let (replica, mailbox) = (self.broker.replica(), &self.session.mailbox);
+        let memory = self.broker.env().memory();
         if assigned.event().is_some() {
-            self.broker.env().memory().count_private(mailbox, assigned.size as usize);
+            memory.count_private(mailbox, assigned.size as usize);
         }
         let stored =
             replica.read(|state| state.has_payload(assigned.payload).then(|| Bookmarked::new(&replica.log, assigned)));
@@ -89,6 +91,8 @@ impl QueueClient {
         let Opened { delivery, annex, reader } = opened.map_err(unavailable)?;
         self.check_replica()?;
         let message = Message::new(delivery.message.from.clone(), delivery.message.publish.clone());
+        let copied_bytes = message.size() + annex.len() - reader.as_ref().map_or(0, |reader| reader.remaining());
+        memory.count_private(mailbox, if copied_bytes > SMALL_BYTES { copied_bytes } else { 0 });
         let message = self.unless_ended(position, Some((&stored.delivery, (message, annex)))).await;
         Ok(message.map(|message| (message, reader.map(|reader| reader as Box<dyn PayloadReader>))))
     }

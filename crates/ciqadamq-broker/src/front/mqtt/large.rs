@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::num::NonZeroU16;
 use std::task::Poll;
+use std::time::Instant;
 
 use ciqadamq_transfer::SMALL_BYTES;
 use rmqtt::types::Subscribe;
@@ -74,7 +75,10 @@ impl Client {
     /// Counts a private copy if the memory has room for it. Otherwise the task's next signal makes it try again.
     fn make_room(&mut self, bytes: usize) -> bool {
         let (memory, mailbox) = (self.broker.env().memory(), &self.session.mailbox);
-        self.logged.is_due |= mailbox.with(|state| std::mem::take(&mut state.is_signalled));
+        self.logged.is_due |= mailbox.with(|state| {
+            state.progress.note_waiting(Instant::now());
+            std::mem::take(&mut state.is_signalled)
+        });
         let has_room = !memory.delays_copy(mailbox, self.session.caller.is_trusted());
         if has_room {
             memory.count_private(mailbox, bytes);
