@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use ciqadamq_core::watched;
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
@@ -45,7 +46,7 @@ pub fn listen() -> anyhow::Result<Shutdown> {
     };
     let thread = std::thread::Builder::new().name("signals".into());
     let hearing = hear(signals, asked);
-    thread.spawn(move || runtime.block_on(hearing)).context("cannot start the signal thread")?;
+    thread.spawn(move || runtime.block_on(watched("signals", hearing))).context("cannot start the signal thread")?;
     Ok(Shutdown(shutdown))
 }
 

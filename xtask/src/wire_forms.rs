@@ -13,7 +13,8 @@ const OPERATIONS: &str = "Attach Connect ConnectWithToken Publish PublishKeyed P
 /// The other forms, and the released methods that give or take one.
 const NAMES: &str = "Command::Attach Command::Publish Request::Publish Request::Detach KeyedMessage RoutedMessage \
     Change::Configure DeliveryPolicy AccountPolicy BackendPolicy SettingsParts attach_checked attach_limited \
-    publish_keyed delivery_policy account_policy backend_policy change_policies";
+    publish_keyed delivery_policy account_policy backend_policy change_policies \
+    Change::ConfigureDelivery Change::ConfigureAccounts Change::ConfigureBackend";
 
 /// The formats, their conversions, and the released API. Each is the start of a path.
 const EDGE: [&str; 7] = [

@@ -159,7 +159,10 @@ impl<'a> Action<'a> {
         match self {
             Self::Publish(_, publish) => Some(publish.message),
             Self::PublishDelayed(_, message) | Self::PublishWill { message, .. } => *message,
-            _ => None,
+            Self::Beat | Self::Rejoin | Self::Connect(_) | Self::Session(..) | Self::Manage(_) | Self::Delay(_) => None,
+            Self::Revoke { .. } | Self::ChangeUserid(..) | Self::ForgetPresence(_) => None,
+            Self::ChangeGroup(..) | Self::PurgeGroup(_) | Self::Resolve(..) | Self::SetPolicy(..) => None,
+            Self::Import(_) | Self::Restore(..) | Self::RestoreExtra(..) => None,
         }
     }
 }

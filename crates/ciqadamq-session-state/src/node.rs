@@ -297,7 +297,8 @@ impl Node {
     /// Proposes a message under the cluster version in force, which must be at least [`Publication::version`].
     ///
     /// The message of a `connection` takes that connection's turn, and is refused once it has lost its session. Any other
-    /// takes the turn of `submitter`. `addressee` is the identity of the message's [`crate::Audience::Direct`].
+    /// takes the turn of `submitter`, and cannot be from AMQP.
+    /// `addressee` is the identity of the message's [`crate::Audience::Direct`].
     pub fn propose_message(
         &mut self,
         version: u16,
@@ -306,8 +307,12 @@ impl Node {
         publication: Publication,
         addressee: Option<SessionIdentity>,
     ) -> Result<u64, ProposeError> {
+        debug_assert!(version >= publication.version(), "the cluster version cannot carry this message");
         if let Some(id) = connection {
             return self.operate(id, addressee, |handle| publication.encode(version, Some(handle)));
+        }
+        if publication.from_amqp.is_some() {
+            return Err(ProposeError::NotAttached);
         }
         self.check_room()?;
         let identities = Identities { session: None, addressee };

@@ -144,7 +144,14 @@ impl Change {
                 Operation::Flow(_, flow) => **flow = Flow::default(),
                 Operation::QueueFlow(_, flow) => **flow = QueueFlow::default(),
                 Operation::Decline(_, declined) => declined.clear(),
-                _ => {}
+                Operation::Attach(..) | Operation::Connect(..) | Operation::ConnectWithToken(..) => {}
+                Operation::Publish(..) | Operation::PublishKeyed(..) | Operation::PublishRouted(..) => {}
+                Operation::PublishWithPriority(..) | Operation::Delay(_) | Operation::PublishDelayed(..) => {}
+                Operation::Queue(_) | Operation::QueueFor(..) | Operation::Exchange(_) | Operation::Manage(_) => {}
+                Operation::Purge(_) | Operation::ReportLoss(..) | Operation::Suspend(..) => {}
+                Operation::PurgeGroup(_) | Operation::ChangeGroup(..) | Operation::ChangeUserid(..) => {}
+                Operation::ForgetPresence(_) | Operation::Resolve(..) | Operation::SetPolicy(..) => {}
+                Operation::Restore(_) => {}
             },
             _ => {}
         }

@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use crate::{AccountPolicy, BackendPolicy, Change, ClusterSettings, DeliveryPolicy, Policy, State};
 
-/// The parts of versions 3 to 6.
+/// The parts of versions 3 to 6, which released functions take and return. It never gets the part of a later version.
 pub type SettingsParts = (Policy, DeliveryPolicy, AccountPolicy, BackendPolicy);
 
 #[derive(Clone, Copy)]

@@ -8,6 +8,10 @@ use crate::front::broker::Broker;
 
 /// The author of a change that a user makes through the management API.
 pub(crate) fn author(broker: &Broker, username: &str, declares_lasting_queue: bool) -> Result<Author, Failure> {
+    if !broker.replica().has(Feature::Management) {
+        // Earlier versions carry no account, so a failed look-up must not refuse the change.
+        return Ok(Author { username: username.into(), account: None });
+    }
     let user = broker.owners().account_of(username)?;
     let is_trusted = broker.settings().trusts_manager(&user, declares_lasting_queue);
     Ok(Author { username: username.into(), account: (!is_trusted).then(|| user.userid.as_str().into()) })
