@@ -28,7 +28,7 @@ pub(super) async fn open(
     }
     // A hook or an authorisation service may be slow. That must delay no other read while the buffers have room.
     if memory.has_spare_output() && reader.permit.take().is_some() {
-        memory.set_buffered(mailbox, payload.len(), Direction::Output);
+        memory.set_buffered(mailbox, opened.delivery.message.size(), Direction::Output);
     }
     Ok(opened)
 }

@@ -103,8 +103,8 @@ impl Memory {
             self.buffered.add(counted as i64 - before as i64);
             self.own_output.fetch_add(output.wrapping_sub(output_before), Ordering::Relaxed);
         }
-        if output == 0 && mailbox.private_bytes() > 0 {
-            self.count_private(mailbox, 0);
+        if mailbox.private_bytes() > output {
+            self.count_private(mailbox, output);
         }
     }
 
@@ -151,7 +151,7 @@ impl Memory {
         self.receivers.add_if(!self.has_room(is_trusted), mailbox) && !self.has_room(is_trusted)
     }
 
-    /// Counts a private copy until the connection's buffers hold no more output.
+    /// Counts a private copy for as long as the connection's buffers hold that much output.
     pub(crate) fn count_private(&self, mailbox: &Mailbox, bytes: usize) {
         let rooms = || [true, false].map(|is_trusted| self.has_room(is_trusted));
         let rooms_before = rooms();
