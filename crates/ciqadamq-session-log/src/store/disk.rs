@@ -258,6 +258,12 @@ impl Disk {
 }
 
 impl SealedFile {
+    /// Reads bytes that the kernel has in its cache. Never waits for the disk.
+    pub(super) fn try_read(&self, offset: u64, len: usize) -> Option<Vec<u8>> {
+        let file = self.cached.if_open().filter(|_| self.disk.hook.is_none())?;
+        read_cached(&file, offset, len)
+    }
+
     /// Only a file that is missing from an open store is damage. Other failures, such as too many open files, may be
     /// temporary.
     pub(super) fn open(&self) -> io::Result<DiskFile> {
@@ -382,6 +388,19 @@ fn options() -> OpenOptions {
 fn sync_dir(path: &Path) -> io::Result<()> {
     // Other systems cannot open a directory.
     if cfg!(unix) { runtime::sync(|| File::open(path)?.sync_all()) } else { Ok(()) }
+}
+
+#[cfg(target_os = "linux")]
+fn read_cached(file: &File, at: u64, len: usize) -> Option<Vec<u8>> {
+    let mut bytes = vec![0; len];
+    let read =
+        rustix::io::preadv2(file, &mut [io::IoSliceMut::new(&mut bytes)], at, rustix::io::ReadWriteFlags::NOWAIT);
+    (read == Ok(len)).then_some(bytes)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_cached(_: &File, _: u64, _: usize) -> Option<Vec<u8>> {
+    None
 }
 
 #[cfg(unix)]

@@ -114,6 +114,13 @@ impl FileCache {
     }
 }
 
+impl CachedFile {
+    /// The file, if it is open and nobody is opening or renaming it.
+    pub(super) fn if_open(&self) -> Option<Arc<File>> {
+        self.0.try_lock()?.file.clone()
+    }
+}
+
 impl Place {
     fn open(&mut self) -> io::Result<Arc<File>> {
         let file: File = File::open(self.path.as_ref().ok_or(io::ErrorKind::NotFound)?)?;

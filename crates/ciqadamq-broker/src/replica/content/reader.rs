@@ -57,7 +57,7 @@ pub(crate) struct Reader {
     source: Source,
     position: usize,
     buffer: Bytes,
-    /// The bytes that the socket has taken since the last wait. The next piece is twice as long.
+    /// The bytes that the socket has taken since the last wait. The next read from the disk is twice as long.
     taken_bytes: usize,
     /// Covers the first buffer, which is the whole payload.
     pub(crate) permit: Option<OwnedSemaphorePermit>,
@@ -109,6 +109,12 @@ impl Layout {
         })
     }
 
+    /// The whole blocks from that of `position` on, with about `wanted` bytes.
+    fn blocks(&self, position: usize, wanted: usize) -> Range<usize> {
+        let start = position - position % BLOCK_BYTES;
+        start..self.len.min(start + wanted.clamp(1, PIECE_BYTES_MAX).next_multiple_of(BLOCK_BYTES))
+    }
+
     /// Converts a range of the payload to one of the content.
     fn in_content(&self, range: &Range<usize>) -> Range<usize> {
         self.start + range.start..self.start + range.end
@@ -122,15 +128,20 @@ impl Layout {
 }
 
 impl Source {
-    /// The payload from this position on, if the store has it in memory.
-    fn cached(&self, position: usize) -> Option<Bytes> {
-        let content = Bytes::from_owner(self.bookmark.payload()?.cached()?.0);
-        Some(content.slice_ref(content.get(self.layout.in_content(&(position..self.layout.len)))?))
+    /// The next bytes, if the store or the kernel has them in memory. A trip to another thread costs more than the read.
+    fn cached(&self, position: usize, wanted: usize) -> Option<Bytes> {
+        let payload = self.bookmark.payload()?;
+        if let Some(content) = payload.cached() {
+            let content = Bytes::from_owner(content.0);
+            return Some(content.slice_ref(content.get(self.layout.in_content(&(position..self.layout.len)))?));
+        }
+        let blocks = self.layout.blocks(position, wanted);
+        let piece = payload.try_read_unverified(self.layout.in_content(&blocks))?;
+        self.layout.matches(&blocks, &piece).then(|| Bytes::from(piece).split_off(position - blocks.start))
     }
 
     async fn read(self, position: usize, wanted: usize) -> Result<Bytes, Failure> {
-        let end = (position + wanted).next_multiple_of(BLOCK_BYTES).min(self.layout.len);
-        let blocks = position - position % BLOCK_BYTES..end;
+        let blocks = self.layout.blocks(position, wanted);
         let piece = timeout(COMMIT_WAIT, self.read_blocks(&blocks)).await.map_err(|_| Failure::TimedOut)??;
         Ok(Bytes::from(piece).split_off(position - blocks.start))
     }
@@ -173,11 +184,11 @@ impl Reader {
 
     fn poll_piece(&mut self, cx: &mut Context<'_>, wanted: usize) -> Poll<Result<Bytes, Failure>> {
         if self.reading.is_none()
-            && let Some(rest) = self.source.cached(self.position)
+            && let Some(rest) = self.source.cached(self.position, wanted)
         {
             return Poll::Ready(Ok(rest));
         }
-        let wanted = wanted.max(2 * self.taken_bytes).clamp(1, PIECE_BYTES_MAX);
+        let wanted = wanted.max(2 * self.taken_bytes);
         let reading = self.reading.get_or_insert_with(|| tokio::spawn(self.source.clone().read(self.position, wanted)));
         let result = ready!(reading.poll_unpin(cx));
         self.reading = None;

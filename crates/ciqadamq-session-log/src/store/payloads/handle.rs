@@ -63,6 +63,14 @@ impl Payload {
         }
     }
 
+    /// Like [`Self::read_unverified`], but returns `None` instead of failing or of waiting for the disk.
+    pub fn try_read_unverified(&self, range: Range<usize>) -> Option<Vec<u8>> {
+        match &self.0 {
+            Place::File(record) => record.try_part(range),
+            Place::Memory(_) | Place::Missing(..) => self.read_unverified(range).ok(),
+        }
+    }
+
     /// The content after [`Self::read`] has failed, within 10 s. For damaged content it waits for one attempt to fetch
     /// another node's copy. After an I/O error it also reads again until the time is over.
     pub async fn repaired(&self) -> io::Result<Blob> {

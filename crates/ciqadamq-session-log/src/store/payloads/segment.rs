@@ -288,11 +288,17 @@ impl Record {
     }
 
     pub(super) fn part(&self, range: Range<usize>) -> io::Result<Vec<u8>> {
-        let Self(file, slot) = self;
-        if range.start > range.end || range.end > self.size().saturating_sub(records::HEAD_BYTES) {
-            return Err(io::ErrorKind::InvalidInput.into());
-        }
-        file.open()?.read(u64::from(slot.offset) + (records::HEAD_BYTES + range.start) as u64, range.len())
+        self.0.open()?.read(self.offset_of(&range).ok_or(io::ErrorKind::InvalidInput)?, range.len())
+    }
+
+    pub(super) fn try_part(&self, range: Range<usize>) -> Option<Vec<u8>> {
+        self.0.try_read(self.offset_of(&range)?, range.len())
+    }
+
+    /// Where a range of the content is in the file. `None` if it exceeds the content.
+    fn offset_of(&self, range: &Range<usize>) -> Option<u64> {
+        let is_inside = range.start <= range.end && range.end <= self.size().saturating_sub(records::HEAD_BYTES);
+        is_inside.then(|| u64::from(self.1.offset) + (records::HEAD_BYTES + range.start) as u64)
     }
 
     /// The record with its head. A failed read or a wrong checksum is reported.

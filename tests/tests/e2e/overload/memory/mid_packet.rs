@@ -62,10 +62,15 @@ fn a_damaged_byte_closes_the_connections_of_a_single_node() {
 fn a_disk_that_fails_for_a_moment_only_delays_the_message() {
     let host = Host::build();
     let site = Site::start(host.run(options()), ("mqtt.checkpoint_bytes", 65_536));
+    let (path, offset) = wait_for_file(&site.node.broker);
+    let write = |bytes: &[u8]| File::options().write(true).open(&path)?.write_all_at(bytes, offset as u64);
     host.set_disk_error(Some(DiskError::Reads));
+    // A wrong byte keeps the kernel's cache from hiding the disk.
+    write(b"X").unwrap();
     thread::scope(|scope| {
         scope.spawn(|| {
             eventually("reads fail", || (host.failed_calls() >= 8).then_some(()));
+            write(END_OF_VIDEO.as_bytes()).unwrap();
             host.set_disk_error(None);
         });
         site.expect_video();
