@@ -11,6 +11,7 @@
 mod complete;
 pub(crate) mod delays;
 mod list;
+mod lockstep;
 mod missed;
 mod origin;
 mod pipeline;
@@ -22,7 +23,10 @@ pub(crate) mod wills;
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 pub(crate) use self::complete::{Order, Outcome, Staged};
+use self::lockstep::Lockstep;
 use self::missed::Declarations;
 pub(crate) use self::origin::{Envelope, Origin};
 pub(crate) use self::pipeline::{Entry, Pipeline};
@@ -46,6 +50,8 @@ pub(crate) struct Publisher {
     surveys: Arc<Surveys>,
     shortcuts: HookShortcuts,
     declarations: Declarations,
+    /// Each request of the REST API has a pipeline of its own, and passes this on to the next.
+    pub(crate) api_lockstep: Mutex<Lockstep>,
 }
 
 impl Publisher {
@@ -60,7 +66,18 @@ impl Publisher {
     ) -> Self {
         let replica = dispatcher.replica().clone();
         let declarations = Declarations::default();
-        Self { env, replica, owners, routing, retention, dispatcher, surveys, shortcuts, declarations }
+        Self {
+            env,
+            replica,
+            owners,
+            routing,
+            retention,
+            dispatcher,
+            surveys,
+            shortcuts,
+            declarations,
+            api_lockstep: Mutex::default(),
+        }
     }
 
     pub(crate) fn unused_hooks(&self) -> UnusedHooks {

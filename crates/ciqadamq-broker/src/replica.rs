@@ -54,6 +54,8 @@ pub(crate) const SKEW_TOLERATED: state::Millis = 1000;
 
 /// How long a change that nobody waits for may wait to share a commit with others.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
+/// After this time without pauses, the next ones show whether they still hold a sender back.
+const WITHOUT_PAUSES: Duration = Duration::from_secs(1);
 
 pub(crate) struct Replica {
     pub(crate) log: Arc<SessionLog>,
@@ -96,6 +98,8 @@ struct Inner {
     limits_reached: HashMap<u64, state::DiscardCause>,
     /// The ticket of the last proposal that a single node must sync.
     sync_until: u64,
+    /// No batch waits for more changes before this time since `started`.
+    urgent_until: Duration,
 }
 
 /// A message that the log publishes to this node's clean sessions.
@@ -133,7 +137,16 @@ impl Replica {
         let pending_bytes_max = PENDING_BYTES_MAX.min(log.options().memory_bytes / PENDING_MEMORY_DIVISOR) as usize;
         let mut node = Node::new(log.process(), NodeConfig { pending_bytes_max, retry_millis: RETRY_MILLIS });
         node.take_turns(TURNS_FROM_BYTES);
-        let inner = Inner { node, mailboxes, logins, waiters, unawaited, limits_reached, sync_until: 0 };
+        let inner = Inner {
+            node,
+            mailboxes,
+            logins,
+            waiters,
+            unawaited,
+            limits_reached,
+            sync_until: 0,
+            urgent_until: Duration::ZERO,
+        };
         let (reports, published, will_due, progress, deferred, applied, last_id) = Default::default();
         let (inner, started) = (Mutex::new(inner), Instant::now());
         Self {
@@ -216,6 +229,11 @@ impl Replica {
     /// Sends the acknowledgements at once, because a client waits for their commit.
     pub(crate) fn hurry(&self) {
         self.schedule(true);
+    }
+
+    /// Keeps the log from pausing before its commits for a while, because a sender waits for each.
+    pub(crate) fn avoid_pauses(&self) {
+        self.inner.lock().urgent_until = self.started.elapsed() + WITHOUT_PAUSES;
     }
 
     /// Sends the deferred changes after [`BATCH_DELAY`]. Runs until it is cancelled.

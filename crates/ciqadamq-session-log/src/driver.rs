@@ -19,12 +19,18 @@ pub struct Changes {
     pub changes: Vec<Change>,
     /// See [`Batch::needs_sync`].
     pub needs_sync: bool,
+    /// Whether a client cannot go on before the commit, so that the batch must not wait for further changes.
+    pub is_urgent: bool,
 }
 
 impl Changes {
     /// Wraps the result of [`ciqadamq_session_state::Node::poll_changes`].
     pub fn new(changes: Vec<Change>, needs_sync: bool) -> Self {
-        Self { changes, needs_sync }
+        Self { changes, needs_sync, is_urgent: false }
+    }
+
+    pub(crate) fn may_wait(&self) -> bool {
+        !self.is_urgent && self.changes.iter().all(|change| change.class().may_wait)
     }
 }
 
@@ -35,7 +41,7 @@ impl From<Batch> for Changes {
 }
 
 impl From<Changes> for Batch {
-    fn from(Changes { changes, needs_sync }: Changes) -> Self {
+    fn from(Changes { changes, needs_sync, .. }: Changes) -> Self {
         Self { records: changes.iter().filter_map(Change::record).cloned().collect(), needs_sync }
     }
 }

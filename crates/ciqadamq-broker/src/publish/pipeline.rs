@@ -128,7 +128,11 @@ impl<R> Pipeline<R> {
         self.totals.uncommitted += weight.uncommitted;
         self.totals.overtakable += weight.overtakable;
         self.totals.targeted += weight.targeted;
-        self.waiting.push_back(Waiting { entry, response, weight, deadline: Instant::now() + COMMIT_WAIT });
+        let now = Instant::now();
+        if self.waiting.is_empty() {
+            self.order.lockstep.begin_round(now);
+        }
+        self.waiting.push_back(Waiting { entry, response, weight, deadline: now + COMMIT_WAIT });
     }
 
     /// Ready when the first entry waits for nothing more.
@@ -147,12 +151,13 @@ impl<R> Pipeline<R> {
             let overdue = self.waiting.front_mut().filter(|first| first.deadline <= Instant::now())?;
             overdue.entry.finish(Err(Failure::TimedOut));
         }
-        let Waiting { entry, response, weight, .. } = self.waiting.pop_front()?;
+        let Waiting { entry, response, weight, deadline } = self.waiting.pop_front()?;
         self.totals.bytes -= weight.bytes;
         self.totals.uncommitted -= weight.uncommitted;
         self.totals.overtakable -= weight.overtakable;
         self.totals.targeted -= weight.targeted;
         if self.waiting.is_empty() {
+            self.order.lockstep.end_round(deadline - COMMIT_WAIT, Instant::now());
             self.clear();
         }
         Some((entry, response))

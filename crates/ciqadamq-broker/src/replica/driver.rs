@@ -26,14 +26,18 @@ impl Driver for Replica {
         if !self.schedule.take() {
             return Changes::default();
         }
-        let changes = inner.node.poll_changes(state, self.started.elapsed().as_millis() as u64, bytes_max);
+        let now = self.started.elapsed();
+        let is_urgent = inner.node.has_urgent_acks() || now < inner.urgent_until;
+        let changes = inner.node.poll_changes(state, now.as_millis() as u64, bytes_max);
         if inner.node.has_unsent() {
             self.schedule.hurry();
         }
         let is_flushed = |sequence| inner.node.ticket(sequence).is_none_or(|ticket| ticket <= inner.sync_until);
         let needs_sync =
             changes.iter().any(|change| change.sequence().is_none_or(is_flushed) || must_be_synced(state, change));
-        Changes::new(changes, needs_sync)
+        let mut batch = Changes::new(changes, needs_sync);
+        batch.is_urgent = is_urgent;
+        batch
     }
 
     fn retry(&self) {

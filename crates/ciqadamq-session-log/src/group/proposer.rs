@@ -90,7 +90,7 @@ impl Group {
         if let Some(pacing) = pacing
             && !batch.is_empty()
             && pacing.should_pause(Instant::now(), batch.len())
-            && batch.content.changes.iter().all(|change| change.class().may_wait)
+            && batch.content.may_wait()
             && batch.bytes < BATCH_BYTES_MAX / 2
         {
             let was_useful = self.gather(&*driver, &mut batch).await;
@@ -128,7 +128,7 @@ impl Group {
             sleep(STEP).await;
             let more = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX / 2);
             let arrived = more.changes.len();
-            let can_wait = more.changes.iter().all(|change| change.class().may_wait);
+            let can_wait = more.may_wait();
             batch.append(SizedChanges::new(more));
             if let Some(was_useful) = pacing::verdict(step, steps_max, arrived, batch.len()) {
                 return was_useful;

@@ -90,7 +90,7 @@ impl Group {
     }
 
     /// Commits one entry as the leader, and returns its index once it is applied.
-    pub(super) async fn write(&self, Changes { mut changes, needs_sync }: Changes, bytes: usize) -> Option<u64> {
+    pub(super) async fn write(&self, Changes { mut changes, needs_sync, .. }: Changes, bytes: usize) -> Option<u64> {
         let leads = self.current_leader().is_some_and(|leader| leader.vote.node == self.config.node);
         let raft = self.raft().filter(|_| leads && self.has_room() && !self.leadership().is_handing_over())?;
         let _lap = self.writes.start(bytes);

@@ -31,15 +31,27 @@ fn plain_messages_lists_and_amqp_at_1000_a_second() {
     backend.declare(&Queue::durable("jobs")).unwrap();
     backend.select_confirms().unwrap();
     count_commits(&node, "AMQP", || backend.send_publish(&Message::direct("jobs", "text"), false));
+
+    let mut waiting = node.broker.client(&node.root, Version::V5, "waiting");
+    thread::scope(|scope| {
+        let steady = scope.spawn(|| send_steadily(|| backend.send_publish(&Message::direct("jobs", "text"), false)));
+        let sent = (0..).take_while(|_| !steady.is_finished()).inspect(|_| waiting.publish_ok("chat/ua/m", "text", 1));
+        println!("a publisher that awaits each PUBACK: {} messages beside {MESSAGES} others", sent.count());
+    });
 }
 
-fn count_commits<T>(node: &Native, name: &str, mut send: impl FnMut() -> T) {
-    let total = |what| node.broker.rest.metric(&format!("ciqadamq_session_store_{what}_total"), &[]) as u32;
-    let (commits, stored, began) = (total("commits"), total("stored"), Instant::now());
+fn send_steadily<T>(mut send: impl FnMut() -> T) {
+    let began = Instant::now();
     for number in 0..MESSAGES {
         thread::sleep((INTERVAL * number).saturating_sub(began.elapsed()));
         send();
     }
+}
+
+fn count_commits<T>(node: &Native, name: &str, send: impl FnMut() -> T) {
+    let total = |what| node.broker.rest.metric(&format!("ciqadamq_session_store_{what}_total"), &[]) as u32;
+    let (commits, stored) = (total("commits"), total("stored"));
+    send_steadily(send);
     eventually("all messages are stored", || (total("stored") == stored + MESSAGES).then_some(()));
     println!("{name}: {} commits for {MESSAGES} messages", total("commits") - commits);
 }

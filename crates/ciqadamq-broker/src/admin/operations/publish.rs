@@ -82,6 +82,7 @@ async fn send(broker: &Broker, packets: Vec<Packet>, results: &mut Vec<PublishRe
     let view = View { client_id: PUBLISHER.into(), node: broker.scx().node.id(), ..View::default() };
     let engine = broker.sessions().engine_of(&view).ok_or_else(|| Failure::other("the node is starting"))?;
     let mut pipeline = Pipeline::new(0);
+    pipeline.order.lockstep = std::mem::take(&mut *broker.publisher().api_lockstep.lock());
     for packet in packets {
         let has_list = broker.publisher().read_list(&packet.publish, None).is_ok_and(|list| list.is_some());
         if broker.publisher().could_overtake(&packet.publish, has_list, &pipeline) {
@@ -94,7 +95,9 @@ async fn send(broker: &Broker, packets: Vec<Packet>, results: &mut Vec<PublishRe
             return complete(broker, &mut pipeline, results).await.and(Err(failure));
         }
     }
-    complete(broker, &mut pipeline, results).await
+    complete(broker, &mut pipeline, results).await?;
+    *broker.publisher().api_lockstep.lock() = pipeline.order.lockstep;
+    Ok(())
 }
 
 async fn stage(
