@@ -78,9 +78,8 @@ impl QueueClient {
         let assigned = self.unread.remove(&position).ok_or_else(|| unavailable("a stored message is missing"))?;
         let (replica, mailbox) = (self.broker.replica(), &self.session.mailbox);
         let memory = self.broker.env().memory();
-        if assigned.event().is_some() {
-            memory.count_private(mailbox, assigned.size as usize);
-        }
+        // Until it is read, all of the message may be a private copy. Many consumers may start together.
+        memory.count_private(mailbox, assigned.size as usize);
         let stored =
             replica.read(|state| state.has_payload(assigned.payload).then(|| Bookmarked::new(&replica.log, assigned)));
         let Some(stored) = stored else {
