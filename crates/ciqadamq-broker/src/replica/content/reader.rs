@@ -24,7 +24,7 @@ use crate::base::mailbox::Mailbox;
 use crate::base::mailbox::payloads::Hold;
 
 const BLOCK_BYTES: usize = 4096;
-/// The most bytes of large messages that are being read at once.
+/// The most bytes that each kind of read has in progress.
 const READS_BYTES_MAX: usize = 8 << 20;
 /// The longest piece. Each read counts for at least this much, which limits the threads.
 const PIECE_BYTES_MAX: usize = 256 << 10;
@@ -32,7 +32,9 @@ const PIECE_BYTES_MAX: usize = 256 << 10;
 /// Limits the memory of the reads in progress. Nobody holds a permit while waiting for a socket.
 #[derive(Clone)]
 pub(super) struct Reads {
-    usual: Arc<Semaphore>,
+    whole: Arc<Semaphore>,
+    /// Their own permits keep the transfers going while hooks hold those of the whole messages.
+    pieces: Arc<Semaphore>,
     /// For the reads that wait for a repair, so that one bad file delays no other.
     failed: Arc<Semaphore>,
 }
@@ -71,8 +73,8 @@ pub(crate) struct Reader {
 
 impl Default for Reads {
     fn default() -> Self {
-        let [usual, failed] = [READS_BYTES_MAX; 2].map(|bytes| Arc::new(Semaphore::new(bytes)));
-        Self { usual, failed }
+        let [whole, pieces, failed] = [READS_BYTES_MAX; 3].map(|bytes| Arc::new(Semaphore::new(bytes)));
+        Self { whole, pieces, failed }
     }
 }
 
@@ -82,7 +84,7 @@ impl Reads {
         if let Some(content) = payload.cached() {
             return Ok((content, None));
         }
-        let (permit, handle) = (acquire(&self.usual, payload.size()).await?, payload.clone());
+        let (permit, handle) = (acquire(&self.whole, payload.size()).await?, payload.clone());
         if let Ok(content) = spawn_blocking(move || handle.read()).await.map_err(Failure::other)? {
             return Ok((content, Some(permit)));
         }
@@ -148,7 +150,7 @@ impl Source {
 
     async fn read_blocks(&self, blocks: &Range<usize>) -> Result<Vec<u8>, Failure> {
         let gone = || Failure::other("the message has left the store while it was being sent");
-        let permit = acquire(&self.reads.usual, blocks.len()).await?;
+        let permit = acquire(&self.reads.pieces, blocks.len()).await?;
         let (payload, range) = (self.bookmark.payload().ok_or_else(gone)?, self.layout.in_content(blocks));
         let read = spawn_blocking(move || payload.read_unverified(range)).await.map_err(Failure::other)?;
         if let Some(piece) = read.ok().filter(|piece| self.layout.matches(blocks, piece)) {
