@@ -142,7 +142,8 @@ impl Group {
                 }
                 Stage::Inspect if self.must_replace_checkpoint(store, pass)? => Stage::Seal,
                 Stage::Inspect => {
-                    self.mark_outdated(store, between(pass.turn, self.now()));
+                    // Before a restart, a segment may have got deferred payloads until the end of the drain.
+                    self.mark_outdated(store, between(pass.turn, self.now()).saturating_sub(self.drain_time()));
                     Stage::Remove(store.purged_log())
                 }
                 Stage::Seal if !self.has_space_for_checkpoint(store) => break Wait::Space,
@@ -166,9 +167,12 @@ impl Group {
     }
 
     fn waits_for_receivers(&self, pass: Pass, until: Instant) -> bool {
+        between(pass.turn, self.now()) < self.drain_time() && self.has_deferred(until)
+    }
+
+    fn drain_time(&self) -> Duration {
         let period = self.options.erase_within / 2;
-        let has_time = between(pass.turn, self.now()) < DRAIN_MAX.min(period / 4);
-        has_time && self.has_deferred(until)
+        DRAIN_MAX.min(period / 4)
     }
 
     fn has_deferred(&self, until: Instant) -> bool {
