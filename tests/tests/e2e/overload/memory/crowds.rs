@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Cgroup, Client, Host, WAIT, eventually};
+use ciqadamq_tests::{Cgroup, Client, Host, WAIT, eventually, eventually_within};
 
 use super::phones::{CLEAN, PERSISTENT, Phone, Session, TICK, with_own_topics};
 use super::{assert_peak_within_limit, clean, connect, limited, options, picture, shed_connections, subscriber};
@@ -58,14 +58,14 @@ fn clean_sessions_hold_no_retained_pictures() {
 #[test]
 fn a_short_memory_costs_a_slow_phone_its_connection_only_if_no_store_has_its_picture() {
     const LIMIT_BYTES: i64 = 256 << 20;
-    const PHONES: usize = 6;
+    const PHONES: usize = 16;
     // The last picture is a Retained Message, which the next one replaces.
     for (qos, is_retained, is_stored) in [(1, false, true), (0, false, false), (0, true, false)] {
         let host = Host::build();
-        let options = limited().set("mqtt.durability", "memory").set("mqtt.max_packet_size", 5_000_000);
+        let options = limited().set("mqtt.durability", "memory").set("mqtt.max_packet_size", 3_000_000);
         let node = Native::start(host.run(options));
         host.set_resident_bytes(Some(LIMIT_BYTES / 2));
-        let (video, mut backend) = (picture(4_000_000), connect(&node, &clean(&node, "backend")));
+        let (video, mut backend) = (picture(2_000_000), connect(&node, &clean(&node, "backend")));
         let mut phones = Vec::new();
         for (client, topic) in with_own_topics(&node, PHONES, PERSISTENT) {
             let message = |payload: &[u8]| Publish { retain: is_retained, ..Publish::new(&topic, payload, qos) };
@@ -73,14 +73,16 @@ fn a_short_memory_costs_a_slow_phone_its_connection_only_if_no_store_has_its_pic
             backend.publish(&message(b"text"));
             phones.push(Phone::new(client));
         }
+        phones.iter().for_each(Phone::limit_receive_buffer);
         assert_all_have_begun(&node, &phones);
 
         host.set_resident_bytes(Some(LIMIT_BYTES / 100 * 80));
-        while shed_connections(&node) == 0.0 && !phones.iter().any(Phone::has_message) {
+        eventually_within(8 * WAIT, "a phone is disconnected or has its video", || {
             thread::sleep(TICK);
-            let rate = if is_stored { 32 * SLOW_BYTES_PER_SEC } else { 4 * SLOW_BYTES_PER_SEC };
+            let rate = if is_stored { 16 * SLOW_BYTES_PER_SEC } else { 2 * SLOW_BYTES_PER_SEC };
             phones.iter_mut().for_each(|phone| phone.read(&video, rate));
-        }
+            (shed_connections(&node) > 0.0 || phones.iter().any(Phone::has_message)).then_some(())
+        });
         assert_eq!(shed_connections(&node) == 0.0, is_stored, "QoS {qos}, retained: {is_retained}");
     }
 }
