@@ -40,6 +40,8 @@ pub(crate) struct Mailbox {
     shared_bytes: AtomicUsize,
     /// The size of the private copy that the connection is writing.
     private_bytes: AtomicUsize,
+    /// Whether those are the copies of an AMQP consumer.
+    is_consumer: AtomicBool,
     scx: ServerContext,
     state: Mutex<State>,
     is_superseded: AtomicBool,
@@ -73,6 +75,7 @@ impl Mailbox {
             output_bytes: AtomicUsize::new(0),
             shared_bytes: AtomicUsize::new(0),
             private_bytes: AtomicUsize::new(0),
+            is_consumer: AtomicBool::new(false),
             scx,
             state: Mutex::default(),
             is_superseded: AtomicBool::new(false),

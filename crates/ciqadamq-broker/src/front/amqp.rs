@@ -52,6 +52,8 @@ struct QueueClient {
     pipeline: Pipeline<()>,
     /// The assigned messages that have not been read, by position. The log has their content.
     unread: BTreeMap<u64, Delivery>,
+    /// The private copy that remains of the last large message after its first write.
+    copied_bytes: Option<usize>,
     /// The queues that the client reads. The client must be told when one of them is deleted.
     queues: BTreeSet<ShareId>,
     throttled_until: Option<Instant>,
@@ -212,7 +214,8 @@ impl QueueConnection<Publish> for QueueClient {
         let memory = self.broker.env().memory();
         // Large headers show only once a message is read, and an AMQP delivery cannot wait after that.
         let is_large = |delivery: &Delivery| delivery.size as usize > SMALL_BYTES;
-        let must_wait = !memory.has_room(self.is_trusted())
+        let must_wait = !memory.has_room_for_assigned()
+            && !memory.has_room(self.is_trusted())
             && self.unread.values().any(is_large)
             && memory.delays_copy(&self.session.mailbox, self.is_trusted());
         if must_wait { SMALL_BYTES as u32 } else { u32::MAX }
@@ -227,6 +230,9 @@ impl QueueConnection<Publish> for QueueClient {
     }
 
     fn report_buffers(&mut self, bytes: usize, is_full: bool, transferred: u64) {
+        if let Some(bytes) = self.copied_bytes.take() {
+            self.broker.env().memory().count_private(&self.session.mailbox, bytes);
+        }
         self.broker.env().memory().set_buffered(&self.session.mailbox, bytes, Direction::of_socket(is_full));
         self.session.mailbox.measure_progress(|| transferred);
     }

@@ -36,6 +36,8 @@ pub(crate) struct Memory {
     own_output: AtomicUsize,
     /// The size of the private copies.
     private: AtomicUsize,
+    /// The part of `private` that AMQP consumers hold.
+    assigned: AtomicUsize,
     payloads: Arc<Payloads>,
     output_max: AtomicUsize,
     /// The node is near the level at which it sheds connections.
@@ -72,6 +74,7 @@ impl Memory {
             own_output: AtomicUsize::new(0),
             output_max: AtomicUsize::new(usize::MAX),
             private: AtomicUsize::new(0),
+            assigned: AtomicUsize::new(0),
             is_short: AtomicBool::new(false),
             replaces_payloads: AtomicBool::new(false),
             has_alarm: AtomicBool::new(false),
@@ -153,13 +156,27 @@ impl Memory {
 
     /// Counts a private copy for as long as the connection's buffers hold that much output.
     pub(crate) fn count_private(&self, mailbox: &Mailbox, bytes: usize) {
-        let rooms = || [true, false].map(|is_trusted| self.has_room(is_trusted));
+        let rooms = || [self.has_room(true), self.has_room(false), self.has_room_for_assigned()];
         let rooms_before = rooms();
         let before = mailbox.private_bytes.swap(bytes, Ordering::Relaxed);
         self.private.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        if mailbox.is_consumer.load(Ordering::Relaxed) {
+            self.assigned.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        }
         if bytes < before && rooms() != rooms_before {
             self.receivers.signal_all();
         }
+    }
+
+    /// Like [`Self::count_private`], for a large message of an AMQP consumer that has not been read yet.
+    pub(crate) fn count_assigned(&self, mailbox: &Mailbox, bytes: usize) {
+        mailbox.is_consumer.store(true, Ordering::Relaxed);
+        self.count_private(mailbox, bytes);
+    }
+
+    /// AMQP consumers may always take an eighth of the budget. Their pictures would otherwise wait for phones' copies.
+    pub(crate) fn has_room_for_assigned(&self) -> bool {
+        self.assigned.load(Ordering::Relaxed) <= self.output_max.load(Ordering::Relaxed) / 8
     }
 
     pub(crate) fn replaces_payloads(&self) -> bool {
