@@ -8,12 +8,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A shorter silence before the last confirmation has included no pause.
-const SILENCE_MIN: Duration = Duration::from_millis(2);
+const SILENCE_MIN: Duration = Duration::from_millis(3);
 /// A sender at its own pace rarely looks like that so many times in a row.
 const ROUNDS_MIN: u8 = 4;
 
 #[derive(Default)]
 pub(crate) struct Lockstep {
+    round_began: Option<Instant>,
     /// A message until this time is a reaction to the last confirmation.
     reacts_until: Option<Instant>,
     rounds: u8,
@@ -22,6 +23,7 @@ pub(crate) struct Lockstep {
 impl Lockstep {
     /// Notes a message of a sender that had nothing open.
     pub(super) fn begin_round(&mut self, now: Instant) {
+        self.round_began = Some(now);
         let is_reaction = self.reacts_until.take().is_some_and(|until| now <= until);
         self.rounds = if is_reaction { self.rounds.saturating_add(1) } else { 0 };
     }
@@ -29,7 +31,9 @@ impl Lockstep {
     /// Notes that all messages are confirmed, the last of which was `sent` then.
     pub(super) fn end_round(&mut self, sent: Instant, now: Instant) {
         let silence = now - sent;
-        self.reacts_until = (silence >= SILENCE_MIN).then(|| now + silence / 2);
+        // A sender at its own pace goes on during the pause, so it sends for longer than it is silent.
+        let sending = self.round_began.map_or(Duration::ZERO, |began| sent - began);
+        self.reacts_until = (silence >= SILENCE_MIN.max(sending)).then(|| now + silence / 2);
     }
 
     pub(super) fn is_held_back(&self) -> bool {
@@ -43,15 +47,17 @@ mod tests {
 
     #[test]
     fn only_a_sender_that_reacts_to_late_confirmations_is_held_back() {
-        let verdicts = [(7000, 500), (7000, 50_000), (900, 100)].map(|(silence_micros, gap_micros)| {
+        let rounds_micros = [[200, 7000, 500], [0, 7000, 50_000], [0, 900, 100], [0, 2100, 100], [8000, 3500, 500]];
+        let verdicts = rounds_micros.map(|micros| {
+            let [sending, silence, gap] = micros.map(Duration::from_micros);
             let (mut lockstep, mut now) = (Lockstep::default(), Instant::now());
             (0..10).find(|_| {
                 lockstep.begin_round(now);
-                lockstep.end_round(now, now + Duration::from_micros(silence_micros));
-                now += Duration::from_micros(silence_micros + gap_micros);
+                lockstep.end_round(now + sending, now + sending + silence);
+                now += sending + silence + gap;
                 lockstep.is_held_back()
             })
         });
-        assert_eq!(verdicts, [Some(4), None, None]);
+        assert_eq!(verdicts, [Some(4), None, None, None, None]);
     }
 }
