@@ -72,7 +72,7 @@ impl Dispatcher {
         annex: &[u8],
         retain: Retain,
         plan: Plan,
-    ) -> Result<Box<state::Message>, Failure> {
+    ) -> Result<state::Message, Failure> {
         self.encode_with(&Encoder::default(), message, annex, retain, plan)
     }
 
@@ -84,7 +84,7 @@ impl Dispatcher {
         annex: &[u8],
         retain: Retain,
         plan: Plan,
-    ) -> Result<Box<state::Message>, Failure> {
+    ) -> Result<state::Message, Failure> {
         let mut encoded = encode(&self.env, encoder, message, annex, retain, plan)?;
         if self.replica.has(Feature::MessageExpiry) {
             // Pass the publisher's own expiry. The log applies the configured limit, because that limit holds for
@@ -228,7 +228,7 @@ impl Dispatcher {
             let message = self.encode(&Message::new(from, publish), &[], retain, Plan::to(audience))?;
             let flush = Flush::now_if(delivery.qos != QoS::AtMostOnce);
             // A newer message for the session must not overtake this one.
-            self.replica.publish(Submitter::Urgent, Box::new(Publication::new(*message)), addressee, flush).await
+            self.replica.publish(Submitter::Urgent, Box::new(Publication::new(message)), addressee, flush).await
         };
         proposing.await.inspect_err(|failure| self.env.report_unstored(&delivery.message, failure)).ok()
     }
@@ -322,9 +322,9 @@ pub(crate) fn encode(
     annex: &[u8],
     retain: Retain,
     plan: Plan,
-) -> Result<Box<state::Message>, Failure> {
+) -> Result<state::Message, Failure> {
     let content = encoder.message(&message.from, &message.publish, annex).map_err(Failure::other)?;
-    Ok(Box::new(state::Message {
+    Ok(state::Message {
         topic: (*message.publish.topic).into(),
         qos: to_qos(message.publish.qos),
         retain,
@@ -334,5 +334,5 @@ pub(crate) fn encode(
         content: content[..].into(),
         audience: plan.audience,
         members: plan.members,
-    }))
+    })
 }

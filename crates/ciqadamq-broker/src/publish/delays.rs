@@ -146,7 +146,7 @@ impl Delays {
         replica.check_disk()?;
         let secs = self.delay_secs(&message.publish);
         let flush = Flush::now_if(message.publish.qos != QoS::AtMostOnce);
-        let message = *self.dispatcher.encode(message, &[], Retain::No, Plan::to(Audience::All))?;
+        let message = self.dispatcher.encode(message, &[], Retain::No, Plan::to(Audience::All))?;
         replica.wait_if_large(&message).await?;
         match publisher {
             Some((connection, inbound)) => {

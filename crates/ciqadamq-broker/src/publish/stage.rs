@@ -53,7 +53,7 @@ impl Publisher {
             self.report_unrouted(&message).await;
         }
         let plan = plan.filter(|_| message.publish.target_clientid.is_none() || routed.count > 0)?;
-        let encoded = self.dispatcher.encode(&message, &[], retain, plan);
+        let encoded = self.dispatcher.encode(&message, &[], retain, plan).map(Box::new);
         encoded.inspect_err(|failure| self.env.report_unstored(&message, failure)).ok()
     }
 
@@ -67,7 +67,7 @@ impl Publisher {
         let matches = self.replica.read(|state| state.matches(&message.publish.topic, &message.from.client_id));
         let logged = matches.route.recipients.len() + matches.route.shares.len() + matches.readers;
         let plan = plan.filter(|_| logged + routed.local.len() + routed.nodes.len() > 0);
-        plan.map(|plan| self.dispatcher.encode(&message, &[], Retain::No, plan)).transpose()
+        plan.map(|plan| self.dispatcher.encode(&message, &[], Retain::No, plan).map(Box::new)).transpose()
     }
 
     /// The part of [`Routed::work`] that the replica knows before a message is routed.
@@ -239,9 +239,9 @@ impl Publisher {
             _ => self.dispatcher.encode(message, annex, retain, plan)?,
         };
         self.attach_stub(message, &mut encoded)?;
-        replica.wait_if_large(&encoded).await?;
+        let mut publication = Box::new(Publication::new(encoded));
+        replica.wait_if_large(&publication.message).await?;
         let submitter = origin.submitter();
-        let mut publication = Box::new(Publication::new(*encoded));
         if let Some(last_id) = unawaited {
             return replica.propose_unawaited(submitter, publication, addressee, last_id).await.map(|()| None);
         }

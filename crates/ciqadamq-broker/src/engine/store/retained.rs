@@ -66,7 +66,7 @@ impl RetainStorage for RetainedMessages {
             replica.check_disk()?;
         }
         let nobody = Plan::to(Audience::Only(Default::default(), Vec::new()));
-        let publication = Publication::new(*encode(
+        let publication = Publication::new(encode(
             &self.env,
             &Encoder::default(),
             &message,

@@ -77,7 +77,7 @@ fn add_message(
     };
     let message = Message::new(from, publish);
     let expires_at = message.expires_at(env.listener().message_expiry_interval);
-    let message = *encode(env, &Encoder::default(), &message, &[], Retain::No, Plan::to(Audience::All))?;
+    let message = encode(env, &Encoder::default(), &message, &[], Retain::No, Plan::to(Audience::All))?;
     steps.push(Import::Message { number: delivery.number, message, expires_at });
     Ok(delivery)
 }
