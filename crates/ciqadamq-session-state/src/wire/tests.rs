@@ -55,7 +55,10 @@ fn a_message_keeps_its_meaning_and_its_class_in_every_version_that_can_carry_it(
             };
             assert_eq!((got.message, got.inbound, got.users), (&sent.message, sent.inbound, &sent.users[..]));
             assert_eq!(got.reaches_sessions, !sent.skips_sessions);
-            assert_eq!(got.has_direct_recipients, sent.has_direct_recipients || version < 6);
+            assert_eq!(
+                got.has_direct_recipients,
+                sent.has_direct_recipients || !Feature::RefusalBySoleQueue.is_in(version)
+            );
             assert_eq!(got.expiry_millis, sent.from_amqp.as_ref().map(|_| 9));
             match (got.way, &sent.from_amqp) {
                 (Way::Topic, None) => {}
@@ -63,7 +66,10 @@ fn a_message_keeps_its_meaning_and_its_class_in_every_version_that_can_carry_it(
                     assert_eq!((version, key, is_direct), (3, "key", sent.skips_sessions))
                 }
                 (Way::Exchange { routing, priority }, Some(from)) => {
-                    assert_eq!((routing, priority), (&from.routing, if version < 5 { 0 } else { from.priority }));
+                    assert_eq!(
+                        (routing, priority),
+                        (&from.routing, if Feature::Priorities.is_in(version) { from.priority } else { 0 })
+                    );
                 }
                 _ => panic!("{change:?} takes another way"),
             }
