@@ -352,18 +352,18 @@ impl Client {
                 logged.is_due = loop {
                     logged.next = outbox.as_ref().and_then(|outbox| outbox.next_payload());
                     window.quota = if has_room { socket.mqtt.send_quota().saturating_sub(taken) } else { 0 };
-                    if budget.is_spent() || mailbox.subscribing > 0 {
+                    if budget.is_spent() || large.is_some() || mailbox.subscribing > 0 {
                         break true;
                     }
                     if logged.is_behind(&mailbox.queue)
                         && let Some(next) = mailbox.queue.pop(window)
                     {
+                        taken += usize::from(next.packet_id.is_some());
                         if is_private(broker.env().memory(), &next.delivery) {
                             *large = Some(Large::new(Origin::Direct(next)));
-                            break true;
+                            continue;
                         }
                         budget.spend_direct(&next.delivery);
-                        taken += usize::from(next.packet_id.is_some());
                         order.push(Next::Direct(next));
                         continue;
                     }
@@ -373,13 +373,13 @@ impl Client {
                             socket.mqtt.release(packet_id);
                         }
                         Some(state::Outbound::Publish { delivery, packet_id, dup }) => {
+                            taken += usize::from(packet_id.is_some());
                             if delivery.size as usize > SMALL_BYTES {
                                 let stored = Bookmarked::new(&broker.replica().log, delivery);
                                 *large = Some(Large::new(Origin::Logged(stored, packet_id, dup)));
-                                break true;
+                                continue;
                             }
                             budget.spend(delivery.size, delivery.size as usize);
-                            taken += usize::from(packet_id.is_some());
                             order.push(Next::Logged(packet_id, dup));
                             stored.push(Stored::new(&broker.replica().log, delivery));
                         }
