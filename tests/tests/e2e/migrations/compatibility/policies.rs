@@ -1,10 +1,14 @@
 //! Checks the policies, priorities and held dead letters of 2.4.0. `examples/fixtures/policies.rs` writes them.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use ciqadamq_tests::amqp::{Client, Confirm, Login, Message, Queue};
-use ciqadamq_tests::eventually;
+use ciqadamq_tests::eventually_within;
 use ciqadamq_tests::fixtures::{account, amqp_careful_queue, amqp_priority_queue, amqp_ranked};
+
+/// Held letters are retried up to 16 s apart, which is longer than the usual wait.
+const LETTER_WAIT: Duration = Duration::from_secs(30);
 
 pub(super) fn check(amqp: SocketAddr) {
     let backend = &mut Login::from(&account("root")).connect(amqp).unwrap();
@@ -15,7 +19,9 @@ pub(super) fn check(amqp: SocketAddr) {
 
 /// Waits for so many messages in a queue. They are sorted, because dead letters may overtake each other.
 fn letters(backend: &mut Client, queue: &str, count: u32) -> Vec<String> {
-    eventually("the dead letters arrive", || (backend.inspect(queue).unwrap().messages >= count).then_some(()));
+    eventually_within(LETTER_WAIT, "the dead letters arrive", || {
+        (backend.inspect(queue).unwrap().messages >= count).then_some(())
+    });
     let mut texts = backend.drain(queue);
     texts.sort();
     texts
