@@ -27,6 +27,10 @@ pub struct BridgeConsumer(broker::BridgeConsumer);
 /// A message as its publisher sent it, after the hooks, and without the property `x-userids`.
 pub struct BridgeMessage(broker::BridgeMessage);
 
+// Releases have these traits. The inner message lacks them only for its bookmark, which this type never changes.
+impl std::panic::UnwindSafe for BridgeMessage {}
+impl std::panic::RefUnwindSafe for BridgeMessage {}
+
 /// Acknowledges one message to the consumer that it came from.
 #[derive(Clone, Copy)]
 pub struct BridgeReceipt(broker::BridgeReceipt);
