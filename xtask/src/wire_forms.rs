@@ -17,7 +17,7 @@ const NAMES: &str = "Command::Attach Command::Publish Request::Publish Request::
     Change::ConfigureDelivery Change::ConfigureAccounts Change::ConfigureBackend";
 
 /// The formats, their conversions, and the released API. Each is the start of a path.
-const EDGE: [&str; 7] = [
+const EDGE: [&str; 8] = [
     "crates/ciqadamq-session-state/src/entry",
     "crates/ciqadamq-session-state/src/wire",
     "crates/ciqadamq-session-state/src/lib.rs",
@@ -25,6 +25,7 @@ const EDGE: [&str; 7] = [
     "crates/ciqadamq-session-state/src/transfer/snapshot.rs",
     "crates/ciqadamq-session-log/src/config.rs",
     "crates/ciqadamq-session-log/src/log.rs",
+    "crates/ciqadamq-session-store/src/migration",
 ];
 
 /// Checks the source of every crate and of the launcher.
