@@ -62,7 +62,8 @@ pub fn topic_name_fault(name: &str) -> Option<TopicNameFault> {
     if name.len() > BYTES_MAX {
         return Some(TopicNameFault::TooLong);
     }
-    name.bytes().find_map(|b| match b {
+    // Letters, digits and the separator sort after all three, so most bytes need one comparison.
+    name.bytes().filter(|b| *b <= b'+').find_map(|b| match b {
         b'+' | b'#' => Some(TopicNameFault::Wildcard),
         0 => Some(TopicNameFault::Nul),
         _ => None,

@@ -63,6 +63,7 @@ impl State {
         let superseded = self.raise_version(entry, group)?;
         let mut apply = self.begin(log_index, entry.leader, entry.time, entry.limits);
         apply.out.offline_notices = offline_notices;
+        apply.out.effects.addressed.reserve(entry.changes.len());
         if let Some(superseded) = superseded {
             apply.upgrade_from(superseded);
         }

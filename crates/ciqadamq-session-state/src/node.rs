@@ -403,7 +403,7 @@ impl Node {
 
     /// Takes [`crate::Effects::addressed`] after each entry, before any other call.
     pub fn applied(&mut self, state: &State, effects: Vec<(Process, Effect)>) -> Vec<Event> {
-        let (mut events, process) = (Vec::new(), self.process);
+        let (mut events, process) = (Vec::with_capacity(effects.len().min(2 * self.proposer.len())), self.process);
         for (_, effect) in effects.into_iter().filter(|(to, _)| *to == process) {
             match effect {
                 Effect::Reply(sequence, outcome) => {

@@ -251,15 +251,16 @@ impl Proposer {
         {
             self.number(proposal);
         }
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let (mut count, mut bytes) = (0, 0);
         for next in self.pending.range(self.sent..) {
-            if bytes + next.bytes > bytes_max && !batch.is_empty() {
+            if bytes + next.bytes > bytes_max && count > 0 {
                 break;
             }
             bytes += next.bytes;
-            batch.push(next.change.clone());
+            count += 1;
         }
-        self.sent += batch.len();
+        let batch = self.pending.range(self.sent..self.sent + count).map(|next| next.change.clone()).collect();
+        self.sent += count;
         self.unsent_bytes -= bytes;
         batch
     }

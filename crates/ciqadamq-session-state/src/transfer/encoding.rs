@@ -205,7 +205,7 @@ impl Snapshot {
 
 /// Fails if a change needs a later version.
 fn within(version: u16, changes: &[Change]) -> Result<&[Change], EncodingError> {
-    let is_known = changes.iter().all(|change| change.decode().0 <= version);
+    let is_known = version == LATEST_VERSION || changes.iter().all(|change| change.decode().0 <= version);
     if is_known { Ok(changes) } else { Err(EncodingError::Damaged("a change needs a later version")) }
 }
 

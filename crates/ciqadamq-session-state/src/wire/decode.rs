@@ -1,4 +1,6 @@
 //! Decodes every released form into the model, and names the first cluster version that has it.
+//!
+//! The forms of version 1 are always inlined. Otherwise each level copies the whole model for every message.
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use super::SettingsPart;
@@ -18,7 +20,7 @@ impl Change {
         Some(*sequence)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn decode(&self) -> (u16, Step<'_>) {
         match self {
             Self::Record(record, identities) => (1, record.decode(*identities)),
@@ -36,7 +38,7 @@ impl Change {
 }
 
 impl Record {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn decode(&self, identities: Identities) -> Step<'_> {
         match *self {
             Self::Join { process, replaces } => Step::Join { process, replaces },
@@ -50,7 +52,7 @@ impl Record {
 }
 
 impl Command {
-    #[inline]
+    #[inline(always)]
     fn decode(&self) -> Action<'_> {
         match self {
             Self::Rejoin => Action::Rejoin,
@@ -71,7 +73,7 @@ impl Command {
 }
 
 impl Request {
-    #[inline]
+    #[inline(always)]
     fn decode(&self, handle: Handle) -> Action<'_> {
         let action = match self {
             Self::Publish(message, inbound) => {
