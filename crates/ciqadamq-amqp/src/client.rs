@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use ciqadamq_core::{
     ExchangeName, QueueConnection, QueueError, QueueLogin, QueueLoginRefusal, RABBITMQ_VERSION, Secret, Settlement,
     excerpt,
 };
 use ciqadamq_gate::Accepted;
-use ciqadamq_transfer::Wire;
+use ciqadamq_transfer::{Wire, release_while_waiting};
 use futures::FutureExt as _;
 use rmqtt::types::Publish;
 use tokio::io::{AsyncWriteExt as _, copy, sink};
@@ -436,8 +437,13 @@ impl AmqpClient {
             };
             let topic = message.message.topic.clone();
             let mut content = mapping::to_amqp(message);
+            if reader.is_some() {
+                content.body = Bytes::new();
+            }
+            let check = self.access.check_delivery(&**session, &topic, &content, &provenance);
+            let verdict = release_while_waiting(reader.as_deref_mut(), check).await;
             content.reader = reader.take();
-            match self.access.check_delivery(&**session, &topic, &content, &provenance).await {
+            match verdict {
                 DeliveryVerdict::Deliver => {
                     // As in RabbitMQ, a dead letter that enters a quorum queue counts as redelivered.
                     if delivery.is_quorum && delivery.assignment.deliveries == 0 {

@@ -5,5 +5,5 @@ mod batching;
 mod parts;
 mod wire;
 
-pub use parts::{Parts, SMALL_BYTES};
+pub use parts::{Parts, SMALL_BYTES, release_while_waiting};
 pub use wire::Wire;

@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, Bytes};
@@ -170,6 +172,22 @@ impl Part {
     }
 }
 
+/// Awaits `work`, and releases the reader's buffer unless that is done at once. A slow service then holds no payload in memory.
+pub async fn release_while_waiting<R: PayloadReader + ?Sized, F: Future>(
+    mut reader: Option<&mut R>,
+    work: F,
+) -> F::Output {
+    let mut work = pin!(work);
+    let releasing = poll_fn(|cx| {
+        let result = work.as_mut().poll(cx);
+        if let Some(reader) = reader.take().filter(|_| result.is_pending()) {
+            reader.release();
+        }
+        result
+    });
+    releasing.await
+}
+
 #[cfg(test)]
 mod tests {
     use std::task::Waker;
@@ -200,6 +218,17 @@ mod tests {
         fn release(&mut self) {
             self.1 = 0;
         }
+    }
+
+    #[test]
+    fn only_a_wait_releases_the_buffer() {
+        let (mut reader, mut cx) = (Reader(b"picture", 7), Context::from_waker(Waker::noop()));
+        assert!(pin!(release_while_waiting(Some(&mut reader), async {})).poll(&mut cx).is_ready());
+        assert_eq!(reader.buffer(), b"picture");
+        assert!(
+            pin!(release_while_waiting(Some(&mut reader), std::future::pending::<()>())).poll(&mut cx).is_pending()
+        );
+        assert_eq!((reader.buffer().len(), reader.remaining()), (0, 7));
     }
 
     #[test]

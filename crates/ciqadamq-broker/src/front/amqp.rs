@@ -52,8 +52,6 @@ struct QueueClient {
     pipeline: Pipeline<()>,
     /// The assigned messages that have not been read, by position. The log has their content.
     unread: BTreeMap<u64, Delivery>,
-    /// The private copy that remains of the last large message after its first write.
-    copied_bytes: Option<usize>,
     /// The queues that the client reads. The client must be told when one of them is deleted.
     queues: BTreeSet<ShareId>,
     throttled_until: Option<Instant>,
@@ -230,9 +228,6 @@ impl QueueConnection<Publish> for QueueClient {
     }
 
     fn report_buffers(&mut self, bytes: usize, is_full: bool, transferred: u64) {
-        if let Some(bytes) = self.copied_bytes.take() {
-            self.broker.env().memory().count_private(&self.session.mailbox, bytes);
-        }
         self.broker.env().memory().set_buffered(&self.session.mailbox, bytes, Direction::of_socket(is_full));
         self.session.mailbox.measure_progress(|| transferred);
     }

@@ -26,7 +26,7 @@ pub(super) async fn open(
         // Without a disk, the bookmark keeps its payload in memory.
         reader.hold = Some(memory.payloads().hold(mailbox, payload, message.bookmark.as_ref()));
     }
-    // A hook or an authorisation service may be slow. That must delay no other read if a budget has room for the payload.
+    // A hook may be slow. That must delay no other read if a budget has room for the payload.
     if mailbox.private_bytes() >= payload.len() {
         reader.permit = None;
     } else if memory.has_spare_output() && reader.permit.take().is_some() {

@@ -78,12 +78,13 @@ impl QueueClient {
         let assigned = self.unread.remove(&position).ok_or_else(|| unavailable("a stored message is missing"))?;
         let (replica, mailbox) = (self.broker.replica(), &self.session.mailbox);
         let memory = self.broker.env().memory();
-        // Until it is read, all of the message may be a private copy. It stays in memory until the next write.
+        // Until it is read, all of the message may be a private copy.
         memory.count_assigned(mailbox, assigned.size as usize);
-        self.copied_bytes = Some(0);
+
         let stored =
             replica.read(|state| state.has_payload(assigned.payload).then(|| Bookmarked::new(&replica.log, assigned)));
         let Some(stored) = stored else {
+            memory.count_private(mailbox, 0);
             self.unless_ended(position, None).await;
             return Ok(None);
         };
@@ -92,7 +93,7 @@ impl QueueClient {
         self.check_replica()?;
         let message = Message::new(delivery.message.from.clone(), delivery.message.publish.clone());
         let copied_bytes = message.size() + annex.len() - reader.as_ref().map_or(0, |reader| reader.remaining());
-        self.copied_bytes = Some(if copied_bytes > SMALL_BYTES { copied_bytes } else { 0 });
+        memory.count_private(mailbox, if copied_bytes > SMALL_BYTES { copied_bytes } else { 0 });
         let message = self.unless_ended(position, Some((&stored.delivery, (message, annex)))).await;
         Ok(message.map(|message| (message, reader.map(|reader| reader as Box<dyn PayloadReader>))))
     }

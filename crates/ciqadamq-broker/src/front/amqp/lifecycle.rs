@@ -92,7 +92,7 @@ async fn log_in(broker: &Arc<Broker>, info: ConnectInfo) -> Result<QueueClient, 
         hooks: broker.scx().extends.hook_mgr().hook(session.engine.clone()),
         session,
         pipeline: Pipeline::new(attached.barrier),
-        copied_bytes: None,
+
         unread: Default::default(),
         queues: Default::default(),
         throttled_until: None,
