@@ -9,12 +9,12 @@ use crate::cargo::root;
 
 /// The variants of `Operation` that are one of several forms of a command.
 const OPERATIONS: &str = "Attach Connect ConnectWithToken Publish PublishKeyed PublishRouted PublishWithPriority Yield \
-    Leave Flow QueueFlow Queue QueueFor Exchange Manage";
+    Leave Flow QueueFlow Queue QueueFor Exchange Manage PublishOnce LeaveExcused";
 /// The other forms, and the released methods that give or take one.
 const NAMES: &str = "Command::Attach Command::Publish Request::Publish Request::Detach KeyedMessage RoutedMessage \
     Change::Configure DeliveryPolicy AccountPolicy BackendPolicy SettingsParts attach_checked attach_limited \
     publish_keyed delivery_policy account_policy backend_policy change_policies \
-    Change::ConfigureDelivery Change::ConfigureAccounts Change::ConfigureBackend";
+    Change::ConfigureDelivery Change::ConfigureAccounts Change::ConfigureBackend Change::ConfigureKeys";
 
 /// The formats, their conversions, and the released API. Each is the start of a path.
 const EDGE: [&str; 8] = [

@@ -371,6 +371,7 @@ impl AmqpClient {
         let publishing = async {
             let exchanges = self.server.exchanges()?;
             let list = mapping::take_list(&mut published, &**session)?;
+            let idempotency_key = mapping::take_key(&mut published, &**session)?;
             let mut routing = mapping::routing(&published, exchanges)?;
             // Repeat until nothing is removed. Removing a header can change the route through a headers exchange, and
             // the route decides which headers may stay.
@@ -383,6 +384,9 @@ impl AmqpClient {
             let mut publication = mapping::to_mqtt(published, &routing)?;
             if let Some(list) = &list {
                 mapping::attach_list(&mut publication, list)?;
+            }
+            if let Some(key) = idempotency_key {
+                mapping::attach_key(&mut publication, key);
             }
             self.access.check_publish(&**session, &publication, &routing).await?;
             session.publish_with_priority(publication, routing, priority).await
@@ -436,7 +440,7 @@ impl AmqpClient {
                 continue;
             };
             let topic = message.message.topic.clone();
-            let mut content = mapping::to_amqp(message);
+            let mut content = mapping::to_amqp(message, session.has_idempotency_keys());
             if reader.is_some() {
                 content.body = Bytes::new();
             }

@@ -6,6 +6,7 @@ mod annex;
 mod broker_headers;
 mod dead_letters;
 mod history;
+mod idempotency;
 mod user_list;
 
 use std::num::NonZeroU32;
@@ -14,8 +15,8 @@ use amq_protocol::protocol::basic::{AMQPProperties, gen_properties};
 use amq_protocol::types::{AMQPValue, FieldTable, ShortString};
 use bytes::Bytes;
 use ciqadamq_core::{
-    Address, ExchangeName, Exchanges, Headers, Publication, QUEUE_NAME_BYTES_MAX, QueueError, Routing, StoredMessage,
-    has_malformed_properties, topic_name_fault,
+    Address, ExchangeName, Exchanges, Headers, IDEMPOTENCY_PROPERTY, Publication, QUEUE_NAME_BYTES_MAX, QueueError,
+    Routing, StoredMessage, USERIDS_PROPERTY, has_malformed_properties, topic_name_fault,
 };
 use rmqtt::codec::v5::PublishProperties;
 use rmqtt::types::{CodecPublish, Publish, QoS};
@@ -24,6 +25,7 @@ use self::broker_headers::is_broker_header;
 pub(crate) use self::broker_headers::{KeptHeaders, has_broker_headers, remove_broker_headers};
 pub use self::dead_letters::StoredMessages;
 pub(crate) use self::history::add_history;
+pub(crate) use self::idempotency::{attach_key, take_key};
 pub(crate) use self::user_list::{attach_list, take_list};
 use crate::protocol::{
     COPY_HEADERS, Content, Property, Published, RawProperties, SESSION_PREFIX, header_value, integer, is_masked,
@@ -79,8 +81,8 @@ pub(crate) fn to_mqtt(published: Published, routing: &Routing) -> Result<Publica
 }
 
 /// Converts a stored message for an AMQP consumer. A message from AMQP is restored as it was published, but without a
-/// list of users.
-pub(crate) fn to_amqp(StoredMessage { message, annex }: StoredMessage<Publish>) -> Content {
+/// list of users, and with `has_keys` without an idempotency key.
+pub(crate) fn to_amqp(StoredMessage { message, annex }: StoredMessage<Publish>, has_keys: bool) -> Content {
     let (exchange, key, properties) = annex::split(&annex).unwrap_or_else(|| {
         let key = ShortString::truncated(message.topic.replace('/', "."));
         (ExchangeName::Mqtt, String::from(key).into_bytes(), encode(&amqp_properties(&message)))
@@ -88,7 +90,7 @@ pub(crate) fn to_amqp(StoredMessage { message, annex }: StoredMessage<Publish>) 
     Content {
         exchange,
         key,
-        properties: user_list::without_list(properties),
+        properties: without_directives(properties, has_keys),
         body: message.payload.clone(),
         reader: None,
     }
@@ -103,6 +105,18 @@ pub(crate) fn fit(content: &mut Content, properties_max: usize) {
         properties.set(Property::Headers, Some(&headers));
         content.properties = properties.encode();
     }
+}
+
+/// Removes the headers that the broker acts on, so that a backend cannot forward a user's as its own.
+fn without_directives(encoded: Vec<u8>, has_keys: bool) -> Vec<u8> {
+    let Some(mut properties) = RawProperties::split(&encoded) else { return encoded };
+    let names: &[&str] = if has_keys { &[USERIDS_PROPERTY, IDEMPOTENCY_PROPERTY] } else { &[USERIDS_PROPERTY] };
+    if !names.iter().any(|name| properties.has_header(name)) {
+        return encoded;
+    }
+    let headers = properties.headers_without(|name| names.contains(&name));
+    properties.set(Property::Headers, Some(&headers));
+    properties.encode()
 }
 
 /// Whether a key has slashes and no dots. RabbitMQ treats `a/b` as one word, so the subscribers of the topic `a/b` do

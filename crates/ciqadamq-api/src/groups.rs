@@ -23,6 +23,10 @@ pub struct Group {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(value_type = GroupDeclaration, required = false))]
     pub declaration: Option<GroupDeclaration>,
+    /// only for a work queue
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(value_type = crate::WorkQueue, required = false))]
+    pub work: Option<crate::WorkQueue>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
@@ -52,6 +56,10 @@ pub struct DeclareGroup {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(value_type = u32, minimum = 1, required = false))]
     pub age_max_secs: Option<NonZeroU32>,
+    /// unlike a limit, this stays as it is if it is left out
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(value_type = crate::DeclareWork, required = false))]
+    pub work: Option<crate::DeclareWork>,
 }
 
 /// A new declaration, and what it does to the messages that waited just before it.
@@ -76,6 +84,10 @@ pub struct DeclaredGroup {
     #[serde(default)] // since 2.7.0
     #[salvo(schema(required))]
     pub expiring: usize,
+    /// only for a work queue
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(value_type = crate::WorkQueue, required = false))]
+    pub work: Option<crate::WorkQueue>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -108,13 +120,22 @@ impl DeclareGroup {
             closed: false,
             discarded,
             expiring: if is_shorter { waiting - discarded } else { 0 },
+            work: None,
         }
     }
 }
 
 impl From<SharedGroup> for Group {
-    fn from(SharedGroup { name, filter, members, online, backlog, declaration, .. }: SharedGroup) -> Self {
-        Self { name, filter, members, online, backlog, declaration: declaration.map(Into::into) }
+    fn from(SharedGroup { name, filter, members, online, backlog, declaration, work, .. }: SharedGroup) -> Self {
+        Self {
+            name,
+            filter,
+            members,
+            online,
+            backlog,
+            declaration: declaration.map(Into::into),
+            work: work.map(Into::into),
+        }
     }
 }
 

@@ -28,6 +28,7 @@ mod stats;
 mod store;
 mod userids;
 mod users;
+mod work;
 
 pub use acl::*;
 pub use amqp::*;
@@ -43,3 +44,4 @@ pub use stats::*;
 pub use store::*;
 pub use userids::*;
 pub use users::*;
+pub use work::*;

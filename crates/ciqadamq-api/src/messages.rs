@@ -37,6 +37,10 @@ pub struct NewMessage {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(value_type = Vec<String>))]
     pub userids: Option<Vec<String>>,
+    /// 1 to 256 bytes; the message does nothing if one with this key, topic and set of userids has been accepted
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(value_type = String))]
+    pub idempotency_key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(value_type = Properties))]
     pub properties: Option<Properties>,
@@ -100,6 +104,9 @@ pub struct Published {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(nullable = false))]
     pub no_session: Option<Vec<Unsubscribed>>,
+    /// present if there are some: the positions of the messages that did nothing because of their idempotency key
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub duplicates: Vec<usize>,
 }
 
 /// A user who did not get a message, and has a push event with the reason `no_session` instead.
@@ -154,11 +161,12 @@ pub struct RetainedList {
 impl Published {
     /// `has_list` says whether a message has named users.
     pub fn new(results: &[PublishResult], has_list: bool) -> Self {
-        let unmatched = (0..results.len()).filter(|index| !results[*index].is_matched).collect();
+        let (duplicates, unmatched) =
+            (0..results.len()).filter(|at| !results[*at].is_matched).partition(|at| results[*at].is_duplicate);
         let unsubscribed = results.iter().enumerate().flat_map(|(message, result)| {
             result.without_session.iter().map(move |userid| Unsubscribed { message, userid: userid.as_str().into() })
         });
-        Self { published: results.len(), unmatched, no_session: has_list.then(|| unsubscribed.collect()) }
+        Self { published: results.len(), unmatched, duplicates, no_session: has_list.then(|| unsubscribed.collect()) }
     }
 }
 

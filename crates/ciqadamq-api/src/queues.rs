@@ -75,6 +75,10 @@ pub struct QueueUse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(value_type = crate::GroupDeclaration, required = false))]
     pub declaration: Option<crate::GroupDeclaration>,
+    /// only for a work queue
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(value_type = crate::WorkQueue, required = false))]
+    pub work: Option<crate::WorkQueue>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -118,10 +122,19 @@ impl From<ciqadamq_core::QueuedMessage> for QueuedMessage {
 
 impl From<QueueDetails> for QueueUse {
     fn from(details: QueueDetails) -> Self {
-        let QueueDetails { is_backend, creator, lacks_trusted_creator, consumers, losses, declaration, .. } = details;
+        let QueueDetails { is_backend, creator, lacks_trusted_creator, consumers, losses, declaration, work, .. } =
+            details;
         let consumers = consumers.into_iter().map(Into::into).collect();
         let declaration = declaration.map(Into::into);
-        Self { backend: is_backend, creator, lacks_trusted_creator, consumers, losses, declaration }
+        Self {
+            backend: is_backend,
+            creator,
+            lacks_trusted_creator,
+            consumers,
+            losses,
+            declaration,
+            work: work.map(Into::into),
+        }
     }
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod turns;
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ciqadamq_codec::{Encoder, from_qos, to_qos};
 use ciqadamq_session_state::{
@@ -106,16 +107,21 @@ impl Dispatcher {
     pub(crate) async fn deliver_published(self: Arc<Self>) {
         loop {
             for logged in self.replica.published.take().await {
-                let message = match logged {
-                    Published::Content(content) => content::decode(&content.0),
-                    Published::Event(stored) => Box::pin(stored.read()).await,
+                let (message, topics) = match logged {
+                    Published::Content(content, topics) => (content::decode(&content.0), topics),
+                    Published::Event(stored) => (Box::pin(stored.read()).await, Vec::new()),
                 };
                 if let Some(mut message) = message {
                     // An event is stored without a creation time. It gets the log time, because the wall clock must not
                     // decide when it expires.
                     message.publish.create_time.get_or_insert_with(|| self.now());
-                    let subscribers = self.routing.local_subscribers(&Arc::new(message)).await;
-                    guarded(self.enqueue(subscribers)).await;
+                    let message = Arc::new(message);
+                    let mut copies: Vec<_> = topics.iter().map(|topic| message.share_on(topic)).collect();
+                    copies.extend(topics.is_empty().then_some(message));
+                    for copy in copies {
+                        let subscribers = self.routing.local_subscribers(&copy).await;
+                        guarded(self.enqueue(subscribers)).await;
+                    }
                 }
                 self.replica.published.done(1);
             }
@@ -288,6 +294,10 @@ impl Dispatcher {
         self.env.recorder().dropped(&mailbox.id, &cause, deliveries.len());
         let lost = deliveries.iter().filter(|delivery| delivery.qos != QoS::AtMostOnce).count() as u64;
         if let Some((reason, connection)) = cause.loss().zip(mailbox.connection.get()).filter(|_| lost > 0) {
+            let is_wanted = |delivery: &Delivery| delivery.message.expires_at(Duration::ZERO) > self.now();
+            if logged.is_none() && deliveries.iter().any(is_wanted) {
+                mailbox.note_gap();
+            }
             let backend = self.replica.with_node(|node, state| {
                 node.report_loss(state, *connection, reason);
                 let session = state.session(&mailbox.id.client_id).filter(|session| session.is_trusted())?;

@@ -10,6 +10,7 @@
 
 mod complete;
 pub(crate) mod delays;
+pub(crate) mod idempotency;
 mod list;
 mod lockstep;
 mod missed;

@@ -104,7 +104,8 @@ struct Inner {
 
 /// A message that the log publishes to this node's clean sessions.
 pub(crate) enum Published {
-    Content(state::Blob),
+    /// A message and its topics. One with a list has a topic for each user.
+    Content(state::Blob, Vec<Box<str>>),
     /// An event that refers to a stored message.
     Event(content::Stored),
 }

@@ -23,7 +23,7 @@ pub fn run(global: &Global, print: bool) -> ExitCode {
         text += &format!("\nwarning: {warning}");
     }
     if let Some(capacity) = capacity::describe(&settings::session_log(&loaded.config), loaded.config.keeps_sessions()) {
-        text += &format!("\n{capacity}");
+        text += &format!("\n{capacity}\n{}", capacity::describe_additions(loaded.config.mqtt.idempotency_keys));
     }
     if let Some(thresholds) = thresholds::of_config(&loaded.config) {
         text += &format!("\n{thresholds}");

@@ -24,6 +24,10 @@ const ENTRY_CHARGE: f64 = 48.0;
 /// The peak during a snapshot, a backup or a restore, relative to the memory at rest.
 const PEAK: f64 = 1.5;
 const DEVICES: f64 = 3.0;
+/// The further memory of an entry in a work queue, and the memory of an idempotency key. The tests of version 8 in
+/// `ciqadamq-session-state` check both.
+const WORK_MEMORY: f64 = 50.0;
+const KEY_MEMORY: f64 = 48.0;
 
 /// Describes the memory and the disk space of a full store in a few lines. `None` if the node keeps no sessions.
 pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
@@ -58,6 +62,22 @@ pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
         text += &format!("\n  disk: {} {place}, and 2 kB for each session", show_bytes(usual.max(with_rooms)));
     }
     Some(text)
+}
+
+/// Describes the memory that work queues and idempotency keys add to that of [`describe`].
+pub fn describe_additions(idempotency_keys: u32) -> String {
+    let mut text = format!(
+        "  add {} of memory for each million messages or events that wait in work queues",
+        show_bytes(PEAK * WORK_MEMORY * 1e6)
+    );
+    if idempotency_keys > 0 {
+        text += &format!(", and {} for idempotency keys", show_bytes(key_memory(idempotency_keys)));
+    }
+    text
+}
+
+pub(crate) fn key_memory(idempotency_keys: u32) -> f64 {
+    f64::from(idempotency_keys) * KEY_MEMORY
 }
 
 /// The peak memory of a full store in which each message waits for three devices. 0 if the store has no limit.

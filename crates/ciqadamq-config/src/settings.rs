@@ -62,6 +62,7 @@ pub fn cluster_settings(config: &Config) -> ClusterSettings {
     settings.input_bytes = config.limits.input_bytes_per_user;
     settings.quorum_delivery_limit = Some(config.rabbitmq.quorum_delivery_limit.into()).filter(|limit| *limit > 0);
     settings.abandoned_after_secs = config.mqtt.abandoned_after_secs;
+    settings.idempotency_keys = config.mqtt.idempotency_keys;
     settings
 }
 

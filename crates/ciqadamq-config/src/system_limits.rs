@@ -4,7 +4,7 @@ use ciqadamq_broker::ResourceMonitor;
 use ciqadamq_resources::memory::{CONNECTION_BYTES, MemoryLimit};
 use ciqadamq_resources::{Caller, files};
 
-use crate::capacity::{show_bytes, usual_memory};
+use crate::capacity::{key_memory, show_bytes, usual_memory};
 use crate::{Config, settings};
 
 /// A lower limit is worth a warning even without `mqtt.max_connections`.
@@ -41,7 +41,8 @@ fn memory_warnings(config: &Config, limit: u64) -> Vec<String> {
         warnings.push(format!("limits.memory_bytes has no effect: the cgroup or machine allows only {shown}"));
     }
     let connections = config.mqtt.max_connections as f64 * CONNECTION_BYTES as f64;
-    let needed = NODE_MEMORY + connections + usual_memory(&settings::session_log(config));
+    let keys = key_memory(config.mqtt.idempotency_keys);
+    let needed = NODE_MEMORY + connections + keys + usual_memory(&settings::session_log(config));
     if needed > limit as f64 {
         warnings.push(format!(
             "the memory limit is {shown}, but this node needs about {} with a full store; \

@@ -157,6 +157,8 @@ pub struct SharedGroup {
     pub backlog: usize,
     /// `None` unless it is declared.
     pub declaration: Option<crate::GroupDeclaration>,
+    /// `None` unless it is a work queue.
+    pub work: Option<crate::WorkStatus>,
 }
 
 /// The recent statistics of all nodes.

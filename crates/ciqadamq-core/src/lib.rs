@@ -53,6 +53,7 @@ mod forwarding;
 mod groups;
 mod health;
 mod host;
+mod idempotency;
 mod identity;
 mod inspection;
 mod internal;
@@ -86,6 +87,7 @@ mod topic;
 mod user;
 mod user_list;
 mod userids;
+mod work;
 
 /// The log target of audit events, which record who did what, or was refused. The values of their field `event` are
 /// stable; see `docs/security.md`.
@@ -125,6 +127,7 @@ pub use forwarding::{Forwarding, FrameHandler};
 pub use groups::{DeclareOutcome, GroupDeclaration};
 pub use health::{Condition, Health};
 pub use host::host_key;
+pub use idempotency::{IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_PROPERTY, KeyFault};
 pub use identity::{ClusterIdentity, Misdirected};
 pub use inspection::{
     FailedLogin, FailedLogins, Inspection, Page, QueuePage, QueueQuery, QueuedMessage, Sample, SessionDetails,
@@ -182,3 +185,6 @@ pub use user_list::{
     LISTED_USERS_MAX, ListFault, USERID_LEVEL, USERIDS_PROPERTY, UserList, key_of_user, topic_of_user,
 };
 pub use userids::{ExternalLogin, UseridStatus, Userids};
+pub use work::{
+    FailedAction, FailedMessage, FailedPage, FailedState, FailureReason, WorkFailure, WorkSettings, WorkStatus,
+};

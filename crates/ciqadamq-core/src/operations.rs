@@ -35,6 +35,9 @@ pub trait Operations: Send + Sync {
         if requests.iter().any(|request| request.list.is_some() || request.properties != Default::default()) {
             return Err(OperationError::Unavailable("this broker publishes no properties and no lists".into()));
         }
+        if requests.iter().any(|request| request.idempotency_key.is_some()) {
+            return Err(unsupported("idempotency keys"));
+        }
         if requests.iter().any(|request| request.excludes_reserved_topics) {
             return Err(OperationError::Unavailable("this broker cannot exclude reserved topics".into()));
         }
@@ -135,6 +138,41 @@ pub trait Operations: Send + Sync {
         _declaration: crate::GroupDeclaration,
     ) -> Result<crate::DeclareOutcome, OperationError> {
         Err(unsupported("declared groups"))
+    }
+
+    /// Like [`Self::declare_group`], which keeps the settings of a work queue, with new ones. `None` makes it a plain group.
+    async fn declare_work_queue(
+        &self,
+        _name: &str,
+        _filter: &str,
+        _declaration: crate::GroupDeclaration,
+        _settings: Option<crate::WorkSettings>,
+    ) -> Result<crate::DeclareOutcome, OperationError> {
+        Err(unsupported("work queues"))
+    }
+
+    /// Reads the failing or the parked messages of a work queue. `None` if there is no such work queue.
+    async fn read_failed(
+        &self,
+        _name: &str,
+        _filter: &str,
+        _state: crate::FailedState,
+        _query: QueueQuery,
+    ) -> Result<Option<crate::FailedPage>, OperationError> {
+        Err(unsupported("work queues"))
+    }
+
+    /// Retries or deletes the message with this id, or all in this state, and returns their number. `None` if there is no such
+    /// work queue.
+    async fn handle_failed(
+        &self,
+        _name: &str,
+        _filter: &str,
+        _state: crate::FailedState,
+        _id: Option<u64>,
+        _action: crate::FailedAction,
+    ) -> Result<Option<usize>, OperationError> {
+        Err(unsupported("work queues"))
     }
 
     /// Ends a group and its members' subscriptions, and returns the number of discarded messages. `None` if there is no

@@ -19,6 +19,8 @@ pub struct PublishRequest {
     pub list: Option<UserList>,
     /// Refuses the message if its topic [is reserved](crate::is_reserved_topic), before or after the plugins rewrite it.
     pub excludes_reserved_topics: bool,
+    /// Makes the message do nothing if one with this key, topic and list has been accepted.
+    pub idempotency_key: Option<String>,
 }
 
 /// The properties of an MQTT 5 message.
@@ -47,17 +49,30 @@ pub struct PublishResult {
     pub is_matched: bool,
     /// The listed users who have no session that subscribes to their topic.
     pub without_session: Vec<UserId>,
+    /// Whether the message has done nothing, because of its idempotency key.
+    pub is_duplicate: bool,
 }
 
 impl From<ApplicationMessage> for PublishRequest {
     fn from(message: ApplicationMessage) -> Self {
-        Self { message, properties: MessageProperties::default(), list: None, excludes_reserved_topics: false }
+        Self {
+            message,
+            properties: MessageProperties::default(),
+            list: None,
+            excludes_reserved_topics: false,
+            idempotency_key: None,
+        }
     }
 }
 
 impl PublishResult {
     /// The result of a message with these recipients.
     pub fn new(is_matched: bool, without_session: Vec<UserId>) -> Self {
-        Self { is_matched, without_session }
+        Self { is_matched, without_session, is_duplicate: false }
+    }
+
+    /// The result of a repeat.
+    pub fn duplicate() -> Self {
+        Self { is_duplicate: true, ..Self::default() }
     }
 }

@@ -44,7 +44,7 @@ pub struct Connection {
     aliases: Aliases,
     last_input: Millis,
     last_packet: Millis,
-    was_refusal: bool,
+    failure_code: Option<u8>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -96,7 +96,7 @@ impl Connection {
             aliases: Aliases::default(),
             last_input: 0,
             last_packet: 0,
-            was_refusal: false,
+            failure_code: None,
         }
     }
 
@@ -186,7 +186,12 @@ impl Connection {
     ///
     /// After [`Event::Acknowledged`], this means that the client has not accepted the message (MQTT 5.0 §3.4.2.1).
     pub fn was_refusal(&self) -> bool {
-        self.was_refusal
+        self.failure_code.is_some()
+    }
+
+    /// The Reason Code of the latest event, if that [was a refusal](Self::was_refusal).
+    pub fn failure_code(&self) -> Option<u8> {
+        self.failure_code
     }
 
     /// Sends a successful CONNACK and starts the Keep Alive. Does nothing unless a CONNECT awaits its response.
@@ -389,8 +394,8 @@ impl Connection {
 
     fn read_packet(&mut self, version: Version) -> Result<Option<Event>, Violation> {
         let packet = decode::packet(self.input.pending(), version, &self.config, self.is_v311_lenient)?;
-        let Some(decode::Packet { mut event, len, is_refusal }) = packet else { return Ok(None) };
-        self.was_refusal = is_refusal;
+        let Some(decode::Packet { mut event, len, failure_code }) = packet else { return Ok(None) };
+        self.failure_code = failure_code;
         self.input.consume(len);
         match event {
             Event::Publish(mut message) => {

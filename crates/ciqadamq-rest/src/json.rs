@@ -169,6 +169,10 @@ impl Object {
         self.required_object(key).map(Some)
     }
 
+    pub(crate) fn is_boolean(&self, key: &str) -> bool {
+        self.fields.get(key).is_some_and(Value::is_boolean)
+    }
+
     /// An object that must be there.
     pub(crate) fn required_object(&mut self, key: &str) -> Result<Self, ApiError> {
         match self.take(key) {

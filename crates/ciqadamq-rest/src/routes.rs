@@ -9,6 +9,7 @@ mod cluster;
 mod delayed;
 mod diagnosis;
 mod failed_logins;
+mod failed_messages;
 mod groups;
 mod import;
 mod internal;
@@ -105,6 +106,17 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         Route::new(
             "/api/v1/groups/{group}/messages",
             [get(groups::list_group_messages).query(MESSAGES).readable(), delete(groups::purge_group_messages)],
+        ),
+        Route::new(
+            "/api/v1/groups/{group}/failed",
+            [
+                get(failed_messages::list_failed_messages).query(&["state", "payloads", "after", "limit"]).readable(),
+                delete(failed_messages::delete_failed_messages).query(&["state", "id"]),
+            ],
+        ),
+        Route::new(
+            "/api/v1/groups/{group}/failed/retry",
+            [post(failed_messages::retry_failed_messages).query(&["state", "id"])],
         ),
         Route::new("/api/v1/problems", [get(problems::list_problems).readable()]),
         Route::new("/api/v1/store", [get(store::show_store).query(&["limit", "userid"]).readable()]),

@@ -120,8 +120,8 @@ impl Policies {
         Self { policy, delivery, accounts, backend }
     }
 
-    pub(crate) fn into_settings(self) -> ClusterSettings {
-        (self.policy, self.delivery, self.accounts, self.backend).into()
+    pub(crate) fn apply_to(self, settings: &mut ClusterSettings) {
+        settings.set_parts((self.policy, self.delivery, self.accounts, self.backend));
     }
 }
 

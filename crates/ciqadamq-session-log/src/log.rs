@@ -130,7 +130,7 @@ impl SessionLog {
         self.change_settings(|settings| {
             let mut policies = Policies::of(settings);
             change(&mut policies);
-            *settings = policies.into_settings();
+            policies.apply_to(settings);
         });
     }
 
@@ -173,6 +173,12 @@ impl SessionLog {
     /// Content that the state refers to. Does not lock the state.
     pub fn payload(&self, id: PayloadId) -> Option<Payload> {
         self.group.replica.payloads.read().get(id)
+    }
+
+    /// Whether the settings in force turn idempotency keys on. This does not lock the state.
+    #[inline]
+    pub fn has_idempotency_keys(&self) -> bool {
+        self.group.replica.has_idempotency_keys.load(SeqCst)
     }
 
     /// Rises whenever a snapshot replaces the state. A [`PayloadId`] may then name other content.

@@ -72,6 +72,7 @@ pub(crate) struct Replica {
     /// The results of the methods of [`State`] with these names, readable without the lock.
     is_full: AtomicBool,
     has_work: AtomicBool,
+    pub(crate) has_idempotency_keys: AtomicBool,
     version: AtomicU16,
     time: AtomicI64,
     progress: Notify,
@@ -107,6 +108,7 @@ impl Replica {
             limits,
             is_full: AtomicBool::new(false),
             has_work: AtomicBool::new(false),
+            has_idempotency_keys: AtomicBool::new(false),
             version: AtomicU16::new(0),
             time: AtomicI64::new(Millis::MIN),
             progress: Notify::new(),
@@ -222,6 +224,7 @@ impl Replica {
         }
         self.is_full.store(state.is_full(&self.limits), Relaxed);
         self.has_work.store(state.has_work(), Relaxed);
+        self.has_idempotency_keys.store(state.settings().idempotency_keys > 0, Relaxed);
         self.time.store(state.time().unwrap_or(Millis::MIN), Relaxed);
         self.version.swap(state.version(), SeqCst)
     }

@@ -13,9 +13,11 @@ use crate::amqp::LegacyDeadLetters;
 use crate::events::{EventTopic, Losses, PendingEvent};
 use crate::state::{Data, Index};
 use crate::store::{Counts, Payer, Sender};
+use crate::types::UniqueId;
 use crate::{
     Applied, Author, Effect, Effects, EncodingError, Entry, Identities, Limits, Millis, OfflineNotices, PreparedEntry,
-    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, amqp, events, sessions, store, streams, userids,
+    Process, RaftGroupId, Refusal, Reply, SessionId, ShareId, State, amqp, events, gaps, idempotency, sessions, store,
+    streams, userids,
 };
 
 pub(crate) type Outcome = Result<Reply, Refusal>;
@@ -103,6 +105,8 @@ impl State {
             stream_notices: Vec::new(),
             rerouted: Vec::new(),
             losses: None,
+            gaps: None,
+            now,
             offline_notices: OfflineNotices::Report,
             rules: self.data.rules,
             dropped: Vec::new(),
@@ -180,6 +184,7 @@ impl Apply<'_> {
         self.out.origin = self.leader;
         let reports_losses = self.data.rules.reports_losses && self.index.has_takers_of(EventTopic::Dropped);
         self.out.losses = reports_losses.then(Losses::default);
+        self.out.gaps = self.data.gaps.are_watched().then(Vec::new);
         change(self);
         self.requester = None;
         self.deferred_sender = None;
@@ -203,6 +208,7 @@ impl Apply<'_> {
         self.sender = None;
         self.legacy_dead_letters.overflow_work = 0;
         events::note_losses(self);
+        gaps::note_collected(self);
         sessions::trace_expired_shared(self);
         self.settle();
     }
@@ -243,6 +249,10 @@ impl Apply<'_> {
         self.data.settings.work_per_entry.max(1) as usize
     }
 
+    pub(crate) fn unique_id(&mut self) -> UniqueId {
+        UniqueId { boot: self.leader.boot, serial: self.data.next_id() }
+    }
+
     pub(crate) fn spend(&mut self, work: usize) {
         self.budget = self.budget.saturating_sub(work);
     }
@@ -250,6 +260,7 @@ impl Apply<'_> {
     /// Continues unfinished work. Each kind has a budget of its own, so that none starves.
     fn finish(mut self) -> Applied {
         store::release_purged(&mut self);
+        idempotency::trim(&mut self);
         if self.data.queue_policies.unreviewed.is_some() {
             self.continue_work(amqp::review_policies);
         }
@@ -257,6 +268,9 @@ impl Apply<'_> {
             self.continue_work(userids::continue_sweeps);
         }
         self.continue_work(sessions::continue_departures);
+        if !self.data.unfinished_work.is_empty() {
+            self.continue_work(sessions::continue_work_queues);
+        }
         self.continue_work(streams::serve_streams);
         self.continue_work(events::audit_streams);
         self.continue_work(events::publish_losses);

@@ -7,6 +7,8 @@ mod collections;
 mod delayed;
 mod entry;
 mod events;
+mod gaps;
+mod idempotency;
 mod model;
 mod node;
 mod publish;
@@ -14,6 +16,7 @@ mod queue;
 mod retained;
 mod routes;
 mod rules;
+mod scheduler;
 mod sessions;
 mod state;
 mod store;
@@ -33,11 +36,14 @@ pub use delayed::Delayed;
 pub use entry::{
     AccountPolicy, Ack, Affinity, Applied, Attach, Audience, Author, BackendPolicy, Change, Claim, Client, CloseReason,
     Command, Decline, Delay, DeliveryPolicy, Detach, Discard, DiscardCause, DropReason, Effect, Effects, EndReason,
-    Entry, FromAmqp, GroupChange, HolderKind, Identities, Inbound, KeyedMessage, LATEST_VERSION, Leave, Limits,
-    ListedUser, Management, Message, Notice, OfflineNotices, Operation, Overflow, Policy, Publication, Record, Refusal,
-    Reply, Request, Retain, RoutedMessage, SessionIdentity, Token, TopologyChange, UseridChange, VersionedEntry, Will,
+    Entry, FromAmqp, GroupChange, HolderKind, Idempotency, Identities, Inbound, KeyedMessage, LATEST_VERSION, Leave,
+    Limits, ListedUser, Management, Message, Notice, OfflineNotices, Operation, Overflow, Policy, Publication, Record,
+    Refusal, Reply, Request, Retain, RoutedMessage, SessionIdentity, Token, TopologyChange, UseridChange,
+    VersionedEntry, Will,
 };
 pub use events::{EVENT_PREFIX, LossReason, MessageEvent, MessageEventKind, Presence, PushReason, UserEvent};
+pub use gaps::{EPOCH_TOPIC, SessionEpoch};
+pub use idempotency::IdempotencyKey;
 pub use model::{Class, ClusterSettings, SyncNeed};
 pub use node::{Event, Node, NodeConfig, Outbound, Outbox, OutboxGuard, ProposeError, Submitter, Urgency};
 pub use queue::{Delivery, PACKET_IDS};

@@ -18,8 +18,8 @@ use crate::sessions::Role;
 use crate::wire::SettingsPart;
 use crate::{
     Ack, Attach, Author, BackupId, Decline, Delay, Delayed, Epoch, ExchangeCommand, Flow, GroupChange, Handle,
-    Identities, Import, Inbound, Leave, ListedUser, LossReason, Message, PayloadId, Process, QueueCommand, Resolution,
-    Restore, SavedExtra, ShareId, Subscription, SubscriptionKey, Ticket, Token, UseridChange,
+    Idempotency, Identities, Import, Inbound, Leave, ListedUser, LossReason, Message, PayloadId, Process, QueueCommand,
+    Resolution, Restore, SavedExtra, ShareId, Subscription, SubscriptionKey, Ticket, Token, UseridChange,
 };
 
 /// One change of an entry. [`crate::Record`] and [`crate::Change`] describe the variants.
@@ -99,6 +99,7 @@ pub(crate) struct Publish<'a> {
     pub(crate) way: Way<'a>,
     /// How long a message from AMQP may wait in a named queue.
     pub(crate) expiry_millis: Option<u64>,
+    pub(crate) idempotency: Option<&'a Idempotency>,
 }
 
 /// How a message finds its named queues.

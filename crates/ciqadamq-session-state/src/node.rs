@@ -99,6 +99,7 @@ struct Connection {
     /// The time from the client's last packet to the end of the connection.
     idle_millis: u32,
     has_reported_loss: bool,
+    is_excused: bool,
     outbox: Outbox,
 }
 
@@ -231,8 +232,8 @@ impl Node {
         if let Some(connection) = self.connections.remove(&id) {
             detach.publish_will &= connection.is_accepted;
             let unsent = connection.outbox.progress().unsent;
-            let Connection { has_successor, idle_millis, .. } = connection;
-            let leave = Leave { detach, unsent, has_successor, idle_millis };
+            let Connection { has_successor, idle_millis, is_excused, .. } = connection;
+            let leave = Leave { detach, unsent, has_successor, idle_millis, is_excused };
             self.proposer.push_for(connection.session(), |handle| leave.encode(handle));
         }
     }
@@ -506,6 +507,7 @@ impl Node {
                         has_successor: false,
                         idle_millis: 0,
                         has_reported_loss: false,
+                        is_excused: false,
                         outbox: Outbox::new((self.process, id), handle, self.note_unflushed.clone()),
                     };
                     self.connections.insert(id, connection);

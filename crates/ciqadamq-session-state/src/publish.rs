@@ -8,7 +8,7 @@ mod recipients;
 
 use std::borrow::Cow;
 
-use ciqadamq_core::{Routing, topic_name_fault};
+use ciqadamq_core::{Routing, topic_name_fault, topic_of_user};
 
 use self::distribution::{Leg, distribute};
 use self::legacy::publish_by_key;
@@ -21,8 +21,8 @@ use crate::apply::{Apply, Outcome};
 use crate::model::{Publish, Way};
 use crate::store::{Quota, Room};
 use crate::{
-    Blob, Delivery, Inbound, Matches, Message, Millis, QoS, Refusal, Reply, Retain, Route, SessionId, retained,
-    sessions, store,
+    Blob, Delivery, Idempotency, Inbound, Matches, Message, Millis, QoS, Refusal, Reply, Retain, Route, SessionId,
+    idempotency, retained, sessions, store,
 };
 
 /// Publishes a QoS 2 message unless its exchange is open already.
@@ -43,8 +43,33 @@ pub(crate) fn publish(cx: &mut Apply<'_>, message: &Message, quota: Quota) -> Ou
     publish_to_topic(cx, message, quota, Entering::PLAIN)
 }
 
-/// Publishes a proposed message.
+/// Publishes a proposed message, unless its idempotency key is that of an accepted one.
 pub(crate) fn publish_fully(cx: &mut Apply<'_>, publish: &Publish<'_>, quota: Quota) -> Outcome {
+    let Some(&Idempotency { key, has_clean_subscribers }) = publish.idempotency else {
+        return publish_new(cx, publish, quota);
+    };
+    if idempotency::contains(cx.data, cx.index, key, cx.now) {
+        return Ok(Reply::Duplicate);
+    }
+    let reply = publish_new(cx, publish, quota)?;
+    idempotency::remember(cx, key);
+    if has_clean_subscribers && !publish.message.reaches_clean_sessions_through_log() {
+        relay(cx, publish);
+    }
+    Ok(reply)
+}
+
+/// Lets each node give a message to its clean sessions.
+fn relay(cx: &mut Apply<'_>, publish: &Publish<'_>) {
+    let message = detach_stub(cx, publish.message).0.into_owned();
+    let topics = publish.users.iter().filter_map(|user| topic_of_user(&message.topic, &user.userid));
+    cx.out.effects.wills.extend(topics.map(|topic| Message { topic: topic.into(), ..message.clone() }));
+    if publish.users.is_empty() {
+        cx.out.effects.wills.push(message);
+    }
+}
+
+fn publish_new(cx: &mut Apply<'_>, publish: &Publish<'_>, quota: Quota) -> Outcome {
     if !publish.users.is_empty() {
         return publish_to_users(cx, publish, quota);
     }
@@ -95,6 +120,7 @@ pub(crate) fn store_message(cx: &mut Apply<'_>, message: &Message, expires_at: M
         qos: message.qos,
         retain,
         is_fanout: false,
+        has_own_expiry: cx.data.gaps.are_watched() && message.expiry_secs < cx.data.settings.message_expiry_secs,
         extra: None,
     }
 }
@@ -107,7 +133,7 @@ pub(crate) fn fan_out(
     delivery: &Delivery,
     for_groups: Option<&Delivery>,
     own_expiry: Millis,
-    route: &Route,
+    (topic, route): (&str, &Route),
     room: &Room,
 ) {
     for recipient in &route.recipients {
@@ -115,7 +141,7 @@ pub(crate) fn fan_out(
     }
     for share in &route.shares {
         let copy = sessions::copy_for_group(cx, *share, for_groups.unwrap_or(delivery), own_expiry);
-        sessions::enqueue_shared(cx, *share, copy, room);
+        sessions::enqueue_shared(cx, *share, sessions::with_lane(cx, *share, copy, topic), room);
     }
 }
 

@@ -50,6 +50,8 @@ rules! {
         has_group_declarations: 7..,
         /// A snapshot has the waiting messages in a last part, which repeats no userid within a queue.
         has_compact_backlogs: 7..,
+        /// A snapshot ends with the work queues, the idempotency keys and the gaps.
+        has_work_queues: 8..,
     }
     proposals {
         /// A login names its Receive Maximum.
@@ -211,6 +213,9 @@ rules! {
         saves_workers: 7..,
         /// A message that expires in a session is traced under its source, if that has set its expiry.
         traces_expiry_by_source: 7..,
+
+        /// A subscription to [`crate::EPOCH_TOPIC`] gets the session's value, and no message.
+        tells_of_gaps: 8..,
     }
 }
 

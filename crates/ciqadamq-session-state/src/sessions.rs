@@ -19,6 +19,7 @@ mod session;
 mod share;
 mod subscribe;
 mod wills;
+mod work;
 
 pub(crate) use self::adoption::{adopt, insert_all, restore_cursor, restore_role};
 pub(crate) use self::attach::{attach, current, holder, is_revoked};
@@ -54,6 +55,7 @@ pub(crate) use self::share::Share;
 pub(crate) use self::subscribe::{expire_share, subscribe, unsubscribe};
 pub use self::wills::DueWill;
 pub(crate) use self::wills::{ask_for_will, clear_will, clear_wills_of, publish_will, store_will};
+pub(crate) use self::work::{continue_work_queues, restore_work, with_lane};
 use crate::collections::{Owned, owner};
 
 owner!(BySessions);

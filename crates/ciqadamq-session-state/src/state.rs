@@ -16,6 +16,8 @@ use crate::collections::{Owned, Table, Tracked};
 use crate::delayed::{ByDelayed, DelayedMessage};
 use crate::entry::History;
 use crate::events::{Absence, ByEvents, EventTopic, PresenceIndex, Reports, WatchKey};
+use crate::gaps::{ByGaps, Gaps};
+use crate::idempotency::{ByIdempotency, KeyIndex, Keys};
 use crate::queue::Backlog;
 use crate::retained::ByRetained;
 use crate::routes::{Routes, Subscriber};
@@ -98,6 +100,10 @@ pub(crate) struct Data {
     pub(crate) restrictions: Owned<Restrictions, ByUserids>,
     /// The unfinished logouts and erasures, by userid.
     pub(crate) sweeps: Owned<Table<Box<str>, Sweep>, ByUserids>,
+    /// The work queues for which the last entry had too little budget.
+    pub(crate) unfinished_work: Owned<BTreeSet<ShareId>, BySessions>,
+    pub(crate) keys: Owned<Keys, ByIdempotency>,
+    pub(crate) gaps: Owned<Gaps, ByGaps>,
 }
 
 /// Derived from [`Data`], and rebuilt when a snapshot is decoded.
@@ -129,6 +135,7 @@ pub(crate) struct Index {
     pub(crate) presence: Owned<PresenceIndex, ByEvents>,
     /// By the filter of their stream.
     pub(crate) readers: Owned<BTreeMap<Box<str>, Readers>, ByStreams>,
+    pub(crate) keys: Owned<KeyIndex, ByIdempotency>,
     pub(crate) counts: Counts,
     pub(crate) accounts: Accounts,
     pub(crate) routes: Routes,
@@ -167,9 +174,10 @@ impl State {
     pub fn has_work(&self) -> bool {
         let Data { departures, streams, reports, .. } = &self.data;
         let has_losses = !reports.losses.is_empty() && !reports.are_losses_blocked;
-        let has_releases = !self.data.purged.is_empty() || self.data.input.has_work();
+        let has_releases = !self.data.purged.is_empty() || self.data.input.has_work() || self.data.has_excess_keys();
         let has_readers = !streams.rounds.is_empty() || !reports.audits.is_empty();
-        let has_queue_work = self.data.has_dead_letters() || self.is_applying_policies();
+        let has_queue_work =
+            self.data.has_dead_letters() || self.is_applying_policies() || !self.data.unfinished_work.is_empty();
         let has_session_work = !departures.is_empty() || !self.data.sweeps.is_empty();
         has_session_work || has_readers || has_losses || has_releases || has_queue_work
     }

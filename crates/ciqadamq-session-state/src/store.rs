@@ -23,8 +23,8 @@ pub(crate) use self::admission::{Demand, Quota, admit, fits, fits_beside, owns_t
 pub(crate) use self::cost::{Cost, Object};
 pub(crate) use self::eviction::drop_events_of_dropped;
 pub(crate) use self::input::{
-    Input, Sender, as_sender, charge_input, defer_sender, forget_deferred_sender, forget_input, forget_taken_input,
-    is_over_quota_in, sender_of,
+    Input, Sender, as_sender, charge_input, charge_job, defer_sender, forget_deferred_sender, forget_input,
+    forget_taken_input, has_quota, is_over_quota_in, sender_of,
 };
 pub use self::payloads::Usage;
 pub(crate) use self::payloads::{COPY_BYTES, Payloads, WHOLE};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ciqadamq_core::Revision;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use sha2::{Digest as _, Sha256};
 
 /// Unix time in milliseconds. `Millis::MAX` means never.
 pub type Millis = i64;
@@ -190,4 +191,29 @@ pub(crate) fn after_millis(start: Millis, millis: Option<u64>) -> Millis {
 /// The end of an interval. `u32::MAX` seconds never end.
 pub(crate) fn after(start: Millis, secs: u32) -> Millis {
     if secs == u32::MAX { Millis::MAX } else { start.saturating_add(Millis::from(secs) * 1000) }
+}
+
+/// An identifier that no other history of the log has, such as that of a restored cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UniqueId {
+    /// The random number of the leader's process.
+    pub(crate) boot: u64,
+    /// A value of the state's counter.
+    pub(crate) serial: u64,
+}
+
+impl UniqueId {
+    /// A form for clients, which does not show how busy the broker is.
+    pub(crate) fn opaque(self) -> u128 {
+        let digest =
+            Sha256::new().chain_update(self.boot.to_le_bytes()).chain_update(self.serial.to_le_bytes()).finalize();
+        u128::from_le_bytes(std::array::from_fn(|at| digest[at]))
+    }
+}
+
+/// Spreads the bits of a number. The result is part of the format.
+pub(crate) fn mix(value: u64) -> u64 {
+    const ODD_MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
+    let once = (value ^ value >> 32).wrapping_mul(ODD_MULTIPLIER);
+    (once ^ once >> 29).wrapping_mul(ODD_MULTIPLIER)
 }

@@ -6,7 +6,7 @@ use ciqadamq_core::{
 };
 use rmqtt::types::Publish;
 
-use crate::protocol::{Property, Published, RawProperties, integer};
+use crate::protocol::{Published, integer};
 
 /// Removes the list from the backend's message for the MQTT exchange, because no recipient may see it.
 ///
@@ -47,18 +47,7 @@ pub(crate) fn attach_list(publication: &mut Publication<Publish>, list: &UserLis
     Ok(())
 }
 
-/// Removes the header from the encoded properties of a delivery, so that a backend cannot forward a user's list as its own.
-pub(super) fn without_list(encoded: Vec<u8>) -> Vec<u8> {
-    let Some(mut properties) = RawProperties::split(&encoded) else { return encoded };
-    if !properties.has_header(USERIDS_PROPERTY) {
-        return encoded;
-    }
-    let headers = properties.headers_without(|name| name == USERIDS_PROPERTY);
-    properties.set(Property::Headers, Some(&headers));
-    properties.encode()
-}
-
-fn text(value: &AMQPValue) -> Option<String> {
+pub(super) fn text(value: &AMQPValue) -> Option<String> {
     match value {
         AMQPValue::LongString(text) => String::from_utf8(text.as_bytes().into()).ok(),
         AMQPValue::ByteArray(bytes) => String::from_utf8(bytes.as_slice().into()).ok(),

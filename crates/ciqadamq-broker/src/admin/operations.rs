@@ -4,6 +4,7 @@ pub(crate) mod commits;
 pub(crate) mod control;
 mod diagnosis;
 pub(crate) mod exchanges;
+mod failed;
 mod groups;
 pub(crate) mod listing;
 pub(crate) mod named_queues;
@@ -19,12 +20,13 @@ mod userids;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    ApplicationMessage, DeclareOutcome, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedLogin, FailedLogins,
-    GroupDeclaration, Inspection, OperationError, Operations, Page, Problems, PublishRequest, PublishResult,
-    QueueDetails, QueuePage, QueueQuery, RetainedInfo, SessionDetails, SessionQuery, SharedGroup, Statistics,
-    StoreAccount, StoreStatus, Timeline, Trace, TraceBatch, UserPresence,
+    ApplicationMessage, DeclareOutcome, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedAction, FailedLogin,
+    FailedLogins, FailedPage, FailedState, GroupDeclaration, Inspection, OperationError, Operations, Page, Problems,
+    PublishRequest, PublishResult, QueueDetails, QueuePage, QueueQuery, RetainedInfo, SessionDetails, SessionQuery,
+    SharedGroup, Statistics, StoreAccount, StoreStatus, Timeline, Trace, TraceBatch, UserPresence, WorkSettings,
 };
 use ciqadamq_session_log::Availability;
+use ciqadamq_session_state::{Feature, GroupChange};
 
 use crate::admin::connections::Connections;
 use crate::admin::monitor::problems;
@@ -111,7 +113,41 @@ impl Operations for Connections {
         filter: &str,
         declaration: GroupDeclaration,
     ) -> Result<DeclareOutcome, OperationError> {
-        groups::declare(self, name, filter, declaration).await
+        groups::declare(self, name, filter, GroupChange::Declare(declaration)).await
+    }
+
+    async fn declare_work_queue(
+        &self,
+        name: &str,
+        filter: &str,
+        declaration: GroupDeclaration,
+        settings: Option<WorkSettings>,
+    ) -> Result<DeclareOutcome, OperationError> {
+        if settings.is_none() && !self.started()?.replica().has(Feature::WorkQueues) {
+            return self.declare_group(name, filter, declaration).await;
+        }
+        groups::declare(self, name, filter, GroupChange::DeclareWork(declaration, settings)).await
+    }
+
+    async fn read_failed(
+        &self,
+        name: &str,
+        filter: &str,
+        state: FailedState,
+        query: QueueQuery,
+    ) -> Result<Option<FailedPage>, OperationError> {
+        failed::read(self, &groups::key(name, filter), state, query).await
+    }
+
+    async fn handle_failed(
+        &self,
+        name: &str,
+        filter: &str,
+        state: FailedState,
+        id: Option<u64>,
+        action: FailedAction,
+    ) -> Result<Option<usize>, OperationError> {
+        failed::handle(self, &groups::key(name, filter), state, id, action).await
     }
 
     async fn delete_group(&self, name: &str, filter: &str) -> Result<Option<usize>, OperationError> {

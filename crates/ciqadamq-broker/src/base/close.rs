@@ -68,6 +68,13 @@ impl Close {
         Self::new(code::UNSPECIFIED_ERROR, Reason::from_static("limits.trusted_users has changed; connect again"))
     }
 
+    /// A work queue has waited too long for an acknowledgement. The worker should connect again.
+    pub(crate) fn overdue() -> Box<Self> {
+        const REASON: &str = "a message of a work queue was not acknowledged within ack_wait_secs";
+        let close = Self::new(code::UNSPECIFIED_ERROR, Reason::from_static(REASON));
+        Box::new(Self { reason_string: Some(REASON), ..*close })
+    }
+
     pub(crate) fn shutting_down() -> Box<Self> {
         Self::new(code::SERVER_SHUTTING_DOWN, Reason::from_static("server shutting down"))
     }
@@ -83,6 +90,15 @@ impl Close {
 
     pub(crate) fn is_shed(&self) -> bool {
         matches!(self.reason, Reason::MessageQueueFull)
+    }
+
+    /// Whether the node, its operator or a credential has caused this close, and no message can have.
+    pub(crate) fn is_excused(&self) -> bool {
+        let is_by_node = matches!(
+            self.code,
+            Some(code::SERVER_SHUTTING_DOWN | code::UNSPECIFIED_ERROR | code::ADMINISTRATIVE_ACTION)
+        );
+        is_by_node || self.is_for_memory || self.reason_string == Some(CREDENTIAL_EXPIRED)
     }
 
     /// Whether the network may have caused this close. Such a failure may have ended all other connections too.

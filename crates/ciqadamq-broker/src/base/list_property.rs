@@ -1,24 +1,30 @@
-//! Removes the User Property that holds a list of users.
+//! Removes the User Properties that hold a list of users or an idempotency key.
 //!
-//! No recipient gets that property. A backend that forwards a user's properties would otherwise send to the user's list,
+//! No recipient gets a list. A backend that forwards a user's properties would otherwise send to the user's list,
 //! or be refused for it. It is removed on delivery, because a stored message or one from an older node may still have it.
 
 use std::borrow::Cow;
 
-use ciqadamq_core::{USER_PROPERTIES_MAX, USERIDS_PROPERTY};
+use ciqadamq_core::{IDEMPOTENCY_PROPERTY, USER_PROPERTIES_MAX, USERIDS_PROPERTY};
 use rmqtt::types::Publish;
 
 /// The most User Properties of a message that has a list. The list does not count against the usual limit, so that a
 /// backend can forward all properties of a user.
 pub(crate) const PROPERTIES_WITH_LIST_MAX: usize = USER_PROPERTIES_MAX + 1;
 
-/// The message as a recipient gets it.
+/// The most User Properties that are decoded. An idempotency key does not count against the limit either.
+pub(crate) const DECODED_PROPERTIES_MAX: usize = PROPERTIES_WITH_LIST_MAX + 1;
+
+/// The message as a recipient gets it. `has_keys` says that idempotency keys are on.
 #[inline]
-pub(crate) fn without_list(publish: &Publish) -> Cow<'_, Publish> {
+pub(crate) fn for_recipient(publish: &Publish, has_keys: bool) -> Cow<'_, Publish> {
+    let is_hidden = |name: &str| name == USERIDS_PROPERTY || has_keys && name == IDEMPOTENCY_PROPERTY;
     let mut pairs = publish.properties.iter().flat_map(|properties| &properties.user_properties);
     let mut publish = Cow::Borrowed(publish);
-    if pairs.any(|(name, _)| &**name == USERIDS_PROPERTY) {
-        remove_list(publish.to_mut());
+    if pairs.any(|(name, _)| is_hidden(name))
+        && let Some(properties) = &mut publish.to_mut().properties
+    {
+        properties.user_properties.retain(|(name, _)| !is_hidden(name));
     }
     publish
 }

@@ -57,6 +57,8 @@ pub(crate) struct State {
     pub(crate) waker: Option<Waker>,
     /// The socket or the window is full, so a new message need not wake the task.
     pub(crate) is_blocked: bool,
+    /// How often the connection has lost direct QoS 1 or 2 messages.
+    pub(crate) gaps: u32,
     pub(crate) progress: Progress,
     writing: Option<Writing>,
     pub(crate) close: Option<Box<Close>>,
@@ -110,6 +112,12 @@ impl Mailbox {
             state.close.get_or_insert(close);
             state.wake();
         });
+    }
+
+    /// Changes the value of a clean session's `$session/epoch`.
+    pub(crate) fn note_gap(&self) {
+        self.with(|state| state.gaps = state.gaps.wrapping_add(1));
+        self.signal();
     }
 
     /// Closes a connection whose session the log has taken away. The log handles the Will in that case.

@@ -26,6 +26,8 @@ pub(crate) struct Message {
     pub(crate) publish: Publish,
     /// Set if the payload is left out, and stays in the log until a hook needs it.
     pub(crate) bookmark: Option<Arc<Bookmark>>,
+    /// Only the publisher's node has it.
+    pub(crate) idempotency_key: Option<Box<str>>,
     charge: OnceLock<Charge>,
     /// For a user's copy in a queue: the message with the list, whose references count the copies that share its payload.
     original: Option<Arc<Self>>,
@@ -45,7 +47,7 @@ impl Drop for Charge {
 
 impl Message {
     pub(crate) fn new(from: From, publish: Publish) -> Self {
-        Self { from, publish, bookmark: None, charge: OnceLock::new(), original: None }
+        Self { from, publish, bookmark: None, idempotency_key: None, charge: OnceLock::new(), original: None }
     }
 
     /// An empty message, for a hook that needs a message whose content is gone.
@@ -75,6 +77,20 @@ impl Message {
     /// Like [`Self::for_user`], for a copy that may wait in a queue of direct messages.
     pub(crate) fn share_with(self: &Arc<Self>, userid: &str) -> Arc<Self> {
         Arc::new(Self { original: Some(self.clone()), ..self.for_user(userid) })
+    }
+
+    /// The same for a user's topic, or the message itself if it has that topic.
+    pub(crate) fn share_on(self: &Arc<Self>, topic: &str) -> Arc<Self> {
+        if *self.publish.topic == *topic {
+            return self.clone();
+        }
+        let mut publish = self.publish.clone();
+        publish.topic = topic.into();
+        Arc::new(Self { original: Some(self.clone()), ..Self::new(self.from.clone(), publish) })
+    }
+
+    pub(crate) fn with_key(self, idempotency_key: Option<Box<str>>) -> Self {
+        Self { idempotency_key, ..self }
     }
 
     /// The part of the payload that the other users' copies account for.

@@ -13,6 +13,7 @@ pub(crate) struct Metrics {
     pub(crate) sent: IntCounter,
     pub(crate) deferred: IntCounter,
     pub(crate) too_large: IntCounter,
+    pub(crate) repeated: IntCounter,
     pub(crate) redelivered: IntCounter,
     pub(crate) undeliverable: IntCounter,
     pub(crate) expired: IntCounter,
@@ -64,6 +65,7 @@ impl Metrics {
             sent: counter("delivery_direct", "Messages written to clients")?,
             deferred: counter("delivery_returned", "Messages queued because a client's socket or window was full")?,
             too_large: counter("delivery_too_large", "Messages over their client's Maximum Packet Size")?,
+            repeated: counter("idempotency_duplicates", "Messages that did nothing because of their idempotency key")?,
             redelivered: counter(
                 "delivery_inherited",
                 "Shared messages returned to their group when a connection ended",

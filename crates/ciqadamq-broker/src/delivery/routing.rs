@@ -9,8 +9,8 @@ use ciqadamq_codec::to_qos;
 use ciqadamq_core::{FilterCache, UserId};
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
-    self as state, Audience, ConnectionId, Feature, ListedUser, Matches, NodeId, Process, Recipient, Route, SessionId,
-    SessionIdentity, ShareId, State,
+    self as state, Audience, ConnectionId, Feature, Idempotency, ListedUser, Matches, NodeId, Process, Recipient,
+    Route, SessionId, SessionIdentity, ShareId, State,
 };
 use rmqtt::router::Router;
 use rmqtt::types::{ClientId, ForwardedRecipients, Id, MsgID, QoS, SharedGroup, SubscriptionOptions, TopicFilter};
@@ -48,6 +48,8 @@ pub(crate) struct Routed {
     pub(crate) must_follow_log: bool,
     /// Whether the message changes a Retained Message in the log. The log then delivers it to clean sessions too.
     pub(crate) is_retained: bool,
+    /// The clean subscribers and nodes that get a keyed message from the log.
+    pub(crate) relayed: usize,
     pub(crate) listed: Option<Box<Listed>>,
 }
 
@@ -83,6 +85,7 @@ impl Routed {
             idle_readers: 0,
             must_follow_log: false,
             is_retained: false,
+            relayed: 0,
             listed: None,
         }
     }
@@ -155,6 +158,7 @@ pub(crate) struct Plan {
     pub(crate) users: Vec<ListedUser>,
     /// Whether the only recipient is a named queue, which may then refuse the message.
     pub(crate) is_for_one_queue: bool,
+    pub(crate) idempotency: Option<Idempotency>,
 }
 
 /// Says when a message goes through the log. At QoS 1 and 2, a message for persistent sessions or groups always does.
@@ -169,11 +173,13 @@ pub(crate) enum Logging {
     Retained,
     /// The message is a Will, which is always logged, even for clean sessions.
     Will,
+    /// The same holds for a message with an idempotency key.
+    Keyed,
 }
 
 impl Logging {
     fn is_forced(self) -> bool {
-        matches!(self, Self::Always | Self::Retained | Self::Will)
+        matches!(self, Self::Always | Self::Retained | Self::Will | Self::Keyed)
     }
 }
 
@@ -225,6 +231,7 @@ impl Plan {
             unawaited: None,
             users: Vec::new(),
             is_for_one_queue: false,
+            idempotency: None,
         }
     }
 }
@@ -425,7 +432,7 @@ fn find(state: &State, log: &SessionLog, message: &Message, logging: Logging, wi
                 retain_as_published: true,
                 subscription_ids: Vec::new(),
             };
-            if !session.is_persistent && logging != Logging::Will {
+            if !session.is_persistent && !matches!(logging, Logging::Will | Logging::Keyed) {
                 found.count = 1;
                 let target = found.target(session, recipient, publish);
                 return Found { online: target.into_iter().collect(), ..found };

@@ -8,6 +8,9 @@
 //! rmqtt lists one subscription for each filter. MQTT allows one for each group too, so a Shared Subscription is listed
 //! as `$share/group/filter`.
 
+mod epoch;
+mod work;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -183,6 +186,9 @@ impl<'a> Changes<'a> {
 
     /// Unsubscribes, and returns whether the subscription existed.
     pub(crate) async fn unsubscribe(&mut self, mut request: Unsubscribe) -> anyhow::Result<bool> {
+        if self.is_epoch(&request.topic_filter, request.shared_group.as_ref()) && self.unsubscribe_from_epoch().await? {
+            return Ok(true);
+        }
         if let Some(rewritten) = self.hooks.client_unsubscribe(&request).await {
             request.topic_filter = rewritten;
         }
@@ -272,6 +278,9 @@ impl<'a> Changes<'a> {
 
     async fn try_subscribe(&mut self, mut subscription: Subscribe) -> anyhow::Result<SubscribeReturn> {
         let (parent, session) = (self.parent, self.session);
+        if self.is_epoch(&subscription.topic_filter, subscription.opts.shared_group()) {
+            return self.subscribe_to_epoch(&subscription).await;
+        }
         if let Some(rewritten) = self.hooks.client_subscribe(&subscription).await {
             subscription.topic_filter = rewritten;
         }
@@ -281,6 +290,9 @@ impl<'a> Changes<'a> {
         }
         if !event_topics::allows(&parent.owners, &subscription.topic_filter, session.caller.is_superuser()) {
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::NotAuthorized));
+        }
+        if let Err(reason) = self.fit_to_work_queue(&mut subscription) {
+            return Ok(SubscribeReturn::new_failure(reason));
         }
         let mut logged = to_subscription(&subscription);
         if parent.env.settings().one_copy_per_session {

@@ -18,8 +18,8 @@ use std::task::{Context, Poll};
 use async_trait::async_trait;
 use ciqadamq_core::{
     AUDIT, Address, ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, PayloadReader, Principal, Provenance,
-    Publication, QueueConnection, QueueError, QueueProgress, QueueReply, QueueRequest, Routing, Settlement,
-    StoredMessage, excerpt,
+    Publication, PublishOutcome, QueueConnection, QueueError, QueueProgress, QueueReply, QueueRequest, Routing,
+    Settlement, StoredMessage, excerpt,
 };
 use ciqadamq_protocol::code;
 use ciqadamq_session_state::{Delivery, ShareId};
@@ -54,6 +54,8 @@ struct QueueClient {
     unread: BTreeMap<u64, Delivery>,
     /// The queues that the client reads. The client must be told when one of them is deleted.
     queues: BTreeSet<ShareId>,
+    /// The outcomes of the completed messages that the client has not been told.
+    outcomes: Vec<PublishOutcome>,
     throttled_until: Option<Instant>,
     /// A message that waits for its user's turn until `throttled_until`.
     held: Option<(Arc<Message>, Box<Envelope>)>,
@@ -219,6 +221,10 @@ impl QueueConnection<Publish> for QueueClient {
         if must_wait { SMALL_BYTES as u32 } else { u32::MAX }
     }
 
+    fn has_idempotency_keys(&self) -> bool {
+        self.broker.replica().log.has_idempotency_keys()
+    }
+
     fn must_save_memory(&self) -> bool {
         self.broker.env().memory().must_save()
     }
@@ -262,7 +268,8 @@ impl QueueConnection<Publish> for QueueClient {
             self.submit(message, envelope).await;
         }
         let mut progress = QueueProgress::default();
-        self.complete_publications(&mut progress.outcomes).await?;
+        self.complete_publications().await?;
+        progress.outcomes = std::mem::take(&mut self.outcomes);
         self.check_open()?;
         self.take_assignments(&mut progress).await;
         Ok(progress)

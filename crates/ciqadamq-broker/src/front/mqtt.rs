@@ -4,6 +4,7 @@
 //! a write, so a client that does not read cannot delay its own takeover or another client.
 
 mod ending;
+mod epoch;
 mod handshake;
 mod held;
 mod inbound;
@@ -36,6 +37,7 @@ use tokio::task::{unconstrained, yield_now};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::warn;
 
+use self::epoch::Told;
 use self::held::Held;
 use self::large::Large;
 use self::outbound::Logged;
@@ -81,6 +83,8 @@ struct Client {
     /// The next message, if it is large. It stays here only while its private copy waits for memory.
     large: Option<Box<Large>>,
     pacer: Pacer,
+    /// `None` unless the client has subscribed to `$session/epoch`.
+    epoch: Option<Box<Told>>,
     /// A copy of the limit in `engine.fitter`, which is too slow to ask for each message.
     in_flight_max: NonZeroU16,
     /// Set to the earliest deadline. A deadline that moves later does not reset it.
@@ -151,6 +155,7 @@ impl Client {
         if has_messages {
             self.send_queued().await?;
         }
+        self.follow_epoch(has_messages);
         self.handle_input().await
     }
 
@@ -225,6 +230,7 @@ impl Client {
             self.takeover_deadline,
             self.expires_at,
             self.pipeline.deadline(),
+            self.epoch.as_ref().and_then(|told| told.deadline()),
             self.session.mailbox.next_measurement(),
         ];
         let Some(earliest) = deadlines.into_iter().flatten().min() else { return Ok(false) };

@@ -39,7 +39,7 @@ pub(crate) struct Order {
 pub(crate) enum Outcome {
     /// The message is stored and delivered. The value is the number of its recipients.
     Published(usize),
-    /// The log has an earlier copy of this QoS 2 message.
+    /// The log has an earlier copy of this QoS 2 message, or a message with its idempotency key.
     Duplicate,
     /// The log did not take the message, so only its direct recipients have it.
     Unstored(Failure),
@@ -142,13 +142,21 @@ impl Publisher {
             self.replica.avoid_pauses();
         }
         let recipients = match committed.reply {
-            Reply::Duplicate => return Ok(Outcome::Duplicate),
-            Reply::Published(logged) => logged + routed.local.len() + routed.nodes.len() + routed.targets.len(),
+            Reply::Duplicate => {
+                self.env.metrics().repeated.inc_by(routed.message.idempotency_key.is_some().into());
+                return Ok(Outcome::Duplicate);
+            }
+            Reply::Published(logged) => {
+                logged + routed.relayed + routed.local.len() + routed.nodes.len() + routed.targets.len()
+            }
             _ => routed.count,
         };
         order.barrier = committed.index;
         if routed.is_retained {
             Box::pin(self.complete_retained(routed, committed)).await?;
+        } else if routed.relayed > 0 {
+            // The sender's next direct message must not overtake this one.
+            Box::pin(self.replica.reach(committed.index)).await;
         }
         Ok(Outcome::Published(recipients))
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ciqadamq_core::{ListFault, QUEUE_NAME_BYTES_MAX, USERIDS_PROPERTY, UserId, UserList, key_of_user, topic_of_user};
 use ciqadamq_protocol::code;
-use ciqadamq_session_state::{Audience, Feature, ListedUser, NodeId, Retain, State};
+use ciqadamq_session_state::{Audience, Feature, IdempotencyKey, ListedUser, NodeId, Retain, State};
 use futures::future::join_all;
 use rmqtt::types::{Publish, QoS};
 
@@ -62,16 +62,18 @@ impl Publisher {
         message: &Arc<Message>,
         list: &UserList,
         origin: Origin<'_>,
+        key: Option<IdempotencyKey>,
     ) -> Result<Box<Staged>, Failure> {
         if list.userids().is_empty() {
             return Ok(Staged::unrouted(message.clone(), None));
         }
         let (without_session, reached_directly) = self.find_unsubscribed(message, list).await;
         let mut routed = Routed::to_list(message.clone(), without_session);
+        let is_repeat = self.is_repeat(message, key);
         let mut users = Vec::with_capacity(list.userids().len());
         for userid in list.userids().iter().map(UserId::as_str) {
             let copy = message.share_with(userid);
-            let msg_id = self.archive_for(&origin, &copy).await;
+            let msg_id = if is_repeat { None } else { self.archive_for(&origin, &copy).await };
             let (leg, plan) = self.routing.route(copy, msg_id, Logging::Always).await;
             if leg.count == 0 {
                 self.report_unrouted(&leg.message).await;
@@ -84,7 +86,8 @@ impl Publisher {
             });
         }
         let flush = Flush::now_if(message.publish.qos != QoS::AtMostOnce);
-        let plan = Plan { users, flush, ..Plan::to(Audience::All) };
+        let idempotency = key.map(|key| routed.relay_through_log(key));
+        let plan = Plan { users, flush, idempotency, ..Plan::to(Audience::All) };
         let mut staged = Staged::new(routed, &origin);
         self.add_commit(&mut staged, origin, Retain::No, plan).await?;
         Ok(staged)

@@ -9,7 +9,7 @@ use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{self as state, Audience, Command, FromAmqp, Identities, Publication, Retain};
 use rmqtt::types::{self as engine, MsgID, QoS};
 
-use super::{Envelope, Origin, Publisher, Staged};
+use super::{Envelope, Origin, Publisher, Staged, idempotency};
 use crate::base::env::boxed;
 use crate::base::failure::Failure;
 use crate::base::message::{Message, clears_retained};
@@ -91,24 +91,31 @@ impl Publisher {
         if matches!(origin, Origin::Api(_)) && self.env.memory().has_alarm() && !clears_retained(&message.publish) {
             return Err(Failure::MemoryAlarm);
         }
+        let key = idempotency::digest(message, list, &origin);
         if let Some(list) = list {
-            return Box::pin(self.stage_list(message, list, origin)).await;
+            return Box::pin(self.stage_list(message, list, origin, key)).await;
         }
-        let msg_id = self.archive_for(&origin, message).await;
+        let is_repeat = self.is_repeat(message, key);
+        let msg_id = if is_repeat { None } else { self.archive_for(&origin, message).await };
         let retain = match &origin {
-            _ if !message.publish.retain => Retain::No,
+            _ if !message.publish.retain || is_repeat => Retain::No,
             Origin::Mqtt { engine, .. } | Origin::Api(engine) => Box::pin(self.retain(engine, message, msg_id)).await?,
             Origin::Plugin(_) => Box::pin(self.renew_retained(message)).await,
             Origin::Amqp { .. } => Retain::No,
         };
-        let logging = self.logging(&origin, &retain, follows_commit);
-        let (routed, plan) = match &origin {
+        let logging = self.logging(message, &origin, &retain, follows_commit);
+        let (mut routed, mut plan) = match &origin {
             Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => {
                 self.env.metrics().received.inc();
-                (Routed::nowhere(message.clone()), (logging == Logging::Always).then(|| Plan::to(Audience::All)))
+                (
+                    Routed::nowhere(message.clone()),
+                    (logging == Logging::Always || key.is_some()).then(|| Plan::to(Audience::All)),
+                )
             }
             // The log finds its named queues, which the routing may not know.
-            Origin::Amqp { .. } if logging == Logging::Always => {
+            Origin::Amqp { envelope, .. }
+                if logging == Logging::Always || key.is_some() && self.has_queues(envelope) =>
+            {
                 self.routing.route(message.clone(), msg_id, logging).await
             }
             _ => {
@@ -122,6 +129,9 @@ impl Publisher {
         }
         if let Some(account) = origin.account() {
             account.charge_work(routed.work() + self.routing_work(&origin));
+        }
+        if let Some((key, plan)) = key.zip(plan.as_mut()) {
+            plan.idempotency = Some(routed.relay_through_log(key));
         }
         let mut staged = Staged::new(routed, &origin);
         let submitter = origin.submitter();
@@ -164,9 +174,10 @@ impl Publisher {
         }
     }
 
-    fn logging(&self, origin: &Origin<'_>, retain: &Retain, follows_commit: bool) -> Logging {
+    fn logging(&self, message: &Message, origin: &Origin<'_>, retain: &Retain, follows_commit: bool) -> Logging {
         match origin {
             _ if matches!(retain, Retain::Set { .. } | Retain::Clear) => Logging::Retained,
+            _ if message.idempotency_key.is_some() => Logging::Keyed,
             Origin::Mqtt { inbound: Some(_), .. } => Logging::Always,
             Origin::Amqp { envelope, .. } if self.has_queues(envelope) => Logging::Always,
             Origin::Amqp { envelope, .. } if envelope.is_confirmed => Logging::InOrder,
@@ -230,7 +241,7 @@ impl Publisher {
         if retain != Retain::Clear || plan.has_recipients || matches!(replica.log.fault(), Some(Fault::Broken(_))) {
             replica.check_disk()?;
         }
-        let Plan { mut flush, addressee, is_for_one_queue, .. } = plan;
+        let Plan { mut flush, addressee, is_for_one_queue, idempotency, .. } = plan;
         let unawaited = plan.unawaited.filter(|_| !matches!(origin, Origin::Api(_)));
         let users = std::mem::take(&mut plan.users);
         let annex: &[u8] = if let Origin::Amqp { envelope, .. } = &origin { &envelope.annex } else { &[] };
@@ -246,6 +257,7 @@ impl Publisher {
             return replica.propose_unawaited(submitter, publication, addressee, last_id).await.map(|()| None);
         }
         publication.users = users;
+        publication.idempotency = idempotency;
         publication.has_direct_recipients = !is_for_one_queue;
         match origin {
             Origin::Mqtt { inbound, .. } => publication.inbound = inbound,
@@ -257,6 +269,8 @@ impl Publisher {
             }
             Origin::Api(_) | Origin::Plugin(_) => {}
         }
+        // A repeat is acknowledged on the strength of this commit, whatever its own QoS is.
+        let flush = if idempotency.is_some() { Flush::Now } else { flush };
         replica.publish(submitter, publication, addressee, flush).await.map(Some)
     }
 

@@ -53,6 +53,7 @@ impl Wills {
         let will = Publish::try_from(engine.connect_info().await.ok()?.last_will()?).ok()?;
         let mut will = will.create_time(self.sessions.replica().log.now());
         disregard_list(&mut will);
+        self.publisher.take_key(&mut will, false).ok()?;
         let from = From::from_lastwill(engine.id.clone());
         let publish = self
             .env

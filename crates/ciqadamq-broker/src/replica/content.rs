@@ -22,7 +22,7 @@ use self::large::{LargeMessages, Loaded};
 pub(crate) use self::reader::Reader;
 use self::reader::Reads;
 use crate::base::failure::{COMMIT_WAIT, Failure};
-use crate::base::list_property::without_list;
+use crate::base::list_property::for_recipient;
 use crate::base::mailbox::Mailbox;
 use crate::base::message::{Delivery, Message};
 
@@ -39,6 +39,8 @@ pub(crate) struct Stored {
     payload: Option<Payload>,
     /// See [`SessionLog::generation`].
     generation: u64,
+    /// See [`SessionLog::has_idempotency_keys`].
+    has_keys: bool,
 }
 
 /// A large delivery that a connection is about to write. Unlike a [`Stored`], it may wait for a client.
@@ -46,6 +48,8 @@ pub(crate) struct Bookmarked {
     pub(crate) delivery: state::Delivery,
     pub(crate) bookmark: Option<Arc<Bookmark>>,
     generation: u64,
+    /// See [`SessionLog::has_idempotency_keys`].
+    has_keys: bool,
 }
 
 /// A large message that has been read whole. Drop it before waiting for a client.
@@ -79,7 +83,12 @@ type Key = (u64, PayloadId);
 impl Stored {
     /// The caller holds the state's lock.
     pub(crate) fn new(log: &SessionLog, delivery: state::Delivery) -> Self {
-        Self { payload: log.payload(delivery.payload), generation: log.generation(), delivery }
+        Self {
+            payload: log.payload(delivery.payload),
+            generation: log.generation(),
+            has_keys: log.has_idempotency_keys(),
+            delivery,
+        }
     }
 
     /// Reads the message without the cache of decoded ones. `None` if it cannot be read.
@@ -135,7 +144,8 @@ impl Stored {
     fn derive(&self, stored: &Message) -> Option<Message> {
         let for_user = self.delivery.userid().map(|userid| stored.for_user(userid));
         let Some(event) = self.delivery.event() else { return for_user };
-        let (from, publish) = event_message(event, &without_list(&for_user.as_ref().unwrap_or(stored).publish));
+        let subject = for_recipient(&for_user.as_ref().unwrap_or(stored).publish, self.has_keys);
+        let (from, publish) = event_message(event, &subject);
         Some(Message::new(from, publish))
     }
 
@@ -160,7 +170,12 @@ impl Stored {
 impl Bookmarked {
     /// The caller holds the state's lock.
     pub(crate) fn new(log: &SessionLog, delivery: state::Delivery) -> Self {
-        Self { bookmark: log.bookmark(delivery.payload).map(Arc::new), generation: log.generation(), delivery }
+        Self {
+            bookmark: log.bookmark(delivery.payload).map(Arc::new),
+            generation: log.generation(),
+            has_keys: log.has_idempotency_keys(),
+            delivery,
+        }
     }
 }
 
@@ -176,12 +191,17 @@ impl Contents {
     /// `mailbox` if it fails.
     pub(crate) async fn open(
         &self,
-        Bookmarked { delivery, bookmark, generation }: &Bookmarked,
+        Bookmarked { delivery, bookmark, generation, has_keys }: &Bookmarked,
         mailbox: &Arc<Mailbox>,
         annex_reader: Option<&dyn AnnexReader<Publish>>,
     ) -> Result<Opened, Failure> {
         let bookmark = bookmark.clone().ok_or_else(missing)?;
-        let stored = Stored { delivery: delivery.clone(), payload: bookmark.payload(), generation: *generation };
+        let stored = Stored {
+            delivery: delivery.clone(),
+            payload: bookmark.payload(),
+            generation: *generation,
+            has_keys: *has_keys,
+        };
         let Loaded { message, annex, layout, permit } = self.load_large(&stored).await?;
         let reader = layout.filter(|_| delivery.event().is_none()).map(|layout| {
             let source = reader::Source { bookmark, layout, reads: self.reads.clone() };

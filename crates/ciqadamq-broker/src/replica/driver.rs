@@ -1,12 +1,14 @@
 //! The calls that the log makes. They run under the state's lock, so they only wake other tasks.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ciqadamq_session_log::{Batch, Changes, Driver};
 use ciqadamq_session_state::{
-    Audience, Blob, Change, CloseReason, DiscardCause, Effect, Effects, Event, Feature, Node, Notice, OfflineNotices,
-    Process, Refusal, Reply, State, StreamNotice, SyncNeed, UserEvent,
+    Audience, Change, CloseReason, DiscardCause, Effect, Effects, Event, Feature, Message, Node, Notice,
+    OfflineNotices, Process, Refusal, Reply, State, StreamNotice, SyncNeed, UserEvent,
 };
+use tracing::warn;
 
 use super::{Attached, Committed, Inner, Published, Replica};
 use crate::base::close::Close;
@@ -47,8 +49,8 @@ impl Driver for Replica {
     fn applied(&self, state: &State, effects: Effects, is_durable: bool) {
         let mut inner = self.inner.lock();
         if !inner.mailboxes.is_empty() {
-            let for_all = effects.wills.into_iter().filter(|message| message.audience == Audience::All);
-            self.published.extend(for_all.map(|message| self.published_form(message.content)).collect());
+            let messages = effects.wills.chunk_by(|first, next| Arc::ptr_eq(&first.content.0, &next.content.0));
+            self.published.extend(messages.filter_map(|copies| self.published_form(copies)).collect());
         }
         self.count_published(&inner.node, &effects.addressed);
         let events = inner.node.applied(state, effects.addressed);
@@ -61,6 +63,12 @@ impl Driver for Replica {
                 let mut inner = self.inner.lock();
                 let ticket = inner.node.ticket(*sequence);
                 inner.limits_reached.extend(ticket.map(|ticket| (ticket, limit.cause)));
+            } else if let StreamNotice::Overdue(connection) = notice
+                && let Some(mailbox) = self.inner.lock().mailboxes.get(connection)
+            {
+                let client_id = &*mailbox.id.client_id;
+                warn!(client_id, check = "ack_wait_secs", "connection closed: a worker did not acknowledge in time");
+                mailbox.request_close(Close::overdue());
             }
         }
         let queued = streams::digest(notices, state, &self.log, self.env.metrics());
@@ -112,11 +120,13 @@ impl Replica {
         }
     }
 
-    fn published_form(&self, content: Blob) -> Published {
-        match UserEvent::decode(&content.0) {
+    /// `copies` differ only in their topics.
+    fn published_form(&self, copies: &[Message]) -> Option<Published> {
+        let content = &copies.first().filter(|message| message.audience == Audience::All)?.content;
+        Some(match UserEvent::decode(&content.0) {
             Some(UserEvent::About(delivery)) => Published::Event(Stored::new(&self.log, delivery)),
-            _ => Published::Content(content),
-        }
+            _ => Published::Content(content.clone(), copies.iter().map(|copy| copy.topic.clone()).collect()),
+        })
     }
 
     /// Hands the events of an entry to the tasks that wait for them. A failure to send is ignored, because it only

@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use ciqadamq_api::{
     DeclareGroup, DeclaredGroup, Group, GroupDeclaration, GroupList, Purged, QueueUse, QueuedMessageList,
 };
+use ciqadamq_core::FailedState;
 use clap::Subcommand;
 use serde_json::Value;
 
@@ -13,6 +14,7 @@ use super::api::{Api, encode, read};
 use super::pages::Listing;
 use super::table::align;
 use super::text::{cell, messages};
+use super::work::{self, FailedArgs, WorkArgs};
 use super::{Done, Failure};
 
 #[derive(Debug, Subcommand)]
@@ -32,7 +34,13 @@ pub enum GroupsCommand {
         /// Do not ask on a terminal before a limit deletes waiting messages
         #[arg(long)]
         yes: bool,
+        #[command(flatten)]
+        work: WorkArgs,
     },
+    /// List, retry or delete the messages that a work queue is trying again
+    Failing(FailedArgs),
+    /// List, retry or delete the messages that a work queue has parked
+    Parked(FailedArgs),
     /// Delete a group with its messages; its members lose their subscriptions and are disconnected
     Delete {
         /// NAME/FILTER
@@ -43,10 +51,13 @@ pub enum GroupsCommand {
 pub(super) async fn run(api: &Api, command: &GroupsCommand, as_json: bool) -> Result<Done, Failure> {
     let (text, body) = match command {
         GroupsCommand::List => list(api).await?,
-        GroupsCommand::Declare { group, max_messages, max_age_secs, yes } => {
-            let limits = DeclareGroup { messages_max: *max_messages, age_max_secs: *max_age_secs };
+        GroupsCommand::Declare { group, max_messages, max_age_secs, yes, work } => {
+            let limits =
+                DeclareGroup { messages_max: *max_messages, age_max_secs: *max_age_secs, work: work.declaration() };
             declare(api, group, limits, *yes).await?
         }
+        GroupsCommand::Failing(args) => work::run(api, FailedState::Failing, args).await?,
+        GroupsCommand::Parked(args) => work::run(api, FailedState::Parked, args).await?,
         GroupsCommand::Delete { group } => {
             let body = api.delete(&group_path(group)?).await?;
             let Purged { purged } = read(&body)?;
@@ -63,7 +74,8 @@ async fn declare(api: &Api, group: &str, limits: DeclareGroup, is_agreed: bool) 
     }
     let body = api.put(&path, &limits).await?;
     let mut text = with_terms(&format!("declared {}", cell(group)), &read(&body)?);
-    let DeclaredGroup { discarded, .. } = read(&body)?;
+    let DeclaredGroup { discarded, work, .. } = read(&body)?;
+    text += &work::terms(work);
     if discarded > 0 {
         text += &format!(", and discarded {}", messages(discarded as u64));
     }
@@ -100,8 +112,8 @@ pub(super) async fn list(api: &Api) -> Result<(String, Value), Failure> {
         return Ok(("no shared groups".into(), listing.into_json()));
     }
     let head = ["NAME", "FILTER", "MEMBERS", "ONLINE", "BACKLOG", "DECLARED"].map(String::from);
-    let rows = listing.items.iter().map(|Group { name, filter, members, online, backlog, declaration }| {
-        let declared = declaration.as_ref().map(|declaration| with_terms("yes", declaration));
+    let rows = listing.items.iter().map(|Group { name, filter, members, online, backlog, declaration, work }| {
+        let declared = declaration.as_ref().map(|declaration| with_terms("yes", declaration) + &work::terms(*work));
         [cell(name), cell(filter), cell(members), cell(online), cell(backlog), declared.unwrap_or_default()]
     });
     Ok((align([head].into_iter().chain(rows)).join("\n"), listing.into_json()))

@@ -27,6 +27,7 @@ mod trace;
 mod user_files;
 mod userids;
 mod users;
+mod work;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

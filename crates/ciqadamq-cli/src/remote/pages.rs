@@ -36,6 +36,7 @@ macro_rules! pages {
 pages! {
     BanList.bans: UseridView,
     DelayedList.delayed: DelayedMessage,
+    FailedMessageList.messages: FailedMessage,
     GroupList.groups: Group,
     QueueList.queues: Queue,
     QueuedMessageList.messages: QueuedMessage,

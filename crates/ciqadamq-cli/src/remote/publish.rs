@@ -50,6 +50,7 @@ pub async fn run(api: &Api, args: &PublishArgs, as_json: bool) -> Result<Done, F
         retain: args.retain,
         userids: (!args.to.is_empty()).then(|| userids.collect()),
         properties: None,
+        idempotency_key: None,
     };
     let json = api.post("/api/v1/publish", &message).await?;
     if as_json {

@@ -129,6 +129,7 @@ keys! {
     mqtt.msg_max_msgs ("MSG_MAX_MSGS") = Int::<u64>(0, 1_000_000_000);
     mqtt.store_overflow = Choice(&[("refuse", Overflow::Refuse), ("drop_oldest", Overflow::DropOldest)]);
     mqtt.abandoned_after_secs = Secs::<u32>(0, u32::MAX);
+    mqtt.idempotency_keys = Int::<u32>(0, 1_000_000_000);
     mqtt.stream_subscribers = Int::<u32>(2, 10_000);
     mqtt.checkpoint_bytes = LargeSize(65_536, 1 << 34);
     mqtt.erase_within_secs = Secs::<u32>(0, u32::MAX);

@@ -129,6 +129,8 @@ pub struct Mqtt {
     pub store_overflow: Overflow,
     /// The time without a consumer after which one of the backend's queues is abandoned. 0 means never.
     pub abandoned_after_secs: u32,
+    /// The most idempotency keys that are remembered. 0 turns them off.
+    pub idempotency_keys: u32,
     /// The persistent subscribers at which a filter's messages are stored once for all.
     pub stream_subscribers: u32,
     /// The longest time between syncs of writes that no acknowledgement waits for. Seconds.
@@ -195,6 +197,7 @@ impl Default for Mqtt {
             durability: Durability::Fsync,
             store_overflow: Overflow::Refuse,
             abandoned_after_secs: 3600,
+            idempotency_keys: 0,
             stream_subscribers: 256,
             msg_flush_secs: 1,
             msg_queue_cap: 0,

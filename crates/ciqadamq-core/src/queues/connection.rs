@@ -165,6 +165,11 @@ pub trait QueueConnection<M>: Send + Sync {
         Ok(self.read(&[position]).await?.pop().flatten().map(|message| (message, None)))
     }
 
+    /// Whether [`crate::IDEMPOTENCY_PROPERTY`] holds a key. No consumer may then get it.
+    fn has_idempotency_keys(&self) -> bool {
+        false
+    }
+
     /// Whether the connection should keep its output and the kernel's queue short.
     fn must_save_memory(&self) -> bool {
         false

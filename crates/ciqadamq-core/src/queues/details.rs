@@ -18,6 +18,8 @@ pub struct QueueDetails {
     pub losses: Vec<String>,
     /// `None` unless it is a declared group.
     pub declaration: Option<crate::GroupDeclaration>,
+    /// `None` unless it is a work queue.
+    pub work: Option<crate::WorkStatus>,
 }
 
 /// A connection that consumes from a queue, or a member of a group.

@@ -28,8 +28,8 @@ const UNKNOWN_CODE: Violation = Violation::malformed("reason code is not defined
 pub struct Packet {
     pub event: Event,
     pub len: usize,
-    /// Whether the packet is an acknowledgement with a failure code.
-    pub is_refusal: bool,
+    /// Set for an acknowledgement with a failure code.
+    pub failure_code: Option<u8>,
 }
 
 /// Decodes a packet that follows CONNECT. Returns `None` while it is incomplete.
@@ -46,11 +46,11 @@ pub fn packet(
     let is_lenient = version.ignores_unused_flags(is_v311_lenient);
     let body = Body { reader, version, config, is_lenient };
     let first_byte = if is_lenient { with_standard_flags(header.first_byte) } else { header.first_byte };
-    let mut is_refusal = false;
+    let mut failure_code = None;
     let event = match first_byte {
         _ if first_byte & TYPE_MASK == PUBLISH => body.publish(first_byte),
         PUBACK | PUBREC | PUBREL | PUBCOMP => body.ack(first_byte).map(|(event, code)| {
-            is_refusal = code::is_failure(code);
+            failure_code = code::is_failure(code).then_some(code);
             event
         }),
         SUBSCRIBE => body.subscribe(),
@@ -62,7 +62,7 @@ pub fn packet(
         AUTH if version == Version::V5 => Err(Violation::protocol("AUTH without an authentication method")),
         _ => Err(Violation::malformed("reserved packet type or flags")),
     }?;
-    Ok(Some(Packet { event, len: header.packet_len(), is_refusal }))
+    Ok(Some(Packet { event, len: header.packet_len(), failure_code }))
 }
 
 /// Gives the flags that carry no information the values that MQTT 3.1.1 requires.

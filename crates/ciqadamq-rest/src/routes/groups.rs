@@ -65,7 +65,10 @@ pub(crate) async fn list_groups_of_user(req: &mut Request, depot: &mut Depot) ->
 /// and admits only trusted logins. An existing group keeps its members, and its messages within the new limits. The
 /// response counts the others. The request can be repeated, and needs no body.
 ///
-/// 409 while a login that is not trusted is a member, and 503 before cluster version 7; in both cases nothing was changed.
+/// With `work`, the group is a work queue: it keeps each sender's order, and retries and parks failed messages.
+///
+/// 409 while a login that is not trusted is a member, and 503 before cluster version 7, or 8 for `work`; in both cases
+/// nothing was changed.
 #[endpoint(
     operation_id = "declare_group", tags("sessions"),
     parameters(("group" = String, Path, description = "`NAME/FILTER`, percent-encoded, `/` as `%2F`")),
@@ -82,18 +85,26 @@ pub(crate) async fn declare_group(req: &mut Request, depot: &mut Depot) -> Answe
     let change = audited_change(depot, move |call| async move {
         let malformed = |_| ApiError::invalid("group".into(), "must be NAME/FILTER");
         let (name, filter) = split_group(&call.parameter).map_err(malformed)?;
-        let declared = preview(call.operations()?, name, filter, limits).await?;
-        let outcome = call.operations()?.declare_group(name, filter, limits.into()).await;
+        let mut declared = preview(call.operations()?, name, filter, limits).await?;
+        let work = limits.work.map(api::DeclareWork::settings);
+        let outcome = match work {
+            Some(settings) => call.operations()?.declare_work_queue(name, filter, limits.into(), settings).await,
+            None => call.operations()?.declare_group(name, filter, limits.into()).await,
+        };
         if !matches!(outcome, Ok(DeclareOutcome::UntrustedMember(_)) | Err(OperationError::Invalid { .. })) {
             let group = excerpt(&call.parameter);
             let api::DeclaredGroup { messages_max, age_max_secs, discarded, .. } = declared;
             let is_confirmed = outcome.is_ok();
             tracing::info!(
                 target: AUDIT, event = "group_changed", group, action = "declare", messages_max, age_max_secs,
+                work = work.map(|settings| settings.is_some()),
                 count = discarded, is_confirmed, by = call.by, peer = call.peer(), "group changed"
             );
         }
-        match outcome? {
+        let outcome = outcome?;
+        declared.work =
+            call.operations()?.group_details(name, filter).await?.and_then(|details| details.work).map(Into::into);
+        match outcome {
             DeclareOutcome::UntrustedMember(client_id) => Err(untrusted_member(client_id.as_deref())),
             DeclareOutcome::Declared => Ok((StatusCode::CREATED, declared)),
             _ => Ok((StatusCode::OK, declared)),
@@ -207,13 +218,32 @@ async fn preview(
 }
 
 fn read_limits(mut object: Object) -> Result<api::DeclareGroup, ApiError> {
-    let mut limit = |key| {
-        let number = object.number(key, 1, u32::MAX.into())?;
-        Ok::<_, ApiError>(number.and_then(|number| NonZeroU32::new(u32::try_from(number).ok()?)))
+    let limits = api::DeclareGroup {
+        messages_max: read_positive(&mut object, "messages_max")?,
+        age_max_secs: read_positive(&mut object, "age_max_secs")?,
+        work: read_work(&mut object)?,
     };
-    let limits = api::DeclareGroup { messages_max: limit("messages_max")?, age_max_secs: limit("age_max_secs")? };
     object.finish()?;
     Ok(limits)
+}
+
+fn read_work(declaration: &mut Object) -> Result<Option<api::DeclareWork>, ApiError> {
+    if declaration.is_boolean("work") {
+        return Ok(declaration.boolean("work")?.map(api::DeclareWork::Switch));
+    }
+    let Some(mut work) = declaration.object("work")? else { return Ok(None) };
+    let settings = api::WorkSettings::new(
+        work.boolean("ordered")?,
+        read_positive(&mut work, "ack_wait_secs")?,
+        read_positive(&mut work, "park_after_secs")?,
+    );
+    work.finish()?;
+    Ok(Some(api::DeclareWork::Settings(settings)))
+}
+
+fn read_positive(object: &mut Object, key: &str) -> Result<Option<NonZeroU32>, ApiError> {
+    let number = object.number(key, 1, u32::MAX.into())?;
+    Ok(number.and_then(|number| NonZeroU32::new(u32::try_from(number).ok()?)))
 }
 
 fn untrusted_member(client_id: Option<&str>) -> ApiError {
@@ -227,7 +257,7 @@ fn untrusted_member(client_id: Option<&str>) -> ApiError {
 }
 
 /// Also takes a group as clients subscribe to it, with `$share/` before it.
-fn split_group(text: &str) -> Result<(&str, &str), ApiError> {
+pub(super) fn split_group(text: &str) -> Result<(&str, &str), ApiError> {
     text.strip_prefix("$share/").unwrap_or(text).split_once('/').ok_or_else(no_such_group)
 }
 

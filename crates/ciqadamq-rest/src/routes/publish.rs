@@ -26,7 +26,8 @@ const BATCH_MAX: usize = 1000;
 /// Publish messages
 ///
 /// As durable as an MQTT publish at the same QoS. The ACL does not apply. After 400 nothing was published. After 503 some
-/// messages may be delivered, so a retry can duplicate them. The body may have 4 MiB.
+/// messages may be delivered, so a retry can duplicate those without an `idempotency_key`. That field gets 503 unless
+/// `mqtt.idempotency_keys` is in force. The body may have 4 MiB.
 ///
 /// Topics below `$events` and `$SYS` need the scope `admin`. After 403 nothing was published.
 #[endpoint(
@@ -79,6 +80,7 @@ fn read_message(mut object: Object) -> Result<PublishRequest, ApiError> {
         qos: object.number("qos", 0, 2)?.unwrap_or(0) as u8,
         retain: object.boolean("retain")?.unwrap_or(false),
     });
+    request.idempotency_key = object.string("idempotency_key")?;
     if let Some(userids) = object.strings("userids")? {
         let list = UserList::new(userids.iter().map(String::as_str));
         request.list = Some(list.map_err(|fault| refuse_list(object.path_of("userids"), fault))?);
@@ -141,6 +143,7 @@ mod tests {
             user_properties: Some(vec![vec!["name".into(), "value".into()]]),
         };
         let message = api::NewMessage {
+            idempotency_key: Some("k".into()),
             topic: "chat/{userid}".into(),
             payload: "aGk=".into(),
             encoding: Encoding::Base64,

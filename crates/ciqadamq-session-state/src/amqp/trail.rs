@@ -158,7 +158,12 @@ impl Delivery {
     }
 
     pub(crate) fn place(&self) -> Place {
-        self.trail().and_then(|trail| trail.place).unwrap_or((self.payload, 0))
+        self.own_place().unwrap_or((self.payload, 0))
+    }
+
+    /// The place of a dead letter or of a message in a work queue, which does not follow from its payload.
+    pub(crate) fn own_place(&self) -> Option<Place> {
+        self.job().map(|job| (PayloadId(job.place), 0)).or_else(|| self.trail()?.place)
     }
 
     pub(crate) fn order(&self) -> Order {

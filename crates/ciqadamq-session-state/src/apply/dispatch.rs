@@ -5,8 +5,8 @@ use crate::model::{Action, Connect, SessionAction, Step};
 use crate::store::Quota;
 use crate::timers::Timer;
 use crate::{
-    ConnectionId, Effect, EndReason, Refusal, Reply, SessionId, amqp, delayed, events, publish, retained, sessions,
-    streams, transfer, userids,
+    ConnectionId, Effect, EndReason, Refusal, Reply, SessionId, Subscription, amqp, delayed, events, gaps, publish,
+    retained, sessions, streams, transfer, userids,
 };
 
 impl Apply<'_> {
@@ -77,6 +77,15 @@ impl Apply<'_> {
         match *action {
             SessionAction::Release(packet_id) => {
                 return Ok(Reply::Existed(sessions::release_inbound(self, id, packet_id)));
+            }
+            SessionAction::Subscribe(Subscription { key, options }) if gaps::is_epoch(self, key) => {
+                // An earlier version may have stored it as an ordinary subscription.
+                let existed = sessions::unsubscribe(self, id, key);
+                return Ok(Reply::Existed(gaps::subscribe(self, id, options.id) || existed));
+            }
+            SessionAction::Unsubscribe(key) if gaps::is_epoch(self, key) => {
+                let existed = sessions::unsubscribe(self, id, key);
+                return Ok(Reply::Existed(gaps::unsubscribe(self, id) || existed));
             }
             SessionAction::Subscribe(subscription) => return sessions::subscribe(self, id, subscription),
             SessionAction::Unsubscribe(key) => return Ok(Reply::Existed(sessions::unsubscribe(self, id, key))),

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use crate::events::Losses;
+use crate::gaps::Gap;
 use crate::rules::Rules;
 use crate::{
-    ConnectionId, Delivery, Discard, DiscardCause, DropReason, Effect, Effects, HolderKind, LossReason, Notice,
+    ConnectionId, Delivery, Discard, DiscardCause, DropReason, Effect, Effects, HolderKind, LossReason, Millis, Notice,
     OfflineNotices, PayloadId, Process, Session, SessionId, ShareId, StreamNotice,
 };
 
@@ -24,6 +25,9 @@ pub(crate) struct Output {
     pub(crate) rerouted: Vec<SessionId>,
     /// The losses of the current change. `None` while nobody subscribes to their events.
     pub(crate) losses: Option<Losses>,
+    /// The gaps of the current change. `None` while no session watches for them.
+    pub(crate) gaps: Option<Vec<Gap>>,
+    pub(crate) now: Millis,
     pub(crate) offline_notices: OfflineNotices,
     pub(crate) rules: Rules,
     /// The messages that a full queue or a full store has dropped in the current change.
@@ -68,6 +72,12 @@ impl Output {
     ) {
         if let (Some(losses), Some(client_id), Some(loss)) = (&mut self.losses, client_id, loss) {
             losses.of_session(client_id, delivery.qos, loss);
+        }
+        if let (Some(gaps), Some(client_id), Some(_)) = (&mut self.gaps, client_id, loss)
+            && delivery.leaves_gap(self.now)
+            && !matches!(gaps.last(), Some(Gap::Session(last)) if **last == *client_id)
+        {
+            gaps.push(Gap::Session(client_id.into()));
         }
         if self.rules.traces_discards {
             self.dropped.extend((reason == DropReason::QueueFull).then_some(delivery.payload));

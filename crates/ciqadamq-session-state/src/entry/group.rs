@@ -1,6 +1,6 @@
 //! The changes to declared groups, which need cluster version 7. The order of the variants is part of the format.
 
-use ciqadamq_core::GroupDeclaration;
+use ciqadamq_core::{FailedAction, FailedState, GroupDeclaration, WorkSettings};
 use serde::{Deserialize, Serialize};
 
 /// A change to the group of a Shared Subscription.
@@ -16,4 +16,9 @@ pub enum GroupChange {
     ///
     /// [`crate::Reply::discarded_messages`] has the number of discarded messages, unless the group does not exist.
     Delete,
+    /// [`Self::Declare`], which keeps the settings of a work queue, with new ones. `None` makes it a plain group. This and the
+    /// following change need version 8.
+    DeclareWork(GroupDeclaration, Option<WorkSettings>),
+    /// Retries or deletes those of these numbered messages that are in this state. [`crate::Reply::handled_messages`] counts them.
+    HandleFailed(FailedState, FailedAction, Vec<u64>),
 }

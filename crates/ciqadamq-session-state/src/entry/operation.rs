@@ -2,12 +2,13 @@
 
 use std::num::NonZeroU16;
 
-use ciqadamq_core::{PolicyName, QueuePolicy, Routing};
+use ciqadamq_core::{FailureReason, PolicyName, QueuePolicy, Routing};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, GroupChange, Handle, Inbound, LossReason, Message,
-    QueueCommand, QueueFlow, Resolution, SavedExtra, SessionId, ShareId, SubscriptionKey, Ticket, Token, UseridChange,
+    Attach, BackupId, Delayed, Detach, ExchangeCommand, Flow, GroupChange, Handle, IdempotencyKey, Inbound, LossReason,
+    Message, QueueCommand, QueueFlow, Resolution, SavedExtra, SessionId, ShareId, SubscriptionKey, Ticket, Token,
+    UseridChange,
 };
 
 /// A change that a node proposes once version 3 is in force. It shares its sequence numbers with [`crate::Command`].
@@ -71,6 +72,11 @@ pub enum Operation {
     ConnectWithToken(Box<Attach>, Client, Token),
     /// Logs out, bans or erases a userid.
     ChangeUserid(Box<str>, Box<UseridChange>),
+    /// [`Self::Publish`] with [`Publication::idempotency`] and [`Publication::skips_sessions`]. This and the following operations
+    /// need version 8.
+    PublishOnce(Option<Handle>, Box<(Publication, Idempotency, bool)>),
+    /// [`Self::Leave`] after [`crate::Node::excuse`].
+    LeaveExcused(Handle, Leave),
 }
 
 /// The facts about a client that [`Attach`] lacks.
@@ -96,6 +102,9 @@ pub struct Leave {
     pub(crate) has_successor: bool,
     /// The time since the client's last packet.
     pub(crate) idle_millis: u32,
+    /// Whether the broker has caused it. [`Operation::LeaveExcused`] encodes this.
+    #[serde(skip)]
+    pub(crate) is_excused: bool,
 }
 
 /// The fate of a message that a client has not taken. It does not count as an acknowledgement.
@@ -106,11 +115,13 @@ pub enum Decline {
     Discard,
     /// The message returns to its group, if it has one, because the client may not read it.
     Return,
+    /// The message has failed, and its work queue tries it again. Needs version 8.
+    Fail(FailureReason),
 }
 
 impl Leave {
     pub(crate) fn new(detach: Detach, unsent: u64) -> Self {
-        Self { detach, unsent, has_successor: false, idle_millis: 0 }
+        Self { detach, unsent, has_successor: false, idle_millis: 0, is_excused: false }
     }
 }
 
@@ -177,6 +188,19 @@ pub struct Publication {
     /// Whether a message from AMQP without a list is only for named queues. Only [`crate::Node::propose_message`] reads this.
     #[serde(skip)]
     pub skips_sessions: bool,
+    /// Makes a repeat of this message do nothing. Only [`crate::Node::propose_message`] reads this.
+    #[serde(skip)]
+    pub idempotency: Option<Idempotency>,
+}
+
+/// The idempotency key of a [`Publication`]. A repeat gets [`crate::Reply::Duplicate`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Idempotency {
+    /// The key.
+    pub key: IdempotencyKey,
+    /// Whether clean sessions have subscribed. They then get the message through [`crate::Effects::wills`], which has it once for
+    /// the topic of each listed user.
+    pub has_clean_subscribers: bool,
 }
 
 /// The route of a [`Publication`] through the exchanges.
@@ -241,6 +265,7 @@ impl Publication {
             users: Vec::new(),
             has_direct_recipients: true,
             skips_sessions: false,
+            idempotency: None,
         }
     }
 }

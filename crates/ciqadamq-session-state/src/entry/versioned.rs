@@ -12,6 +12,7 @@
 //! | 5 | [`AccountPolicy`]: a backend whose queues drop nothing, users' accounts, the creators of queues, events that share the fate of their messages, dead letters that wait for the work budget or a route or enter the MQTT exchange, priorities, and the policies of queues. |
 //! | 6 | [`BackendPolicy`]: a sender's quota in each queue, abandoned queues, events that give way, the adoption of queues, and messages with a list of recipients. |
 //! | 7 | [`Operation::ChangeGroup`]: declared groups. [`Operation::ChangeUserid`]: logouts, bans and erasures. Lists and their events count in a full store as it charges them, and held letters are tried less often. |
+//! | 8 | Work queues, idempotency keys, and the value of [`crate::EPOCH_TOPIC`]. |
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +22,7 @@ use crate::{
 };
 
 /// The highest cluster version that this build knows.
-pub const LATEST_VERSION: u16 = 7;
+pub const LATEST_VERSION: u16 = 8;
 
 /// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +66,8 @@ pub enum Change {
     ConfigureAccounts(AccountPolicy),
     /// Replaces the settings of the backend's queues. Needs version 6.
     ConfigureBackend(BackendPolicy),
+    /// Replaces the number of remembered idempotency keys. Needs version 8.
+    ConfigureKeys(u32),
 }
 
 impl Change {

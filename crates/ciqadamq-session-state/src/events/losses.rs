@@ -7,7 +7,7 @@ use super::publication::{event_message, publish_user_event};
 use crate::apply::Apply;
 use crate::store::{COPY_BYTES, Demand, Quota};
 use crate::{
-    DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent, publish,
+    DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent, gaps, publish,
     sessions, store, streams,
 };
 
@@ -78,6 +78,7 @@ pub(crate) fn renew_loss_report(cx: &mut Apply<'_>, id: SessionId) {
 
 /// Notes a loss if a stream has dropped a message that the session had not read. Call it before the cursor moves.
 pub(crate) fn check_stream_loss(cx: &mut Apply<'_>, id: SessionId) {
+    gaps::check_streams(cx, id);
     if cx.out.losses.is_none() {
         return;
     }

@@ -12,6 +12,16 @@ impl Reply {
         Self::Published(messages)
     }
 
+    /// The operator has retried or deleted this many failed messages.
+    pub(crate) fn handled(messages: usize) -> Self {
+        Self::Published(messages)
+    }
+
+    /// The number of failed messages that were retried or deleted. `None` if there is no such work queue.
+    pub fn handled_messages(self) -> Option<usize> {
+        self.discarded_messages()
+    }
+
     /// The number of messages that a purge or a deletion has discarded. `None` if it has found no queue.
     pub fn discarded_messages(self) -> Option<usize> {
         if let Self::Published(messages) = self { Some(messages) } else { None }

@@ -44,6 +44,8 @@ pub struct ClusterSettings {
     pub quorum_delivery_limit: Option<u64>,
     /// One of the backend's queues is abandoned after this time without a consumer. 0 means never.
     pub abandoned_after_secs: u32,
+    /// The most idempotency keys that are remembered. 0 turns them off.
+    pub idempotency_keys: u32,
 }
 
 impl ClusterSettings {

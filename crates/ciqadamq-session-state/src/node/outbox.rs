@@ -215,11 +215,15 @@ impl OutboxGuard<'_> {
     }
 
     /// Ends an exchange without the client's acknowledgement, and returns its message if it exists.
+    ///
+    /// [`Decline::Fail`] discards a message that has no [`Delivery::work_id`].
     pub fn declined(&mut self, packet_id: NonZeroU16, qos: QoS, decline: Decline) -> Option<Delivery> {
         let delivery = self.settled(packet_id, qos)?;
         let position = self.session.window.find(packet_id)?.position;
         if self.state.data.rules.proposes_reports {
             let is_sent = position < self.progress.unsent;
+            let is_final = matches!(decline, Decline::Fail(_)) && delivery.job().is_none();
+            let decline = if is_final { Decline::Discard } else { decline };
             let unproposed = self.unproposed(Urgency::Soon);
             // A resumed exchange that this connection has yet to send needs its entry in `acks`, or it would be sent.
             // The `Decline` is proposed first, so that entry then has no effect.

@@ -12,6 +12,14 @@ impl Node {
         }
     }
 
+    /// Says that the broker itself ends the connection, so that no message of a work queue fails by that. Call it before
+    /// [`Node::detach`].
+    pub fn excuse(&mut self, state: &State, id: ConnectionId) {
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.is_excused = state.data.rules.has_work_queues;
+        }
+    }
+
     /// Says that the connection's login is revoked, so that its end causes no push events. Call it before [`Node::detach`].
     pub fn suspend(&mut self, state: &State, id: ConnectionId) {
         if let Some(connection) = self.connections.get(&id).filter(|_| state.data.rules.proposes_reports) {

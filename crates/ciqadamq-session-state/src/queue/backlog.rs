@@ -4,6 +4,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::delivery::Class;
 use super::packed::{Compact, Packed, Repeats};
+use crate::amqp::Order;
 use crate::collections::{Empty, Sparse, impl_empty};
 use crate::rules::Rules;
 use crate::{Delivery, Millis, Usage};
@@ -130,8 +131,24 @@ impl Backlog {
     }
 
     pub(crate) fn remove(&mut self, at: usize) -> Option<Delivery> {
+        self.remove_with(|items| items.remove(at))
+    }
+
+    /// See [`Packed::take`].
+    pub(crate) fn take(&mut self, order: Order) -> Option<Delivery> {
+        self.remove_with(|items| items.take(order))
+    }
+
+    /// See [`Packed::relabel`].
+    pub(crate) fn relabel(&mut self, start: usize, new: Vec<Delivery>) {
+        if let Some(waiting) = self.0.allocated() {
+            waiting.items.relabel(start, new);
+        }
+    }
+
+    fn remove_with(&mut self, remove: impl FnOnce(&mut Packed) -> Option<Delivery>) -> Option<Delivery> {
         let waiting = self.0.allocated()?;
-        let delivery = waiting.items.remove(at)?;
+        let delivery = remove(&mut waiting.items)?;
         waiting.bytes -= u64::from(delivery.size);
         if waiting.items.is_empty() {
             *self = Self::default();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::Job;
 use crate::amqp::{Marks, Trail};
 use crate::{MessageEvent, Millis, PayloadId, QoS, Recipient, ShareId};
 
@@ -23,6 +24,8 @@ pub struct Delivery {
     pub retain: bool,
     /// Whether the topic has a fan-out prefix, or the message has a list of several users. Set from version 4 on.
     pub(crate) is_fanout: bool,
+    /// Whether the publisher chose `expires_at`. It is set only while a session watches for gaps.
+    pub(crate) has_own_expiry: bool,
     pub(crate) extra: Option<Box<Extra>>,
 }
 
@@ -35,6 +38,7 @@ pub(crate) struct Extra {
     pub(super) event: Option<Arc<MessageEvent>>,
     pub(super) trail: Option<Arc<Trail>>,
     userid: Option<Arc<str>>,
+    pub(super) job: Option<Box<Job>>,
 }
 
 /// The group that a message came from, and the message's flags there.
@@ -95,6 +99,7 @@ impl Delivery {
     /// The first cluster version that can encode it.
     pub fn version(&self) -> u16 {
         match self.marks() {
+            _ if self.needs_full_encoding() => 8,
             _ if self.userid().is_some() => 6,
             Some(_) => 5,
             None if self.needs_long_encoding() => 4,
@@ -105,6 +110,10 @@ impl Delivery {
     /// The marks of the trail. `None` if they are empty.
     fn marks(&self) -> Option<&Marks> {
         self.trail().map(|trail| &trail.marks).filter(|marks| **marks != Marks::default())
+    }
+
+    fn needs_full_encoding(&self) -> bool {
+        self.has_own_expiry || self.job().is_some()
     }
 
     fn needs_long_encoding(&self) -> bool {
@@ -136,6 +145,23 @@ impl Delivery {
 
     pub(crate) fn with_trail(mut self, trail: Trail) -> Self {
         self.extra.get_or_insert_default().trail = Some(Arc::new(trail));
+        self
+    }
+
+    pub(crate) fn job(&self) -> Option<&Job> {
+        self.extra.as_ref()?.job.as_deref()
+    }
+
+    pub(crate) fn job_mut(&mut self) -> Option<&mut Job> {
+        self.extra.as_mut()?.job.as_deref_mut()
+    }
+
+    /// The message as a work queue holds it, which has no affinity, or with `None` as a plain group does.
+    pub(crate) fn with_job(mut self, job: Option<Job>) -> Self {
+        if job.is_some() || self.job().is_some() {
+            let extra = self.extra.map(|extra| *extra).unwrap_or_default();
+            self.extra = Extra { job: job.map(Box::new), affinity: None, ..extra }.boxed();
+        }
         self
     }
 
@@ -173,9 +199,10 @@ impl Delivery {
         let extra = match self.extra.as_deref() {
             None if ids.is_empty() => None,
             None => Extra::of(ids.into(), None).boxed(),
-            Some(Extra { affinity, event, trail, userid, .. }) => {
+            Some(Extra { affinity, event, trail, userid, job, .. }) => {
                 let (event, trail, userid) = (event.clone(), trail.clone(), userid.clone());
-                Extra { ids: ids.into(), source: None, affinity: *affinity, event, trail, userid }.boxed()
+                Extra { ids: ids.into(), source: None, affinity: *affinity, event, trail, userid, job: job.clone() }
+                    .boxed()
             }
         };
         Self { qos, retain, extra, ..*self }
@@ -248,16 +275,32 @@ enum EncodedExtra<'a> {
         trail: Option<(Cow<'a, Trail>, Cow<'a, Marks>)>,
         userid: Cow<'a, str>,
     },
+    Version8 {
+        ids: Cow<'a, [u32]>,
+        source: Option<Source>,
+        is_fanout: bool,
+        affinity: Option<u32>,
+        event: Option<Cow<'a, MessageEvent>>,
+        trail: Option<(Cow<'a, Trail>, Cow<'a, Marks>)>,
+        userid: Option<Cow<'a, str>>,
+        has_own_expiry: bool,
+        job: Option<Cow<'a, Job>>,
+    },
 }
 
 impl Serialize for Delivery {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { payload, size, expires_at, qos, retain, is_fanout, .. } = *self;
+        let Self { payload, size, expires_at, qos, retain, is_fanout, has_own_expiry, .. } = *self;
         let ids = Cow::Borrowed(self.subscription_ids());
         let source = self.source();
         let event = self.event().map(Cow::Borrowed);
-        let extra = if let Some(userid) = self.userid().map(Cow::Borrowed) {
-            let trail = self.trail().map(|trail| (Cow::Borrowed(trail), Cow::Borrowed(&trail.marks)));
+        let userid = self.userid().map(Cow::Borrowed);
+        let marked_trail = || self.trail().map(|trail| (Cow::Borrowed(trail), Cow::Borrowed(&trail.marks)));
+        let extra = if self.needs_full_encoding() {
+            let (affinity, trail, job) = (self.affinity(), marked_trail(), self.job().map(Cow::Borrowed));
+            EncodedExtra::Version8 { ids, source, is_fanout, affinity, event, trail, userid, has_own_expiry, job }
+        } else if let Some(userid) = userid {
+            let trail = marked_trail();
             EncodedExtra::Version6 { ids, source, is_fanout, affinity: self.affinity(), event, trail, userid }
         } else if let Some((trail, marks)) = self.trail().zip(self.marks()) {
             // Only named queues keep a trail, and they have no affinity.
@@ -288,6 +331,7 @@ impl<'de> Deserialize<'de> for Delivery {
         let marked = |(trail, marks): (Cow<'_, Trail>, Cow<'_, Marks>)| {
             Arc::new(Trail { marks: marks.into_owned(), ..trail.into_owned() })
         };
+        let has_own_expiry = matches!(extra, EncodedExtra::Version8 { has_own_expiry: true, .. });
         let (is_fanout, extra) = match extra {
             EncodedExtra::None => (false, Extra::default()),
             EncodedExtra::Version1 { ids, source } => (false, Extra { source, ..Extra::of(ids.into(), None) }),
@@ -295,7 +339,7 @@ impl<'de> Deserialize<'de> for Delivery {
                 let trail = trail.map(|trail| Arc::new(trail.into_owned()));
                 (
                     is_fanout,
-                    Extra { ids: ids.into(), source, affinity, event: shared_event(event), trail, userid: None },
+                    Extra { source, affinity, event: shared_event(event), trail, ..Extra::of(ids.into(), None) },
                 )
             }
             EncodedExtra::Version5 { ids, source, is_fanout, event, trail, marks } => {
@@ -306,7 +350,12 @@ impl<'de> Deserialize<'de> for Delivery {
                 let extra = Extra::of(ids.into(), Some(userid.into()));
                 (is_fanout, Extra { source, affinity, event: shared_event(event), trail: trail.map(marked), ..extra })
             }
+            EncodedExtra::Version8 { ids, source, is_fanout, affinity, event, trail, userid, job, .. } => {
+                let job = job.map(|job| Box::new(job.into_owned()));
+                let extra = Extra { job, ..Extra::of(ids.into(), userid.map(Into::into)) };
+                (is_fanout, Extra { source, affinity, event: shared_event(event), trail: trail.map(marked), ..extra })
+            }
         };
-        Ok(Self { payload, size, expires_at, qos, retain, is_fanout, extra: extra.boxed() })
+        Ok(Self { payload, size, expires_at, qos, retain, is_fanout, has_own_expiry, extra: extra.boxed() })
     }
 }

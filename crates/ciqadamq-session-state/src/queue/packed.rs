@@ -150,15 +150,37 @@ impl Packed {
             None => std::mem::replace(&mut self.front, self.rest.pop())?,
             Some(at) => self.rest.remove(at)?,
         };
-        self.by_class[removed.class() as usize] -= 1;
         if self.sums.is_some() || at > 0 {
-            let neighbours = self.neighbours(at);
-            self.change_sums(Sums::of_neighbours(neighbours), Sums::of(&removed, neighbours));
+            self.subtract(&removed, self.neighbours(at));
         }
-        if removed.class() == Class::Fanout && removed.payload == self.first_fanout {
-            self.find_first_fanout();
-        }
+        self.uncount(&removed);
         Some(removed)
+    }
+
+    /// The message with this order. Like [`Self::take`], it needs sorted messages, and does not pass those before it.
+    pub(crate) fn get(&self, order: Order) -> Option<Delivery> {
+        self.front.as_ref().filter(|front| front.order() == order).cloned().or_else(|| self.rest.get(order))
+    }
+
+    /// Removes the message with this order.
+    pub(crate) fn take(&mut self, order: Order) -> Option<Delivery> {
+        if self.front.as_ref()?.order() == order {
+            return self.remove(0);
+        }
+        let (taken, [before, behind]) = self.rest.take(order)?;
+        self.subtract(&taken, [before.or_else(|| self.front.as_ref().map(Numbers::of)), behind]);
+        self.uncount(&taken);
+        Some(taken)
+    }
+
+    /// Replaces the messages from a position on by the same ones with other jobs.
+    pub(crate) fn relabel(&mut self, start: usize, new: Vec<Delivery>) {
+        self.newest = new.iter().map(Delivery::order).fold(self.newest, Order::max);
+        let mut new = new.into_iter();
+        if start == 0 && new.len() > 0 {
+            self.front = new.next();
+        }
+        self.rest.replace(start.saturating_sub(1), new);
     }
 
     /// Gives each message a new expiry for its present one. This unpacks no template.
@@ -182,6 +204,17 @@ impl Packed {
     fn neighbours(&self, at: usize) -> Neighbours {
         let get = |at: usize| Some(self.find(at, |_| true, |_| true)?.1);
         [at.checked_sub(1).and_then(get), get(at)]
+    }
+
+    fn subtract(&mut self, removed: &Delivery, neighbours: Neighbours) {
+        self.change_sums(Sums::of_neighbours(neighbours), Sums::of(removed, neighbours));
+    }
+
+    fn uncount(&mut self, removed: &Delivery) {
+        self.by_class[removed.class() as usize] -= 1;
+        if removed.class() == Class::Fanout && removed.payload == self.first_fanout {
+            self.find_first_fanout();
+        }
     }
 
     fn change_sums(&mut self, added: Sums, removed: Sums) {

@@ -6,7 +6,7 @@ use std::num::NonZeroU16;
 use serde::{Deserialize, Serialize};
 
 use crate::collections::{Empty, Sparse, impl_empty};
-use crate::{Delivery, Millis, PayloadId, QoS, Usage};
+use crate::{Delivery, PayloadId, QoS, Usage};
 
 /// The state assigns Packet Identifiers from 1 to this. The rest are for deliveries that bypass the log.
 pub const PACKET_IDS: u16 = 49_151;
@@ -56,8 +56,11 @@ impl Window {
     }
 
     pub(crate) fn has_room(&self, len_max: NonZeroU16, bytes_max: u64) -> bool {
-        let is_id_free = self.sent.slots.front().is_none_or(|oldest| self.end - oldest.position < CYCLE);
-        is_id_free && self.sent.slots.len() < len_max.get().into() && self.sent.bytes <= bytes_max
+        self.has_free_id() && self.sent.slots.len() < len_max.get().into() && self.sent.bytes <= bytes_max
+    }
+
+    pub(crate) fn has_free_id(&self) -> bool {
+        self.sent.slots.front().is_none_or(|oldest| self.end - oldest.position < CYCLE)
     }
 
     pub(crate) fn load(&self) -> Usage {
@@ -112,9 +115,10 @@ impl Window {
         }
     }
 
-    pub(crate) fn set_expiry(&mut self, expiry_of: impl Fn(&Delivery) -> Millis) {
+    /// `change` must keep each message's size and source.
+    pub(crate) fn relabel(&mut self, mut change: impl FnMut(&mut Delivery)) {
         for slot in self.sent.allocated().into_iter().flat_map(|sent| &mut sent.slots) {
-            slot.delivery.expires_at = expiry_of(&slot.delivery);
+            change(&mut slot.delivery);
         }
     }
 

@@ -48,6 +48,12 @@ pub enum Feature {
     DeclaredGroups,
     /// A message that expires in a session is discarded under the name of its source, if that has set its expiry.
     ExpiryBySource,
+    /// A declared group can be a work queue.
+    WorkQueues,
+    /// A [`crate::Publication`] can have an idempotency key.
+    IdempotencyKeys,
+    /// A session can subscribe to [`crate::EPOCH_TOPIC`].
+    SessionEpochs,
 }
 
 impl Feature {
@@ -66,6 +72,7 @@ impl Feature {
             Self::AccountPolicy | Self::Creators | Self::Priorities | Self::NamedRefusals => 5,
             Self::BackendPolicy | Self::UserLists | Self::RefusalBySoleQueue | Self::Management => 6,
             Self::DeclaredGroups | Self::ExpiryBySource => 7,
+            Self::WorkQueues | Self::IdempotencyKeys | Self::SessionEpochs => 8,
         }
     }
 

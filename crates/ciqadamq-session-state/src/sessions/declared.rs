@@ -8,6 +8,7 @@ use super::groups::{enqueue_shared, give_back};
 use super::index::{list_group, unlist_group};
 use super::lifecycle::{check_deadlines, close};
 use super::subscribe::{find_or_create_group, remove_group, unsubscribe};
+use super::work;
 use crate::apply::{Apply, Outcome};
 use crate::state::Data;
 use crate::store::Room;
@@ -22,6 +23,15 @@ pub(crate) fn change_group(cx: &mut Apply<'_>, key: &SubscriptionKey, change: &G
     }
     match (change, cx.index.shares.get(key).copied()) {
         (GroupChange::Declare(declaration), id) => declare(cx, key, id, *declaration),
+        (GroupChange::DeclareWork(declaration, settings), id) => {
+            let reply = declare(cx, key, id, *declaration)?;
+            let id = find_or_create_group(cx, key);
+            work::configure(cx, id, *settings);
+            Ok(reply)
+        }
+        (GroupChange::HandleFailed(state, action, places), id) => {
+            Ok(id.map_or(Reply::NOT_FOUND, |id| work::handle_failed(cx, id, *state, *action, places)))
+        }
         (GroupChange::Delete, Some(id)) => Ok(Reply::discarded(delete(cx, id))),
         (GroupChange::Delete, None) if forget_group(cx, key) => Ok(Reply::discarded(0)),
         (GroupChange::Delete, None) => Ok(Reply::NOT_FOUND),
@@ -99,7 +109,7 @@ fn declare(cx: &mut Apply<'_>, key: &SubscriptionKey, id: Option<ShareId>, decla
     Ok(Reply::Existed(was_declared))
 }
 
-fn set_declaration(cx: &mut Apply<'_>, key: &SubscriptionKey, declaration: GroupDeclaration) -> ShareId {
+pub(super) fn set_declaration(cx: &mut Apply<'_>, key: &SubscriptionKey, declaration: GroupDeclaration) -> ShareId {
     forget_filter(cx, &key.filter);
     let id = find_or_create_group(cx, key);
     let Some(group) = cx.data.shares.edit().get_mut(&id) else { return id };

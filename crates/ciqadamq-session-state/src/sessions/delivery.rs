@@ -9,13 +9,15 @@ use std::num::NonZeroU16;
 
 use super::groups::give_back;
 use super::share::Share;
+use super::work;
 use crate::apply::{Apply, Output};
 use crate::rules::Rules;
+use crate::scheduler::Attempt;
 use crate::store::{COPY_BYTES, Demand, QueueKind, Quota, Room, window_max, with_reserve};
 use crate::streams::{Streams, interleave, next_in};
 use crate::{
     Ack, Decline, Delivery, DropReason, Effect, Millis, Notice, OfflineNotices, PayloadId, Recipient, Refusal, Session,
-    SessionId, ShareId, events, streams,
+    SessionId, ShareId, events, gaps, streams,
 };
 
 pub(crate) fn enqueue(cx: &mut Apply<'_>, id: SessionId, delivery: Delivery, room: &Room) {
@@ -49,27 +51,43 @@ pub(crate) fn acknowledge(cx: &mut Apply<'_>, id: SessionId, acks: &[(u64, Ack)]
         acks.iter().for_each(|(position, _)| events::note_acknowledgement(cx, id, *position));
     }
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
+    let mut jobs = Vec::new();
     for &(position, ack) in acks {
         match ack {
             Ack::Received => {
                 session.window.mark_received(position);
                 cx.out.wake(session);
             }
-            Ack::Settled => cx.out.unused.extend(session.window.settle(position).map(|sent| sent.payload)),
+            Ack::Settled => match session.window.settle(position) {
+                Some(sent) if sent.job().is_some() => jobs.push(sent),
+                sent => cx.out.unused.extend(sent.map(|sent| sent.payload)),
+            },
         }
+    }
+    for sent in jobs {
+        let left = work::finish(cx, id, sent, Attempt::Succeeded);
+        cx.out.unused.extend(left.map(|sent| sent.payload));
     }
     refill(cx, id);
 }
 
 pub(crate) fn decline(cx: &mut Apply<'_>, id: SessionId, declined: &[(u64, Decline)]) {
     for &(position, decline) in declined {
-        match take_from_window(cx, id, position) {
-            Some(delivery) if decline == Decline::Return => give_back(cx, delivery, false),
-            Some(delivery) => {
-                events::push_discarded(cx, id, delivery.payload);
-                cx.out.unused.push(delivery.payload);
-            }
-            None => {}
+        let attempt = match decline {
+            Decline::Discard => Attempt::Discarded,
+            Decline::Return => Attempt::Excused,
+            Decline::Fail(reason) => Attempt::Failed(reason),
+        };
+        let declined = take_from_window(cx, id, position);
+        let Some(delivery) = declined.and_then(|delivery| work::finish(cx, id, delivery, attempt)) else { continue };
+        if delivery.leaves_gap(cx.now) && (decline == Decline::Discard || !delivery.is_shared()) {
+            gaps::note(cx, id);
+        }
+        if decline == Decline::Discard {
+            events::push_discarded(cx, id, delivery.payload);
+            cx.out.unused.push(delivery.payload);
+        } else {
+            give_back(cx, delivery, false);
         }
     }
     refill(cx, id);
@@ -151,8 +169,10 @@ pub(crate) fn refill(cx: &mut Apply<'_>, id: SessionId) {
         }
     }
     let waits_for_member = |id: &&ShareId| {
-        let first = cx.data.shares.get(*id).and_then(|share| share.backlog.items().front());
-        first.is_some_and(|first| first.affinity().is_some())
+        cx.data
+            .shares
+            .get(*id)
+            .is_some_and(|share| !share.backlog.items().is_empty() && front_of(**id, share).is_none())
     };
     cx.changed_shares.extend(session.shares.iter().filter(waits_for_member));
     let has_moved = !lanes.is_empty() && session.cursor != before.cursor;
@@ -203,7 +223,7 @@ enum Next {
 /// The first message of a group, if any member may take it. `Reverse` puts the oldest message on top of the heap.
 fn front_of(id: ShareId, group: &Share) -> Option<Reverse<(PayloadId, ShareId)>> {
     let first = group.backlog.items().front()?;
-    first.affinity().is_none().then_some(Reverse((first.payload, id)))
+    (first.affinity().is_none() && group.work.is_none()).then_some(Reverse((first.payload, id)))
 }
 
 /// The work of reading one message of a stream, which is compared with each subscription.
@@ -240,7 +260,8 @@ pub(super) fn offer_shared(out: &mut Output, session: &mut Session, (id, share):
         delivery.for_consumer(id)
     } else {
         let Some(options) = share.members.get(&session.id) else { return };
-        delivery.copy_for_member(id, &Recipient::new(session.id, options))
+        // The group may have been a work queue.
+        delivery.with_job(None).copy_for_member(id, &Recipient::new(session.id, options))
     };
     share.last_served = session.id;
     out.offer(session, copy, now);

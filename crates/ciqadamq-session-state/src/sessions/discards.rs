@@ -6,13 +6,15 @@ use super::delivery::refill;
 use super::groups::holds_up_to;
 use super::lifecycle::{check_deadlines, close};
 use super::share::Share;
+use super::work;
 use crate::apply::Apply;
 use crate::queue::Class;
+use crate::scheduler::Attempt;
 use crate::store::Room;
 use crate::streams::next_in;
 use crate::{
     Blob, CloseReason, Delivery, DiscardCause, DropReason, HolderKind, LossReason, PayloadId, QoS, SessionId, ShareId,
-    amqp, events, store, streams,
+    amqp, events, gaps, store, streams,
 };
 
 /// Discards messages that have left a group or a queue, or that it has not taken. Takes over their references.
@@ -31,6 +33,7 @@ pub(crate) fn discard_shared(
     for delivery in all {
         count += 1;
         store::forget_input(cx, id, &delivery);
+        work::forget(cx, id, &delivery);
         cx.out.discard(None, [delivery], reason);
     }
     trace_shared(cx, id, cause, count);
@@ -67,6 +70,7 @@ pub(crate) fn purge_share(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause) 
     amqp::purge_held(cx, id, cause);
     let Some(share) = cx.data.shares.edit().get_mut(&id) else { return 0 };
     let purged = std::mem::take(&mut share.backlog);
+    share.work.iter_mut().for_each(|work| work.scheduler.clear());
     let count = purged.items().len();
     trace_shared(cx, id, cause, count);
     cx.changed_shares.insert(id);
@@ -94,6 +98,9 @@ pub(crate) fn purge(cx: &mut Apply<'_>, id: SessionId) -> usize {
     // Messages that bypass the log may wait behind the purged ones.
     cx.out.wake(session);
     cx.out.unused.extend(purged.iter().map(|delivery| delivery.payload));
+    if purged.iter().any(|delivery| delivery.leaves_gap(cx.now)) {
+        gaps::note(cx, id);
+    }
     trace_session(cx, id, DiscardCause::Purged, purged.len() as u64);
     purged.len()
 }
@@ -103,6 +110,7 @@ pub(crate) fn drop_unreadable_shared(cx: &mut Apply<'_>, id: ShareId, lost: &BTr
     for dropped in share.backlog.extract(|delivery| lost.contains(&delivery.payload)) {
         cx.out.unused.push(dropped.payload);
         store::forget_input(cx, id, &dropped);
+        work::forget(cx, id, &dropped);
     }
     cx.changed_shares.insert(id);
 }
@@ -128,11 +136,15 @@ fn drop_from_session(cx: &mut Apply<'_>, id: SessionId, lost: &BTreeSet<PayloadI
     let sent = session.window.extract(|slot| is_lost(&slot.delivery) && slot.delivery.qos != QoS::ExactlyOnce);
     cx.out.unused.extend(will.map(|will| will.payload));
     cx.out.unused.extend(queued.iter().map(|delivery| delivery.payload));
-    cx.out.unused.extend(sent.iter().map(|slot| slot.delivery.payload));
 
     // The client may hold the Packet Identifier of a QoS 2 message, so that exchange still needs its PUBREL.
     let exchanges = session.window.slots().iter().filter(|slot| is_lost(&slot.delivery));
     let exchanges: Vec<u64> = exchanges.map(|slot| slot.position).collect();
+    for slot in sent {
+        let left = work::finish(cx, id, slot.delivery, Attempt::Discarded);
+        cx.out.unused.extend(left.map(|delivery| delivery.payload));
+    }
+    gaps::note(cx, id);
     for &position in &exchanges {
         let empty = store::store(cx, &Blob::default(), 0);
         let window = cx.data.sessions.edit().get_mut(&id).map(|session| &mut session.window);

@@ -52,7 +52,7 @@ pub(super) fn renew_waiting(cx: &mut Apply<'_>, id: ShareId, earlier: Option<Gro
     for member in group.members.keys() {
         if let Some(session) = cx.data.sessions.edit().get_mut(member) {
             set_expiry(&mut session.backlog, of_member);
-            session.window.set_expiry(of_member);
+            session.window.relabel(|delivery| delivery.expires_at = of_member(delivery));
         }
     }
 }

@@ -10,9 +10,12 @@ use super::group_limits::trim_group;
 use super::named::{offer_first, pop_shared};
 use super::session::{Link, Role};
 use super::share::Share;
+use super::work;
 use crate::apply::{Apply, Outcome};
 use crate::queue::{Slot, Source};
+use crate::scheduler::Attempt;
 use crate::store::{QueueKind, Quota, Room, window_max};
+use crate::types::mix;
 use crate::{
     Affinity, Delivery, DiscardCause, Effect, Message, Notice, PayloadId, QoS, Recipient, Reply, Session, SessionId,
     ShareId, SubscriptionKey, amqp, publish, store,
@@ -36,7 +39,8 @@ pub(crate) fn with_affinity_to(cx: &Apply<'_>, delivery: &Delivery, key: &str) -
 /// Queues a group's message for the member that the publisher's node chose, or for the one that still has older
 /// messages with its key. Returns `false` if that member is offline, or if older messages of the group must go first.
 pub(crate) fn assign(cx: &mut Apply<'_>, id: ShareId, chosen: SessionId, delivery: &Delivery, room: &Room) -> bool {
-    let Some(share) = cx.data.shares.get(&id).filter(|share| share.backlog.items().is_empty()) else {
+    let Some(share) = cx.data.shares.get(&id).filter(|share| share.backlog.items().is_empty() && share.work.is_none())
+    else {
         return false;
     };
     let pinned = delivery.affinity().and_then(|key| pinned_member(cx, share, key, room));
@@ -58,10 +62,13 @@ pub(crate) fn assign(cx: &mut Apply<'_>, id: ShareId, chosen: SessionId, deliver
 pub(crate) fn enqueue_shared(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, room: &Room) {
     let Some(share) = cx.data.shares.get(&id) else { return };
     cx.index.payloads.hold(delivery.payload, delivery.size);
-    let were_members_busy = !share.backlog.items().is_empty();
+    let is_work = share.work.is_some();
+    let were_members_busy = !is_work && !share.backlog.items().is_empty();
     match publish::obstacle(cx, id, &delivery, room) {
         Some(cause) => discard_shared(cx, id, [delivery], cause),
-        None => append_shared(cx, id, delivery, room),
+        None if is_work => work::append(cx, id, delivery, None),
+        // A backup may have the places of a former work queue, which mean nothing here.
+        None => append_shared(cx, id, delivery.with_job(None), room),
     }
     if were_members_busy {
         trim_group(cx, id);
@@ -86,7 +93,11 @@ pub(crate) fn purge_group(cx: &mut Apply<'_>, key: &SubscriptionKey) -> Outcome 
 
 /// Gives the backlog of a group or a queue to the connected members.
 pub(crate) fn dispatch(cx: &mut Apply<'_>, id: ShareId) {
-    while dispatch_by_affinity(cx, id) || dispatch_in_turn(cx, id) {}
+    if cx.data.shares.get(&id).is_some_and(|share| share.work.is_some()) {
+        work::dispatch(cx, id);
+    } else {
+        while dispatch_by_affinity(cx, id) || dispatch_in_turn(cx, id) {}
+    }
     amqp::trim_queue(cx, id);
     trim_group(cx, id);
 }
@@ -163,6 +174,10 @@ pub(crate) fn give_back(cx: &mut Apply<'_>, delivery: Delivery, was_sent: bool) 
     let room = store::room(cx, Quota::Stored);
     let origin = delivery.source().and_then(|source| Some((source, cx.data.shares.edit().get_mut(&source.share)?)));
     let Some((source, share)) = origin else { return cx.out.unused.push(delivery.payload) };
+    if share.work.is_some() {
+        // The scheduler has not followed this attempt, so the message is new to it.
+        return work::append(cx, source.share, delivery.with(source.qos, source.retain, &[]), None);
+    }
     let returned = match &*share.queue {
         None => delivery.with(source.qos, source.retain, &[]),
         Some(queue) => {
@@ -184,7 +199,7 @@ pub(crate) fn give_back(cx: &mut Apply<'_>, delivery: Delivery, was_sent: bool) 
 }
 
 /// Reduces the window of a lost connection to the exchanges that the client's next connection must resume.
-pub(super) fn take_back(cx: &mut Apply<'_>, id: SessionId, link: &Link, unsent: u64) {
+pub(super) fn take_back(cx: &mut Apply<'_>, id: SessionId, link: &Link, unsent: u64, is_excused: bool) {
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
     let is_unsent = |slot: &Slot| slot.position >= unsent || link.must_bind(slot);
     let takes_back = |source: Source| cx.data.shares.get(&source.share).is_some_and(Share::takes_back);
@@ -203,7 +218,10 @@ pub(super) fn take_back(cx: &mut Apply<'_>, id: SessionId, link: &Link, unsent: 
     let sent_once = session.window.extract(|slot| slot.delivery.qos == QoS::AtMostOnce);
     cx.out.unused.extend(sent_once.iter().map(|slot| slot.delivery.payload));
     for (was_sent, delivery) in shared.into_iter().rev() {
-        give_back(cx, delivery, was_sent);
+        let attempt = if was_sent && !is_excused { Attempt::Returned } else { Attempt::Excused };
+        if let Some(delivery) = work::finish(cx, id, delivery, attempt) {
+            give_back(cx, delivery, was_sent);
+        }
     }
 }
 
@@ -211,11 +229,4 @@ pub(super) fn take_back(cx: &mut Apply<'_>, id: SessionId, link: &Link, unsent: 
 pub(super) fn holds_up_to(session: &Session, last: PayloadId) -> bool {
     let oldest = session.in_flight().map(|(_, sent)| sent).chain(session.backlog.items().front()).next();
     oldest.is_some_and(|oldest| oldest.payload <= last)
-}
-
-/// Spreads the bits of a number. The result is part of the format.
-fn mix(value: u64) -> u64 {
-    const ODD_MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
-    let once = (value ^ value >> 32).wrapping_mul(ODD_MULTIPLIER);
-    (once ^ once >> 29).wrapping_mul(ODD_MULTIPLIER)
 }

@@ -16,7 +16,7 @@ use crate::timers::Timer;
 use crate::types::after;
 use crate::{
     CloseReason, Detach, DiscardCause, DropReason, Effect, EndReason, Epoch, Leave, LossReason, Millis, Notice, QoS,
-    Session, SessionId, StreamNotice, amqp, delayed, events, retained, streams,
+    Session, SessionId, StreamNotice, amqp, delayed, events, gaps, retained, streams,
 };
 
 /// How long a user stays online for a login that is taking over their last connection.
@@ -59,9 +59,18 @@ pub(super) fn close(cx: &mut Apply<'_>, id: SessionId, reason: CloseReason) {
 }
 
 pub(super) fn close_at(cx: &mut Apply<'_>, id: SessionId, reason: CloseReason, since: Millis) {
+    close_with(cx, id, reason, since, true);
+}
+
+/// Like [`close`], but the messages from work queues fail.
+pub(super) fn close_overdue(cx: &mut Apply<'_>, id: SessionId) {
+    close_with(cx, id, CloseReason::Administrative, cx.now, false);
+}
+
+fn close_with(cx: &mut Apply<'_>, id: SessionId, reason: CloseReason, since: Millis, is_excused: bool) {
     if let Some((process, connection)) = cx.data.sessions.get(&id).and_then(|session| session.connection()) {
         cx.out.effects.addressed.push((process, Effect::Close(connection, reason)));
-        let leave = Leave { detach: Detach::default(), unsent: u64::MAX, has_successor: false, idle_millis: 0 };
+        let leave = Leave { is_excused, ..Leave::new(Detach::default(), u64::MAX) };
         unlink(cx, id, leave, since);
     }
 }
@@ -86,9 +95,11 @@ fn unlink(cx: &mut Apply<'_>, id: SessionId, leave: Leave, since: Millis) {
         // The connection was still waiting for its predecessor's Will, so it was never accepted.
         cx.out.unused.extend(session.will.take().map(|will| will.payload));
     }
-    for share in session.shares.iter() {
-        if let Some(share) = cx.data.shares.edit().get_mut(share) {
+    for share_id in session.shares.iter() {
+        if let Some(share) = cx.data.shares.edit().get_mut(share_id) {
             share.remove_online(id, clock);
+            // A retry may have waited for this member.
+            cx.changed_shares.extend(share.work.is_some().then_some(*share_id));
         }
     }
     if let Some(userid) = session.owner.userid.clone() {
@@ -97,7 +108,7 @@ fn unlink(cx: &mut Apply<'_>, id: SessionId, leave: Leave, since: Millis) {
     streams::move_reader(cx, id, reader);
     events::check_stream_loss(cx, id);
     events::renew_loss_report(cx, id);
-    take_back(cx, id, &link, leave.unsent.max(link.start));
+    take_back(cx, id, &link, leave.unsent.max(link.start), leave.is_excused);
     amqp::leave_queues(cx, id);
     if !cx.index.watched.is_empty() {
         cx.departed_sessions.push(id);
@@ -130,6 +141,7 @@ pub(crate) fn end(cx: &mut Apply<'_>, id: SessionId, reason: EndReason, publish_
     }
     let Some(session) = cx.data.sessions.edit().remove(&id) else { return };
     unlist_session(cx.index, &session);
+    gaps::forget_session(cx, id);
     let Session { client_id, owner, details, will, mut window, mut backlog, .. } = session;
     cx.out.unused.extend(will.map(|will| will.payload));
     cx.out.unused.extend(window.extract(|slot| slot.is_received).iter().map(|slot| slot.delivery.payload));

@@ -2,16 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ciqadamq_core::WorkStatus;
 use serde::{Deserialize, Serialize};
 
 use super::BySessions;
 use super::session::Role;
+use super::work::WorkQueue;
 use crate::amqp::{NamedQueue, QueuePart};
 use crate::collections::{Counted, Owned, Tracked};
 use crate::queue::Backlog;
 use crate::store::{Holding, QueueKind};
 use crate::{
-    DiscardCause, GroupDeclaration, Millis, Options, PayloadId, Session, SessionId, ShareId, SubscriptionKey, Usage,
+    DiscardCause, GroupDeclaration, Millis, Options, PayloadId, QoS, Session, SessionId, ShareId, SubscriptionKey,
+    Usage,
 };
 
 /// The group of a Shared Subscription, or a named queue. The filter in a queue's key is its name.
@@ -52,6 +55,9 @@ pub(crate) struct Share {
     /// Whether the last member that left this group was the backend's.
     #[serde(skip)]
     pub(crate) is_left_by_backend: bool,
+    /// Version 8 encodes it.
+    #[serde(skip)]
+    pub(crate) work: Option<Box<WorkQueue>>,
 }
 
 impl Share {
@@ -71,6 +77,7 @@ impl Share {
             event_cursor: 0,
             declaration: None,
             is_left_by_backend: false,
+            work: None,
         }
     }
 
@@ -84,12 +91,25 @@ impl Share {
     pub(crate) fn note_login(&mut self, member: &Session) {
         self.online.extend(member.link.as_ref().map(|_| member.id));
         self.note_role(member);
+        self.schedule_member(member.id);
+    }
+
+    /// A work queue gives its messages to the connected members that can acknowledge them.
+    pub(super) fn schedule_member(&mut self, id: SessionId) {
+        let Some(work) = &mut self.work else { return };
+        let can_acknowledge = self.members.get(&id).is_some_and(|options| options.qos != QoS::AtMostOnce);
+        if can_acknowledge && self.online.contains(&id) { work.scheduler.join(id) } else { work.scheduler.leave(id) }
+    }
+
+    pub(crate) fn work_status(&self) -> Option<WorkStatus> {
+        Some(self.work.as_ref()?.scheduler.status())
     }
 
     /// `clock` is [`super::service::service_clock`].
     pub(super) fn remove_online(&mut self, session: SessionId, clock: Millis) {
         if self.online.remove(&session) {
             self.served_at = clock;
+            self.schedule_member(session);
         }
     }
 
@@ -142,6 +162,7 @@ impl Share {
             online: self.online.len(),
             backlog: self.backlog.items().len(),
             declaration: self.declaration,
+            work: self.work_status(),
         }
     }
 
@@ -215,6 +236,8 @@ pub struct GroupSummary<'a> {
     pub backlog: usize,
     /// `None` unless it is declared.
     pub declaration: Option<GroupDeclaration>,
+    /// `None` unless it is a work queue.
+    pub work: Option<WorkStatus>,
 }
 
 impl Counted for Share {
@@ -233,7 +256,8 @@ impl Counted for Share {
             None => self.backlog.deadline(),
         };
         let retry = self.queue.as_ref().map_or(Millis::MAX, |queue| queue.extension.held.deadline());
-        self.ends_at.min(expiry).min(retry)
+        let work = self.work.as_ref().map_or(Millis::MAX, |work| work.scheduler.deadline());
+        self.ends_at.min(expiry).min(retry).min(work)
     }
 }
 

@@ -10,6 +10,7 @@ use super::index::{list_group, unlist_group};
 use super::service::service_clock;
 use super::session::Role;
 use super::share::Share;
+use super::work;
 use crate::apply::{Apply, Outcome};
 use crate::store::{Demand, Quota, Room};
 use crate::types::after;
@@ -153,6 +154,8 @@ pub(crate) fn unsubscribe(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionK
         cx.index.routes.remove_member(&key.filter, session.is_persistent);
         share.remove_online(id, clock);
         share.users.remove(&id);
+        // A retry may have waited for this member.
+        cx.changed_shares.extend(share.work.is_some().then_some(share_id));
         if share.members.is_empty() {
             share.is_left_by_backend = cx.data.rules.traces_ended_groups && session.standing.role != Role::User;
         }
@@ -172,6 +175,7 @@ pub(crate) fn unsubscribe(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionK
 }
 
 pub(crate) fn expire_share(cx: &mut Apply<'_>, id: ShareId) {
+    work::disconnect_overdue(cx, id);
     let work_per_entry = cx.work_per_entry();
     let Some(share) = cx.data.shares.edit().get_mut(&id) else { return };
     cx.changed_shares.insert(id);

@@ -1,6 +1,6 @@
 //! Read-only queries about groups and named queues, for gauges and the operator's pages. No query visits all sessions.
 
-use ciqadamq_core::QueueDeclaration;
+use ciqadamq_core::{QueueDeclaration, WorkStatus};
 
 use crate::sessions::Share;
 use crate::store::{Resource, user_key};
@@ -31,6 +31,8 @@ pub struct SharedQueue<'a> {
     pub length_ratio: f64,
     /// `None` unless it is a declared group.
     pub declaration: Option<GroupDeclaration>,
+    /// `None` unless it is a work queue.
+    pub work: Option<WorkStatus>,
 }
 
 /// The messages that one user has waiting for the backend.
@@ -143,6 +145,7 @@ fn describe(id: ShareId, share: &Share) -> SharedQueue<'_> {
         needs_consumer: !is_delaying && !only_keeps_messages(share),
         length_ratio: length_ratio(share),
         declaration: share.declaration,
+        work: share.work_status(),
     }
 }
 

@@ -55,6 +55,7 @@ impl State {
         self.check_accounts()?;
         self.check_policies()?;
         self.check_declared_groups()?;
+        self.data.shares.iter().try_for_each(|(id, group)| self.check_work_queue(*id, group))?;
         self.sessions().try_for_each(|session| check_session(session, limits))?;
         self.data.shares.values().try_for_each(|share| check_share(share, limits, self.data.rules))?;
         for (filter, stream) in self.data.streams.by_filter.iter() {
@@ -145,6 +146,20 @@ impl State {
             }
         }
         Ok(())
+    }
+
+    /// The scheduler must list exactly the messages of the backlog, in their order, and only held ones that exist.
+    fn check_work_queue(&self, id: ShareId, group: &Share) -> Result<(), Violation> {
+        let Some(work) = group.work.as_ref().filter(|work| work.adopts_before.is_none()) else { return Ok(()) };
+        let mut kept: Vec<_> = work.scheduler.kept().map(Some).collect();
+        kept.sort_unstable();
+        let has_backlog = group.backlog.items().iter().map(|delivery| Some(delivery.job()?.place)).eq(kept);
+        let is_held = |(_, place)| self.work_message(id, place).is_some_and(|delivery| delivery.is_shared());
+        if has_backlog && work.scheduler.held().all(is_held) {
+            Ok(())
+        } else {
+            Err(Violation::Miscounted(format!("the work queue {}", group.label().1)))
+        }
     }
 
     fn check_bindings(&self) -> Result<(), Violation> {

@@ -13,6 +13,7 @@ use super::admission::Quota;
 use crate::amqp::Order;
 use crate::apply::Apply;
 use crate::collections::{PagedMap, Table};
+use crate::queue::Job;
 use crate::sessions::Share;
 use crate::state::Data;
 use crate::{Delivery, Message, PayloadId, QoS, Service, ShareId, Usage, sessions};
@@ -71,19 +72,23 @@ impl Input {
         self.senders.get(&user).map(|sender| &*sender.userid)
     }
 
+    /// The user key and the userid against which a waiting message counts.
+    pub(crate) fn sender_in(&self, queue: ShareId, delivery: &Delivery) -> Option<(u64, &str)> {
+        let &(user, _) = self.messages.get(&(queue, delivery.order()))?;
+        Some((user, self.userid_of(user)?))
+    }
+
     /// Counts a message against its sender. The events about one message count once.
-    fn insert(&mut self, key: Key, sender: &Payer, size: u32) {
+    fn insert(&mut self, key: Key, user: u64, userid: &str, size: u32) {
         if self.messages.get(&key).is_some() {
             return;
         }
-        self.messages.insert(key, (sender.key, size));
+        self.messages.insert(key, (user, size));
         self.changed.insert(key.0);
-        add_load(&mut self.in_queues, (sender.key, key.0), size);
-        match self.senders.get_mut(&sender.key) {
+        add_load(&mut self.in_queues, (user, key.0), size);
+        match self.senders.get_mut(&user) {
             Some(known) => known.load += Usage::of(size),
-            None => {
-                self.senders.insert(sender.key, SenderInput { userid: sender.userid.clone(), load: Usage::of(size) })
-            }
+            None => self.senders.insert(user, SenderInput { userid: userid.into(), load: Usage::of(size) }),
         }
     }
 
@@ -207,7 +212,7 @@ pub(crate) fn is_over_quota_in(cx: &Apply<'_>, id: ShareId, share: &Share) -> bo
 }
 
 /// Whether the sender's message counts in a queue. A length limit of its own makes the quota unnecessary.
-fn has_quota(cx: &Apply<'_>, sender: &Sender, share: &Share) -> bool {
+pub(crate) fn has_quota(cx: &Apply<'_>, sender: &Sender, share: &Share) -> bool {
     let is_exempt = || share.has_length_limit() || sessions::service_of(cx, share) < sender.service_min;
     share.kind().is_backend && !(cx.data.rules.limits_senders_per_queue && is_exempt())
 }
@@ -224,7 +229,14 @@ pub(crate) fn charge_input(cx: &mut Apply<'_>, id: ShareId, delivery: &Delivery)
     let Some(sender) = cx.sender.as_ref().filter(|_| is_counted) else { return };
     let Some(share) = cx.data.shares.get(&id).filter(|share| has_quota(cx, sender, share)) else { return };
     if share.online.is_empty() || !share.backlog.items().is_empty() {
-        cx.data.input.edit().insert((id, delivery.order()), &sender.payer, delivery.size);
+        cx.data.input.edit().insert((id, delivery.order()), sender.payer.key, &sender.payer.userid, delivery.size);
+    }
+}
+
+/// Counts a message of a work queue against its sender, each time that it enters the backlog.
+pub(crate) fn charge_job(cx: &mut Apply<'_>, id: ShareId, delivery: &Delivery) {
+    if let Some(Job { lane: user, sender: Some(userid), is_charged: true, .. }) = delivery.job() {
+        cx.data.input.edit().insert((id, delivery.order()), *user, userid, delivery.size);
     }
 }
 

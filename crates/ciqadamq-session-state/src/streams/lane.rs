@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use crate::queue::SWEEP_INTERVAL;
-use crate::{Delivery, Millis, PayloadId, QoS, Usage};
+use crate::{Delivery, Millis, PayloadId, Usage};
 
 /// A message in a stream. Each reader works out its own copies from the topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,8 +28,7 @@ pub(crate) struct Reader {
 
 /// A message that has left a lane, and the number of readers that had not read it.
 pub(crate) struct Removed {
-    pub(crate) payload: PayloadId,
-    pub(crate) qos: QoS,
+    pub(crate) delivery: Delivery,
     pub(crate) unread_by: u64,
 }
 
@@ -134,7 +133,7 @@ impl Lane {
             self.items = VecDeque::new();
             self.sweep_at = None;
         }
-        Some(Removed { payload: delivery.payload, qos: delivery.qos, unread_by: crowd.all.into() })
+        Some(Removed { delivery, unread_by: crowd.all.into() })
     }
 
     /// Removes the messages that meet a condition.
@@ -149,7 +148,7 @@ impl Lane {
             carried.join(crowd);
             if condition(&broadcast.delivery) {
                 self.unread -= unread_by;
-                removed.push(Removed { payload: broadcast.delivery.payload, qos: broadcast.delivery.qos, unread_by });
+                removed.push(Removed { delivery: broadcast.delivery, unread_by });
             } else {
                 self.count(&broadcast);
                 self.items.push_back((broadcast, std::mem::take(&mut carried)));

@@ -13,7 +13,7 @@ use crate::state::{Data, Index};
 use crate::store::{QueueKind, Room};
 use crate::{
     Broadcast, Delivery, DiscardCause, DropReason, LossReason, Message, PayloadId, Session, SessionId, StreamNotice,
-    Usage, events, sessions,
+    Usage, events, gaps, sessions,
 };
 
 /// The readers of one stream that are served before the next stream has its turn.
@@ -154,6 +154,7 @@ pub(crate) fn unstream(cx: &mut Apply<'_>, id: SessionId, room: &Room) {
         sessions::trace_session(cx, id, DiscardCause::QueueFull, skipped as u64);
     }
     if has_lost {
+        gaps::note(cx, id);
         events::note_loss(cx, id, LossReason::QueueFull);
     }
     skip_unread(cx, id);
@@ -254,6 +255,7 @@ fn close_stream(cx: &mut Apply<'_>, filter: &str) {
     let Some(stream) = cx.data.streams.edit().by_filter.remove(filter) else { return };
     cx.out.unused.extend(stream.broadcasts().map(|broadcast| broadcast.delivery.payload));
     cx.index.routes.remove(filter, Subscriber::Stream);
+    gaps::forget_stream(cx, filter);
     cx.index.readers.edit().remove(filter);
 }
 

@@ -6,7 +6,8 @@ use super::lane::{Lane, Removed};
 use super::reading::{change_stream, request_round};
 use super::stream::{Stream, StreamLoss};
 use crate::apply::{Apply, Output, cause_of};
-use crate::{DropReason, HolderKind, LossReason, PayloadId, SessionId, StreamNotice};
+use crate::gaps::Gap;
+use crate::{Delivery, DropReason, HolderKind, LossReason, PayloadId, SessionId, StreamNotice};
 
 pub(crate) fn expire_stream(cx: &mut Apply<'_>, filter: &str) {
     let Some(stream) = cx.data.streams.edit().by_filter.get_mut(filter) else { return };
@@ -20,9 +21,11 @@ pub(crate) fn expire_stream(cx: &mut Apply<'_>, filter: &str) {
 pub(crate) fn extract_from_streams(cx: &mut Apply<'_>, condition: impl Fn(PayloadId) -> bool) {
     let mut removed = Vec::new();
     for filter in cx.index.readers.keys().cloned().collect::<Vec<_>>() {
+        let earlier = removed.len();
         change_stream(cx, &filter, |lane| removed.extend(lane.extract(|delivery| condition(delivery.payload))));
+        removed[earlier..].iter().for_each(|removed| note_gap(&mut cx.out, &filter, removed));
     }
-    cx.out.unused.extend(removed.iter().map(|removed| removed.payload));
+    cx.out.unused.extend(removed.iter().map(|removed| removed.delivery.payload));
 }
 
 pub(super) fn discard_removed(
@@ -32,7 +35,9 @@ pub(super) fn discard_removed(
     loss: LossReason,
 ) {
     let reason = if loss == LossReason::Expired { DropReason::Expired } else { DropReason::QueueFull };
-    for Removed { payload, qos, unread_by } in all {
+    for removed in all {
+        note_gap(out, filter, &removed);
+        let Removed { delivery: Delivery { payload, qos, .. }, unread_by } = removed;
         out.unused.push(payload);
         if unread_by == 0 {
             continue;
@@ -74,4 +79,10 @@ pub(crate) fn next_unchecked_reader(cx: &mut Apply<'_>, filter: &str) -> Option<
     let checked = later.next().copied().filter(|(cursor, _)| *cursor < loss.payload)?;
     cx.data.streams.edit().by_filter.get_mut(filter)?.loss = Some(StreamLoss { checked, ..loss });
     Some(checked.1)
+}
+
+fn note_gap(out: &mut Output, filter: &str, Removed { delivery, unread_by }: &Removed) {
+    if let Some(gaps) = out.gaps.as_mut().filter(|_| *unread_by > 0 && delivery.leaves_gap(out.now)) {
+        gaps.push(Gap::Stream(filter.into(), delivery.payload));
+    }
 }

@@ -32,6 +32,8 @@ pub enum StreamNotice {
     /// From version 7 on: a trusted session has ended with messages. [`Self::Discarded`] reports them too, but
     /// cannot tell them from a device's.
     BackendEnded(crate::Discard),
+    /// From version 8 on: a work queue closes this connection, because it has not acknowledged a message in time.
+    Overdue(crate::ConnectionId),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,24 +3,26 @@
 //! [`Saved`] is also the format of backup files, so a change needs a new version of those.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU16;
+use std::num::{NonZeroU16, NonZeroU32};
 
 use ciqadamq_core::{
     Binding, Destination, ExchangeName, ExchangeSettings, PolicyName, QueueDeclaration, QueueOptions, QueuePolicy,
-    QueueSettings, QueueTraffic,
+    QueueSettings, QueueTraffic, WorkFailure, WorkSettings,
 };
 use serde::{Deserialize, Serialize};
 
 use super::extras::{SavedExtras, Section};
 use crate::amqp::NamedQueue;
 use crate::collections::{PagedMap, Table};
+use crate::idempotency::Keys;
 use crate::sessions::{Role, Share};
 use crate::state::Data;
 use crate::streams::next_in;
 use crate::userids::Restrictions;
 use crate::{
-    Blob, Broadcast, Creator, Delivery, Entry, GroupDeclaration, Limits, Millis, NodeId, Owner, PayloadId, Process,
-    Record, Retained, RoutingHeaders, SavedCreation, SavedLetters, Session, State, Subscription, SubscriptionKey,
+    Blob, Broadcast, Creator, Delivery, Entry, GroupDeclaration, IdempotencyKey, Limits, Millis, NodeId, Owner,
+    PayloadId, Process, Record, Retained, RoutingHeaders, SavedCreation, SavedLetters, Session, State, Subscription,
+    SubscriptionKey, gaps,
 };
 
 /// The checksum of a backup file.
@@ -102,6 +104,13 @@ pub enum SavedExtra {
     Bans(Vec<(Box<str>, Millis)>),
     /// Userids, each with the time of its latest logout.
     Logouts(Vec<(Box<str>, Millis)>),
+    /// A work queue with some of its messages. A parked one has its failures, and a failing one starts afresh. This and the
+    /// following variants need version 8.
+    WorkQueue(SubscriptionKey, (GroupDeclaration, WorkSettings), Vec<(Delivery, Option<WorkFailure>)>),
+    /// Idempotency keys, each with the Unix time in seconds at which its message was accepted.
+    IdempotencyKeys(Vec<(IdempotencyKey, u32)>),
+    /// The Client Identifiers that have subscribed to [`crate::EPOCH_TOPIC`], each with its Subscription Identifier.
+    EpochSubscriptions(Vec<(Box<str>, Option<NonZeroU32>)>),
 }
 
 /// The most messages or cursors in one [`SavedExtra`].
@@ -230,6 +239,8 @@ impl State {
         sections.extend(save_trust(data).map(Section::Item));
         sections.push(Section::Restrictions(Restrictions::clone(&data.restrictions)));
         sections.push(Section::Receipts(data.reports.receipts.clone()));
+        sections.push(Section::Keys(Keys::clone(&data.keys)));
+        extras.extend(in_parts(gaps::subscriptions(data), EXTRA_LEN_MAX).map(SavedExtra::EpochSubscriptions));
         let stubs =
             data.stubs.iter().map(|(id, &(payload, size))| (*id, Delivery { payload, size, ..Delivery::default() }));
         extras.extend(in_parts(stubs, EXTRA_LEN_MAX).map(SavedExtra::Stubs));
@@ -330,7 +341,8 @@ impl SavedExtra {
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => Vec::new(),
             Self::Creations(_) | Self::RoutingHeaders(..) | Self::FullDeclaration(..) => Vec::new(),
             Self::Policy(..) | Self::Traffic(..) | Self::TrustedSessions(_) => Vec::new(),
-            Self::Bans(_) | Self::Logouts(_) => Vec::new(),
+            Self::Bans(_) | Self::Logouts(_) | Self::IdempotencyKeys(_) | Self::EpochSubscriptions(_) => Vec::new(),
+            Self::WorkQueue(.., messages) => messages.iter_mut().map(|(delivery, _)| delivery).collect(),
             Self::DeadLetters(saved) => saved.letters.iter_mut().collect(),
             Self::Stubs(stubs) => stubs.iter_mut().map(|(_, stub)| stub).collect(),
             Self::Delayed(_, delivery) | Self::OwnedDelayed(_, delivery, _) => vec![delivery],
@@ -349,12 +361,14 @@ impl SavedExtra {
             Self::Stream(_, broadcasts) => broadcasts.iter().map(|broadcast| broadcast.delivery.version()).max(),
             Self::Queue(.., messages) => messages.iter().map(Delivery::version).max(),
             Self::Cursors(_) | Self::Delayed(..) => None,
+            Self::DeclaredGroup(.., messages) => messages.iter().map(Delivery::version).chain([7]).max(),
             Self::OwnedDelayed(..) | Self::OrdinaryMembers(_) | Self::Receipts(_) => return 4,
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => return 4,
             Self::Creations(_) | Self::RoutingHeaders(..) | Self::Stubs(_) | Self::FullDeclaration(..) => return 5,
             Self::Policy(..) => return 5,
-            Self::DeclaredGroup(..) | Self::Traffic(..) | Self::TrustedSessions(_) => return 7,
+            Self::Traffic(..) | Self::TrustedSessions(_) => return 7,
             Self::Bans(_) | Self::Logouts(_) => return 7,
+            Self::WorkQueue(..) | Self::IdempotencyKeys(_) | Self::EpochSubscriptions(_) => return 8,
             Self::DeadLetters(saved) => saved.letters.iter().map(Delivery::version).chain([5]).max(),
         };
         of_messages.unwrap_or(0).max(3)

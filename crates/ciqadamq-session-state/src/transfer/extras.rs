@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use super::backup::{EXTRA_LEN_MAX, LARGE_EXTRA_LEN_MAX, in_parts};
-use crate::SavedExtra;
 use crate::events::Receipts;
+use crate::idempotency::Keys;
 use crate::sessions::Share;
 use crate::userids::Restrictions;
+use crate::{Delivery, SavedExtra};
 
 /// The [`SavedExtra`] items of a backup.
 #[derive(Debug)]
@@ -19,6 +20,7 @@ pub(super) enum Section {
     DeclaredGroup(Box<Share>),
     Receipts(Receipts),
     Restrictions(Restrictions),
+    Keys(Keys),
 }
 
 impl SavedExtras {
@@ -30,6 +32,9 @@ impl SavedExtras {
                 Section::Item(item) => Box::new(std::iter::once(item)),
                 Section::Queue(share) => Box::new(save_queue(*share).into_iter().flatten()),
                 Section::DeclaredGroup(group) => Box::new(save_declared_group(*group).into_iter().flatten()),
+                Section::Keys(all) => {
+                    Box::new(in_parts(all.into_dated(), EXTRA_LEN_MAX).map(SavedExtra::IdempotencyKeys))
+                }
                 Section::Restrictions(all) => Box::new(save_restrictions(all)),
                 Section::Receipts(all) => Box::new(in_parts(all.into_keys(), EXTRA_LEN_MAX).map(SavedExtra::Receipts)),
             }
@@ -52,7 +57,16 @@ fn save_queue(share: Share) -> Option<impl Iterator<Item = SavedExtra>> {
 
 fn save_declared_group(group: Share) -> Option<impl Iterator<Item = SavedExtra>> {
     let declaration = group.declaration?;
-    let item = move |messages| SavedExtra::DeclaredGroup(group.key.clone(), declaration, messages);
+    let item = move |messages: Vec<Delivery>| {
+        let Some(work) = &group.work else {
+            return SavedExtra::DeclaredGroup(group.key.clone(), declaration, messages);
+        };
+        let messages = messages.into_iter().map(|delivery| {
+            let parked = delivery.job().and_then(|job| work.scheduler.parked(job.place));
+            (delivery, parked)
+        });
+        SavedExtra::WorkQueue(group.key.clone(), (declaration, work.scheduler.status().settings), messages.collect())
+    };
     Some(group.backlog.into_parts(EXTRA_LEN_MAX).map(item))
 }
 

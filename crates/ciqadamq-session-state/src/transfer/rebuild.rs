@@ -11,7 +11,8 @@ use crate::state::{Data, Index};
 use crate::store::{Counts, Resource};
 use crate::streams::Streams;
 use crate::{
-    Delayed, Session, SessionId, SessionIdentity, ShareId, amqp, delayed, events, retained, sessions, streams,
+    Delayed, Session, SessionId, SessionIdentity, ShareId, amqp, delayed, events, idempotency, retained, sessions,
+    streams,
 };
 
 /// The tables whose values a snapshot holds in several parts, while they are decoded.
@@ -94,6 +95,7 @@ impl Index {
             delayed::index_delayed(&mut index, *delayed, message);
         }
         events::index_reports(data, &mut index);
+        idempotency::index_keys(data, &mut index);
         events::index_presence(data, &mut index);
         data.purged.iter().for_each(|backlog| index.payloads.hold_all(backlog.items().iter()));
         index.announce_bindings();

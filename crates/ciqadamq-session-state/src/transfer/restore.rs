@@ -10,7 +10,7 @@ use crate::store::{Demand, Quota, Room};
 use crate::{
     BackupId, Delayed, Delivery, Epoch, Millis, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
     SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage, amqp, delayed, events,
-    retained, sessions, store, streams, userids,
+    gaps, idempotency, retained, sessions, store, streams, userids,
 };
 
 pub(crate) fn restore(cx: &mut Apply<'_>, backup: BackupId, step: &Restore) -> Outcome {
@@ -87,6 +87,9 @@ pub(crate) fn restore_extra(cx: &mut Apply<'_>, backup: BackupId, number: u64, e
         SavedExtra::DeclaredGroup(key, declaration, messages) => {
             sessions::restore_declared(cx, &key, declaration, messages);
         }
+        SavedExtra::WorkQueue(key, settings, messages) => sessions::restore_work(cx, &key, settings, messages),
+        SavedExtra::IdempotencyKeys(keys) => keys.into_iter().for_each(|dated| idempotency::insert(cx, dated)),
+        SavedExtra::EpochSubscriptions(all) => gaps::restore(cx, all),
         SavedExtra::Traffic(name, traffic) => amqp::restore_traffic(cx, &name, traffic),
         // A queue may have expired meanwhile.
         SavedExtra::Bindings(Destination::Queue(name), _) if !cx.index.queues.contains_key(&name) => {}

@@ -62,6 +62,9 @@ impl Serialize for Body<'_> {
         if data.rules.has_compact_backlogs {
             parts.serialize_element(&backlogs(data))?;
         }
+        if data.rules.has_work_queues {
+            parts.serialize_element(&version_8(data))?;
+        }
         parts.end()
     }
 }
@@ -97,6 +100,9 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
     }
     if data.rules.has_compact_backlogs {
         read_backlogs(&mut reader, &mut data, &mut parts)?;
+    }
+    if data.rules.has_work_queues {
+        read_version_8(&mut reader, &mut data, &mut parts)?;
     }
     if reader.0.finalize()? {
         return Err(EncodingError::Damaged("trailing bytes"));
@@ -285,6 +291,22 @@ fn read_backlogs(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -
     }
     let purged = reader.next::<Vec<Compact<Backlog>>>()?;
     data.purged = owned(purged.into_iter().map(|Compact(backlog)| backlog).collect::<VecDeque<_>>());
+    Ok(())
+}
+
+fn version_8(data: &Data) -> impl Serialize {
+    let queues: Vec<_> = data.shares.iter().filter_map(|(id, group)| Some((id, group.work.as_ref()?))).collect();
+    (data.settings.idempotency_keys, queues, &data.unfinished_work, &data.keys, &data.gaps)
+}
+
+fn read_version_8(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
+    data.settings.set(SettingsPart::Version8(reader.next()?));
+    for (id, work) in reader.next::<Vec<(ShareId, _)>>()? {
+        parts.shares.uncounted().get_mut(&id).ok_or(DISAGREEMENT)?.work = Some(work);
+    }
+    data.unfinished_work = reader.next()?;
+    data.keys = reader.next()?;
+    data.gaps = reader.next()?;
     Ok(())
 }
 

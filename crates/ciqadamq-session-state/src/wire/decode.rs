@@ -7,8 +7,8 @@ use super::SettingsPart;
 use crate::model::{Action, Connect, Manage, Publish, SessionAction, Settle, Step, Target, Way};
 use crate::sessions::Role;
 use crate::{
-    Attach, Change, Client, Command, FromAmqp, Handle, Identities, KeyedMessage, Leave, Management, Message, Operation,
-    Publication, QueueFlow, Record, Request, RoutedMessage, Token, TopologyChange,
+    Attach, Change, Client, Command, Decline, FromAmqp, GroupChange, Handle, Identities, KeyedMessage, Leave,
+    Management, Message, Operation, Publication, QueueFlow, Record, Request, RoutedMessage, Token, TopologyChange,
 };
 
 impl Change {
@@ -33,6 +33,7 @@ impl Change {
             Self::ConfigureDelivery(part) => (4, Step::Configure(SettingsPart::Version4(*part))),
             Self::ConfigureAccounts(part) => (5, Step::Configure(SettingsPart::Version5(*part))),
             Self::ConfigureBackend(part) => (6, Step::Configure(SettingsPart::Version6(*part))),
+            Self::ConfigureKeys(keys) => (8, Step::Configure(SettingsPart::Version8(*keys))),
         }
     }
 }
@@ -112,12 +113,24 @@ impl Operation {
                 (5, Action::Publish(Some(*handle), routed(message, *priority)))
             }
             Self::Publish(handle, publication) => (6, Action::Publish(*handle, published(publication))),
+            Self::PublishOnce(handle, details) => {
+                let (publication, idempotency, skips_sessions) = &**details;
+                let publish = Publish {
+                    idempotency: Some(idempotency),
+                    reaches_sessions: !skips_sessions,
+                    ..published(publication)
+                };
+                (8, Action::Publish(*handle, publish))
+            }
 
             Self::Yield(handle, detach, unsent) => {
                 let leave = Leave { has_successor: true, ..Leave::new(*detach, *unsent) };
                 (3, Action::Session(*handle, SessionAction::Leave(leave)))
             }
             Self::Leave(handle, leave) => (4, Action::Session(*handle, SessionAction::Leave(*leave))),
+            Self::LeaveExcused(handle, leave) => {
+                (8, Action::Session(*handle, SessionAction::Leave(Leave { is_excused: true, ..*leave })))
+            }
 
             Self::Flow(handle, basic) => {
                 (3, Action::Session(*handle, SessionAction::Settle(Settle { basic, given_up: &[], ranks: None })))
@@ -138,14 +151,23 @@ impl Operation {
             Self::Delay(delay) => (3, Action::Delay(delay)),
             Self::PublishDelayed(delayed, message) => (3, Action::PublishDelayed(*delayed, message.as_deref())),
             Self::Restore(restore) => (restore.2.version(), Action::RestoreExtra(restore.0, restore.1, &restore.2)),
-            Self::Decline(handle, declined) => (4, Action::Session(*handle, SessionAction::Decline(declined))),
+            Self::Decline(handle, declined) => {
+                let has_failures = declined.iter().any(|(_, decline)| matches!(decline, Decline::Fail(_)));
+                (if has_failures { 8 } else { 4 }, Action::Session(*handle, SessionAction::Decline(declined)))
+            }
             Self::ReportLoss(handle, reason) => (4, Action::Session(*handle, SessionAction::ReportLoss(*reason))),
             Self::Suspend(handle, suspends) => (4, Action::Session(*handle, SessionAction::Suspend(*suspends))),
             Self::ForgetPresence(userid) => (4, Action::ForgetPresence(userid)),
             Self::PurgeGroup(key) => (4, Action::PurgeGroup(key)),
             Self::Resolve(ticket, resolution) => (5, Action::Resolve(*ticket, resolution)),
             Self::SetPolicy(name, policy) => (5, Action::SetPolicy(name, policy.as_deref())),
-            Self::ChangeGroup(key, change) => (7, Action::ChangeGroup(key, change)),
+            Self::ChangeGroup(key, change) => {
+                let version = match **change {
+                    GroupChange::Declare(_) | GroupChange::Delete => 7,
+                    GroupChange::DeclareWork(..) | GroupChange::HandleFailed(..) => 8,
+                };
+                (version, Action::ChangeGroup(key, change))
+            }
             Self::ChangeUserid(userid, change) => (7, Action::ChangeUserid(userid, change)),
         }
     }
@@ -171,6 +193,7 @@ fn plain(message: &Message) -> Publish<'_> {
         reaches_sessions: true,
         way: Way::Topic,
         expiry_millis: None,
+        idempotency: None,
     }
 }
 

@@ -50,6 +50,7 @@ impl Publication {
     pub fn version(&self) -> u16 {
         let has_addressee = matches!(self.message.audience, Audience::Direct(..));
         match self.from_amqp.as_ref().map(|from| &from.routing.address.exchange) {
+            _ if self.idempotency.is_some() => Feature::IdempotencyKeys.first_version(),
             _ if !self.users.is_empty() => Feature::UserLists.first_version(),
             None => 1,
             Some(ExchangeName::Default) if !has_addressee => Feature::Operations.first_version(),
@@ -60,6 +61,11 @@ impl Publication {
 
     /// A plain message keeps the form of version 1, which is the shortest.
     pub(crate) fn encode(self, version: u16, handle: Option<Handle>) -> Encoded {
+        if let Some(idempotency) = self.idempotency {
+            let skips_sessions = self.skips_sessions;
+            let publication = Self { idempotency: None, skips_sessions: false, ..self };
+            return Operation::PublishOnce(handle, Box::new((publication, idempotency, skips_sessions))).into();
+        }
         let is_refusable =
             !self.has_direct_recipients && !self.skips_sessions && Feature::RefusalBySoleQueue.is_in(version);
         if is_refusable || !self.users.is_empty() {
@@ -103,7 +109,9 @@ impl Management {
 impl Leave {
     /// The earliest form that carries it. The node has set only the fields that the version in force has.
     pub(crate) fn encode(self, handle: Handle) -> Encoded {
-        if self.idle_millis > 0 {
+        if self.is_excused {
+            Operation::LeaveExcused(handle, Self { is_excused: false, ..self }).into()
+        } else if self.idle_millis > 0 {
             Operation::Leave(handle, self).into()
         } else if self.has_successor {
             Operation::Yield(handle, self.detach, self.unsent).into()
@@ -141,6 +149,7 @@ impl Change {
             },
             Self::Operation { operation, .. } => match operation {
                 Operation::Yield(_, _, unsent) | Operation::Leave(_, Leave { unsent, .. }) => *unsent = u64::MAX,
+                Operation::LeaveExcused(_, leave) => leave.unsent = u64::MAX,
                 Operation::Flow(_, flow) => **flow = Flow::default(),
                 Operation::QueueFlow(_, flow) => **flow = QueueFlow::default(),
                 Operation::Decline(_, declined) => declined.clear(),
@@ -151,7 +160,7 @@ impl Change {
                 Operation::Purge(_) | Operation::ReportLoss(..) | Operation::Suspend(..) => {}
                 Operation::PurgeGroup(_) | Operation::ChangeGroup(..) | Operation::ChangeUserid(..) => {}
                 Operation::ForgetPresence(_) | Operation::Resolve(..) | Operation::SetPolicy(..) => {}
-                Operation::Restore(_) => {}
+                Operation::PublishOnce(..) | Operation::Restore(_) => {}
             },
             _ => {}
         }

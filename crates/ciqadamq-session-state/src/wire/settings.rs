@@ -13,6 +13,7 @@ pub(crate) enum SettingsPart<'a> {
     Version4(DeliveryPolicy),
     Version5(AccountPolicy),
     Version6(BackendPolicy),
+    Version8(u32),
 }
 
 /// A replica's settings. It keeps their parts too, because snapshots encode those and released methods lend them.
@@ -42,8 +43,16 @@ impl SettingsInForce {
             SettingsPart::Version4(new) => *delivery = new,
             SettingsPart::Version5(new) => *accounts = new,
             SettingsPart::Version6(new) => *backend = new,
+            SettingsPart::Version8(keys) => self.whole.idempotency_keys = keys,
         }
-        self.whole = self.parts.clone().into();
+        self.whole.set_parts(self.parts.clone());
+    }
+}
+
+impl ClusterSettings {
+    /// Replaces the settings that the parts have, and keeps those of later versions.
+    pub fn set_parts(&mut self, parts: SettingsParts) {
+        *self = Self { idempotency_keys: self.idempotency_keys, ..parts.into() };
     }
 }
 
@@ -72,6 +81,7 @@ impl From<SettingsParts> for ClusterSettings {
             input_bytes: accounts.input_bytes,
             quorum_delivery_limit: accounts.quorum_delivery_limit,
             abandoned_after_secs: backend.abandoned_after_secs,
+            idempotency_keys: 0,
         }
     }
 }
@@ -110,7 +120,7 @@ impl State {
         if self.settings() == wanted {
             return Vec::new();
         }
-        let pairs = changes(wanted.into()).into_iter().zip(changes(self.data.settings.parts.clone()));
+        let pairs = changes(wanted).into_iter().zip(changes(self.settings()));
         pairs.filter(|(new, old)| new != old && new.class().version <= version).map(|(new, _)| new).collect()
     }
 
@@ -135,11 +145,13 @@ impl State {
     }
 }
 
-fn changes((policy, delivery, accounts, backend): SettingsParts) -> [Change; 4] {
+fn changes(settings: &ClusterSettings) -> [Change; 5] {
+    let (policy, delivery, accounts, backend) = settings.into();
     [
         Change::Configure(Box::new(policy)),
         Change::ConfigureDelivery(delivery),
         Change::ConfigureAccounts(accounts),
         Change::ConfigureBackend(backend),
+        Change::ConfigureKeys(settings.idempotency_keys),
     ]
 }

@@ -176,6 +176,8 @@ fn policy_after<'a>(upgrade: &'a Option<(u64, u64, Policy)>, store: &Store) -> O
     (index >= *version_3).then_some((
         if index >= 2 * *version_4 + 100 {
             LATEST_VERSION
+        } else if index >= 2 * *version_4 + 75 {
+            7
         } else if index >= 2 * *version_4 + 50 {
             6
         } else if index >= 2 * *version_4 {

@@ -302,6 +302,12 @@ impl Rig {
         if self.version >= 6 {
             rig.commit(vec![Change::ConfigureBackend(*self.state().backend_policy())]);
         }
+        if self.version >= 8 {
+            rig.commit(vec![Change::ConfigureKeys(self.state().settings().idempotency_keys)]);
+            // A new process has another random number.
+            rig.process.boot = self.process.boot;
+            rig.crash();
+        }
         rig.violation.clone_from(&self.violation);
         rig.now = self.now;
         rig.checks_entries = self.checks_entries;

@@ -1,6 +1,6 @@
 //! Rooms at their real size, with UUIDs as userids.
 
-mod allocator;
+pub mod allocator;
 mod full_store;
 mod memory;
 mod queues;

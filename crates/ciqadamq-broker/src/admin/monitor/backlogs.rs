@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use ciqadamq_core::filter_matches;
+use ciqadamq_core::{WorkStatus, filter_matches};
 use ciqadamq_session_state::{
     DiscardCause, Millis, ObjectLimit, Overflow, PayloadId, QueueHolder, ShareId, SharedQueue, State, Usage,
 };
@@ -52,6 +52,9 @@ pub(crate) struct Sample {
     pub(crate) object_limits: Vec<ObjectLimit>,
     /// Whether a full store drops messages to make room.
     pub(crate) drops_oldest: bool,
+    pub(crate) key_count: usize,
+    /// See [`State::idempotency_key_secs`].
+    pub(crate) key_secs: u32,
 }
 
 /// One of the backend's queues, or a group of ordinary logins that does such a queue's work. See [`SharedQueue`] for the fields.
@@ -74,6 +77,7 @@ pub(crate) struct QueueSample {
     pub(crate) oldest_secs: u64,
     /// See [`Outages`]. It is 0 for any other queue.
     pub(crate) outage_secs: u64,
+    pub(crate) work: Option<WorkStatus>,
 }
 
 pub(crate) struct SenderNearQuota {
@@ -106,7 +110,8 @@ impl Backlogs {
             let mut held = holdings.sample(state, &all, now);
             outages.sample(state, &all, now);
             let queues = select(state, all, &held);
-            let first_of = |queue: &SharedQueue<'_>| Some((queue.id, Stored::new(&replica.log, queue.first?.clone())));
+            let first_of =
+                |queue: &SharedQueue<'_>| Some((queue.id, Stored::new(&replica.log, state.oldest_due(queue.id)?)));
             let firsts: Vec<_> = queues.iter().map(first_of).collect();
             let describe = |queue: &SharedQueue<'_>| {
                 QueueSample::new(state, queue, held.remove(&queue.id), outages.secs_of(queue.id, now))
@@ -114,7 +119,9 @@ impl Backlogs {
             let queues = queues.iter().map(describe).collect();
             let object_limits = state.object_limits().into();
             let drops_oldest = state.settings().overflow == Overflow::DropOldest;
-            (Sample { queues, queue_count, senders: senders(state), object_limits, drops_oldest }, firsts)
+            let (key_count, key_secs) = (state.idempotency_key_count(), state.idempotency_key_secs(now));
+            let senders = senders(state);
+            (Sample { queues, queue_count, senders, object_limits, drops_oldest, key_count, key_secs }, firsts)
         });
         *dates = read_dates(firsts.iter().flatten(), dates, now).await;
         for (queue, first) in sample.queues.iter_mut().zip(&firsts) {
@@ -144,6 +151,7 @@ impl QueueSample {
             unacknowledged: held.unwrap_or_default(),
             first_loss: state.first_loss(id),
             oldest_secs: 0,
+            work: queue.work,
             outage_secs,
         }
     }
@@ -172,6 +180,7 @@ fn select<'a>(state: &State, mut queues: Vec<SharedQueue<'a>>, held: &HashMap<Sh
         let held = held.get(&queue.id);
         let is_urgent = is_unserved
             || queue.length_ratio >= NEAR_LIMIT
+            || queue.work.is_some_and(|work| work.failing + work.parked > 0)
             || held.is_some_and(|held| held.oldest_secs > 0)
             || count_members_at_qos_0(state, queue) > 0;
         let messages = queue.load.messages + held.map_or(0, |held| held.load.messages);

@@ -16,7 +16,7 @@ const LABEL_BYTES_MAX: usize = 255;
 /// A name, its help text and its value.
 type QueueGauge = (&'static str, &'static str, fn(&QueueSample) -> f64);
 
-const QUEUE_GAUGES: [QueueGauge; 11] = [
+const QUEUE_GAUGES: [QueueGauge; 13] = [
     ("ciqadamq_backend_queue_messages", "Messages that wait for a consumer", |queue| queue.load.messages as f64),
     ("ciqadamq_backend_queue_bytes", "Their size", |queue| queue.load.bytes as f64),
     ("ciqadamq_backend_queue_oldest_seconds", "The age of the first of them", |queue| queue.oldest_secs as f64),
@@ -38,6 +38,12 @@ const QUEUE_GAUGES: [QueueGauge; 11] = [
     ("ciqadamq_backend_queue_unacknowledged_seconds", "For how long a consumer has had the oldest of them", |queue| {
         queue.unacknowledged.oldest_secs as f64
     }),
+    ("ciqadamq_backend_queue_failing", "Messages that a work queue will try again", |queue| {
+        queue.work.map_or(0, |work| work.failing) as f64
+    }),
+    ("ciqadamq_backend_queue_parked", "Messages that a work queue has parked", |queue| {
+        queue.work.map_or(0, |work| work.parked) as f64
+    }),
 ];
 
 pub(crate) struct Gauges {
@@ -47,6 +53,8 @@ pub(crate) struct Gauges {
     described: Vec<GaugeVec>,
     queue_count: IntGauge,
     drops_oldest: IntGauge,
+    key_count: IntGauge,
+    key_secs: IntGauge,
     users_near_limit: IntGaugeVec,
     object_ratios: GaugeVec,
 }
@@ -61,13 +69,22 @@ impl Gauges {
             described: QUEUE_GAUGES.iter().map(by_queue).collect::<Result<_, _>>()?,
             queue_count: IntGauge::new("ciqadamq_backend_queues", "The backend's groups and queues")?,
             drops_oldest: IntGauge::new("ciqadamq_session_store_drops_oldest", "1 if a full store makes room")?,
+            key_count: IntGauge::new("ciqadamq_idempotency_keys", "Remembered idempotency keys")?,
+            key_secs: IntGauge::new("ciqadamq_idempotency_key_seconds", "How long an idempotency key lasts")?,
             users_near_limit: IntGaugeVec::new(near_limit, &["limit"])?,
             object_ratios: GaugeVec::new(object_ratios, &["limit"])?,
         })
     }
 
-    fn totals(&self) -> [&dyn Collector; 4] {
-        [&self.queue_count, &self.drops_oldest, &self.users_near_limit, &self.object_ratios]
+    fn totals(&self) -> [&dyn Collector; 6] {
+        [
+            &self.queue_count,
+            &self.drops_oldest,
+            &self.key_count,
+            &self.key_secs,
+            &self.users_near_limit,
+            &self.object_ratios,
+        ]
     }
 }
 
@@ -83,6 +100,8 @@ impl Collector for Gauges {
         warnings.retain(|incident| incident.severity == Severity::Warning);
         self.queue_count.set(sample.queue_count as i64);
         self.drops_oldest.set(sample.drops_oldest.into());
+        self.key_count.set(sample.key_count as i64);
+        self.key_secs.set(sample.key_secs.into());
         self.users_near_limit.with_label_values(&["input_quota"]).set(sample.senders.len() as i64);
         for (label, cause) in [("account", DiscardCause::AccountFull), ("delayed", DiscardCause::DelayedLimit)] {
             let users = warnings.iter().filter(|warning| warning.reason == cause.as_str()).count();

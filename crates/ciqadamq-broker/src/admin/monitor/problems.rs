@@ -7,6 +7,7 @@ mod logins;
 mod members;
 mod queues;
 mod words;
+mod work;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -27,9 +28,10 @@ use crate::sessions::access::owners::Owners;
 const PROBLEMS_MAX: usize = 100;
 
 /// Problems of the same severity keep this order.
-const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 13] = [
+const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 15] = [
     banned_backends,
     bridge_faults,
+    work::failed,
     queues::unserved,
     queues::hung,
     incidents::recent,
@@ -40,6 +42,7 @@ const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 13] = [
     limits::filling_queues,
     limits::filling_quotas,
     limits::many_objects,
+    work::short_lived_keys,
     queues::of_removed_bridges,
 ];
 

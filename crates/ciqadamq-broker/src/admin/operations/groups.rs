@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ciqadamq_core::{
-    DeclareOutcome, FilterPrefix, GroupDeclaration, OperationError, Page, SharedGroup, is_valid_filter, split_prefix,
-};
+use ciqadamq_core::{DeclareOutcome, FilterPrefix, OperationError, Page, SharedGroup, is_valid_filter, split_prefix};
 use ciqadamq_session_state::{GroupChange, GroupSummary, Operation, Refusal, Reply, Session, State, SubscriptionKey};
 
 use crate::admin::connections::Connections;
@@ -53,12 +51,12 @@ pub(super) async fn declare(
     connections: &Connections,
     name: &str,
     filter: &str,
-    declaration: GroupDeclaration,
+    declaration: GroupChange,
 ) -> Result<DeclareOutcome, OperationError> {
     check_joinable(name, filter)?;
     let replica = connections.started()?.replica();
     let key = key(name, filter);
-    match commit(replica, Operation::ChangeGroup(key.clone(), Box::new(GroupChange::Declare(declaration)))).await {
+    match commit(replica, Operation::ChangeGroup(key.clone(), Box::new(declaration))).await {
         Ok(Reply::Existed(true)) => Ok(DeclareOutcome::Replaced),
         Ok(_) => Ok(DeclareOutcome::Declared),
         Err(Failure::Refused(Refusal::UNTRUSTED_MEMBER)) => {
@@ -97,7 +95,7 @@ async fn discard(connections: &Connections, operation: Operation) -> Result<Opti
 }
 
 /// Waits until a change is durable and in effect on every node.
-async fn commit(replica: &Replica, operation: Operation) -> Result<Reply, Failure> {
+pub(super) async fn commit(replica: &Replica, operation: Operation) -> Result<Reply, Failure> {
     let committed = replica.operate(operation).await?.done().await?.durable()?;
     replica.reach_everywhere(committed.index).await?;
     Ok(committed.reply)
@@ -111,5 +109,6 @@ fn describe(summary: GroupSummary<'_>) -> SharedGroup {
     group.online = summary.online;
     group.backlog = summary.backlog;
     group.declaration = summary.declaration;
+    group.work = summary.work;
     group
 }

@@ -23,6 +23,7 @@ const PUBLISHER: &str = "ciqadamq-rest";
 /// A valid message.
 struct Packet {
     publish: Publish,
+    key: Option<Box<str>>,
     /// Whether the hooks have run already.
     is_rewritten: bool,
 }
@@ -31,13 +32,14 @@ pub(super) async fn all(broker: &Broker, messages: Vec<PublishRequest>) -> Resul
     let (total, can_retain) = (messages.len(), broker.scx().extends.retain().await.enable());
     let mut packets = Vec::new();
     let mut restricted = Vec::new();
-    for (index, message) in messages.into_iter().enumerate() {
+    for (index, mut message) in messages.into_iter().enumerate() {
         if message.excludes_reserved_topics {
             refuse_reserved(&message.message.topic, index)?;
             restricted.push(index);
         }
+        let key = validation::take_key(broker, &mut message).map_err(|fault| fault.at(index))?;
         let publish = validation::check(broker, message, can_retain).map_err(|fault| fault.at(index))?;
-        packets.push(Packet { publish, is_rewritten: false });
+        packets.push(Packet { publish, key, is_rewritten: false });
     }
     // Run these hooks before any message is staged, so that a refused request delivers nothing.
     for index in restricted {
@@ -85,7 +87,7 @@ async fn send(broker: &Broker, packets: Vec<Packet>, results: &mut Vec<PublishRe
     pipeline.order.lockstep = std::mem::take(&mut *broker.publisher().api_lockstep.lock());
     for packet in packets {
         let has_list = broker.publisher().read_list(&packet.publish, None).is_ok_and(|list| list.is_some());
-        if broker.publisher().could_overtake(&packet.publish, has_list, &pipeline) {
+        if packet.key.is_some() || broker.publisher().could_overtake(&packet.publish, has_list, &pipeline) {
             if pipeline.has_overtakable_messages() {
                 complete(broker, &mut pipeline, results).await?;
             }
@@ -114,7 +116,7 @@ async fn stage(
     let (from, mut publish) = (publisher(broker), packet.publish);
     // The list was validated earlier, so this fails only if a hook has changed it.
     let list = broker.publisher().take_list(&mut publish, None).map_err(Failure::other)?;
-    let message = Arc::new(Message::new(from, publish));
+    let message = Arc::new(Message::new(from, publish).with_key(packet.key));
     let follows_commit = pipeline.has_uncommitted_messages();
     match broker.publisher().stage(&message, list.as_ref(), Origin::Api(engine), follows_commit).await {
         Ok(staged) => {
@@ -138,7 +140,7 @@ async fn complete(
         let without_session = listed.map(|listed| std::mem::take(&mut listed.without_session)).unwrap_or_default();
         match broker.publisher().complete(staged, &mut pipeline.order).await {
             Outcome::Published(recipients) => results.push(PublishResult::new(recipients > 0, without_session)),
-            Outcome::Duplicate => results.push(PublishResult::default()),
+            Outcome::Duplicate => results.push(PublishResult::duplicate()),
             Outcome::Refused(failure) => return Err(refuse(broker, &message, failure).await),
             Outcome::Unstored(failure) | Outcome::Unknown(failure) => return Err(failure),
         }

@@ -19,8 +19,9 @@ pub(super) async fn of_group(
     Ok(replica.read(|state| {
         let mut details = describe(state, state.share(key)?, replica.log.now())?;
         details.declaration = state.group_declaration(key);
+        details.work = state.work_status(key);
         details.losses.extend(group_losses(state, details.declaration));
-        details.losses.extend(members_at_qos_0(state, key).first().map(|member| {
+        details.losses.extend(members_at_qos_0(state, key).first().filter(|_| details.work.is_none()).map(|member| {
             format!("It forgets a message as it sends it to {}, which has QoS 0.", excerpt(&member.client_id))
         }));
         Some(details)

@@ -2,6 +2,7 @@
 
 use ciqadamq_core::{NodeId, OperationError, QueuePage, QueueQuery, QueuedMessage};
 use ciqadamq_session_state::{self as state, Millis, ShareId, State};
+use rmqtt::types::QoS;
 
 use super::unavailable;
 use crate::admin::connections::Connections;
@@ -79,11 +80,11 @@ pub(super) async fn purge(connections: &Connections, client_id: &str) -> Result<
 }
 
 /// The messages of one page. The caller holds the state's lock.
-fn to_read(replica: &Replica, all: impl Iterator<Item = state::Delivery>, query: QueueQuery) -> Vec<Stored> {
+pub(super) fn to_read(replica: &Replica, all: impl Iterator<Item = state::Delivery>, query: QueueQuery) -> Vec<Stored> {
     select(all, query, |delivery| delivery.size).map(|delivery| Stored::new(&replica.log, delivery)).collect()
 }
 
-async fn load_page(
+pub(super) async fn load_page(
     connections: &Connections,
     total: usize,
     stored: &[Stored],
@@ -112,6 +113,9 @@ pub(super) fn read_direct(sessions: &Sessions, client_id: &str, query: QueueQuer
 pub(super) fn purge_direct(sessions: &Sessions, client_id: &str) -> usize {
     let Some(session) = sessions.table().get(client_id) else { return 0 };
     let purged = session.mailbox.with(|state| state.queue.purge());
+    if purged.iter().any(|delivery| delivery.qos != QoS::AtMostOnce) {
+        session.mailbox.note_gap();
+    }
     // Messages in the log may have been waiting behind the purged ones.
     session.mailbox.signal();
     purged.len()

@@ -23,9 +23,9 @@ pub(crate) fn members_at_qos_0<'a>(state: &'a State, group: &SubscriptionKey) ->
     state.consumers_of(id).filter(is_at_qos_0).collect()
 }
 
-/// Whether a subscription is for a declared group, and has QoS 0.
+/// Whether a subscription is for a declared group, and loses messages because it has QoS 0.
 pub(crate) fn is_membership_at_qos_0(state: &State, Subscription { key, options }: &Subscription) -> bool {
-    options.qos == QoS::AtMostOnce && is_declared_for_workers(state, key)
+    options.qos == QoS::AtMostOnce && is_declared_for_workers(state, key) && state.work_status(key).is_none()
 }
 
 /// A bridge's group has no members that the operator could change.

@@ -13,6 +13,8 @@ use crate::base::limits::incidents::{Incident, Incidents, Severity};
 
 /// A member at QoS 0 has left a declared group, and may have taken messages with it.
 pub(crate) const QOS_0: &str = "qos_0";
+/// A work queue has refused a subscription at QoS 0.
+pub(crate) const REFUSED_AT_QOS_0: &str = "refused_at_qos_0";
 /// A login was refused at `limits.sessions_per_user`. The user name follows in the reason, because a userid can have
 /// several logins.
 pub(crate) const TOO_MANY_SESSIONS: &str = "too_many_sessions";
@@ -31,6 +33,10 @@ impl Default for Suspects {
 impl Suspects {
     pub(crate) fn note_departure_at_qos_0(&self, group: &Holder, client_id: &str) {
         self.0.note(Severity::Loss, group, QOS_0, 1, Some(Limit::of_member(group, client_id)));
+    }
+
+    pub(crate) fn note_refusal_at_qos_0(&self, group: &Holder, client_id: &str) {
+        self.0.note(Severity::Refusal, group, REFUSED_AT_QOS_0, 1, Some(Limit::of_member(group, client_id)));
     }
 
     pub(crate) fn note_too_many_sessions(&self, userid: &str, username: &str) {

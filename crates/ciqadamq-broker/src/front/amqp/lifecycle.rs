@@ -94,6 +94,7 @@ async fn log_in(broker: &Arc<Broker>, info: ConnectInfo) -> Result<QueueClient, 
         pipeline: Pipeline::new(attached.barrier),
 
         unread: Default::default(),
+        outcomes: Vec::new(),
         queues: Default::default(),
         throttled_until: None,
         held: None,

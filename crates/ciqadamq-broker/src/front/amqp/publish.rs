@@ -32,6 +32,13 @@ impl QueueClient {
         let from = From::from_custom(self.session.engine.id.clone());
         let addressee = message.target_clientid.clone();
         let mut publish = message.create_time(replica.log.now());
+        let key = match broker.publisher().take_key(&mut publish, self.session.caller.is_trusted()) {
+            Ok(key) => key,
+            Err(fault) => {
+                broker.publisher().refuse(&Message::new(from, publish), &Refused::key(fault)).await;
+                return Err(QueueError::Invalid(fault.to_string()));
+            }
+        };
         let is_for_mqtt_exchange = reaches_mqtt && routing.address.exchange == ExchangeName::Mqtt;
         let may_have_list = is_for_mqtt_exchange && self.session.caller.may_send_list(&publish.topic);
         if !may_have_list {
@@ -41,7 +48,7 @@ impl QueueClient {
             publish = self.hooks.message_publish(from.clone(), &publish).await.unwrap_or(publish);
         }
         let list = may_have_list.then(|| broker.publisher().take_list(&mut publish, Some(&routing.address.key)));
-        let message = Arc::new(Message::new(from, publish));
+        let message = Arc::new(Message::new(from, publish).with_key(key));
         let list = match list.unwrap_or(Ok(None)) {
             Ok(list) => list,
             Err(fault) => {
@@ -51,6 +58,9 @@ impl QueueClient {
         };
         if reaches_mqtt {
             self.authorize(&message, addressee, list.as_ref()).await?;
+        }
+        if message.idempotency_key.is_some() {
+            self.complete_direct_messages().await?;
         }
         let envelope = Box::new(Envelope { reaches_mqtt, routing, priority, expiry_millis, annex, is_confirmed, list });
         let work = || {
@@ -103,18 +113,27 @@ impl QueueClient {
     }
 
     /// Hands the messages whose commits are done to their direct recipients.
-    pub(super) async fn complete_publications(&mut self, outcomes: &mut Vec<PublishOutcome>) -> Result<(), QueueError> {
+    pub(super) async fn complete_publications(&mut self) -> Result<(), QueueError> {
         while let Some((entry, ())) = self.pipeline.pop().await {
             // After a failure, the client gets no outcome for any later message either.
             let outcome = self.complete(entry).await.inspect_err(|_| self.pipeline.clear());
-            outcomes.push(outcome.map_err(unavailable)?);
+            self.outcomes.push(outcome.map_err(unavailable)?);
         }
+        Ok(())
+    }
+
+    /// Waits until the earlier direct messages are queued on all nodes, so that none is overtaken through the log.
+    async fn complete_direct_messages(&mut self) -> Result<(), QueueError> {
+        while self.pipeline.has_overtakable_messages() && self.pipeline.wait().await {
+            self.complete_publications().await?;
+        }
+        self.broker.publisher().flush_forwarded(&mut self.pipeline.order).await;
         Ok(())
     }
 
     /// Completes all messages, for a connection that ends. A failure is logged.
     pub(super) async fn drain_publications(&mut self) {
-        while self.pipeline.wait().await && self.complete_publications(&mut Vec::new()).await.is_ok() {}
+        while self.pipeline.wait().await && self.complete_publications().await.is_ok() {}
     }
 
     async fn complete(&mut self, entry: Entry) -> Result<PublishOutcome, Failure> {

@@ -12,7 +12,7 @@ use rmqtt::types::{From, Publish};
 
 use super::BridgeError;
 use crate::base::failure::Failure;
-use crate::base::list_property::without_list;
+use crate::base::list_property::for_recipient;
 use crate::base::mailbox::Mailbox;
 use crate::base::message::{Delivery, Message};
 use crate::front::bridges::queue::{WINDOW, WINDOW_BYTES};
@@ -214,7 +214,7 @@ impl BridgeConsumer {
             self.unstored_messages += 1;
             self.unstored_bytes += u64::from(delivery.size);
         }
-        let message = match without_list(&delivery.message.publish) {
+        let message = match for_recipient(&delivery.message.publish, self.broker.replica().log.has_idempotency_keys()) {
             Cow::Borrowed(_) => delivery.message.clone(),
             Cow::Owned(publish) => Arc::new(Message::new(delivery.message.from.clone(), publish)),
         };

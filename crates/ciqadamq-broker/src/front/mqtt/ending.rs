@@ -53,6 +53,12 @@ impl Client {
         self.large = None;
         self.count_buffers();
         broker.subscriptions().remove_routes(&session).await;
+        // A worker may leave by itself when its node stops serving it.
+        if session.caller.is_trusted()
+            && (close.is_excused() || broker.sessions().is_draining() || broker.replica().is_cut_off())
+        {
+            broker.replica().with_node(|node, state| node.excuse(state, session.connection));
+        }
         guarded(self.leave(&close)).await;
         // Detach again, in case a hook in `leave` has panicked. The session must not stay attached.
         broker.replica().detach(session.connection, Detach { publish_will: close.publish_will, ..Detach::default() });

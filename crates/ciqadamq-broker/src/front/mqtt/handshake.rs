@@ -13,7 +13,7 @@ use rmqtt::types::{ConnectAckReason, ConnectInfo, Id, Publish, Reason};
 use super::{Client, Flow};
 use crate::base::close::Close;
 use crate::base::env::{OTHER_LISTENER, TCP_LISTENER};
-use crate::base::list_property::PROPERTIES_WITH_LIST_MAX;
+use crate::base::list_property::DECODED_PROPERTIES_MAX;
 use crate::base::message::validate;
 use crate::delivery::subscriptions::Changes;
 use crate::front::broker::Broker;
@@ -39,7 +39,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         max_packet_size: listener.max_packet_size,
         receive_max: listener.max_inflight,
         topic_alias_max: listener.max_topic_aliases,
-        user_properties_max: PROPERTIES_WITH_LIST_MAX,
+        user_properties_max: DECODED_PROPERTIES_MAX,
     };
     let mut socket = Socket::new(stream, &first_bytes, config);
     socket.mqtt.set_lenient_v311(broker.settings().is_v311_lenient);
@@ -86,6 +86,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         encoder: Default::default(),
         logged: Default::default(),
         large: None,
+        epoch: None,
         pacer: Default::default(),
         in_flight_max: session.engine.fitter.max_inflight(),
         broker,
@@ -239,6 +240,7 @@ impl Client {
         };
         self.broker.recorder().sent(&self.engine.id, || format!("CONNACK session_present={session_present}"));
         self.socket.mqtt.accept(accept, self.socket.now());
+        self.send_epoch();
         poll_fn(|cx| {
             self.socket.flush(cx);
             Poll::Ready(())

@@ -4,6 +4,7 @@ use std::num::{NonZeroU16, NonZeroU32};
 
 use ciqadamq_core::expand_queue_prefix;
 use ciqadamq_protocol::{Event, Violation, code};
+use ciqadamq_session_state::EPOCH_TOPIC;
 use rmqtt::codec::v5::SubscriptionOptions;
 use rmqtt::types::{Disconnect, QoS, Reason, Subscribe, TopicFilter, Unsubscribe};
 use tokio::time::Instant;
@@ -139,11 +140,12 @@ impl Client {
                 self.respond(commit, Response::Complete(packet_id, known));
             }
             Event::Acknowledged(packet_id) => {
-                let is_refusal = self.socket.mqtt.was_refusal();
-                self.on_settled(packet_id, QoS::AtLeastOnce, is_refusal).await;
+                self.on_settled(packet_id, QoS::AtLeastOnce, self.socket.mqtt.failure_code()).await;
             }
-            Event::Completed(packet_id) => self.on_settled(packet_id, QoS::ExactlyOnce, false).await,
-            Event::Rejected(packet_id) => self.on_settled(packet_id, QoS::ExactlyOnce, true).await,
+            Event::Completed(packet_id) => self.on_settled(packet_id, QoS::ExactlyOnce, None).await,
+            Event::Rejected(packet_id) => {
+                self.on_settled(packet_id, QoS::ExactlyOnce, self.socket.mqtt.failure_code()).await
+            }
             Event::Received(packet_id) => self.on_received(packet_id),
             Event::Subscribe { packet_id, id, filters } => Box::pin(self.on_subscribe(packet_id, id, filters)).await?,
             Event::Unsubscribe { packet_id, filters } => Box::pin(self.on_unsubscribe(packet_id, filters)).await?,
@@ -175,7 +177,9 @@ impl Client {
         let (broker, session) = (self.broker.clone(), self.session.clone());
         let can_share = broker.scx().extends.shared_subscription().await.is_supported();
         let (mut changes, mut codes) = (Changes::begin(broker.subscriptions(), &session).await?, Vec::new());
+        let mut wants_epoch = false;
         for (filter, mut options) in filters {
+            wants_epoch |= *filter == *EPOCH_TOPIC;
             let filter = with_share_prefix(filter);
             let is_shared = filter.starts_with("$share/");
             // A Shared Subscription must not set No Local (MQTT-3.8.3-4).
@@ -202,6 +206,9 @@ impl Client {
         changes.commit().await?;
         broker.recorder().sent_codes(&self.engine.id, "SUBACK", packet_id, &codes);
         self.socket.mqtt.suback(packet_id, &codes);
+        if wants_epoch {
+            self.send_epoch();
+        }
         Ok(())
     }
 

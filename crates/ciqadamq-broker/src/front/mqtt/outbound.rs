@@ -3,6 +3,7 @@
 use std::num::NonZeroU16;
 
 use ciqadamq_codec::to_qos;
+use ciqadamq_core::FailureReason;
 use ciqadamq_protocol::Millis;
 use ciqadamq_session_state::{self as state, Decline, Feature, PACKET_IDS, PayloadId};
 use ciqadamq_transfer::SMALL_BYTES;
@@ -181,14 +182,14 @@ impl Client {
 
     /// Handles a PUBACK, a PUBCOMP, or a PUBREC that refuses the message. A refused message does not count as
     /// delivered.
-    pub(super) async fn on_settled(&mut self, packet_id: NonZeroU16, qos: QoS, is_refusal: bool) {
+    pub(super) async fn on_settled(&mut self, packet_id: NonZeroU16, qos: QoS, failure_code: Option<u8>) {
         self.logged.resume();
         let Settled { was_received, message } = if is_logged(packet_id) {
-            self.settle_logged(packet_id, qos, is_refusal)
+            self.settle_logged(packet_id, qos, failure_code)
         } else {
             let Some(sent) = self.session.mailbox.with(|state| state.queue.settle(packet_id)) else { return };
             self.socket.wire.note_progress();
-            if is_refusal {
+            if failure_code.is_some() {
                 self.note_failure_code(None);
             }
             Settled { was_received: Some(sent.is_received), message: sent.delivery.map(Acknowledged::Direct) }
@@ -206,17 +207,17 @@ impl Client {
     }
 
     /// Settles a message in the log. An earlier connection may have sent the message.
-    fn settle_logged(&mut self, packet_id: NonZeroU16, qos: QoS, is_refusal: bool) -> Settled {
+    fn settle_logged(&mut self, packet_id: NonZeroU16, qos: QoS, failure_code: Option<u8>) -> Settled {
         let replica = self.broker.replica();
         let has_hook = !self.broker.unused_hooks().delivery;
         let was_received = self.logged.in_flight.remove(&packet_id);
         let mut refused = None;
         let in_log = replica.with_outbox(&self.session.mailbox, |outbox| {
-            let delivery = match is_refusal {
-                true => outbox?.declined(packet_id, to_qos(qos), Decline::Discard)?,
-                false => outbox?.settled(packet_id, to_qos(qos))?,
+            let delivery = match failure_code.map(FailureReason::FailureCode) {
+                Some(reason) => outbox?.declined(packet_id, to_qos(qos), Decline::Fail(reason))?,
+                None => outbox?.settled(packet_id, to_qos(qos))?,
             };
-            refused = is_refusal.then(|| delivery.clone());
+            refused = failure_code.filter(|_| delivery.work_id().is_none()).map(|_| delivery.clone());
             Some(has_hook.then(|| Stored::new(&replica.log, delivery)))
         });
         if let Some(refused) = &refused {
@@ -403,7 +404,11 @@ impl Client {
     /// Drops a message instead of sending it.
     async fn skip(&mut self, Outbound { delivery, packet_id, .. }: Outbound, cause: DropCause) {
         let Self { broker, session, logged, .. } = self;
-        let decline = if matches!(cause, DropCause::Forbidden) { Decline::Return } else { Decline::Discard };
+        let decline = match cause {
+            DropCause::Forbidden => Decline::Return,
+            DropCause::TooLarge => Decline::Fail(FailureReason::TooLarge),
+            DropCause::Other(_) => Decline::Discard,
+        };
         let mut is_returned = false;
         let mut in_log = None;
         match packet_id {
@@ -411,7 +416,11 @@ impl Client {
                 let replica = broker.replica();
                 in_log =
                     replica.with_outbox(&session.mailbox, |outbox| outbox?.declined(id, to_qos(delivery.qos), decline));
-                is_returned = decline == Decline::Return && delivery.is_shared && replica.has(Feature::ReturnsToGroups);
+                is_returned = match decline {
+                    Decline::Return => delivery.is_shared && replica.has(Feature::ReturnsToGroups),
+                    Decline::Fail(_) => in_log.as_ref().is_some_and(|logged| logged.work_id().is_some()),
+                    _ => false,
+                };
             }
             Some(id) => drop(session.mailbox.with(|state| state.queue.settle(id))),
             None => {}

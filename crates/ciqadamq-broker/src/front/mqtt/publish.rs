@@ -44,6 +44,7 @@ impl Client {
                 publish = delayed.parse(publish).map_err(|error| Close::new(code::TOPIC_NAME_INVALID, error.into()))?;
             }
         }
+        let key = self.take_key(&mut publish);
         let may_send_list = self.session.caller.may_send_list(&publish.topic);
         if !may_send_list {
             disregard_list(&mut publish);
@@ -55,15 +56,19 @@ impl Client {
             publish = rewritten;
         }
         let list = if may_send_list { self.take_list(&mut publish) } else { Ok(None) };
+        let (key, list) = match key {
+            Ok(key) => (key, list),
+            Err(refused) => (None, Err(refused)),
+        };
         let (list, within_limit) = match list {
             Ok(None) if publish.delay_interval.is_some() => (None, Box::pin(self.limit_delay(&mut publish)).await?),
             Ok(list) => (list, Ok(())),
             Err(refused) => (None, Err(refused)),
         };
-        if self.broker.publisher().could_overtake(&publish, list.is_some(), &self.pipeline) {
+        if key.is_some() || self.broker.publisher().could_overtake(&publish, list.is_some(), &self.pipeline) {
             Box::pin(self.complete_direct_messages()).await?;
         }
-        let message = Arc::new(Message::new(from, publish));
+        let message = Arc::new(Message::new(from, publish).with_key(key));
         let sender = Sender { id: &self.engine.id, hooks: &*self.hooks, caller: &self.session.caller };
         let response =
             match self.broker.publisher().authorize(sender, &message.publish, list.as_ref()).await.and(within_limit) {
@@ -117,6 +122,13 @@ impl Client {
         let disconnect = publish.qos == QoS::AtMostOnce;
         let list = self.broker.publisher().take_list(publish, None);
         list.map_err(|fault| Refused { disconnect, ..Refused::list(fault) })
+    }
+
+    /// The same for an idempotency key.
+    #[inline]
+    fn take_key(&self, publish: &mut Publish) -> Result<Option<Box<str>>, Refused> {
+        let key = self.broker.publisher().take_key(publish, self.session.caller.is_trusted());
+        key.map_err(|fault| Refused { disconnect: publish.qos == QoS::AtMostOnce, ..Refused::key(fault) })
     }
 
     async fn stage(

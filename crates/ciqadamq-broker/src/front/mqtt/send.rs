@@ -12,7 +12,7 @@ use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
 use super::Client;
 use super::socket::Body;
 use crate::base::control_characters::without_controls;
-use crate::base::list_property::without_list;
+use crate::base::list_property::for_recipient;
 use crate::base::mailbox::queue::Outbound;
 use crate::base::message::{Delivery, DropCause, seconds, tie};
 use crate::replica::SKEW_TOLERATED;
@@ -111,7 +111,8 @@ impl Client {
     ) -> Result<(), Dropped> {
         let &Outbound { ref delivery, packet_id, dup } = next;
         let subscription_ids = delivery.subscription_ids.as_deref().unwrap_or_default();
-        let message = &*without_controls(without_list(message), &self.broker.settings());
+        let message = for_recipient(message, self.broker.replica().log.has_idempotency_keys());
+        let message = &*without_controls(message, &self.broker.settings());
         let outgoing = Outgoing { message, qos: delivery.qos, retain, dup, packet_id, subscription_ids, expiry };
         let written = if message.payload.len() > SMALL_BYTES
             && let Some(body) = self.body(source, &delivery.message.publish.payload, &message.payload)

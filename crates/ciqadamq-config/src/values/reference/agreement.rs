@@ -11,6 +11,7 @@ const LEADERS: &[&str] = &[
     "mqtt.msg_max_msgs",
     "mqtt.store_overflow",
     "mqtt.abandoned_after_secs",
+    "mqtt.idempotency_keys",
     "mqtt.stream_subscribers",
     "presence",
     "events",

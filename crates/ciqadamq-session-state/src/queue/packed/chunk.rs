@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::differences::{read, write};
 use super::row::{Numbers, Row, TEMPLATE};
+use super::sums::Neighbours;
 use crate::amqp::Order;
 use crate::collections::Interned;
 use crate::queue::delivery::Class;
@@ -119,6 +120,36 @@ impl Chunk {
         body.bytes.splice(..head_len, head);
         self.len -= 1;
         Some(self.delivery(first))
+    }
+
+    /// Removes the message with this order from a sorted chunk. Also returns its neighbours within the chunk.
+    pub(super) fn take(&mut self, order: Order) -> Option<(Delivery, Neighbours)> {
+        let body = Arc::make_mut(&mut self.body);
+        let mut rest = body.bytes.as_slice();
+        let (mut before, mut start, mut taken) = (None, 0, Numbers::default());
+        read(&mut rest, &mut taken)?;
+        while taken.order() != order {
+            before = Some(taken);
+            start = body.bytes.len() - rest.len();
+            read(&mut rest, &mut taken)?;
+        }
+        let mut next = taken;
+        let behind = read(&mut rest, &mut next).map(|()| next);
+        let end = body.bytes.len() - rest.len();
+        let mut joint = Vec::with_capacity(2 * USUAL_BYTES_MAX);
+        match &behind {
+            Some(behind) => write(&mut joint, &before.unwrap_or_default(), behind),
+            None => {
+                body.last = None;
+                self.newest = before.map_or(Order::FIRST, |before| before.order());
+            }
+        }
+        body.bytes.splice(start..end, joint);
+        self.len -= 1;
+        if taken.expires_at() == self.earliest_expiry && self.earliest_expiry < Millis::MAX {
+            self.earliest_expiry = self.numbers().map(|left| left.expires_at()).min().unwrap_or(Millis::MAX);
+        }
+        Some((self.delivery(taken), [before, behind]))
     }
 
     /// Frees the memory that only appending needs.

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 
 use super::chunk::{CHUNK_LEN, Chunk};
 use super::row::{Numbers, Row};
+use super::sums::Neighbours;
+use crate::amqp::Order;
 use crate::{Delivery, Millis};
 
 /// No chunk is empty, and only the first has had messages popped.
@@ -102,6 +104,40 @@ impl Chunks {
     pub(super) fn remove(&mut self, at: usize) -> Option<Delivery> {
         let (number, at) = self.locate(at)?;
         Some(self.repack(number, |rows| rows.remove(at)).to_delivery())
+    }
+
+    /// The message with this order. The messages must be sorted, as for the next function.
+    pub(super) fn get(&self, order: Order) -> Option<Delivery> {
+        let chunk = self.0.get(self.0.partition_point(|chunk| chunk.newest < order))?;
+        Some(chunk.delivery(chunk.numbers().find(|numbers| numbers.order() == order)?))
+    }
+
+    /// Removes the message with this order, and also returns its neighbours.
+    pub(super) fn take(&mut self, order: Order) -> Option<(Delivery, Neighbours)> {
+        let number = self.0.partition_point(|chunk| chunk.newest < order);
+        let (delivery, [before, behind]) = self.0.get_mut(number)?.take(order)?;
+        let before = before.or_else(|| self.0.get(number.checked_sub(1)?)?.last());
+        let behind = behind.or_else(|| self.0.get(number + 1)?.numbers().next());
+        // This frees the templates of the taken messages, and joins short chunks.
+        if [0, 1, CHUNK_LEN / 4].contains(&self.0[number].len()) {
+            self.repack(number, |_| ());
+        }
+        Some((delivery, [before, behind]))
+    }
+
+    /// Replaces the messages from a position on.
+    pub(super) fn replace(&mut self, start: usize, mut new: impl ExactSizeIterator<Item = Delivery>) {
+        let Some((first, mut skipped)) = self.locate(start) else { return };
+        for chunk in self.0.range_mut(first..) {
+            if new.len() == 0 {
+                return;
+            }
+            let mut rows: Vec<_> = chunk.rows().collect();
+            for (row, delivery) in rows[std::mem::take(&mut skipped)..].iter_mut().zip(&mut new) {
+                *row = delivery.into();
+            }
+            *chunk = Chunk::of(rows);
+        }
     }
 
     /// The chunk of a position, and the position within it.

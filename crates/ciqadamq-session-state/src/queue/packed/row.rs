@@ -22,6 +22,8 @@ const EVENT_EXPIRES_AT: usize = 5;
 const FLAGS: usize = 6;
 const BODY_BYTES: usize = 7;
 const DIED_AT: usize = 8;
+/// No message has both a trail and a job.
+const JOB_SERIAL: usize = DIED_AT;
 const ANCHOR: usize = 9;
 const OFFSET: usize = 10;
 const NUMBERS: usize = 11;
@@ -33,6 +35,7 @@ const IS_EVENT: u64 = 1 << 4;
 const HAS_PLACE: u64 = 1 << 5;
 /// The flags have the message's priority level from this bit on.
 const LEVEL_SHIFT: u32 = 6;
+const HAS_OWN_EXPIRY: u64 = 1 << (LEVEL_SHIFT + u8::BITS);
 
 /// Everything that a search needs to know about a delivery.
 #[derive(Clone, Copy, Default)]
@@ -73,7 +76,7 @@ impl Numbers {
     /// The numbers that a search reads. [`Row::from`] adds the others.
     pub(super) fn of(delivery: &Delivery) -> Self {
         let flag = |is_set: bool, bit: u64| if is_set { bit } else { 0 };
-        let place = delivery.trail().and_then(|trail| trail.place);
+        let place = delivery.own_place();
         let mut numbers = [0; NUMBERS];
         numbers[SIZE] = delivery.size.into();
         numbers[PAYLOAD] = delivery.payload.0;
@@ -83,6 +86,7 @@ impl Numbers {
             | flag(delivery.is_fanout, FANOUT)
             | flag(delivery.event().is_some(), IS_EVENT)
             | flag(place.is_some(), HAS_PLACE)
+            | flag(delivery.has_own_expiry, HAS_OWN_EXPIRY)
             | u64::from(delivery.level()) << LEVEL_SHIFT;
         Self(numbers).with_place(place.unwrap_or_default())
     }
@@ -95,6 +99,7 @@ impl Numbers {
             qos: self.qos(),
             retain: self.has(RETAIN),
             is_fanout: self.has(FANOUT),
+            has_own_expiry: self.has(HAS_OWN_EXPIRY),
             extra: template.and_then(|template| template.decode::<Delivery>().extra),
         };
         if let Some(extra) = &mut delivery.extra {
@@ -114,12 +119,16 @@ impl Numbers {
         self
     }
 
-    /// Exchanges the numbers of an event and of a trail with these. A second call undoes the first.
+    /// Exchanges the numbers of an event, a job and a trail with these. A second call undoes the first.
     fn swap_with(&mut self, extra: &mut Extra) {
         let mut swap = |at: usize, value: u64| std::mem::replace(&mut self.0[at], value);
         if let Some(event) = extra.event.as_mut().map(Arc::make_mut) {
             event.at = swap(EVENT_AT, event.at.cast_unsigned()).cast_signed();
             event.expires_at = swap(EVENT_EXPIRES_AT, event.expires_at.cast_unsigned()).cast_signed();
+        }
+        if let Some(job) = &mut extra.job {
+            job.place = swap(ANCHOR, job.place);
+            job.id.serial = swap(JOB_SERIAL, job.id.serial);
         }
         let Some(trail) = extra.trail.as_mut().map(Arc::make_mut) else { return };
         if let Some(bytes) = &mut trail.body_bytes {

@@ -15,6 +15,7 @@ fn any_delivery(random: &mut SmallRng) -> Delivery {
         size: pick(&[0, 127, 128, u32::MAX.into()]) as u32,
         expires_at: [Millis::MIN, 0, 1_800_000_000_000, Millis::MAX][pick(&[0, 1, 2, 3]) as usize],
         is_fanout: pick(&[0, 0, 0, 1]) == 1,
+        has_own_expiry: pick(&[0, 0, 1]) == 1,
         ..Delivery::default()
     };
     let qos = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce][pick(&[0, 1, 1, 1, 2]) as usize];

@@ -15,8 +15,10 @@ pub(super) enum Kind {
     BannedBackend,
     Bridge,
     RemovedBridge,
+    Failing,
     NoConsumer,
     HungConsumer,
+    Parked,
     OldBacklog,
     Discarded,
     Refused,
@@ -46,6 +48,8 @@ impl Kind {
             Self::Bridge => "bridge",
             Self::RemovedBridge => "removed_bridge",
             Self::NoConsumer => "no_consumer",
+            Self::Failing => "failing_messages",
+            Self::Parked => "parked_messages",
             Self::HungConsumer => "hung_consumer",
             Self::OldBacklog => "old_backlog",
             Self::Discarded => "discarded",
@@ -66,6 +70,8 @@ impl Kind {
             | Self::Discarded
             | Self::Refused => ProblemSeverity::Critical,
             Self::RemovedBridge
+            | Self::Failing
+            | Self::Parked
             | Self::OldBacklog
             | Self::NearLimit
             | Self::Qos0Member

@@ -11,7 +11,7 @@ use crate::base::limits::discards::FAILURE_CODE;
 use crate::base::limits::holder::Holder;
 use crate::base::limits::incidents::{Incident, KEPT_FOR};
 use crate::base::limits::members::members_at_qos_0;
-use crate::base::limits::suspects::QOS_0;
+use crate::base::limits::suspects::{QOS_0, REFUSED_AT_QOS_0};
 
 const SUBSCRIBE_AT_QOS_1: &str = "Make every worker subscribe at QoS 1, and restart it.";
 const KICK: &str = "If the offline member is gone for good, end its session with `ciqadamq sessions kick`.";
@@ -19,7 +19,8 @@ const KICK: &str = "If the offline member is gone for good, end its session with
 pub(super) fn at_qos_0(facts: &Facts<'_>) -> Vec<Finding> {
     let with_members = facts.sample.queues.iter().filter(|queue| queue.members_at_qos_0 > 0);
     let present = with_members.filter_map(|queue| of_present_member(facts, &queue.holder));
-    present.chain(departures(facts).map(of_departed_member)).collect()
+    let refused = facts.suspects.iter().filter_map(|suspect| of_refused_member(facts, suspect));
+    present.chain(departures(facts).map(of_departed_member)).chain(refused).collect()
 }
 
 pub(super) fn of_failure_codes(incident: &Incident) -> Finding {
@@ -46,13 +47,30 @@ fn of_present_member(facts: &Facts<'_>, group: &Holder) -> Option<Finding> {
     let members = members_at_qos_0(facts.state, &group.group_key()?);
     let first = members.first()?;
     let others = if members.len() > 1 { format!(", like {} more", members.len() - 1) } else { String::new() };
-    let fact = format!(
-        "The client {} has joined the {} at QoS 0{others}. The messages on their way to it are lost whenever it stops.",
-        excerpt(&first.client_id),
-        label(group),
-    );
+    let effect = match group.queue(facts.state)?.work {
+        Some(_) => "A work queue gives it no message.",
+        None => "The messages on their way to it are lost whenever it stops.",
+    };
+    let fact =
+        format!("The client {} has joined the {} at QoS 0{others}. {effect}", excerpt(&first.client_id), label(group),);
     let finding = Finding::new(Kind::Qos0Member, group, fact, SUBSCRIBE_AT_QOS_1).with_own_step();
     Some(finding.advising(first.connection().is_none().then_some(KICK)))
+}
+
+/// A refusal counts while its client is connected without being a member, or for a while if the queue has no worker.
+fn of_refused_member(facts: &Facts<'_>, suspect: &Incident) -> Option<Finding> {
+    let queue =
+        suspect.holder.queue(facts.state).filter(|queue| suspect.reason == REFUSED_AT_QOS_0 && queue.work.is_some())?;
+    let client_id = member_of(suspect);
+    let is_idle = facts.state.session(client_id).is_some_and(|session| session.connection().is_some())
+        && facts.state.consumers_of(queue.id).all(|member| *member.client_id != *client_id);
+    let is_vacant = queue.consumers == 0 && suspect.age_secs < KEPT_FOR.as_secs();
+    let fact = format!(
+        "The {} is a work queue, and has refused the client {client_id}, which asked for QoS 0.",
+        label(&suspect.holder)
+    );
+    (is_idle || is_vacant)
+        .then(|| Finding::new(Kind::Qos0Member, &suspect.holder, fact, SUBSCRIBE_AT_QOS_1).with_own_step())
 }
 
 fn of_departed_member(departure: &Incident) -> Finding {

@@ -62,6 +62,8 @@ pub(super) fn unserved(facts: &Facts<'_>) -> Vec<Finding> {
                 duration(queue.oldest_secs),
             );
             let finding = Finding::new(Kind::NoConsumer, &queue.holder, fact, step);
+            // Failing messages may be the cause, but their remedy does not start a worker.
+            let finding = if queue.work.is_some() { finding.with_own_step() } else { finding };
             let is_for_trusted = is_declared(facts, queue) && !queue.holder.is_group_of_bridge();
             let finding = finding.advising(is_for_trusted.then_some(TRUSTED_ONLY));
             let finding = finding.advising((!queue.is_backend).then_some(UNTRUSTED));
@@ -131,7 +133,9 @@ fn is_unserved(queue: &QueueSample) -> bool {
 }
 
 fn is_hung(queue: &QueueSample, old_secs: u64) -> bool {
-    queue.unacknowledged.oldest_secs >= old_secs
+    // A work queue disconnects such a consumer by itself.
+    let allowed_secs = queue.work.map_or(0, |work| work.settings.ack_wait_secs.into());
+    queue.unacknowledged.oldest_secs >= old_secs.max(allowed_secs)
 }
 
 fn is_behind(queue: &QueueSample, old_secs: u64) -> bool {

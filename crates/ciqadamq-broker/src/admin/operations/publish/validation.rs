@@ -1,16 +1,19 @@
 //! Checks a message of a REST request as the decoder checks a PUBLISH, and builds that PUBLISH.
 
 use ciqadamq_core::{
-    ApplicationMessage, ListFault, MessageProperties, OperationError, PublishRequest, USER_PROPERTIES_MAX,
-    USERIDS_PROPERTY, topic_name_fault,
+    ApplicationMessage, IDEMPOTENCY_PROPERTY, KeyFault, ListFault, MessageProperties, OperationError, PublishRequest,
+    USER_PROPERTIES_MAX, USERIDS_PROPERTY, topic_name_fault,
 };
 use ciqadamq_protocol::has_control_characters;
+use ciqadamq_session_state::Feature;
 use rmqtt::codec::v5::PublishProperties;
 use rmqtt::types::{CodecPublish, Publish, QoS};
 
-use crate::base::list_property::without_list;
+use crate::base::failure::Failure;
+use crate::base::list_property::for_recipient;
 use crate::base::message::{is_too_deep, validate};
 use crate::front::broker::Broker;
+use crate::publish::idempotency::check_key;
 
 /// The most that a PUBLISH without properties adds to its topic and payload.
 const HEADER_BYTES: usize = 10;
@@ -24,6 +27,9 @@ pub(super) enum Fault {
     /// A field, and what is wrong with it.
     Field(&'static str, &'static str),
     List(ListFault),
+    Key(KeyFault),
+    /// The message has an idempotency key, and the cluster cannot act on it.
+    NoKeys(String),
 }
 
 impl Fault {
@@ -31,11 +37,38 @@ impl Fault {
     pub(super) fn at(self, index: usize) -> OperationError {
         match self {
             Self::Field(field, reason) => OperationError::Invalid { index, field, reason: reason.into() },
+            Self::Key(fault) => {
+                OperationError::Invalid { index, field: "idempotency_key", reason: format!("is refused: {fault}") }
+            }
+            Self::NoKeys(reason) => OperationError::Unavailable(format!("idempotency_key is refused: {reason}")),
             Self::List(fault @ ListFault::OldCluster) => OperationError::Unavailable(fault.to_string()),
             Self::List(fault) => {
                 OperationError::Invalid { index, field: "userids", reason: format!("is refused: {fault}") }
             }
         }
+    }
+}
+
+/// The field has precedence over the User Property. While keys are off, that is an ordinary property.
+///
+/// The lack of keys is no fault of the message. A worker must keep the message, and not discard it as invalid.
+pub(super) fn take_key(broker: &Broker, request: &mut PublishRequest) -> Result<Option<Box<str>>, Fault> {
+    let field = request.idempotency_key.take().map(|key| check_key(&key)).transpose().map_err(Fault::Key)?;
+    if !broker.replica().log.has_idempotency_keys() {
+        return match field {
+            None => Ok(None),
+            Some(_) if broker.replica().has(Feature::IdempotencyKeys) => {
+                Err(Fault::NoKeys("keys are off; set mqtt.idempotency_keys on every node".into()))
+            }
+            Some(_) => Err(Fault::NoKeys(Failure::OldVersion(Feature::IdempotencyKeys.first_version()).to_string())),
+        };
+    }
+    let pairs = request.properties.user_properties.extract_if(.., |(name, _)| name == IDEMPOTENCY_PROPERTY);
+    match pairs.collect::<Vec<_>>().as_slice() {
+        _ if field.is_some() => Ok(field),
+        [] => Ok(None),
+        [(_, key)] => check_key(key).map(Some).map_err(Fault::Key),
+        _ => Err(Fault::Key(KeyFault::Repeated)),
     }
 }
 
@@ -80,7 +113,8 @@ pub(super) fn check(broker: &Broker, request: PublishRequest, can_retain: bool) 
         return Err(control_character("properties"));
     }
     broker.publisher().read_list(&publish, None).map_err(Fault::List)?;
-    validate(&without_list(&publish), true).map_err(|_| Fault::Field("payload", "is marked as UTF-8 and is not"))?;
+    validate(&for_recipient(&publish, false), true)
+        .map_err(|_| Fault::Field("payload", "is marked as UTF-8 and is not"))?;
     Ok(publish.create_time(broker.replica().log.now()))
 }
 

@@ -1,0 +1,61 @@
+//! Finds the failing and the parked messages of work queues, and idempotency keys that do not last.
+
+use ciqadamq_core::{FailedState, excerpt};
+
+use super::Facts;
+use super::findings::{Finding, Kind};
+use super::words::{duration, label};
+use crate::admin::monitor::backlogs::QueueSample;
+use crate::base::limits::count_messages;
+use crate::base::limits::holder::Holder;
+
+/// A retry after a restart or a failover may come this late.
+const KEY_SECS_MIN: u32 = 600;
+/// The search for a message that has failed repeatedly looks at this many.
+const SEARCHED: usize = 1000;
+
+pub(super) fn failed(facts: &Facts<'_>) -> Vec<Finding> {
+    let of_queue = |queue| [FailedState::Failing, FailedState::Parked].map(|state| describe(facts, queue, state));
+    facts.sample.queues.iter().flat_map(of_queue).flatten().collect()
+}
+
+pub(super) fn short_lived_keys(facts: &Facts<'_>) -> Vec<Finding> {
+    let secs = facts.state.idempotency_key_secs(facts.now);
+    let count = facts.state.settings().idempotency_keys;
+    if secs >= KEY_SECS_MIN || count == 0 {
+        return Vec::new();
+    }
+    let fact =
+        format!("The {count} idempotency keys last only {}. A later retry is delivered again.", duration(secs.into()));
+    let step = "Raise mqtt.idempotency_keys on every node, to at least the number of keyed messages in ten minutes.";
+    vec![Finding::new(Kind::NearLimit, &Holder::store(), fact, step).with_own_cause("idempotency keys")]
+}
+
+fn describe(facts: &Facts<'_>, queue: &QueueSample, state: FailedState) -> Option<Finding> {
+    let work = queue.work?;
+    let id = queue.holder.queue(facts.state)?.id;
+    // Every restart of a worker makes its messages fail once.
+    let mut failed = facts.state.failed_messages(id, state, 0).take(SEARCHED);
+    let (number, failure) = failed.find(|(_, failure)| failure.count > 1)?;
+    let message = facts.state.work_message(id, number)?;
+    let sender = message.sender().map(|userid| format!(" from {}", excerpt(userid))).unwrap_or_default();
+    let example =
+        format!("Message {number}{sender} has failed {} times, last because {}.", failure.count, failure.reason);
+    let group = label(&queue.holder);
+    let finding = match state {
+        FailedState::Failing => {
+            let waiting = if work.settings.is_ordered { ", and their senders' later messages wait" } else { "" };
+            let fact = format!("The {group} is retrying {}{waiting}. {example}", count_messages(work.failing as u64));
+            let step = "Read the workers' logs, and repair what fails. `ciqadamq groups failing` lists the messages. With \
+                --retry it tries them at once, and with --delete it deletes them.";
+            Finding::new(Kind::Failing, &queue.holder, fact, step)
+        }
+        FailedState::Parked => {
+            let fact = format!("The {group} has parked {}. {example}", count_messages(work.parked as u64));
+            let step = "`ciqadamq groups parked` lists the messages. Repair the workers, and run it with --retry. With \
+                --delete it deletes them.";
+            Finding::new(Kind::Parked, &queue.holder, fact, step).with_own_cause("parked")
+        }
+    };
+    Some(finding)
+}

@@ -1,0 +1,272 @@
+//! Chooses the next message of a work queue, and the member that gets it. It knows only numbers, and reads no clock.
+//!
+//! Each message has a *place*, which orders it, and belongs to a *lane*. It waits, is held by a member, or is parked. The
+//! order of the fields in this folder is part of the format, and every constant decides the result of an entry.
+
+mod lanes;
+mod members;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Bound::Excluded;
+
+use ciqadamq_core::{FailedState, FailureReason, WorkFailure, WorkSettings, WorkStatus};
+use serde::{Deserialize, Serialize};
+
+use self::lanes::Lanes;
+use self::members::{Held, Members};
+use crate::collections::PagedMap;
+use crate::types::after;
+use crate::{Millis, SessionId};
+
+pub(crate) type Place = u64;
+/// A hash of a userid or a topic. A message that has a lane of its own uses its place.
+pub(crate) type LaneId = u64;
+
+/// The lane of the messages whose senders are unknown, because they are older than their work queue.
+pub(crate) const MIXED_LANE: LaneId = 0;
+/// A message that succeeds after this many returns shows that an outage has ended.
+const RETURNS_OF_OUTAGE: u32 = 3;
+/// The search for a retry whose member has room looks at this many lanes.
+const RETRIES_SEARCHED: usize = 16;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Scheduler {
+    settings: WorkSettings,
+    lanes: Lanes,
+    members: Members,
+    /// These messages wait in their lanes, or are held.
+    failing: PagedMap<Place, Record>,
+    parked: PagedMap<Place, Record>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Record {
+    lane: LaneId,
+    failure: WorkFailure,
+    returns: u32,
+}
+
+/// How an attempt has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    Succeeded,
+    Failed(FailureReason),
+    /// The member's connection has ended.
+    Returned,
+    /// The message comes back for a reason that says nothing about it, such as a lost node.
+    Excused,
+    /// The message is gone without a verdict, as after its expiry.
+    Discarded,
+}
+
+impl Scheduler {
+    pub(crate) fn status(&self) -> WorkStatus {
+        let mut status = WorkStatus::default();
+        status.settings = self.settings;
+        status.failing = self.failing.len();
+        status.parked = self.parked.len();
+        status
+    }
+
+    pub(crate) fn configure(&mut self, settings: WorkSettings) {
+        self.settings = settings;
+        self.members.lanes().into_iter().for_each(|lane| self.update(lane));
+    }
+
+    /// A member that has joined already stays as it is.
+    pub(crate) fn join(&mut self, member: SessionId) {
+        self.members.join(member);
+    }
+
+    /// The member gets no more messages. It keeps those that it holds until their attempts end.
+    pub(crate) fn leave(&mut self, member: SessionId) {
+        self.members.leave(member);
+    }
+
+    pub(crate) fn add(&mut self, lane: LaneId, place: Place) {
+        self.lanes.insert(lane, place);
+        self.update(lane);
+    }
+
+    pub(crate) fn add_parked(&mut self, lane: LaneId, place: Place, failure: WorkFailure) {
+        self.parked.insert(place, Record { lane, failure, returns: 0 });
+    }
+
+    /// Notes that a member has a message that no lane lists.
+    pub(crate) fn add_held(&mut self, member: SessionId, lane: LaneId, place: Place, now: Millis) {
+        let is_retry = self.is_failing(lane, place);
+        self.members.hold(member, Held { place, lane, is_retry, is_deleted: false }, now);
+        self.lanes.begin_attempt(lane);
+        self.update(lane);
+    }
+
+    /// Forgets a waiting or parked message. Its lane keeps its wait, or a short expiry would evade that.
+    pub(crate) fn remove(&mut self, lane: LaneId, place: Place) {
+        self.parked.remove(&place);
+        let lane = self.failing.remove(&place).map_or(lane, |record| record.lane);
+        self.lanes.remove(lane, place);
+        self.update(lane);
+    }
+
+    /// Forgets all waiting and parked messages.
+    pub(crate) fn clear(&mut self) {
+        let failing = std::mem::take(&mut self.failing);
+        self.parked = PagedMap::default();
+        self.lanes = Lanes::default();
+        for (_, held) in self.members.held() {
+            self.lanes.begin_attempt(held.lane);
+            failing.get(&held.place).inspect(|record| self.failing.insert(held.place, **record));
+        }
+    }
+
+    /// Assigns the next message. `has_room` gets a member and the number of messages that it holds.
+    pub(crate) fn next(
+        &mut self,
+        now: Millis,
+        has_room: impl Fn(SessionId, usize) -> bool,
+    ) -> Option<(SessionId, Place)> {
+        let fresh = self.lanes.next_fresh();
+        let older = self.lanes.retries().take_while(|retry| fresh.is_none_or(|fresh| *retry < fresh));
+        let retry = older.take(RETRIES_SEARCHED).find_map(|(_, lane)| {
+            Some((lane, self.members.for_retry(self.lanes.failed_by(lane), &self.settings, &has_room)?))
+        });
+        let (lane, member) = retry.or_else(|| Some((fresh?.1, self.members.for_fresh(&self.settings, &has_room)?)))?;
+        let place = self.lanes.first_in(lane)?;
+        self.lanes.remove(lane, place);
+        self.add_held(member, lane, place, now);
+        Some((member, place))
+    }
+
+    /// Ends an attempt, and returns whether the queue keeps the message. `None` if the member does not hold it.
+    pub(crate) fn finish(&mut self, member: SessionId, place: Place, attempt: Attempt, now: Millis) -> Option<bool> {
+        let is_overdue = attempt == Attempt::Returned && self.members.is_overdue(member, place, &self.settings, now);
+        let held = self.members.release(member, place, attempt, now)?;
+        self.lanes.end_attempt(held.lane);
+        let attempt = if held.is_deleted { Attempt::Discarded } else { attempt };
+        match attempt {
+            Attempt::Succeeded => self.succeed(held),
+            Attempt::Failed(reason) => self.fail(member, held, reason, false, now),
+            Attempt::Returned if is_overdue => self.fail(member, held, FailureReason::Timeout, true, now),
+            Attempt::Returned => self.fail(member, held, FailureReason::Disconnected, true, now),
+            Attempt::Excused => self.lanes.insert(held.lane, place),
+            Attempt::Discarded => drop(self.failing.remove(&place)),
+        }
+        self.update(held.lane);
+        Some(!matches!(attempt, Attempt::Succeeded | Attempt::Discarded))
+    }
+
+    /// When a wait ends, or a member becomes overdue.
+    pub(crate) fn deadline(&self) -> Millis {
+        self.lanes.deadline().min(self.members.deadline(&self.settings))
+    }
+
+    /// Ends one wait that is due, and returns whether there was one.
+    pub(crate) fn end_wait(&mut self, now: Millis) -> bool {
+        self.lanes.end_wait(now).inspect(|lane| self.update(*lane)).is_some()
+    }
+
+    /// The members that must be disconnected.
+    pub(crate) fn overdue(&mut self, now: Millis) -> Vec<SessionId> {
+        self.members.overdue(&self.settings, now)
+    }
+
+    /// Returns whether the message was in that state. A parked message keeps the time of its first failure, so its next
+    /// failure parks it again.
+    pub(crate) fn retry(&mut self, state: FailedState, place: Place) -> bool {
+        let Some(&record) = self.records(state).get(&place) else { return false };
+        if self.parked.remove(&place).is_some() {
+            self.failing.insert(place, record);
+            self.lanes.insert(record.lane, place);
+        }
+        self.lanes.resume(record.lane);
+        self.update(record.lane);
+        true
+    }
+
+    /// Returns whether the message was in that state. One that a member holds is discarded when that attempt ends.
+    pub(crate) fn delete(&mut self, state: FailedState, place: Place) -> bool {
+        let Some(&Record { lane, .. }) = self.records(state).get(&place) else { return false };
+        if state == FailedState::Failing {
+            self.members.mark_deleted(place);
+            self.lanes.resume(lane);
+        }
+        self.remove(lane, place);
+        true
+    }
+
+    /// The failed messages behind a place, oldest first.
+    pub(crate) fn failed(&self, state: FailedState, after: Place) -> impl Iterator<Item = (Place, WorkFailure)> {
+        self.records(state).range_from(Excluded(&after)).map(|(place, record)| (*place, record.failure))
+    }
+
+    pub(crate) fn parked(&self, place: Place) -> Option<WorkFailure> {
+        Some(self.parked.get(&place)?.failure)
+    }
+
+    pub(crate) fn held(&self) -> impl Iterator<Item = (SessionId, Place)> {
+        self.members.held().map(|(member, held)| (member, held.place))
+    }
+
+    /// The waiting and the parked messages, in no order.
+    pub(crate) fn kept(&self) -> impl Iterator<Item = Place> {
+        self.lanes.places().chain(self.parked.iter().map(|(place, _)| *place))
+    }
+
+    /// The oldest of the messages that will leave next. It leaves out those that wait because of a failure.
+    pub(crate) fn oldest_due(&self) -> Option<Place> {
+        let busy = self.members.held().filter(|(_, held)| !held.is_retry).map(|(_, held)| held.lane);
+        let ready = self.lanes.next_fresh().into_iter().chain(self.lanes.retries().next()).map(|(_, lane)| lane);
+        ready.chain(busy).filter_map(|lane| self.lanes.first_in(lane)).min()
+    }
+
+    fn succeed(&mut self, Held { lane, place, .. }: Held) {
+        self.lanes.forget_failures(lane);
+        if self.failing.remove(&place).is_some_and(|record| record.returns >= RETURNS_OF_OUTAGE) {
+            self.lanes.end_all_waits();
+        }
+    }
+
+    fn fail(&mut self, member: SessionId, held: Held, reason: FailureReason, is_return: bool, now: Millis) {
+        let Held { place, .. } = held;
+        // Without an order to keep, the message leaves its lane, so that it holds up no other.
+        let lane = if self.settings.is_ordered && held.lane != MIXED_LANE { held.lane } else { place };
+        let first = Record { lane, failure: WorkFailure { reason, count: 0, first_at: now, last_at: now }, returns: 0 };
+        let Record { failure, returns, .. } = self.failing.remove(&place).unwrap_or(first);
+        let failure = WorkFailure { reason, count: failure.count.saturating_add(1), last_at: now, ..failure };
+        let record = Record { lane, failure, returns: returns.saturating_add(is_return.into()) };
+
+        // The messages of one lane that were in flight together count as one failure.
+        if held.is_retry || !self.lanes.has_failures(held.lane) {
+            self.lanes.pause(held.lane, member, is_return, now);
+        }
+        if now < after(failure.first_at, self.settings.park_after_secs) {
+            if lane != held.lane {
+                self.lanes.pause(lane, member, is_return, now);
+            }
+            self.failing.insert(place, record);
+            return self.add(lane, place);
+        }
+        self.parked.insert(place, record);
+        // After a retry of many parked messages, each would otherwise crash a worker without a pause.
+        if self.lanes.first_in(held.lane).is_none_or(|next| self.failing.get(&next).is_none()) {
+            self.lanes.resume(held.lane);
+        }
+    }
+
+    fn update(&mut self, lane: LaneId) {
+        let is_failing = self.lanes.first_in(lane).map(|first| self.is_failing(lane, first));
+        self.lanes.line_up(lane, is_failing, self.settings.is_ordered);
+    }
+
+    fn is_failing(&self, lane: LaneId, first: Place) -> bool {
+        self.lanes.has_failures(lane) || self.failing.get(&first).is_some()
+    }
+
+    fn records(&self, state: FailedState) -> &PagedMap<Place, Record> {
+        match state {
+            FailedState::Failing => &self.failing,
+            FailedState::Parked => &self.parked,
+        }
+    }
+}

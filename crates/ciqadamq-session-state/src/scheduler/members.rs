@@ -1,0 +1,172 @@
+//! The connected members of a work queue, and the messages that they hold.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ciqadamq_core::WorkSettings;
+use serde::{Deserialize, Serialize};
+
+use super::{Attempt, LaneId, Place};
+use crate::types::after;
+use crate::{Millis, SessionId};
+
+/// A larger window hides more of a commit's time, and makes more lanes wait when its member crashes or hangs.
+pub(super) const WINDOW_MAX: usize = 32;
+/// A deadline that is noticed later than this shows that the log was paused, so that no member could acknowledge.
+const LATENESS_MAX: Millis = 5000;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Members {
+    all: BTreeMap<SessionId, Member>,
+    /// Counts the joins and the verdicts.
+    clock: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Member {
+    /// In the order of their assignment.
+    held: VecDeque<Held>,
+    /// The number of those that are from failing lanes.
+    retries: usize,
+    /// Since when the first of them has been the first.
+    oldest_since: Millis,
+    window: usize,
+    takes_messages: bool,
+    /// Whether its latest verdict was a success.
+    is_working: bool,
+    /// The value of [`Members::clock`] at that verdict, or at its join.
+    heard: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Held {
+    pub(super) place: Place,
+    pub(super) lane: LaneId,
+    pub(super) is_retry: bool,
+    pub(super) is_deleted: bool,
+}
+
+impl Members {
+    pub(super) fn join(&mut self, id: SessionId) {
+        self.member(id).takes_messages = true;
+    }
+
+    pub(super) fn leave(&mut self, id: SessionId) {
+        match self.all.get_mut(&id) {
+            Some(member) if !member.held.is_empty() => member.takes_messages = false,
+            _ => drop(self.all.remove(&id)),
+        }
+    }
+
+    /// The member that holds fewest. One with a retry comes last, because that message may crash it.
+    pub(super) fn for_fresh(
+        &self,
+        settings: &WorkSettings,
+        has_room: &impl Fn(SessionId, usize) -> bool,
+    ) -> Option<SessionId> {
+        let free =
+            self.all.iter().filter(|(id, member)| member.has_room(settings) && has_room(**id, member.held.len()));
+        free.min_by_key(|(_, member)| (member.retries, member.held.len(), member.heard)).map(|(id, _)| *id)
+    }
+
+    /// A retry waits for another member that works, and takes the one that succeeded last. If none works, the others take
+    /// turns, so that the first to recover is found.
+    pub(super) fn for_retry(
+        &self,
+        failed_by: Option<SessionId>,
+        settings: &WorkSettings,
+        has_room: &impl Fn(SessionId, usize) -> bool,
+    ) -> Option<SessionId> {
+        let rank =
+            |(id, member): (&SessionId, &Member)| (member.takes_messages, Some(*id) != failed_by, member.is_working);
+        let best @ (.., is_working) = self.all.iter().map(rank).max()?;
+        let retries_max = settings.fixed_window.map_or(1, |window| usize::from(window.get() / 2).max(1));
+        let free = self.all.iter().filter(|&(id, member)| {
+            let takes_retry = rank((id, member)) == best && member.retries < retries_max;
+            takes_retry && member.has_room(settings) && has_room(*id, member.held.len())
+        });
+        let free = free.map(|(id, member)| (member.heard, *id));
+        let (_, id) = if is_working { free.max()? } else { free.min()? };
+        Some(id)
+    }
+
+    pub(super) fn hold(&mut self, id: SessionId, held: Held, now: Millis) {
+        let member = self.member(id);
+        if member.held.is_empty() {
+            member.oldest_since = now;
+        }
+        member.retries += usize::from(held.is_retry);
+        member.held.push_back(held);
+    }
+
+    pub(super) fn release(&mut self, id: SessionId, place: Place, attempt: Attempt, now: Millis) -> Option<Held> {
+        let member = self.all.get_mut(&id)?;
+        let at = member.held.iter().position(|held| held.place == place)?;
+        let held = member.held.remove(at)?;
+        member.retries -= usize::from(held.is_retry);
+        if at == 0 {
+            member.oldest_since = now;
+        }
+        if matches!(attempt, Attempt::Succeeded | Attempt::Failed(_)) {
+            self.clock += 1;
+            member.heard = self.clock;
+            member.is_working = attempt == Attempt::Succeeded;
+            member.window = WINDOW_MAX.min(member.window + usize::from(member.is_working));
+        }
+        if !member.takes_messages {
+            self.leave(id);
+        }
+        Some(held)
+    }
+
+    pub(super) fn mark_deleted(&mut self, place: Place) {
+        let mut held = self.all.values_mut().flat_map(|member| &mut member.held);
+        if let Some(held) = held.find(|held| held.place == place) {
+            held.is_deleted = true;
+        }
+    }
+
+    pub(super) fn held(&self) -> impl Iterator<Item = (SessionId, &Held)> {
+        self.all.iter().flat_map(|(id, member)| member.held.iter().map(|held| (*id, held)))
+    }
+
+    /// The lanes that have a message in flight.
+    pub(super) fn lanes(&self) -> Vec<LaneId> {
+        self.held().map(|(_, held)| held.lane).collect()
+    }
+
+    pub(super) fn deadline(&self, settings: &WorkSettings) -> Millis {
+        self.all.values().map(|member| member.deadline(settings)).min().unwrap_or(Millis::MAX)
+    }
+
+    /// Whether this is the message for which the member is overdue.
+    pub(super) fn is_overdue(&self, id: SessionId, place: Place, settings: &WorkSettings, now: Millis) -> bool {
+        let overdue = self.all.get(&id).filter(|member| member.deadline(settings) <= now);
+        overdue.and_then(|member| member.held.front()).is_some_and(|oldest| oldest.place == place)
+    }
+
+    pub(super) fn overdue(&mut self, settings: &WorkSettings, now: Millis) -> Vec<SessionId> {
+        for member in
+            self.all.values_mut().filter(|member| member.deadline(settings) < now.saturating_sub(LATENESS_MAX))
+        {
+            member.oldest_since = now;
+        }
+        self.all.iter().filter(|(_, member)| member.deadline(settings) <= now).map(|(id, _)| *id).collect()
+    }
+
+    fn member(&mut self, id: SessionId) -> &mut Member {
+        self.all.entry(id).or_insert_with(|| {
+            self.clock += 1;
+            Member { window: 1, heard: self.clock, ..Member::default() }
+        })
+    }
+}
+
+impl Member {
+    fn has_room(&self, settings: &WorkSettings) -> bool {
+        self.takes_messages && self.held.len() < settings.fixed_window.map_or(self.window, |window| window.get().into())
+    }
+
+    fn deadline(&self, settings: &WorkSettings) -> Millis {
+        if self.held.is_empty() { Millis::MAX } else { after(self.oldest_since, settings.ack_wait_secs) }
+    }
+}

@@ -1,0 +1,199 @@
+//! Work queues: moves messages between a group's backlog and its members, as the group's [`Scheduler`] decides.
+//!
+//! The waiting and the parked messages stay in the backlog, so the limits, expiry and purges of a group apply to them.
+
+mod declaration;
+mod failed;
+
+use std::sync::Arc;
+
+use ciqadamq_core::WorkFailure;
+use serde::{Deserialize, Serialize};
+
+pub(super) use self::declaration::configure;
+pub(crate) use self::declaration::restore_work;
+pub(super) use self::failed::handle_failed;
+use super::discards::discard_shared;
+use super::lifecycle::{check_deadlines, close_overdue};
+use super::share::Share;
+use crate::amqp::Order;
+use crate::apply::Apply;
+use crate::queue::Job;
+use crate::scheduler::{Attempt, LaneId, MIXED_LANE, Place, Scheduler};
+use crate::state::Data;
+use crate::store::user_key;
+use crate::types::UniqueId;
+use crate::{Delivery, PayloadId, QoS, Recipient, Session, SessionId, ShareId, StreamNotice, store};
+
+/// The order of the fields is part of the format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WorkQueue {
+    pub(crate) scheduler: Scheduler,
+    /// The messages before this place are older than the work queue, and have no lanes yet. No message leaves meanwhile.
+    pub(crate) adopts_before: Option<Place>,
+}
+
+/// Gives a new message its lane and its sender, if the group is a work queue.
+pub(crate) fn with_lane(cx: &Apply<'_>, id: ShareId, delivery: Delivery, topic: &str) -> Delivery {
+    let Some(group) = cx.data.shares.get(&id).filter(|group| group.work.is_some()) else { return delivery };
+    let mut job = Job::default();
+    if let Some(sender) = cx.sender.as_ref().filter(|_| delivery.event().is_none()) {
+        job.lane = sender.payer.key;
+        job.sender = Some(Arc::from(&*sender.payer.userid));
+        job.is_charged = store::has_quota(cx, sender, group);
+    } else {
+        job.lane = lane_of_topic(topic);
+        // An event is published when the request that has caused it is over.
+        job.sender = cx.requester.and_then(|id| cx.data.sessions.get(&id)?.owner.userid.as_deref()).map(Arc::from);
+    }
+    delivery.with_job(Some(job))
+}
+
+/// Continues the work that earlier entries had no budget for.
+pub(crate) fn continue_work_queues(cx: &mut Apply<'_>) {
+    cx.changed_shares.append(cx.data.unfinished_work.edit());
+}
+
+/// Appends a message, and takes over its reference.
+pub(super) fn append(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery, parked: Option<WorkFailure>) {
+    let delivery = with_place(delivery, cx.unique_id());
+    let Some((job, scheduler)) = delivery.job().zip(scheduler(cx.data, id)) else { return };
+    match parked {
+        Some(failure) => scheduler.add_parked(job.lane, job.place, failure),
+        None => scheduler.add(job.lane, job.place),
+    }
+    keep(cx, id, delivery);
+}
+
+/// Call it for each message that leaves a backlog, other than for a member.
+pub(super) fn forget(cx: &mut Apply<'_>, id: ShareId, delivery: &Delivery) {
+    if let Some(job) = delivery.job()
+        && let Some(scheduler) = scheduler(cx.data, id)
+    {
+        scheduler.remove(job.lane, job.place);
+    }
+}
+
+/// Call it for each message that leaves a window. It takes over the reference of a work queue's message, and returns any other.
+#[inline]
+pub(super) fn finish(cx: &mut Apply<'_>, member: SessionId, delivery: Delivery, attempt: Attempt) -> Option<Delivery> {
+    let Some((job, source)) = delivery.job().zip(delivery.source()) else { return Some(delivery) };
+    let scheduler = scheduler(cx.data, source.share);
+    match scheduler.and_then(|scheduler| scheduler.finish(member, job.place, attempt, cx.now)) {
+        Some(true) => keep(cx, source.share, delivery.with(source.qos, source.retain, &[])),
+        Some(false) => cx.out.unused.push(delivery.payload),
+        None => return Some(delivery),
+    }
+    cx.changed_shares.insert(source.share);
+    None
+}
+
+/// Gives the members all that they may have.
+pub(super) fn dispatch(cx: &mut Apply<'_>, id: ShareId) {
+    let has_ended_waits = end_waits(cx, id);
+    let has_assigned_all = declaration::adopt(cx, id) && assign(cx, id);
+    if !has_ended_waits || !has_assigned_all {
+        cx.data.unfinished_work.edit().insert(id);
+    }
+}
+
+/// Disconnects the members that have not acknowledged in time.
+pub(super) fn disconnect_overdue(cx: &mut Apply<'_>, id: ShareId) {
+    for member in scheduler(cx.data, id).map(|scheduler| scheduler.overdue(cx.now)).unwrap_or_default() {
+        let connection = cx.data.sessions.get(&member).and_then(Session::connection);
+        cx.out
+            .stream_notices
+            .extend(connection.map(|(process, connection)| (process, StreamNotice::Overdue(connection))));
+        close_overdue(cx, member);
+        check_deadlines(cx, member);
+    }
+}
+
+/// Returns `false` if the budget was not enough.
+fn end_waits(cx: &mut Apply<'_>, id: ShareId) -> bool {
+    while scheduler(cx.data, id).is_some_and(|scheduler| scheduler.end_wait(cx.now)) {
+        cx.spend(1);
+        if cx.budget == 0 {
+            return false;
+        }
+    }
+    true
+}
+
+/// Returns `false` if the budget was not enough. Only expired messages spend it, because the windows limit the others.
+fn assign(cx: &mut Apply<'_>, id: ShareId) -> bool {
+    while let Some((to, delivery)) = take_next(cx, id) {
+        if delivery.expires_at <= cx.now {
+            let cause = cx.data.shares.get(&id).map(Share::expiry_cause);
+            cause.inspect(|cause| discard_shared(cx, id, [delivery], *cause));
+            cx.spend(1);
+            if cx.budget == 0 {
+                return false;
+            }
+        } else {
+            store::forget_input(cx, id, &delivery);
+            if let Some(session) = cx.data.sessions.edit().get_mut(&to.session) {
+                cx.out.offer(session, delivery.copy_for_member(id, &to), cx.now);
+            }
+        }
+    }
+    true
+}
+
+/// Takes the scheduler's choice out of the backlog.
+fn take_next(cx: &mut Apply<'_>, id: ShareId) -> Option<(Recipient, Delivery)> {
+    let Data { sessions, shares, .. } = &mut *cx.data;
+    let Share { work, backlog, members, .. } = shares.edit().get_mut(&id)?;
+    let scheduler = &mut work.as_mut()?.scheduler;
+    // A member's other subscriptions may fill its window for good, so its first message from here needs no room.
+    let has_room = |member, held| {
+        sessions
+            .get(&member)
+            .is_some_and(|session| session.has_room_for_shared() || held == 0 && session.window.has_free_id())
+    };
+    let (member, place) = scheduler.next(cx.now, has_room)?;
+    let delivery = backlog.take(order_of(place))?;
+    if delivery.qos == QoS::AtMostOnce || delivery.expires_at <= cx.now {
+        // No acknowledgement will come.
+        scheduler.finish(member, place, Attempt::Discarded, cx.now);
+    }
+    let to = Recipient { qos: QoS::AtLeastOnce, ..Recipient::new(member, members.get(&member)?) };
+
+    Some((to, delivery))
+}
+
+fn keep(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery) {
+    store::charge_job(cx, id, &delivery);
+    if let Some(group) = cx.data.shares.edit().get_mut(&id) {
+        group.backlog.insert_in_order(delivery);
+    }
+    cx.changed_shares.insert(id);
+}
+
+/// A message without a lane gets that of its event, or the mixed one.
+fn with_place(mut delivery: Delivery, new: UniqueId) -> Delivery {
+    if delivery.job().is_none() {
+        let lane = delivery.event().map_or(MIXED_LANE, |event| lane_of_topic(&event.topic()));
+        delivery = delivery.with_job(Some(Job { lane, ..Job::default() }));
+    }
+    if let Some(job) = delivery.job_mut() {
+        job.place = new.serial;
+        if job.id == UniqueId::default() {
+            job.id = new;
+        }
+    }
+    delivery
+}
+
+/// It differs from the lane of a userid with the same text.
+fn lane_of_topic(topic: &str) -> LaneId {
+    !user_key(topic)
+}
+
+fn order_of(place: Place) -> Order {
+    Order::new(0, (PayloadId(place), 0))
+}
+
+fn scheduler(data: &mut Data, id: ShareId) -> Option<&mut Scheduler> {
+    Some(&mut data.shares.edit().get_mut(&id)?.work.as_mut()?.scheduler)
+}

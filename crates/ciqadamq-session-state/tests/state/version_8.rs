@@ -1,0 +1,106 @@
+//! The features of version 8, one behaviour at a time.
+
+mod epochs;
+mod keys;
+mod mixture;
+mod work;
+
+use std::num::NonZeroU16;
+
+use ciqadamq_core::{FailedAction, FailedState, FailureReason, WorkSettings};
+use ciqadamq_session_state::*;
+
+use crate::rig::{Rig, policy};
+use crate::values::*;
+use crate::version_4::{ROOMY, chat_policy, device, numbers, rig, worker};
+
+const SHARED: &str = "$share/g/in";
+const REFUSAL: Decline = Decline::Fail(FailureReason::FailureCode(0x80));
+
+fn key() -> SubscriptionKey {
+    subscription(SHARED, Q1).key
+}
+
+fn lasting(topic: &str, text: &str) -> Message {
+    Message { expiry_secs: u32::MAX, ..message(topic, Q1, text) }
+}
+
+impl Rig {
+    fn change_work(&mut self, change: GroupChange) -> Reply {
+        self.operate(Operation::ChangeGroup(key(), Box::new(change))).unwrap()
+    }
+
+    fn declare_work(&mut self) {
+        self.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), Some(WorkSettings::default())));
+    }
+
+    fn send_as(&mut self, user: &str, message: Message) -> Result<Reply, Refusal> {
+        if !self.connections.contains_key(user) {
+            self.connect(device(user, user), 10);
+        }
+        self.request(user, Request::Publish(Box::new(message), None))
+    }
+
+    /// The first letter of each text is its sender.
+    fn send_texts(&mut self, texts: &[&str]) {
+        texts.iter().for_each(|text| _ = self.send_as(&text[..1], lasting("in", text)).unwrap());
+    }
+
+    /// The messages that a connection may send now.
+    fn take_jobs(&mut self, client_id: &str) -> Vec<(NonZeroU16, Delivery)> {
+        self.settle();
+        let packets =
+            std::iter::from_fn(|| self.node.poll_send(&self.store.state, *self.connections.get(client_id)?, true));
+        let job = |packet| match packet {
+            Outbound::Publish { delivery, packet_id, .. } => Some((packet_id?, delivery)),
+            Outbound::Release(_) => None,
+        };
+        packets.filter_map(job).collect()
+    }
+
+    /// Refuses the texts that end in `!`. Acknowledges the others, and returns them.
+    fn work(&mut self, client_id: &str) -> Vec<String> {
+        let mut done = Vec::new();
+        while let jobs @ [_, ..] = &self.take_jobs(client_id)[..] {
+            for (packet_id, delivery) in jobs {
+                let (state, id, text) = (&self.store.state, self.connections[client_id], self.store.text(delivery));
+                if text.ends_with('!') {
+                    self.node.declined(state, id, *packet_id, Q1, REFUSAL).unwrap();
+                } else {
+                    self.node.settled(state, id, *packet_id, Q1).unwrap();
+                    done.push(text);
+                }
+            }
+        }
+        done
+    }
+
+    fn failed(&self, state: FailedState) -> Vec<u64> {
+        self.state().failed_messages(self.state().share(&key()).unwrap(), state, 0).map(|(id, _)| id).collect()
+    }
+
+    fn handle_all(&mut self, state: FailedState, action: FailedAction) -> Option<usize> {
+        self.change_work(GroupChange::HandleFailed(state, action, self.failed(state))).handled_messages()
+    }
+}
+
+#[test]
+fn version_7_refuses_the_changes_of_version_8() {
+    let mut rig = rig(Overflow::Refuse, ROOMY);
+    rig.connect(worker("w"), 1);
+    let operations = [
+        Operation::ChangeGroup(key(), Box::new(GroupChange::DeclareWork(GroupDeclaration::default(), None))),
+        Operation::Decline(rig.state().session("w").unwrap().handle(), vec![(0, REFUSAL)]),
+        Operation::Restore(Box::new(([1; 32], 0, SavedExtra::IdempotencyKeys(Vec::new())))),
+    ];
+    let propose = |operation| Change::Operation {
+        process: rig.process,
+        sequence: 1,
+        identities: Identities::default(),
+        operation,
+    };
+    for change in operations.map(propose).into_iter().chain([Change::ConfigureKeys(1)]) {
+        assert!(Change::encode_all(GROUP, 7, std::slice::from_ref(&change)).is_err());
+        assert!(Change::encode_all(GROUP, 8, &[change]).is_ok());
+    }
+}

@@ -1,0 +1,157 @@
+//! Work queues among the other features of a group.
+
+use super::*;
+
+fn queue(texts: &[&str]) -> Rig {
+    let mut rig = rig(Overflow::Refuse, ROOMY);
+    rig.declare_work();
+    rig.send_texts(texts);
+    rig.subscriber(worker("w"), &[SHARED]);
+    rig
+}
+
+fn with_parked_message() -> Rig {
+    let mut rig = queue(&["a!", "a2", "b1"]);
+    assert_eq!(rig.work("w"), ["b1"]);
+    rig.advance(3_600_000);
+    assert_eq!(rig.work("w"), ["a2"]);
+    assert_eq!(rig.failed(FailedState::Parked).len(), 1);
+    rig
+}
+
+#[test]
+fn senders_take_turns_and_a_plain_declaration_keeps_the_work_queue() {
+    let mut rig = queue(&["a1", "a2", "a3", "b1", "b2", "c1"]);
+    rig.change_work(GroupChange::Declare(GroupDeclaration::default()));
+    assert_eq!(rig.work("w"), ["a1", "b1", "c1", "a2", "b2", "a3"]);
+}
+
+#[test]
+fn a_parked_message_keeps_its_id_its_sender_and_its_quota_through_a_restore() {
+    let parked = |rig: &Rig| {
+        let message = rig.state().work_message(rig.state().share(&key())?, rig.failed(FailedState::Parked)[0])?;
+        Some((message.work_id()?, message.sender()?.to_owned()))
+    };
+    let mut rig = with_parked_message();
+    rig.limit_accounts(|policy| policy.input_messages = 1);
+    let restored = rig.restored();
+    assert_eq!(parked(&restored), Some((parked(&rig).unwrap().0, "a".into())));
+    for mut rig in [rig, restored] {
+        assert_eq!(rig.send_as("a", lasting("in", "a3")), Err(Refusal::StoreFull));
+        assert_eq!(rig.handle_all(FailedState::Parked, FailedAction::Delete), Some(1));
+        rig.send_texts(&["a3"]);
+    }
+}
+
+#[test]
+fn a_parked_message_counts_against_the_length_and_the_age() {
+    for (messages_max, age_max_secs) in [(1, 0), (0, 5)] {
+        let mut rig = with_parked_message();
+        let mut declaration = GroupDeclaration::default();
+        declaration.messages_max = std::num::NonZeroU64::new(messages_max);
+        declaration.age_max_secs = std::num::NonZeroU32::new(age_max_secs);
+        rig.change_work(GroupChange::Declare(declaration));
+        rig.advance(6000);
+        rig.send_texts(&["b2", "b3"]);
+        assert!(rig.failed(FailedState::Parked).is_empty());
+        assert_eq!(rig.work("w"), ["b2", "b3"]);
+    }
+}
+
+#[test]
+fn a_retried_message_that_fails_is_parked_again_at_once() {
+    let mut rig = with_parked_message();
+    assert_eq!(rig.handle_all(FailedState::Parked, FailedAction::Retry), Some(1));
+    rig.send_texts(&["a3"]);
+    assert_eq!((rig.work("w"), rig.failed(FailedState::Parked).len()), (vec!["a3".into()], 1));
+}
+
+#[test]
+fn a_hung_member_is_disconnected_and_a_deleted_message_does_not_return_from_it() {
+    let mut rig = queue(&["a1", "a2"]);
+    rig.advance(59_000);
+    assert!(rig.connections.contains_key("w"));
+    rig.advance(1000);
+    assert!(!rig.connections.contains_key("w"));
+    rig.advance(2000);
+    rig.connect(worker("w"), 10);
+    assert_eq!(rig.take_jobs("w").len(), 1);
+    assert_eq!(rig.handle_all(FailedState::Failing, FailedAction::Delete), Some(1));
+    rig.disconnect("w");
+    rig.connect(worker("w"), 10);
+    assert_eq!(rig.work("w"), ["a2"]);
+}
+
+#[test]
+fn only_the_members_own_end_counts_as_a_failure() {
+    let failing_after = |end: fn(&mut Rig)| {
+        let mut rig = queue(&["a1"]);
+        rig.take_jobs("w");
+        end(&mut rig);
+        rig.settle();
+        rig.failed(FailedState::Failing).len()
+    };
+    let stop_node = |rig: &mut Rig| {
+        rig.node.excuse(&rig.store.state, rig.connections["w"]);
+        rig.disconnect("w");
+    };
+    assert_eq!(
+        [failing_after(|rig| rig.disconnect("w")), failing_after(stop_node), failing_after(Rig::crash)],
+        [1, 0, 0]
+    );
+}
+
+#[test]
+fn a_backlog_of_version_7_is_adopted_within_the_budget_and_keeps_each_order() {
+    let mut rig = Rig::with_version(7, policy(256, 7), ROOMY);
+    rig.change_work(GroupChange::Declare(GroupDeclaration::default()));
+    rig.publish(lasting("in", "of no user!")).unwrap();
+    rig.send_texts(&["a!", "a2"]);
+    numbers(0..150).iter().for_each(|text| _ = rig.send_as("b", lasting("in", text)).unwrap());
+    rig.publish(lasting("in", "of no user")).unwrap();
+    rig.version = LATEST_VERSION;
+    rig.declare_work();
+    rig.send_as("b", lasting("in", "150")).unwrap();
+    rig.subscriber(worker("w"), &[SHARED]);
+    assert_eq!(rig.work("w"), numbers(0..151));
+    rig.advance(1000);
+    assert_eq!(rig.work("w"), ["of no user"]);
+}
+
+#[test]
+fn an_existing_member_at_qos_0_gets_nothing() {
+    let mut rig = rig(Overflow::Refuse, ROOMY);
+    rig.connect(worker("w"), 10);
+    rig.request("w", Request::Subscribe(subscription(SHARED, QoS::AtMostOnce))).unwrap();
+    rig.declare_work();
+    rig.send_texts(&["a1"]);
+    assert!(rig.texts("w").is_empty());
+    rig.request("w", Request::Subscribe(subscription(SHARED, Q1))).unwrap();
+    assert_eq!(rig.work("w"), ["a1"]);
+}
+
+#[test]
+fn each_push_event_of_a_room_has_its_own_lane_and_id() {
+    let mut rig = rig(Overflow::Refuse, ROOMY);
+    let pushes = "$share/push/$events/offline/+";
+    let declaration = GroupChange::DeclareWork(GroupDeclaration::default(), Some(WorkSettings::default()));
+    rig.operate(Operation::ChangeGroup(subscription(pushes, Q1).key, Box::new(declaration))).unwrap();
+    ["v", "w"].iter().for_each(|name| rig.subscriber(worker(name), &[pushes]));
+    rig.publish_to(&["ann", "bob"], lasting("chat/{userid}", "hello")).unwrap();
+    let [first, second] = ["v", "w"].map(|name| rig.take_jobs(name).remove(0).1);
+    assert!(first.payload == second.payload && first.work_id() != second.work_id() && first.sender().is_none());
+}
+
+#[test]
+fn a_waiting_message_takes_at_most_50_bytes_more_than_in_a_plain_group() {
+    const MESSAGES: usize = 30_000;
+    let [plain, work] = [None, Some(WorkSettings::default())].map(|settings| {
+        let mut rig = rig(Overflow::Refuse, Limits { store_messages: 0, store_bytes: 0, ..ROOMY });
+        rig.checks_entries = false;
+        rig.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), settings));
+        (0..MESSAGES).for_each(|number| _ = rig.send_as(&format!("{:036}", number % 100), lasting("in", "")).unwrap());
+        crate::rooms::allocator::memory_of(rig.store.state) / MESSAGES
+    });
+    println!("{plain} and {work} bytes");
+    assert!(work <= plain + 50);
+}
