@@ -50,6 +50,9 @@ impl Writer {
         headers(from, publish, address.local_topic, now, |key, value| {
             all = all.take().map(|all| all.insert(Header { key, value }));
         });
+        route.property_headers(publish, |key, value| {
+            all = all.take().map(|all| all.insert(Header { key, value: Some(value) }));
+        });
         let record = BaseRecord {
             topic,
             partition: route.partition,

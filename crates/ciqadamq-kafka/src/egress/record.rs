@@ -5,6 +5,8 @@ use rmqtt::types::{From, Publish};
 use super::EgressRoute;
 
 pub(super) const LOCAL_TOPIC: &str = "${local.topic}";
+/// It keeps a client from sending a header such as `from_username`.
+const PROPERTY_PREFIX: &str = "property.";
 /// Kafka's limit.
 const TOPIC_BYTES_MAX: usize = 249;
 
@@ -30,6 +32,17 @@ enum Part {
 }
 
 impl EgressRoute {
+    /// Calls `add` with the headers for a message's Correlation Data and User Properties, if the entry forwards them.
+    pub fn property_headers(&self, publish: &Publish, mut add: impl FnMut(&str, &[u8])) {
+        let Some(properties) = publish.properties.as_ref().filter(|_| self.forwards_properties) else { return };
+        if let Some(data) = &properties.correlation_data {
+            add("correlation_data", data);
+        }
+        for (name, value) in &properties.user_properties {
+            add(&format!("{PROPERTY_PREFIX}{name}"), value.as_bytes());
+        }
+    }
+
     /// The record for a message with this topic.
     pub fn record<'a>(&self, from: &From, topic: &'a str) -> Record<'a> {
         let local_topic =

@@ -54,6 +54,7 @@ struct Remote {
     key: Option<String>,
     partition: Option<i32>,
     skip_levels: usize,
+    forward_properties: bool,
 }
 
 /// One entry of an enabled bridge.
@@ -72,6 +73,7 @@ pub struct EgressRoute {
     pub(super) topic: String,
     pub(super) key: Option<KeyTemplate>,
     pub(super) skip_levels: usize,
+    pub(super) forwards_properties: bool,
 }
 
 impl Settings {
@@ -111,6 +113,7 @@ impl EgressRoute {
             topic,
             key: remote.key.as_deref().map(KeyTemplate::parse).transpose()?,
             skip_levels: remote.skip_levels,
+            forwards_properties: remote.forward_properties,
         })
     }
 

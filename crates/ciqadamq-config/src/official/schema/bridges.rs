@@ -25,6 +25,7 @@ pub(super) fn of(name: &str) -> Fields {
             file.push(("task_queue_capacity task_concurrency_limit", COUNT));
             bridge.push(("concurrent_client_limit", COUNT));
             entry.extend([("durable", Bool), ("max_messages", COUNT)]);
+            remote.push(("forward_properties", Bool));
         }
         "egress-nats" | "egress-pulsar" | "egress-reductstore" => {
             bridge.push(("producer_name_prefix", Text));

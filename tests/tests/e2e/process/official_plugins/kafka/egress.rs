@@ -51,6 +51,30 @@ fn a_file_of_the_official_plugin_gives_records_in_its_format() {
 }
 
 #[test]
+fn only_an_entry_that_asks_for_them_forwards_properties() {
+    use ciqadamq_tests::mqtt::Value::{Bytes, Pair};
+
+    let mut kafka = Kafka::start();
+    let entry = |filter: &str, option: &str| {
+        format!("[[bridges.entries]]\nlocal.topic_filter = '{filter}'\nremote.topic = '{}'\n{option}\n", kafka.topic)
+    };
+    let entries = entry("plain", "") + &entry("whole", "remote.forward_properties = true");
+    let file = format!("[[bridges]]\nenable = true\nservers = '{}'\n{entries}", kafka.addr);
+    let broker = crate::process::official_plugins::start(BrokerOptions::new(), EGRESS, &file);
+    let mut client = backend(&broker);
+    for topic in ["plain", "whole"] {
+        let message = Publish::new(topic, "", 1)
+            .with(0x09, Bytes("id".into()))
+            .with(0x26, Pair("from_username".into(), "other".into()));
+        assert_eq!(client.publish(&message), Outcome::Acked(0));
+    }
+    let records = kafka.read(2);
+    let mut ends: Vec<_> = records.iter().map(|record| record.headers.split_once(" topic=").unwrap().1).collect();
+    ends.sort_unstable();
+    assert_eq!(ends, ["plain", "whole correlation_data=id property.from_username=other"]);
+}
+
+#[test]
 fn messages_keep_their_order_through_an_outage_a_crash_and_a_restart() {
     let mut kafka = Kafka::start();
     let mut broker = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
