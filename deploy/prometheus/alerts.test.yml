@@ -609,6 +609,26 @@ tests:
         eval_time: 15m
         exp_samples: []
 
+  - name: a message fails and is then parked, while keys do not last
+    interval: 1m
+    input_series:
+      - series: ciqadamq_backend_queue_failing{job="ciqadamq",instance="a",kind="group",name="workers/chatsync"}
+        values: 1+0x14 0+0x5
+      - series: ciqadamq_backend_queue_parked{job="ciqadamq",instance="a",kind="group",name="workers/chatsync"}
+        values: 0+0x14 1+0x5
+      - series: ciqadamq_idempotency_key_seconds{job="ciqadamq",instance="a"}
+        values: 100+0x14 86400+0x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqMessagesFailing"}', value: 1}
+          - {labels: '{alertname="CiqadamqIdempotencyKeysShort"}', value: 1}
+      - expr: *firing
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqMessagesParked"}', value: 1}
+
   - name: a worker hangs, and then its group ends
     interval: 1m
     input_series:

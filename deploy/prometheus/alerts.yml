@@ -72,7 +72,7 @@ groups:
         annotations:
           summary: "the clock of {{ $labels.instance }} differs from the log time by {{ $value }} s"
       - alert: CiqadamqUpgradeUnfinished
-        expr: ciqadamq_sessions_cluster_version < 7
+        expr: ciqadamq_sessions_cluster_version < 8
         for: 1d
         annotations:
           summary: "the session log is still at cluster version {{ $value }}; `ciqadamq cluster status` names the nodes that it waits for"
@@ -180,6 +180,22 @@ groups:
         annotations:
           summary: "a consumer of the {{ $labels.kind }} {{ $labels.name }} has kept a message for {{ $value | humanizeDuration }}"
           runbook: docs/operating/recover.md#hung_consumer
+      - alert: CiqadamqMessagesFailing
+        expr: max by (job, name) (ciqadamq_backend_queue_failing) > 0
+        for: 10m
+        annotations:
+          summary: "the work queue {{ $labels.name }} is retrying {{ $value }} messages"
+          runbook: docs/operating/recover.md#failing_messages
+      - alert: CiqadamqMessagesParked
+        expr: max by (job, name) (ciqadamq_backend_queue_parked) > 0
+        annotations:
+          summary: "the work queue {{ $labels.name }} has parked {{ $value }} messages"
+          runbook: docs/operating/recover.md#parked_messages
+      - alert: CiqadamqIdempotencyKeysShort
+        expr: min by (job) (ciqadamq_idempotency_key_seconds) < 600
+        for: 5m
+        annotations:
+          summary: "idempotency keys last only {{ $value }} s; raise mqtt.idempotency_keys"
       - alert: CiqadamqMemberAtQos0
         expr: max by (job, name) (ciqadamq_backend_queue_qos_0_members) > 0
         for: 2m
