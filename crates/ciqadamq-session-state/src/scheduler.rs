@@ -131,7 +131,10 @@ impl Scheduler {
         let retry = older.take(RETRIES_SEARCHED).find_map(|(_, lane)| {
             Some((lane, self.members.for_retry(self.lanes.failed_by(lane), &self.settings, &has_room)?))
         });
-        let (lane, member) = retry.or_else(|| Some((fresh?.1, self.members.for_fresh(&self.settings, &has_room)?)))?;
+        let (lane, member) = retry.or_else(|| {
+            let (_, lane) = fresh?;
+            Some((lane, self.members.for_fresh(self.lanes.is_catching_up(lane), &self.settings, &has_room)?))
+        })?;
         let place = self.lanes.first_in(lane)?;
         self.lanes.remove(lane, place);
         self.add_held(member, lane, place, now);

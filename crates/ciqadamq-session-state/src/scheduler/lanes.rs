@@ -40,6 +40,8 @@ struct Lane {
     turn: Turn,
     line: Line,
     in_flight: u32,
+    /// Whether it has recovered from a failure, and has not been empty since.
+    is_catching_up: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +92,7 @@ impl Lanes {
     pub(super) fn begin_attempt(&mut self, id: LaneId) {
         let lane = self.active.get(&id).copied().unwrap_or_default();
         self.leave_line(lane);
-        self.active.insert(id, Lane { in_flight: lane.in_flight + 1, ..Lane::default() });
+        self.active.insert(id, Lane { in_flight: lane.in_flight + 1, line: Line::NotReady, ..lane });
     }
 
     pub(super) fn end_attempt(&mut self, id: LaneId) {
@@ -148,8 +150,16 @@ impl Lanes {
         }
     }
 
-    pub(super) fn forget_failures(&mut self, lane: LaneId) {
-        self.take_backoff(lane);
+    pub(super) fn forget_failures(&mut self, id: LaneId) {
+        if self.take_backoff(id).is_some()
+            && let Some(lane) = self.active.get_mut(&id)
+        {
+            lane.is_catching_up = true;
+        }
+    }
+
+    pub(super) fn is_catching_up(&self, id: LaneId) -> bool {
+        self.active.get(&id).is_some_and(|lane| lane.is_catching_up)
     }
 
     pub(super) fn end_all_waits(&mut self) {

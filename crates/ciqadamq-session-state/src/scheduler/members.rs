@@ -58,14 +58,19 @@ impl Members {
     }
 
     /// The member that holds fewest. One with a retry comes last, because that message may crash it.
+    ///
+    /// A lane that is catching up prefers a member that works. A broken one would otherwise delay its messages one after another.
     pub(super) fn for_fresh(
         &self,
+        is_catching_up: bool,
         settings: &WorkSettings,
         has_room: &impl Fn(SessionId, usize) -> bool,
     ) -> Option<SessionId> {
         let free =
             self.all.iter().filter(|(id, member)| member.has_room(settings) && has_room(**id, member.held.len()));
-        free.min_by_key(|(_, member)| (member.retries, member.held.len(), member.heard)).map(|(id, _)| *id)
+        let is_avoided = |member: &Member| is_catching_up && !member.is_working;
+        free.min_by_key(|(_, member)| (member.retries, is_avoided(member), member.held.len(), member.heard))
+            .map(|(id, _)| *id)
     }
 
     /// A retry waits for another member that works, and takes the one that succeeded last. If none works, the others take

@@ -50,7 +50,7 @@ fn random_failures_park_nothing() {
 }
 
 #[test]
-fn a_broken_worker_parks_nothing_and_fails_a_message_only_once() {
+fn a_broken_worker_parks_nothing_and_delays_a_lane_only_briefly() {
     for (verdict, delay_max) in [(Refuse, 5000), (Crash, 8000), (Hang, 130_000)] {
         for mut world in worlds(2).chain(worlds(3)) {
             world.run(3700, 0.5, |_, worker, _| (worker == 0).then_some(verdict));
