@@ -1,6 +1,7 @@
-//! What a backend uses: AMQP, chat events, declared groups and rooms.
+//! What a backend uses: AMQP, chat events, declared groups, rooms and work queues.
 
 pub mod amqp;
 pub mod chat;
-mod declared;
+pub mod declared;
 mod rooms;
+mod work;

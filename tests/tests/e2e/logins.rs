@@ -5,7 +5,7 @@ pub mod auth_http;
 mod credentials;
 #[cfg(unix)]
 pub mod kept_sessions;
-mod oidc;
+pub mod oidc;
 #[cfg(unix)]
 mod same_password;
 mod throttling;

@@ -9,12 +9,12 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Account, Broker, Client, Response, Version};
 use serde_json::{Value, json};
 
-const TOPIC: &str = "chatsync";
-const SHARED: &str = "$share/workers/chatsync";
-const PATH: &str = "/api/v1/groups/workers%2Fchatsync";
+pub const TOPIC: &str = "chatsync";
+pub const SHARED: &str = "$share/workers/chatsync";
+pub const PATH: &str = "/api/v1/groups/workers%2Fchatsync";
 
 #[track_caller]
-fn put(node: &Broker, path: &str, limits: &Value) -> Response {
+pub fn put(node: &Broker, path: &str, limits: &Value) -> Response {
     node.rest.call("PUT", path, Some(limits))
 }
 
@@ -26,23 +26,23 @@ fn declare(node: &Broker) {
 
 /// The group's row in the listing, or null.
 #[track_caller]
-fn listed(node: &Broker, name: &str) -> Value {
+pub fn listed(node: &Broker, name: &str) -> Value {
     let groups = node.rest.get("/api/v1/groups").json()["groups"].take();
     groups.as_array().unwrap().iter().find(|group| group["name"] == name).cloned().unwrap_or_default()
 }
 
-fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
+pub fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
     range.map(|number| number.to_string()).collect()
 }
 
 /// Publishes numbered messages, and waits for their acknowledgements.
 #[track_caller]
-fn send(client: &mut Client, range: std::ops::Range<usize>) {
+pub fn send(client: &mut Client, range: std::ops::Range<usize>) {
     client.publish_burst(numbers(range).iter().map(|text| Publish::new(TOPIC, text, 1)));
 }
 
 #[track_caller]
-fn clean_client(node: &Broker, account: &Account, client_id: &str) -> Client {
+pub fn clean_client(node: &Broker, account: &Account, client_id: &str) -> Client {
     node.connect_when_available(&account.connect(Version::V5, client_id).keep_alive(0)).0
 }
 

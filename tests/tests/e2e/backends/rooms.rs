@@ -6,7 +6,7 @@ mod forwarding;
 mod http;
 mod imported;
 mod libraries;
-mod mqtt;
+pub mod mqtt;
 
 use ciqadamq_tests::mqtt::{Publish, Value, id};
 use ciqadamq_tests::{Account, Broker, Client, Message, Version};
@@ -18,15 +18,15 @@ fn inbox(userid: &str) -> String {
     TOPIC.replace("{userid}", userid)
 }
 
-fn with_property(message: Publish, name: &str, value: &str) -> Publish {
+pub fn with_property(message: Publish, name: &str, value: &str) -> Publish {
     message.with(id::USER_PROPERTY, Value::Pair(name.into(), value.into()))
 }
 
-fn to_users(userids: &str, text: &str, qos: u8) -> Publish {
+pub fn to_users(userids: &str, text: &str, qos: u8) -> Publish {
     with_property(Publish::new(TOPIC, text, qos), "x-userids", userids)
 }
 
-fn user_properties(message: &Message) -> Vec<(&str, &str)> {
+pub fn user_properties(message: &Message) -> Vec<(&str, &str)> {
     let pairs = message.properties.0.iter().filter_map(|(_, value)| match value {
         Value::Pair(name, value) => Some((str::from_utf8(name).unwrap(), str::from_utf8(value).unwrap())),
         _ => None,
@@ -36,7 +36,7 @@ fn user_properties(message: &Message) -> Vec<(&str, &str)> {
 
 /// A clean session that has subscribed to its user's inbox.
 #[track_caller]
-fn online(node: &Broker, user: &Account) -> Client {
+pub fn online(node: &Broker, user: &Account) -> Client {
     let mut client = node.connect_when_available(&user.connect(Version::V5, &format!("{}-tab", user.userid))).0;
     client.subscribe(&[&inbox(&user.userid)]);
     client

@@ -10,7 +10,7 @@ mod real_provider;
 mod reconnects;
 mod refusals;
 mod rights;
-mod script;
+pub mod script;
 mod settings;
 mod signing;
 mod stored_keys;

@@ -25,7 +25,7 @@ fn backend(broker: &Broker) -> Client {
 
 /// The payloads that arrive before this message.
 #[track_caller]
-fn texts_until(client: &mut Client, topic: &str, payload: &str) -> Vec<String> {
+pub fn texts_until(client: &mut Client, topic: &str, payload: &str) -> Vec<String> {
     client.until(topic, payload).iter().map(|message| message.text()).collect()
 }
 
@@ -39,7 +39,7 @@ fn store(broker: &Broker) -> Value {
 }
 
 #[track_caller]
-fn wait_for_problem(broker: &Broker, kind: &str, name: &str) -> Value {
+pub fn wait_for_problem(broker: &Broker, kind: &str, name: &str) -> Value {
     eventually(&format!("{name} has the problem {kind}"), || {
         let problems = broker.rest.get("/api/v1/problems").json()["problems"].take();
         let has_kind = |problem: &Value| {

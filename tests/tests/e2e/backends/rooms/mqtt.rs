@@ -72,7 +72,7 @@ fn a_users_list_property_and_a_placeholder_level_without_a_list_have_no_special_
 
 /// The Reason Code and the Reason String of the PUBACK.
 #[track_caller]
-fn refusal(backend: &mut Client, message: &Publish) -> (u8, String) {
+pub fn refusal(backend: &mut Client, message: &Publish) -> (u8, String) {
     backend.send_publish(message);
     let Packet::Ack { code, properties: Properties(properties), .. } = backend.packet() else { panic!("no PUBACK") };
     let [(id::REASON_STRING, Value::Bytes(reason))] = &properties[..] else { panic!("{code}, {properties:?}") };

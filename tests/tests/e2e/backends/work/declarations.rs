@@ -1,0 +1,80 @@
+//! A group becomes a work queue and a plain group again, with the API and the command line.
+
+use super::*;
+
+#[test]
+fn a_declaration_without_the_field_keeps_the_work_queue() {
+    let broker = Broker::start_default();
+    let created = put(&broker, PATH, &json!({"work": {}}));
+    let defaults = json!({"ordered": true, "ack_wait_secs": 60, "park_after_secs": 3600, "failing": 0, "parked": 0});
+    assert_eq!((created.status, &created.json()["work"]), (201, &defaults));
+
+    let command = format!("groups declare {GROUP}");
+    run(&broker, &format!("{command} --work --unordered --ack-wait-secs 70 --park-after-secs 80"), 0);
+    let chosen = json!({"ordered": false, "ack_wait_secs": 70, "park_after_secs": 80, "failing": 0, "parked": 0});
+    for body in [json!({}), json!({"work": null}), json!({"messages_max": 100})] {
+        assert_eq!(put(&broker, PATH, &body).json()["work"], chosen, "{body}");
+    }
+    assert!(run(&broker, &command, 0).contains("unordered work queue"));
+    assert!(run(&broker, "groups list", 0).contains("unordered work queue"));
+    assert_eq!(broker.rest.get(PATH).json()["work"], chosen);
+
+    // One success opens the window for two messages of this sender.
+    send(&mut clean_client(&broker, &broker.user("ann"), "phone"), 0..5);
+    let mut worker = join(clean_client(&broker, &broker.superuser("backend"), "worker"));
+    respond(&mut worker, "0", 0);
+    assert_eq!(texts_until(&mut worker, TOPIC, "2"), ["1"]);
+    assert_eq!(listed(&broker, "workers")["backlog"], 2);
+
+    run(&broker, &format!("{command} --no-work"), 0);
+    assert_eq!(texts_until(&mut worker, TOPIC, "4"), ["3"]);
+    assert_eq!(listed(&broker, "workers").get("work"), None);
+}
+
+#[test]
+fn existing_members_get_qos_1_or_nothing() {
+    let broker = Broker::start_default();
+    let backend = broker.superuser("backend");
+    let [mut at_qos_0, mut at_qos_2] = [0, 2].map(|qos| {
+        let mut member = resume(&broker, &backend, &format!("qos{qos}"));
+        assert_eq!(member.try_subscribe(&[(SHARED, qos)]), [qos]);
+        member
+    });
+    declare(&broker, &json!(true));
+    let mut phone = clean_client(&broker, &broker.user("ann"), "phone");
+    for text in numbers(0..4) {
+        phone.publish_ok(TOPIC, &text, 2);
+        assert_eq!(at_qos_2.expect(TOPIC, &text).qos, 1);
+    }
+    assert_eq!(at_qos_0.pending(), []);
+    let problem = wait_for_problem(&broker, "qos_0_member", GROUP);
+    assert!(problem.to_string().contains("A work queue gives it no message"), "{problem}");
+}
+
+#[test]
+fn a_bad_request_names_its_field_and_creates_nothing() {
+    let broker = Broker::start_default();
+    for (work, field) in [
+        (json!("yes"), "work"),
+        (json!({"ordered": 1}), "work.ordered"),
+        (json!({"ack_wait_secs": 0}), "work.ack_wait_secs"),
+        (json!({"park_after_secs": 1_u64 << 32}), "work.park_after_secs"),
+        (json!({"attempts": 3}), "work.attempts"),
+    ] {
+        let response = put(&broker, PATH, &json!({"work": work}));
+        assert_eq!((response.status, &response.json()["field"]), (400, &json!(field)), "{work}");
+    }
+    assert!(run(&broker, &format!("groups declare {GROUP} --unordered"), 2).contains("--work"));
+    assert_eq!(listed(&broker, "workers"), Value::Null);
+
+    declare(&broker, &json!(false));
+    assert!(run(&broker, &format!("groups parked {GROUP}"), 1).contains("no such work queue"));
+    declare(&broker, &json!(true));
+    for (method, rest, field) in
+        [("GET", "?state=lost", "state"), ("DELETE", "?id=", "id"), ("POST", "/retry?id=first", "id")]
+    {
+        let response = broker.rest.call(method, &format!("{PATH}/failed{rest}"), None);
+        assert_eq!((response.status, &response.json()["field"]), (400, &json!(field)), "{rest}");
+    }
+    assert_eq!(broker.rest.delete(&format!("{PATH}/failed?id=7")).status, 404);
+}

@@ -1,0 +1,147 @@
+//! A message with the idempotency key of an accepted one does nothing.
+
+use ciqadamq_tests::amqp::{self, Confirm, Queue, table};
+
+use super::*;
+use crate::backends::amqp::native::Native;
+use crate::backends::rooms::{online, to_users};
+
+pub fn with_header(message: amqp::Message, key: &str) -> amqp::Message {
+    message.with(|properties| properties.headers = table([(KEY, key.into())]))
+}
+
+#[test]
+fn all_protocols_share_the_keys_and_no_recipient_sees_one() {
+    let node = Native::start(with_keys());
+    let broker = &node.broker;
+    let bob = broker.user("bob");
+    leave_session(broker, &bob, "phone", &[INBOX]);
+    let tab = online(broker, &bob);
+    let mut mqtt = clean_client(broker, &node.root, "backend");
+    let mut channel = node.backend();
+    channel.declare_bound(&Queue::durable("archive"), &["chat.bob.inbox"]);
+    let over_amqp = |key, text| with_header(amqp::Message::new("chat.bob.inbox", text), key);
+
+    let keys = ["http", "mqtt", "amqp"];
+    assert!(!is_duplicate(broker, &keyed_json("http", "http")));
+    mqtt.publish_burst([keyed("mqtt", "mqtt", 2)]);
+    assert_eq!(channel.publish(&over_amqp("amqp", "amqp")), Ok(Confirm::Routed));
+    for key in keys {
+        assert!(is_duplicate(broker, &keyed_json(key, "repeat")));
+        mqtt.publish(&keyed(key, "repeat", 0));
+        mqtt.publish_burst([1, 2].map(|qos| keyed(key, "repeat", qos)));
+        assert_eq!(channel.publish(&over_amqp(key, "repeat")), Ok(Confirm::Routed));
+    }
+    mqtt.publish_ok(INBOX, "end", 1);
+    for mut device in [tab, resume(broker, &bob, "phone")] {
+        for text in keys.into_iter().chain(["end"]) {
+            assert_eq!(user_properties(&device.expect(INBOX, text)), []);
+        }
+    }
+    for text in keys {
+        let copy = channel.get("archive", true).unwrap().unwrap().message;
+        assert!(copy.text() == text && !format!("{copy:?}").contains(KEY), "{copy:?}");
+    }
+    assert_eq!(broker.rest.metric(DUPLICATES, &[]), 15.0);
+
+    // Another exchange is another destination.
+    for text in ["direct", "repeat"] {
+        assert_eq!(channel.publish(&with_header(amqp::Message::direct("archive", text), "amqp")), Ok(Confirm::Routed));
+    }
+    assert_eq!(channel.drain("archive"), ["end", "direct"]);
+}
+
+#[test]
+fn a_key_belongs_to_its_topic_and_its_set_of_userids() {
+    let node = Native::start(with_keys());
+    let broker = &node.broker;
+    let bob = broker.user("bob");
+    leave_session(broker, &bob, "phone", &[INBOX]);
+    let tab = online(broker, &bob);
+    let room = |text: &str, userids: &[&str]| json!({"topic": "chat/{userid}/inbox", "payload": text, "qos": 1, "userids": userids, "idempotency_key": "k"});
+    let batch = [
+        room("two", &["ann", "bob"]),
+        room("repeat", &["bob", "ann"]),
+        room("three", &["ann", "bob", "cy"]),
+        keyed_json("k", "alone"),
+        json!({"topic": "elsewhere", "payload": "", "idempotency_key": "k"}),
+    ];
+    let response = post(broker, &json!({"messages": batch})).json();
+    assert_eq!(json!([response["duplicates"], response["unmatched"]]), json!([[1], [4]]), "{response}");
+
+    let mut repeat = amqp::Message::new("chat.{userid}.inbox", "repeat");
+    repeat.properties.headers = table([(KEY, "k".into()), ("x-userids", "cy,bob,ann".into())]);
+    assert_eq!(node.backend().publish(&repeat), Ok(Confirm::Routed));
+    let repeat = with_property(to_users("bob,ann,bob", "repeat", 1), KEY, "k");
+    clean_client(broker, &node.root, "backend").publish_burst([repeat, Publish::new(INBOX, "end", 1)]);
+    for mut device in [tab, resume(broker, &bob, "phone")] {
+        assert_eq!(texts_until(&mut device, INBOX, "end"), ["two", "three", "alone"]);
+    }
+}
+
+#[test]
+fn a_repeat_does_not_replace_a_newer_retained_message() {
+    let broker = Broker::start(with_keys());
+    let mut tab = online(&broker, &broker.user("bob"));
+    let mut backend = clean_client(&broker, &broker.superuser("backend"), "backend");
+    backend.publish_burst(["old", "new", "old"].map(|text| keyed(text, text, 1).retained()));
+    backend.publish_burst([keyed("old", "", 1).retained(), Publish::new(INBOX, "end", 1)]);
+    assert_eq!(texts_until(&mut tab, INBOX, "end"), ["old", "new"]);
+    backend.subscribe(&[INBOX]);
+    let retained = backend.expect(INBOX, "new");
+    assert!(retained.retain && user_properties(&retained).is_empty(), "{retained:?}");
+}
+
+#[test]
+fn the_key_of_an_ordinary_user_suppresses_nothing_and_reaches_no_backend() {
+    let mut node = Native::start(BrokerOptions::new());
+    let eve = node.broker.user("eve");
+    let to_backend = |key, text| with_property(Publish::new(TOPIC, text, 1), KEY, key);
+    leave_session(&node.broker, &node.root, "worker", &[SHARED]);
+    node.backend().declare_bound(&Queue::durable("archive"), &[TOPIC]);
+    let send_with_both_protocols = |node: &Native, key, text| {
+        clean_client(&node.broker, &eve, "phone").publish_burst([to_backend(key, text)]);
+        let message = with_header(amqp::Message::new(TOPIC, text), key);
+        assert_eq!(node.log_in(&eve).unwrap().publish(&message), Ok(Confirm::Routed));
+    };
+    send_with_both_protocols(&node, "k", "before keys were on");
+    node.broker.set("mqtt.idempotency_keys", 1000);
+    node.broker.restart();
+    send_with_both_protocols(&node, "k", "valid");
+    send_with_both_protocols(&node, "", "empty");
+    let of_backend = [to_backend("k", "backend"), to_backend("other", "backend")];
+    clean_client(&node.broker, &node.root, "backend").publish_burst(of_backend);
+
+    let mut worker = resume(&node.broker, &node.root, "worker");
+    let mut channel = node.backend();
+    for text in ["before keys were on", "valid", "empty", "backend"].into_iter().flat_map(|text| [text; 2]) {
+        assert_eq!(user_properties(&worker.expect(TOPIC, text)), [], "{text}");
+        let copy = channel.get("archive", true).unwrap().unwrap().message;
+        assert!(copy.text() == text && !format!("{copy:?}").contains(KEY), "{copy:?}");
+    }
+}
+
+#[test]
+fn keys_survive_a_crash_and_a_restore_and_status_warns_if_they_are_displaced_early() {
+    let options = || BrokerOptions::new().set("mqtt.idempotency_keys", 3);
+    let mut old = Broker::start(options());
+    assert!(run(&old, "check-config", 0).contains("for idempotency keys"));
+    let message = keyed_json("first", "hello");
+    assert!(!is_duplicate(&old, &message));
+    old.kill9();
+    old.start_again();
+    assert!(is_duplicate(&old, &message));
+    assert_eq!(run(&old, "status", 0).trim(), "no problems");
+
+    let new = restored_copy(&old, options());
+    assert!(is_duplicate(&new, &message));
+    assert!(numbers(0..3).iter().all(|key| !is_duplicate(&new, &keyed_json(key, "newer"))));
+    assert!(!is_duplicate(&new, &message));
+    eventually("the gauge has the keys", || (new.rest.metric("ciqadamq_idempotency_keys", &[]) == 3.0).then_some(()));
+    assert!(new.rest.metric("ciqadamq_idempotency_key_seconds", &[]) < 600.0);
+    let status = run(&new, "status", 1);
+    assert!(
+        status.contains("The 3 idempotency keys last only") && status.contains("mqtt.idempotency_keys"),
+        "{status}"
+    );
+}

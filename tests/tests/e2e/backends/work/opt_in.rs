@@ -1,0 +1,53 @@
+//! Nothing changes for a site that sets nothing, or that holds its cluster at version 7.
+
+use super::*;
+use crate::backends::rooms::online;
+
+/// This test also passes with the binary of 2.6.0.
+#[test]
+fn a_site_that_sets_nothing_has_plain_groups_and_an_ordinary_property() {
+    let broker = Broker::start_default();
+    let bob = broker.user("bob");
+    assert_eq!(put(&broker, PATH, &json!({})).json().get("work"), None);
+    let mut worker = clean_client(&broker, &broker.superuser("backend"), "worker");
+    worker.auto_ack = false;
+    for qos in [0, 2] {
+        assert_eq!(worker.try_subscribe(&[(SHARED, qos)]), [qos]);
+    }
+    let mut tab = online(&broker, &bob);
+    send(&mut tab, 0..4);
+    respond(&mut worker, "0", UNSPECIFIED_ERROR);
+    assert_eq!(texts_until(&mut worker, TOPIC, "3"), ["1", "2"]);
+
+    for key in ["k", "k", ""] {
+        worker.publish_burst([keyed(key, "hello", 1)]);
+        let message = json!({"topic": INBOX, "payload": "hello", "properties": {"user_properties": [[KEY, key]]}});
+        assert_eq!(post(&broker, &message).json(), json!({"published": 1, "unmatched": []}));
+        for _ in 0..2 {
+            assert_eq!(user_properties(&tab.expect(INBOX, "hello")), [(KEY, key)]);
+        }
+    }
+    worker.disconnect();
+    broker.rest.wait_gone("worker");
+    assert_eq!(listed(&broker, "workers")["backlog"], 3, "the failure code discards its message");
+}
+
+#[test]
+fn the_features_need_cluster_version_8_and_keys_need_their_setting() {
+    let mut broker = Broker::start(with_keys().set("cluster.version_max", 7));
+    let bob = broker.user("bob");
+    let message = keyed_json("k", "hello");
+    for response in [put(&broker, PATH, &json!({"work": {}})), post(&broker, &message)] {
+        assert!(response.status == 503 && response.text().contains("cluster version 8"), "{}", response.text());
+    }
+    assert_eq!(listed(&broker, "workers"), Value::Null);
+    assert!(!resume(&broker, &bob, "phone").may_subscribe(EPOCH));
+
+    broker.set("cluster.version_max", 8);
+    broker.set("mqtt.idempotency_keys", 0);
+    broker.restart();
+    eventually("version 8 starts", || (put(&broker, PATH, &json!({"work": {}})).status == 201).then_some(()));
+    epochs::subscribe(&mut resume(&broker, &bob, "phone"));
+    let response = post(&broker, &message);
+    assert!(response.status == 503 && response.text().contains("mqtt.idempotency_keys"), "{}", response.text());
+}
