@@ -2,6 +2,7 @@
 
 mod backend;
 mod full_store;
+mod work_queue;
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -10,10 +11,11 @@ use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Random, Traffic, damage, ev
 
 use self::backend::Backend;
 use self::full_store::FullStore;
+use self::work_queue::Backlog;
 use super::site::PATIENCE;
 use crate::clustering::replication::devices::Devices;
 
-const LATEST: i64 = 7;
+const LATEST: i64 = 8;
 
 /// Makes a stopped node the old or the new version.
 type Install<'a> = &'a dyn Fn(&mut Broker);
@@ -132,18 +134,28 @@ fn upgrade_with_a_backend(old: &Path, released: i64) {
     });
     wait_for_version(&upgrade.cluster, released);
     backend.declare(&upgrade.cluster[1]);
+    let mut backlog = (released >= 7).then(|| Backlog::declare(&upgrade.cluster[1]));
     for (node, is_old) in [(1, false), (2, false), (2, true), (3, false)] {
         upgrade.replace(node, &|node| node.binary = is_old.then(|| old.into()));
         upgrade.cluster.nodes().iter().for_each(|node| backend.work(node));
         let versions: Vec<_> = upgrade.cluster.nodes().iter().map(version).collect();
         assert_eq!(versions, [released; 3], "an old node remains");
+        if let Some(backlog) = &mut backlog {
+            backlog.grow_while_mixed(&upgrade.cluster);
+        }
     }
     upgrade.replace(2, &|node| node.binary = None);
     wait_for_version(&upgrade.cluster, LATEST);
     upgrade.cluster.nodes().iter().for_each(|node| backend.work(node));
+    if let Some(backlog) = &mut backlog {
+        backlog.make_work_queue(&upgrade.cluster[2]);
+    }
     // This node replays entries of both releases.
     upgrade.replace(1, &|_| ());
     backend.check(&upgrade.cluster[1]);
+    if let Some(backlog) = &backlog {
+        backlog.check(&upgrade.cluster);
+    }
     upgrade.finish();
 }
 

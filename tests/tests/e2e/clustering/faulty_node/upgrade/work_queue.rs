@@ -1,0 +1,73 @@
+//! A declared group collects a backlog during an upgrade, and then becomes a work queue.
+
+use ciqadamq_tests::mqtt::kind;
+use ciqadamq_tests::{Account, Broker, Cluster, eventually};
+use serde_json::json;
+
+use crate::backends::declared::{PATH, SHARED, TOPIC, clean_client, listed, put};
+
+pub struct Backlog {
+    worker: Account,
+    senders: [Account; 2],
+    /// The number of each sender's messages.
+    rounds: usize,
+}
+
+impl Backlog {
+    pub fn declare(node: &Broker) -> Self {
+        assert_eq!(put(node, PATH, &json!({})).status, 201);
+        let senders = ["first-sender", "second-sender"].map(|userid| node.user(userid));
+        let mut backlog = Self { worker: node.superuser("queue-worker"), senders, rounds: 0 };
+        backlog.send(node);
+        backlog
+    }
+
+    /// Adds messages through each node. None may accept a work queue yet.
+    pub fn grow_while_mixed(&mut self, cluster: &Cluster) {
+        for node in cluster.nodes() {
+            let response = put(node, PATH, &json!({"work": {}}));
+            assert_eq!(response.status, if node.binary.is_some() { 400 } else { 503 }, "{}", response.text());
+            self.send(node);
+        }
+    }
+
+    pub fn make_work_queue(&mut self, node: &Broker) {
+        assert_eq!(put(node, PATH, &json!({"work": {}})).status, 200);
+        self.send(node);
+    }
+
+    /// Checks that each sender has one lane, with its old and new messages in order.
+    pub fn check(&self, cluster: &Cluster) {
+        let [held, free] = &self.senders;
+        let mut slow = clean_client(&cluster[1], &self.worker, "slow-worker");
+        slow.auto_ack = false;
+        slow.subscribe(&[SHARED]);
+        let first = slow.expect(TOPIC, &text(held, 0));
+
+        let mut fast = clean_client(&cluster[3], &self.worker, "fast-worker");
+        fast.subscribe(&[SHARED]);
+        for round in 0..self.rounds {
+            fast.expect(TOPIC, &text(free, round));
+        }
+        fast.disconnect();
+        eventually("one worker is left", || (listed(&cluster[1], "workers")["members"] == 1).then_some(()));
+
+        slow.auto_ack = true;
+        slow.ack(kind::PUBACK, first.packet_id.unwrap());
+        for round in 1..self.rounds {
+            slow.expect(TOPIC, &text(held, round));
+        }
+        assert_eq!(listed(&cluster[1], "workers")["backlog"], 0);
+    }
+
+    fn send(&mut self, node: &Broker) {
+        for sender in &self.senders {
+            clean_client(node, sender, "").publish_ok(TOPIC, &text(sender, self.rounds), 1);
+        }
+        self.rounds += 1;
+    }
+}
+
+fn text(sender: &Account, round: usize) -> String {
+    format!("{} {round}", sender.userid)
+}
