@@ -51,6 +51,7 @@ fn null_for_an_optional_field_is_documented_and_counts_as_left_out() {
         ("POST /api/v1/publish", message.clone()),
         ("POST /api/v1/publish", json!({"messages": [message, {"topic": "t", "payload": "x", "properties": {}}]})),
         ("PUT /api/v1/groups/{group}", json!({})),
+        ("PUT /api/v1/groups/{group}", json!({"work": {}})),
         ("POST /internal/replicate", json!({"op": "upsert", "user": moved})),
         ("POST /internal/replicate", json!({"op": "delete", "username": "moved"})),
         (import, json!({"apply": {"dry_run": true, "vhost": "/", "users": [imported]}})),

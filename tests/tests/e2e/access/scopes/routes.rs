@@ -42,6 +42,9 @@ const OPERATIONS: &[(&str, &[&str])] = &[
     ("DELETE /api/v1/groups/{group}", ONLY_ADMIN),
     ("GET /api/v1/groups/{group}/messages", READ),
     ("DELETE /api/v1/groups/{group}/messages", ONLY_ADMIN),
+    ("GET /api/v1/groups/{group}/failed", READ),
+    ("DELETE /api/v1/groups/{group}/failed", ONLY_ADMIN),
+    ("POST /api/v1/groups/{group}/failed/retry", ONLY_ADMIN),
     ("GET /api/v1/problems", READ),
     ("GET /api/v1/store", READ),
     ("GET /api/v1/delayed", READ),
@@ -156,10 +159,12 @@ fn try_operation(node: &Broker, method: &str, path: &str, operation: &Value, sco
 }
 
 fn try_payloads(node: &Broker) {
-    for owner in ["sessions/phone", "groups/workers%2Fjobs", "queues/jobs"] {
+    for list in
+        ["sessions/phone/messages", "groups/g%2Fjobs/messages", "groups/g%2Fjobs/failed", "queues/jobs/messages"]
+    {
         for scope in SCOPES {
-            let response = api(node, scope).get(&format!("/api/v1/{owner}/messages?payloads=true"));
-            assert_eq!(response.status, if scope == "admin" { 404 } else { 403 }, "{owner} with `{scope}`");
+            let response = api(node, scope).get(&format!("/api/v1/{list}?payloads=true"));
+            assert_eq!(response.status, if scope == "admin" { 404 } else { 403 }, "{list} with `{scope}`");
         }
     }
 }
