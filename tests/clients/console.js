@@ -45,10 +45,10 @@ async function shoot (name) {
   await page.setViewportSize(DESKTOP)
 }
 
-async function post (path, body) {
+async function post (path, body, status = 200) {
   const headers = { Authorization: `Bearer ${setup.token}`, 'Content-Type': 'application/json' }
   const response = await fetch(`${setup.api}/api/v1/${path}`, { method: 'POST', headers, body: JSON.stringify(body) })
-  assert.equal(response.status, 200, await response.text())
+  assert.equal(response.status, status, await response.text())
 }
 
 const publish = (messages) => post('publish', { messages })
@@ -253,7 +253,7 @@ async function declareAndDeleteGroup () {
 
 async function shortenGroup () {
   await publish(Array.from({ length: 3 }, () => ({ topic: 'old/news', payload: 'old', qos: 1 })))
-  await press('Edit limits')
+  await press('Edit')
   await page.getByLabel('beyond this number').fill('1')
   await page.getByLabel('after this many seconds').fill('600')
   await press('Declare', page.getByRole('dialog'))
@@ -261,6 +261,103 @@ async function shortenGroup () {
   await see('1 to 3 of 3', region('Queued messages'))
   await press('Declare', page.getByRole('dialog'))
   await see('1 to 1 of 1', region('Queued messages'))
+}
+
+async function operateWorkQueue () {
+  await declareWorkQueue()
+  const login = { username: 'backend', password: 'backend-password' }
+  await post('users', { ...login, userid: 'backend', superuser: true }, 201)
+  // It fails every message until it is repaired.
+  const worker = await connect('backend-worker', {
+    ...login,
+    customHandleAcks: (topic, payload, packet, respond) => respond(worker.isRepaired ? 0 : 0x80)
+  })
+  await worker.subscribeAsync('$share/tasks/tasks/#', { qos: 1 })
+  await publish(Array.from({ length: 13 }, (_, n) => ({ topic: `tasks/${n}/${MARKUP}`, payload: `${n} ${MARKUP}`, qos: 1 })))
+  await inspectAndParkFailing()
+  await readParkedWithoutRights()
+  await retryAndDeleteParked(worker)
+  await worker.endAsync()
+  await press('Edit')
+  await page.getByRole('checkbox', { name: 'Work queue' }).uncheck()
+  await press('Declare', page.getByRole('dialog'))
+  await see('A plain group keeps no order', page.getByRole('dialog'))
+  await press('Declare', page.getByRole('dialog'))
+  await region('Work queue').waitFor({ state: 'detached' })
+}
+
+async function declareWorkQueue () {
+  const toggle = page.getByRole('checkbox', { name: 'Work queue' })
+  const openForm = async () => {
+    await follow('Shared groups')
+    await press('Declare group')
+    await page.getByLabel('NAME/FILTER').fill('tasks/tasks/#')
+    await toggle.check()
+  }
+  await openForm()
+  await page.getByLabel('has to acknowledge').fill('90')
+  await shoot('declare-work-queue')
+  await press('Declare', page.getByRole('dialog'))
+  await see('90 s', region('Work queue'))
+
+  // A second declaration under that name resets nothing, with or without the tick.
+  await openForm()
+  await press('Declare', page.getByRole('dialog'))
+  await see("replaces the work queue's settings: ordered, 90 s", page.getByRole('dialog'))
+  await toggle.uncheck()
+  await press('Declare', page.getByRole('dialog'))
+  await see('90 s', region('Work queue'))
+}
+
+const task = (list, n) => region(list).getByRole('row').filter({ hasText: `tasks/${n}/${MARKUP}` })
+
+async function confirmIn (within, action) {
+  await press(action, within)
+  await press(action, page.getByRole('dialog'))
+  await page.getByRole('dialog').waitFor({ state: 'detached' })
+}
+
+async function inspectAndParkFailing () {
+  const list = 'Failing messages'
+  await see('1 to 10 of 13', region(list))
+  await see('0x80', task(list, 0))
+  await follow('Next page', region(list))
+  await press('View', task(list, 11))
+  await see(`11 ${MARKUP}`, page.getByRole('dialog'))
+  await press('Close')
+  await shoot('work-queue')
+  await confirmIn(task(list, 11), 'Delete')
+  await see('11 to 12 of 12', region(list))
+  await task(list, 12).waitFor()
+  await confirmIn(region(list), 'Retry all')
+  await press('Edit')
+  await page.getByLabel('is parked').fill('1')
+  await press('Declare', page.getByRole('dialog'))
+  // A message is parked at its next failure, which can be 30 s away.
+  await region('Parked messages').getByText('1 to 10 of 12').waitFor({ timeout: 2 * WAIT_MS })
+  await see('90 s', region('Work queue'))
+}
+
+async function readParkedWithoutRights () {
+  await press('Sign out')
+  await signIn(setup.readToken)
+  await see('0x80', region('Parked messages'))
+  assert.deepEqual(await page.getByRole('button').allTextContents(), ['Sign out'])
+  await press('Sign out')
+  await signIn(setup.token)
+}
+
+async function retryAndDeleteParked (worker) {
+  const list = 'Parked messages'
+  await follow('Shared groups')
+  await see('0 failing, 12 parked', region('Groups'))
+  await follow('tasks')
+  worker.isRepaired = true
+  const [[topic]] = await Promise.all([next(worker, 'message'), confirmIn(task(list, 3), 'Retry')])
+  assert.equal(topic, `tasks/3/${MARKUP}`)
+  await see('1 to 10 of 11', region(list))
+  await confirm('Delete all', 'parked-delete')
+  await see('Nothing is queued.')
 }
 
 async function purgeAndDeleteAmqpQueue () {
@@ -490,7 +587,7 @@ async function readRequestSchemas () {
   await page.getByLabel('Token').fill(setup.token)
   await press('Load')
   await see('/api/v1/publish')
-  const withBody = { has: page.getByText(/^(POST|PUT|PATCH)$/), hasNotText: '/logout' }
+  const withBody = { has: page.getByText(/^(POST|PUT|PATCH)$/), hasNotText: /\/logout|\/failed\/retry/ }
   for (const operation of await page.locator('details', withBody).all()) {
     await operation.locator('summary').click()
     await see('Request body', operation)
@@ -533,6 +630,7 @@ async function story () {
   await disableAndDeleteUser()
   await logOutBanAndEraseExternalUser()
   await showImportedUser()
+  await operateWorkQueue()
   await readRequestSchemas()
 }
 

@@ -40,6 +40,8 @@ export function form(fields, action, submit, cancel) {
     const values = Object.fromEntries([...new FormData(element)].map(([name, value]) => [name, String(value)]));
     const outcome = await submit(values).catch(failure);
     fill(result, [outcome instanceof Node && outcome]);
+    // Below a long form, a warning would go unseen.
+    if (outcome instanceof Node) result.scrollIntoView({ block: "nearest" });
     send.ariaDisabled = null;
   };
   return element;

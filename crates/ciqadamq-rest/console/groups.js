@@ -21,6 +21,7 @@ import {
 import { confirmed, dialog, input } from "./forms.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
 import { consumerList, GROUP, loadQueue, lossList, queue } from "./queue.js";
+import { failedList, loadFailed, readWork, workBadge, workCard, workFields, workWarnings } from "./work.js";
 
 const PURPOSE =
   "A declared group keeps its messages until you delete it, also without members. Only trusted logins can join it.";
@@ -39,6 +40,7 @@ export const groups = (params, signal) => [
           Filter: ({ filter }) => code(filter),
           Group: ({ name, filter }) => link(name, "groups/show", { group: `${name}/${filter}` }),
           Declared: ({ declaration }) => status(declaration),
+          "Work queue": ({ work }) => workBadge(work),
           Members: ({ online, members }) => badge(`${online} of ${members} online`, online ? "good" : "bad"),
           Backlog: ({ backlog }) => number(backlog),
         }),
@@ -49,22 +51,31 @@ export const groups = (params, signal) => [
 ];
 
 /** @type {Page} */
-export const group = ({ group = "", after }, signal) => [
-  heading(group),
-  live(
-    signal,
-    () => Promise.all([call("GET groups/{}", { name: group }), loadQueue(group, after, GROUP)]).catch(orMissing),
-    (found) => {
-      if (!found) return [endedCard(group)];
-      const [use, page] = found;
-      return [
-        declarationCard(group, use.declaration),
-        box("columns", consumerList("Members", use), lossList(use)),
-        queue(group, after, page, GROUP),
-      ];
-    },
-  ),
-];
+export const group = (params, signal) => {
+  const { group = "", after } = params;
+  async function load() {
+    const [use, page] = await Promise.all([call("GET groups/{}", { name: group }), loadQueue(group, after, GROUP)]);
+    return { use, page, failed: await loadFailed(params, use.work) };
+  }
+  return [
+    heading(group),
+    live(
+      signal,
+      () => load().catch(orMissing),
+      (found) => {
+        if (!found) return [endedCard(group)];
+        const { use, page, failed } = found;
+        return [
+          declarationCard(group, use),
+          use.work && workCard(use.work),
+          ...failed.map((list) => failedList(params, list)),
+          box("columns", consumerList("Members", use), lossList(use)),
+          queue(group, after, page, GROUP),
+        ];
+      },
+    ),
+  ];
+};
 
 /**
  * Warns of the groups that would end with some sessions. A failure shows nothing, and does not delay the change.
@@ -95,16 +106,16 @@ function status(declaration) {
 
 /**
  * @param {string} group
- * @param {Schemas["GroupDeclaration"]} [declaration]
+ * @param {Schemas["QueueUse"]} use
  */
-function declarationCard(group, declaration) {
+function declarationCard(group, { declaration, work }) {
   // Only its configuration declares the group of a bridge, whose name has a "+".
   const isBridge = /^[^/]*\+/.test(group);
   const loss = "Its messages are discarded. Its members lose their subscriptions, and are disconnected.";
   const remove = confirmed("Delete group", `Delete ${group}?`, loss, () =>
     call("DELETE groups/{}", { name: group }).then(() => go("groups")),
   );
-  const edit = button(declaration ? "Edit limits" : "Declare", () => declare(group, declaration));
+  const edit = button(declaration ? "Edit" : "Declare", () => declare(group, declaration, work));
   return card(
     "Declaration",
     facts({
@@ -142,8 +153,9 @@ function endedCard(group) {
 /**
  * @param {string} [group] Without it, the form asks for the name.
  * @param {Schemas["GroupDeclaration"]} [declaration]
+ * @param {Schemas["WorkQueue"]} [work]
  */
-function declare(group, declaration) {
+function declare(group, declaration, work) {
   /** @type {(label: string, name: "messages_max" | "age_max_secs") => HTMLElement} */
   const limit = (label, name) => input(label, name, String(declaration?.[name] ?? ""), { type: "number", min: "1" });
   const fields = [
@@ -151,14 +163,19 @@ function declare(group, declaration) {
     !group && input("Group, as NAME/FILTER", "group", "", { required: true, placeholder: "workers/chatsync" }),
     limit("Drop the oldest messages beyond this number (optional)", "messages_max"),
     limit("Drop a message after this many seconds (optional)", "age_max_secs"),
+    workFields(work),
   ];
   let warnedOf = "";
   dialog(group ? `Declare ${group}` : "Declare a group", fields, "Declare", async (values) => {
     const name = group ?? values.group ?? "";
     const optional = (/** @type {string | undefined} */ text) => (text ? Number(text) : undefined);
-    const body = { messages_max: optional(values.messages_max), age_max_secs: optional(values.age_max_secs) };
+    const body = {
+      messages_max: optional(values.messages_max),
+      age_max_secs: optional(values.age_max_secs),
+      work: readWork(values, work),
+    };
     const request = JSON.stringify([name, body]);
-    const losses = request === warnedOf ? [] : await lossesBy(name, body);
+    const losses = request === warnedOf ? [] : await lossesBy(name, body, work);
     if (losses.length > 0) {
       warnedOf = request;
       throw new Error(`${losses.join(" ")} To go ahead, press Declare again.`);
@@ -169,19 +186,21 @@ function declare(group, declaration) {
 }
 
 /**
- * What new limits would do to the messages that wait in a group, as sentences.
+ * What a new declaration would do to a group and its waiting messages, as sentences.
  * @param {string} name
- * @param {{ messages_max: number | undefined, age_max_secs: number | undefined }} limits
+ * @param {{ messages_max?: number, age_max_secs?: number, work?: Schemas["DeclareWork"] }} wanted
+ * @param {Schemas["WorkQueue"]} [shown] The settings with which the form opened.
  */
-async function lossesBy(name, { messages_max = Infinity, age_max_secs = Infinity }) {
+async function lossesBy(name, wanted, shown) {
+  const { messages_max = Infinity, age_max_secs = Infinity } = wanted;
   const found = await Promise.all([
     call("GET groups/{}", { name }),
     call("GET groups/{}/messages", { name, query: { limit: "1" } }),
   ]).catch(orMissing);
   if (!found) return [];
-  const [{ declaration }, { total }] = found;
+  const [{ declaration, work }, { total }] = found;
   const kept = Math.min(total, messages_max);
-  const losses = [];
+  const losses = workWarnings(wanted.work, work, shown);
   if (kept < total) {
     losses.push(`This length deletes the oldest ${number(total - kept)} of the ${number(total)} waiting messages.`);
   }

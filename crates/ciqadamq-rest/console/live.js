@@ -44,12 +44,12 @@ export function live(signal, load, render) {
   return box("stack", problem, content);
 }
 
-/** @type {(page: string, params: Values, next?: string) => HTMLElement} */
-export const pager = (page, params, next) =>
+/** @type {(page: string, params: Values, next?: string, parameter?: string) => HTMLElement} */
+export const pager = (page, params, next, parameter = "after") =>
   box(
     "actions",
-    params.after && link("First page", page, { ...params, after: "" }),
-    next && link("Next page", page, { ...params, after: next }),
+    params[parameter] && link("First page", page, { ...params, [parameter]: "" }),
+    next && link("Next page", page, { ...params, [parameter]: next }),
   );
 
 /** @param {HTMLElement} region Replacing it would lose a click or a text selection. */

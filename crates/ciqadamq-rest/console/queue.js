@@ -97,7 +97,9 @@ export function queue(name, after, page, owner = SESSION) {
       Size: (message) => bytes(message.bytes),
       Published: ({ published_at }) => (published_at ? time(published_at) : "–"),
       Expires: ({ expires_at }) => (expires_at ? time(expires_at) : "never"),
-      ...(canWrite() && { Payload: ({ position }) => button("View", () => showPayload(owner, name, position)) }),
+      ...(canWrite() && {
+        Payload: ({ position }) => button("View", () => showPayload(() => loadPayload(owner, name, position))),
+      }),
     }),
     pager(owner.page, { [owner.parameter]: name, after }, page.next),
     canWrite() && page.total > 0 && box("actions", purge),
@@ -105,12 +107,22 @@ export function queue(name, after, page, owner = SESSION) {
 }
 
 /**
- * Each read is audited, so payloads are loaded only on request.
  * @param {QueueOwner} owner
  * @param {string} name The client id, the group or the queue.
  * @param {number} position
  */
-async function showPayload(owner, name, position) {
+async function loadPayload(owner, name, position) {
+  const query = { payloads: "true", after: String(position), limit: "1" };
+  const [message] = (await call(`GET ${owner.route}`, { name, query })).messages;
+  if (!message) throw new Error("The message has left the queue.");
+  return message;
+}
+
+/**
+ * Each read is audited, so payloads are loaded only on request.
+ * @param {() => Promise<Schemas["QueuedMessage"]>} load
+ */
+export async function showPayload(load) {
   const content = box("stack", hint("Loading…"));
   const close = button("Close", () => dialog.close());
   const dialog = h("dialog", { ariaLabel: "Payload" }, h("h2", {}, "Payload"), box("stack", content, box("", close)));
@@ -118,9 +130,7 @@ async function showPayload(owner, name, position) {
   document.body.append(dialog);
   dialog.showModal();
   try {
-    const query = { payloads: "true", after: String(position), limit: "1" };
-    const [message] = (await call(`GET ${owner.route}`, { name, query })).messages;
-    if (!message) throw new Error("The message has left the queue.");
+    const message = await load();
     fill(content, [
       facts({ Topic: code(message.topic), Encoding: message.encoding }),
       h("pre", {}, message.payload),
