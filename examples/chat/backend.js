@@ -2,9 +2,9 @@
 // Any number of copies can run at once. `node backend.js` starts one with the settings in its environment.
 
 const { createHmac } = require("node:crypto");
-const { call, connect, consume, publish, publishIfRoom, publishNotice } = require("./broker.js");
+const { call, connect, consume, publish, publishNotice } = require("./broker.js");
 const { PermanentError } = require("./failures.js");
-const { push, retryPush } = require("./push.js");
+const { notify, push } = require("./push.js");
 
 /** A real backend keeps contacts in its database. */
 const CONTACTS = new Map([
@@ -14,19 +14,23 @@ const CONTACTS = new Map([
 /** So it does with the members of a room. No device of u3 has ever connected. */
 const ROOMS = new Map([["lobby", ["u1", "u2", "u3"]]]);
 const DEVICES = ["phone", "laptop"];
-const SESSION_SECS = 30 * 24 * 3600;
-/** A receipt must have room for the id within `events.max_bytes`. */
-const ID_LENGTH_MAX = 64;
+/** An id must be valid in a User Property, and fit an idempotency key and a receipt. */
+const ID = /^[\w-]{1,64}$/;
 /** A forwarded message must fit `mqtt.max_packet_size`, and JSON takes up to six bytes for a character. */
 const TEXT_LENGTH_MAX = 100_000;
 /** Old presence is useless, so it must not wait in the queues of offline devices. */
 const PRESENCE_SECS = 10;
-/** No user may read a topic with one level. */
-const PUSH_RETRIES = "push-retries";
+/** The second level is the backend's userid, so no user may read these topics. */
+const PUSH_RETRIES = "push-retries/backend";
+const DAY_SECS = 24 * 3600;
+/** A notification is useless after a day. It is tried until then, and never parked. */
+const PUSH_QUEUE = { age_max_secs: DAY_SECS, work: { park_after_secs: 2 * DAY_SECS } };
+const QUOTA_EXCEEDED = 0x97;
 const ALREADY_EXISTS = 409;
 
 /** @typedef {import("./broker.js").Broker} Broker */
 /** @typedef {import("mqtt").MqttClient} MqttClient */
+/** @typedef {import("./push.js").Notification} Notification */
 /** @typedef {Broker & { secret: string }} Settings All copies have the same secret. */
 /** @typedef {{ id: string, from: string, text: string }} Message */
 /** @typedef {Awaited<ReturnType<typeof startBackend>>} Backend */
@@ -40,15 +44,12 @@ async function startBackend(broker) {
   );
 
   const sender = connect(broker, account, "sender");
-  /** @type {import("./push.js").Postpone} */
-  const postpone = async (retry) => {
-    if (!(await publishIfRoom(sender, PUSH_RETRIES, retry))) console.error(`no room to retry a push to ${retry.token}`);
-  };
+  /** @param {Notification} notification */
+  const postpone = (notification) => postponePush(sender, notification);
   await consume(broker, account, "routers", "chatsync/+", (topic, body) => route(sender, topic, body));
-  await consume(broker, account, "push", "$events/offline/+", (_, event) => push(event, postpone));
-  await consume(broker, account, "push-retries", PUSH_RETRIES, (_, retry) => retryPush(retry, postpone));
+  await consume(broker, account, "push", "$events/offline/+", (_, event) => push(event, postpone), PUSH_QUEUE);
+  await consume(broker, account, "push-retries", `${PUSH_RETRIES}/+`, (_, retry) => notify(retry), PUSH_QUEUE);
   await consume(broker, account, "ticks", "$events/delivered/+", (_, event) => tick(sender, event));
-  await consume(broker, account, "gaps", "$events/dropped/+", (_, event) => reportGap(broker, event));
   await consume(broker, account, "presence", "$events/presence/+", (_, event) => forwardPresence(broker, event));
 
   return {
@@ -63,7 +64,7 @@ async function startBackend(broker) {
  * @param {{ id?: unknown, to?: unknown, room?: unknown, text?: unknown }} body
  */
 async function route(sender, topic, { id, to, room, text }) {
-  if (typeof id !== "string" || id.length > ID_LENGTH_MAX) throw new PermanentError("the id is invalid");
+  if (typeof id !== "string" || !ID.test(id)) throw new PermanentError("the id is invalid");
   if (typeof text !== "string" || text.length > TEXT_LENGTH_MAX) throw new PermanentError("the text is invalid");
   const message = { id, from: topic.split("/")[1], text };
   if (typeof room === "string") return routeToRoom(sender, message, room);
@@ -80,10 +81,10 @@ async function route(sender, topic, { id, to, room, text }) {
 async function routeToPerson(sender, { id, from, text }, to) {
   if (!CONTACTS.get(from)?.includes(to)) throw new PermanentError("the recipient is no contact of the sender");
   // A receipt has no payload, but it repeats these properties.
-  const properties = { correlationData: Buffer.from(id), userProperties: { from } };
+  const properties = { correlationData: Buffer.from(id), userProperties: { from, ...keyOf(from, id) } };
   await Promise.all([
     publish(sender, `chat/${to}/inbox`, { id, from, to, text }, properties),
-    publish(sender, `chat/${from}/sent`, { id, from, to, text }),
+    publish(sender, `chat/${from}/sent`, { id, from, to, text }, { userProperties: keyOf(from, id) }),
   ]);
 }
 
@@ -96,7 +97,7 @@ async function routeToPerson(sender, { id, from, text }, to) {
 async function routeToRoom(sender, { id, from, text }, room) {
   const members = ROOMS.get(room);
   if (!members?.includes(from)) throw new PermanentError("the sender is no member of the room");
-  const properties = { userProperties: { "x-userids": members.join(",") } };
+  const properties = { userProperties: { "x-userids": members.join(","), ...keyOf(from, id) } };
   await publish(sender, "chat/{userid}/room", { id, from, room, text }, properties);
 }
 
@@ -108,32 +109,41 @@ async function routeToRoom(sender, { id, from, text }, room) {
 async function tick(sender, { userid, topic, correlation_data: id, user_properties }) {
   const from = new Map(user_properties).get("from");
   // The senders' copies and the ticks themselves have receipts too.
-  if (topic !== `chat/${userid}/inbox` || !from) return;
-  await publish(sender, `chat/${from}/delivered`, { id });
+  if (topic !== `chat/${userid}/inbox` || !from || !id) return;
+  await publish(sender, `chat/${from}/delivered`, { id }, { userProperties: keyOf(from, id) });
 }
 
 /**
- * Tells a device that it has lost messages. The notice is retained, because the device's full queue could drop it too,
- * and the broker reports no further loss until the device has connected.
- * @param {Broker} broker
- * @param {{ userid: string, clientid: string, reason: string, at: number }} event
+ * The broker ignores a second message with this User Property on the same topic, whether a worker or the phone repeats it.
+ * With the userid in the key, no user can suppress another's message.
+ * @param {string} from
+ * @param {string} id
  */
-async function reportGap(broker, { userid, clientid, reason, at }) {
-  if (!CONTACTS.has(userid)) return;
-  // The device chose its client id, which may contain wildcards.
-  const topic = `chat/${userid}/gap/${encodeURIComponent(clientid)}`;
-  await publishNotice(broker, topic, { reason, at }, { expirySecs: SESSION_SECS, retain: true });
+function keyOf(from, id) {
+  return { "x-idempotency-key": `${from}:${id}` };
+}
+
+/**
+ * Leaves a notification to the broker's retries. Each token has its own topic, and so its own lane.
+ * @param {MqttClient} sender
+ * @param {Notification} notification
+ */
+async function postponePush(sender, notification) {
+  await publish(sender, `${PUSH_RETRIES}/${encodeURIComponent(notification.token)}`, notification).catch((error) => {
+    if (error.code !== QUOTA_EXCEEDED) throw error;
+    console.error(`no room to retry a push to ${notification.token}`);
+  });
 }
 
 /**
  * Devices cannot read the events, so the backend decides who sees whom.
- * Two copies can forward a user's events out of order, so the devices compare `at`.
+ * A copy that has lost its connection can still forward an old event, so the devices compare `at`.
  * @param {Broker} broker
  * @param {{ userid: string, online: boolean, at: number }} event
  */
 async function forwardPresence(broker, event) {
   for (const contact of CONTACTS.get(event.userid) ?? []) {
-    await publishNotice(broker, `presence/${contact}/${event.userid}`, event, { expirySecs: PRESENCE_SECS });
+    await publishNotice(broker, `presence/${contact}/${event.userid}`, event, PRESENCE_SECS);
   }
 }
 

@@ -2,75 +2,82 @@
 
 const { randomUUID } = require("node:crypto");
 const mqtt = require("mqtt");
-const { PermanentError, parseObject, withRetries } = require("./failures.js");
+const { PermanentError, parseObject } = require("./failures.js");
 
-/** A worker that hangs or waits keeps only so many messages from the other copies of the backend. */
-const RECEIVE_MAXIMUM = 20;
 const REQUEST_MS = 10_000;
 /**
  * The Reason Codes for an invalid list of userids, topic or payload.
  * Others can pass, such as 0x80 without a quorum and 0x97 in a full store.
  */
 const PERMANENT_CODES = [0x83, 0x90, 0x99];
-const QUOTA_EXCEEDED = 0x97;
 const PERMANENT_STATUSES = [400, 413];
+const SUCCESS = 0;
+/** After this Reason Code, a work queue tries the message again. */
+const FAILURE = 0x80;
 
 /** @typedef {{ apiUrl: string, mqttUrl: string, token: string }} Broker */
 /** @typedef {{ username: string, userid: string, password: string }} Login */
+/** @typedef {{ work: { park_after_secs?: number }, age_max_secs?: number }} Declaration */
 
 /**
- * Handles each JSON message of a group, one at a time. The connection reads nothing meanwhile, so `handle` must publish
- * on another one. The group is declared first, so that it keeps its messages without a worker.
+ * Declares a work queue, and handles its JSON messages one at a time. The connection reads nothing meanwhile, so `handle`
+ * must publish on another one. If it throws, the broker tries the message again, and only that sender waits.
  * @template Body
  * @param {Broker} broker
  * @param {Login} login
  * @param {string} name
  * @param {string} filter
  * @param {(topic: string, body: Body) => Promise<void>} handle
+ * @param {Declaration} declaration
  */
-async function consume(broker, login, name, filter, handle) {
-  await call(broker, "PUT", `groups/${encodeURIComponent(`${name}/${filter}`)}`, {});
-  const client = connect(broker, login, name);
+async function consume(broker, login, name, filter, handle, declaration = { work: {} }) {
+  await call(broker, "PUT", `groups/${encodeURIComponent(`${name}/${filter}`)}`, declaration);
 
-  /**
-   * Ends a connection, which returns its unacknowledged messages to the group. MQTT.js then connects again.
-   * @param {mqtt.IStream} connection
-   * @param {unknown} error
-   */
-  function giveBack(connection, error) {
-    console.error(`${name} gives its messages back: ${error}`);
-    connection.destroy();
-  }
-
-  client.handleMessage = async ({ topic, payload }, acknowledge) => {
-    const connection = client.stream;
+  /** @type {(topic: string, payload: Buffer) => Promise<number>} Returns the Reason Code for PUBACK. */
+  async function attempt(topic, payload) {
     try {
       await handle(topic, parseObject(payload.toString()));
+      return SUCCESS;
     } catch (error) {
-      if (!(error instanceof PermanentError)) return giveBack(connection, error);
-      console.error(`${name} dropped a message on ${topic}: ${error.message}`);
+      const isInvalid = error instanceof PermanentError;
+      console.error(`${name} ${isInvalid ? "dropped" : "failed"} a message on ${topic}: ${error}`);
+      return isInvalid ? SUCCESS : FAILURE;
     }
-    // On a later connection, the same Packet Identifier would acknowledge another message.
-    if (client.connected && client.stream === connection) acknowledge();
+  }
+
+  const client = connect(broker, login, name, {
+    async customHandleAcks(topic, payload, _packet, acknowledge) {
+      const connection = client.stream;
+      const code = await attempt(topic, payload);
+      // On a later connection, the same Packet Identifier would acknowledge another message.
+      if (client.connected && client.stream === connection) acknowledge(code);
+    },
+  });
+  // A message that was published at QoS 0 has no acknowledgement, and so no retry.
+  client.handleMessage = async ({ qos, topic, payload }, done) => {
+    if (qos === 0) await attempt(topic, Buffer.from(payload));
+    done();
   };
 
   await new Promise((resolve) => {
     client.on("connect", () => {
       const connection = client.stream;
-      // At QoS 0 and QoS 2, the broker has given a message up before `handle` runs.
-      const subscription = client.subscribeAsync(`$share/${name}/${filter}`, { qos: 1 });
-      subscription.then(resolve, (error) => giveBack(connection, error));
+      client.subscribeAsync(`$share/${name}/${filter}`, { qos: 1 }).then(resolve, (error) => {
+        console.error(`${name} cannot subscribe, and connects again: ${error}`);
+        connection.destroy();
+      });
     });
   });
 }
 
 /**
- * Opens a clean session, which is enough for a declared group. Each copy of the backend has client ids of its own.
+ * Opens a clean session, which is enough for a work queue. Each copy of the backend has client ids of its own.
  * @param {Broker} broker
  * @param {Login} login
  * @param {string} name
+ * @param {mqtt.IClientOptions} [options]
  */
-function connect({ mqttUrl }, { username, password }, name) {
+function connect({ mqttUrl }, { username, password }, name, options) {
   const client = mqtt.connect(mqttUrl, {
     clientId: `${name}-${randomUUID()}`,
     username,
@@ -78,40 +85,23 @@ function connect({ mqttUrl }, { username, password }, name) {
     protocolVersion: 5,
     reconnectOnConnackError: true,
     resubscribe: false,
-    properties: { receiveMaximum: RECEIVE_MAXIMUM },
+    ...options,
   });
   client.on("error", (error) => console.error(`${name}: ${error.message}`));
   return client;
 }
 
 /**
- * Publishes JSON at QoS 1, and returns when the broker has stored it.
+ * Publishes JSON at QoS 2, and returns when the broker has stored it.
  * @param {mqtt.MqttClient} client
  * @param {string} topic
  * @param {object} body
  * @param {mqtt.IClientPublishOptions["properties"]} [properties]
  */
 async function publish(client, topic, body, properties) {
-  await withRetries(() =>
-    client.publishAsync(topic, JSON.stringify(body), { qos: 1, properties }).catch((error) => {
-      throw PERMANENT_CODES.includes(error.code) ? new PermanentError(error.message) : error;
-    }),
-  );
-}
-
-/**
- * Like `publish`, but returns false if the store is full. A worker that waited for room in its own group would wait for ever.
- * @param {mqtt.MqttClient} client
- * @param {string} topic
- * @param {object} body
- */
-function publishIfRoom(client, topic, body) {
-  return withRetries(() =>
-    client.publishAsync(topic, JSON.stringify(body), { qos: 1 }).then(
-      () => true,
-      (error) => (error.code === QUOTA_EXCEEDED ? false : Promise.reject(error)),
-    ),
-  );
+  await client.publishAsync(topic, JSON.stringify(body), { qos: 2, properties }).catch((error) => {
+    throw PERMANENT_CODES.includes(error.code) ? new PermanentError(error.message) : error;
+  });
 }
 
 /**
@@ -120,12 +110,11 @@ function publishIfRoom(client, topic, body) {
  * @param {Broker} broker
  * @param {string} topic
  * @param {object} body
- * @param {{ expirySecs: number, retain?: boolean }} options
+ * @param {number} expirySecs
  */
-async function publishNotice(broker, topic, body, { expirySecs, retain = false }) {
+async function publishNotice(broker, topic, body, expirySecs) {
   const properties = { message_expiry_secs: expirySecs };
-  const message = { topic, payload: JSON.stringify(body), qos: 0, retain, properties };
-  await withRetries(() => call(broker, "POST", "publish", message));
+  await call(broker, "POST", "publish", { topic, payload: JSON.stringify(body), qos: 0, properties });
 }
 
 /**
@@ -145,4 +134,4 @@ async function call({ apiUrl, token }, method, path, body, allowedStatuses = [])
   throw PERMANENT_STATUSES.includes(response.status) ? new PermanentError(reason) : new Error(reason);
 }
 
-module.exports = { call, connect, consume, publish, publishIfRoom, publishNotice };
+module.exports = { call, connect, consume, publish, publishNotice };

@@ -1,29 +1,7 @@
 // A failure is temporary unless it is known to be permanent. Only a permanent one lets a worker drop a message.
 
-const { setTimeout: sleep } = require("node:timers/promises");
-
-/** Their sum is far below the Keep Alive, because a worker's connection reads nothing while it waits. */
-const RETRY_PAUSES_MS = [500, 1000, 2000, 4000];
-
 /** The message itself is at fault, so each further attempt would fail too. */
 class PermanentError extends Error {}
-
-/**
- * Repeats an action a few times while it fails temporarily, and then throws its last error.
- * @template Result
- * @param {() => Promise<Result>} action
- */
-async function withRetries(action) {
-  for (const pause of RETRY_PAUSES_MS) {
-    try {
-      return await action();
-    } catch (error) {
-      if (error instanceof PermanentError) throw error;
-      await sleep(pause);
-    }
-  }
-  return action();
-}
 
 /**
  * Parses a payload. A user can send any bytes, and JSON such as `null` too.
@@ -40,4 +18,4 @@ function parseObject(text) {
   return value;
 }
 
-module.exports = { PermanentError, parseObject, withRetries };
+module.exports = { PermanentError, parseObject };

@@ -1,6 +1,5 @@
 // The push worker, and a stand-in for the push service.
 
-const { setTimeout: sleep } = require("node:timers/promises");
 const { parseObject } = require("./failures.js");
 
 /** A real backend keeps the tokens in its database. The app is no longer installed on u2's old phone. */
@@ -13,9 +12,6 @@ const OK = 200;
 const GONE = 410;
 /** A call that is cancelled may still have reached the phone, so the limit is generous. */
 const REQUEST_MS = 20_000;
-const RETRY_PAUSE_MS = 5000;
-/** A notification is useless after this time. */
-const GIVE_UP_MS = 24 * 3600 * 1000;
 
 /**
  * @typedef {object} PushEvent
@@ -26,14 +22,12 @@ const GIVE_UP_MS = 24 * 3600 * 1000;
  * @property {boolean} [truncated] The payload is cut off, so it is no valid JSON.
  */
 
-/** @typedef {{ userid: string, token: string, reason: string, text: string, giveUpAt: number }} Notification */
-/** @typedef {Notification & { retryAt: number }} Retry */
-/** @typedef {(retry: Retry) => Promise<void>} Postpone Returns when the broker has responded. */
+/** @typedef {{ userid: string, token: string, reason: string, text: string }} Notification */
 
 /**
  * Notifies a user of a message that no device has acknowledged.
  * @param {PushEvent} event
- * @param {Postpone} postpone
+ * @param {(notification: Notification) => Promise<void>} postpone
  */
 async function push({ userid, topic, reason, payload, truncated }, postpone) {
   const tokens = TOKENS.get(userid);
@@ -43,45 +37,22 @@ async function push({ userid, topic, reason, payload, truncated }, postpone) {
   if (message?.from === userid) return;
   const text = message ? `${message.from} wrote ${JSON.stringify(message.text)}` : "a long message";
   for (const token of tokens) {
-    const notification = { userid, token, reason, text, giveUpAt: Date.now() + GIVE_UP_MS };
-    await notifyOrPostpone(notification, postpone);
+    const notification = { userid, token, reason, text };
+    // If the whole event failed, each retry would notify the user's other phones again.
+    await notify(notification).catch(() => postpone(notification));
   }
 }
 
 /**
- * Tries a postponed notification. All have the same pause, so they are due in their order.
- * @param {Retry} retry
- * @param {Postpone} postpone
- */
-async function retryPush(retry, postpone) {
-  if (Date.now() > retry.giveUpAt) return console.error(`gave up a push to ${retry.token}`);
-  if (retry.retryAt > Date.now()) await sleep(Math.min(retry.retryAt - Date.now(), RETRY_PAUSE_MS));
-  await notifyOrPostpone(retry, postpone);
-}
-
-/**
- * A failure may be this token's alone, so it must not hold up the other tokens and events.
- * @param {Notification} notification
- * @param {Postpone} postpone
- */
-async function notifyOrPostpone(notification, postpone) {
-  if (!(await notify(notification))) await postpone({ ...notification, retryAt: Date.now() + RETRY_PAUSE_MS });
-}
-
-/**
- * Returns false if a later attempt could succeed. A permanent refusal counts as done.
+ * Throws if a later attempt could succeed. A permanent refusal counts as done.
  * @param {Notification} notification
  */
 async function notify({ userid, token, reason, text }) {
-  const status = await callPushService(token, text, AbortSignal.timeout(REQUEST_MS)).catch(() => undefined);
-  if (status === undefined || status === 429 || status >= 500) {
-    console.error(`push postponed for ${token}: ${status ? `status ${status}` : "no response"}`);
-    return false;
-  }
+  const status = await callPushService(token, text, AbortSignal.timeout(REQUEST_MS));
+  if (status === 429 || status >= 500) throw new Error(`the push service responded with ${status}`);
   if (status === GONE) TOKENS.get(userid)?.delete(token);
   if (status === OK) console.log(`push to ${userid} (${reason}): ${text}`);
   else console.log(`push refused for ${token}: status ${status}`);
-  return true;
 }
 
 /**
@@ -95,4 +66,4 @@ async function callPushService(token, _text, _signal) {
   return token === "u2-old-phone" ? GONE : OK;
 }
 
-module.exports = { push, retryPush };
+module.exports = { notify, push };

@@ -77,9 +77,9 @@ async function freezeAndThaw () {
   await tick('u1-phone', 'Still awake?').waitFor()
 }
 
-/** The queue of u2's disconnected laptop overflows, and goes on dropping after the backend has reported the gap. */
+/** The queue of u2's disconnected laptop overflows, which changes its epoch. */
 async function overflowQueue () {
-  const gap = 'Some earlier messages are missing (queue_full).'
+  const gap = 'Some messages are missing.'
   const kept = Array.from({ length: QUEUE_LENGTH }, (_, n) => `Number ${n + 1}`)
   for (const text of kept) await send('u1-phone', text)
   await press('u2-laptop', 'Connect')

@@ -2,12 +2,12 @@
 
 /** @typedef {{ username: string, userid: string, password: string, contacts: string[] }} Login */
 /** @typedef {{ id: string, from: string, room?: string, text: string }} Message */
-/** @typedef {{ reason: string, at: number }} Gap */
 
 /** @type {typeof import("mqtt")} */
 const mqtt = Reflect.get(globalThis, "mqtt");
 const SESSION_SECS = 30 * 24 * 3600;
 const ROOM = "lobby";
+const EPOCH = "$session/epoch";
 /** The Reason Codes of a node without a quorum, and of a full store. */
 const TEMPORARY_CODES = [0x80, 0x97];
 const RETRY_MS = 1000;
@@ -20,10 +20,12 @@ class Device {
   /** The time of the contact's latest presence event. An older one can arrive after it. */
   presenceAt = 0;
   isFrozen = false;
-  /** @type {Map<string, HTMLElement>} By message id. QoS 1 can repeat a message. */
+  /** @type {Map<string, HTMLElement>} By message id, for the ticks. */
   items = new Map();
-  /** The time of the last gap. Its notice is retained, so each subscription repeats it. */
-  gapAt = 0;
+  /** @type {string | undefined} A real app stores this with its history. */
+  epoch;
+  /** MQTT.js keeps a QoS 2 message here between PUBREC and PUBREL, when it has the only copy. A real app uses the disk. */
+  incomingStore = new mqtt.Store({ clean: false });
 
   /**
    * @param {string} brokerUrl
@@ -55,13 +57,17 @@ class Device {
       password,
       protocolVersion: 5,
       clean: false,
+      incomingStore: this.incomingStore,
       keepalive: 45,
       // Without this, MQTT.js stops for good if a busy or restarting broker refuses it.
       reconnectOnConnackError: true,
       properties: { sessionExpiryInterval: SESSION_SECS },
     });
     client.on("connect", () => this.subscribe(client).catch((error) => this.render(error.message)));
-    client.on("message", (topic, payload) => this.receive(topic, JSON.parse(payload.toString())));
+    client.on("message", (topic, payload) => {
+      if (topic === EPOCH) this.followEpoch(payload.toString());
+      else this.receive(topic, JSON.parse(payload.toString()));
+    });
     client.on("offline", () => this.render());
     client.on("error", (error) => this.render(error.message));
     // A long freeze outlasts the Keep Alive, and a suspended app cannot reconnect.
@@ -98,7 +104,7 @@ class Device {
   async subscribe(client) {
     this.isContactOnline = undefined;
     const { userid } = this.login;
-    await client.subscribeAsync([`chat/${userid}/#`, `presence/${userid}/#`], { qos: 1 });
+    await client.subscribeAsync([`chat/${userid}/#`, `presence/${userid}/#`, EPOCH], { qos: 2 });
     const { presence } = await (await fetch(`presence?userid=${this.contact}`)).json();
     // An event that arrived meanwhile is followed by all later ones.
     this.isContactOnline ??= presence[this.contact].online;
@@ -127,10 +133,10 @@ class Device {
 
   /**
    * @param {string} topic
-   * @param {Message & Gap & { online: boolean }} body
+   * @param {Message & { online: boolean, at: number }} body
    */
   receive(topic, body) {
-    const [root, , kind, clientId] = topic.split("/");
+    const [root, , kind] = topic.split("/");
     if (root === "presence") {
       if (body.at <= this.presenceAt) return;
       this.presenceAt = body.at;
@@ -138,9 +144,7 @@ class Device {
       this.render();
     } else if (kind === "delivered") {
       this.showTick(body.id);
-    } else if (kind === "gap") {
-      if (clientId === encodeURIComponent(this.login.username)) this.showGap(body);
-    } else if (!this.items.has(body.id)) {
+    } else {
       const text = body.room ? `${body.from} in ${body.room}: ${body.text}` : body.text;
       this.items.set(body.id, this.append(text, body.from === this.login.userid ? "own" : ""));
     }
@@ -155,13 +159,13 @@ class Device {
   }
 
   /**
-   * A real app reloads its history from the backend here.
-   * @param {Gap} gap
+   * A new value means that the session has lost messages, or is new. A real app reloads its history from the backend here,
+   * and stores the value afterwards.
+   * @param {string} epoch
    */
-  showGap({ reason, at }) {
-    if (at === this.gapAt) return;
-    this.gapAt = at;
-    this.append(`Some earlier messages are missing (${reason}).`, "gap");
+  followEpoch(epoch) {
+    if (this.epoch && epoch !== this.epoch) this.append("Some messages are missing.", "gap");
+    this.epoch = epoch;
   }
 
   /**

@@ -1,11 +1,12 @@
 //! The programs that readers copy lose no message when they are killed, or when the broker refuses what they publish.
+//! Those with a work queue also repeat and reorder none.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
-use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::mqtt::{self, Publish};
 use ciqadamq_tests::{Client, Message, Outcome, eventually, eventually_within, free_addresses};
 use serde_json::{Value, json};
 
@@ -17,6 +18,7 @@ const STORE_MESSAGES: usize = 1600;
 const REFUSALS: &str = "ciqadamq_session_store_refused_total";
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/chat");
+const PUSH_RETRIES: &str = "/api/v1/groups/push-retries%2Fpush-retries%2Fbackend%2F%2B";
 
 #[test]
 fn mqtt_js_example_backend_runs_twice_and_routes_every_message_after_a_refusal() {
@@ -33,26 +35,33 @@ fn mqtt_js_example_backend_runs_twice_and_routes_every_message_after_a_refusal()
 
     // The longest message fits the broker's limit only until the backend adds its sender.
     let long = json!({"id": "long", "to": "u2", "text": "x".repeat((1 << 20) - 60)}).to_string();
-    for invalid in ["{", "null", "[]", r#"{"id": "stranger", "to": "u9", "text": ""}"#, &long] {
+    // In a User Property, this id would end the backend's connection.
+    let bad_id = r#"{"id": "\u0000", "to": "u2", "text": ""}"#;
+    for invalid in ["{", "null", "[]", r#"{"id": "stranger", "to": "u9", "text": ""}"#, bad_id, &long] {
         phone.publish_ok("chatsync/u1", invalid, 1);
     }
     wait_until_empty(&broker, "routers");
 
     let archive = FullArchive::of(&broker, "chat/#", "chat/nobody");
-    phone.publish_burst((0..50).map(|id| Publish::new("chatsync/u1", letter(id), 1)));
-    // Each copy tries two publishes five times, and then gives its messages back.
-    archive.delete_after(21);
+    let with_repeats = (0..30).chain(20..50);
+    phone.publish_burst(with_repeats.map(|id| Publish::new("chatsync/u1", letter(id), 1)));
+    // An attempt has two publishes, so each copy fails once.
+    archive.delete_after(4);
     inbox.read(10);
     drop(first);
     let _third = start_copy();
-    inbox.expect_all(0..50);
+    inbox.expect_once_in_order(0..50);
     wait_until_empty(&broker, "routers");
+    phone.publish_ok("chatsync/u1", &letter(50), 0);
+    inbox.expect_once_in_order(0..51);
 }
 
 #[test]
 fn mqtt_js_example_backend_postpones_only_the_pushes_that_fail() {
     let broker = Broker::start(sample_options());
-    let backend = start_with_failing_token(&broker, "sleep(GIVE_UP_MS, OK, { signal: _signal })");
+    let no_response = r#"require("node:timers/promises").setTimeout(1e9, OK, { signal: _signal })"#;
+    let backend = start_with_failing_token(&broker, no_response);
+    backend.expect_line("the backend is ready");
     let mut phone = broker.client(&broker.user("u1"), Version::V5, "phone");
     phone.publish_ok("chatsync/u1", &json!({"id": "1", "room": "lobby", "text": "first"}).to_string(), 1);
 
@@ -60,6 +69,7 @@ fn mqtt_js_example_backend_postpones_only_the_pushes_that_fail() {
     let push = |userid: &str| format!(r#"push to {userid} (no_session): u1 wrote "first""#);
     backend.expect_line(&push("u2"));
     backend.expect_line(&push("u3"));
+    eventually("a retry has failed", || (broker.rest.get(PUSH_RETRIES).json()["work"]["failing"] == 1).then_some(()));
     fs::write(broker.dir().join("healed"), "").unwrap();
     backend.expect_line(&push("u2"));
     wait_until_empty(&broker, "push-retries");
@@ -68,17 +78,20 @@ fn mqtt_js_example_backend_postpones_only_the_pushes_that_fail() {
 #[test]
 fn mqtt_js_example_backend_retries_a_push_behind_a_full_group_of_failing_ones() {
     let broker = Broker::start(small_store());
-    assert_eq!(broker.rest.call("PUT", "/api/v1/groups/push-retries%2Fpush-retries", Some(&json!({}))).status, 201);
+    assert_eq!(broker.rest.call("PUT", PUSH_RETRIES, Some(&json!({"work": {}}))).status, 201);
     let retry = |token: &str| {
-        let body = json!({"userid": "u2", "token": token, "reason": "offline", "text": token, "retryAt": 0,
-            "giveUpAt": 1e15});
-        Publish::new("push-retries", body.to_string(), 1)
+        let body = json!({"userid": "u2", "token": token, "reason": "offline", "text": token});
+        Publish::new(format!("push-retries/backend/{token}"), body.to_string(), 1)
     };
     let mut earlier = broker.client(&broker.superuser("earlier"), Version::V5, "earlier");
     earlier.publish_burst(vec![retry("u2-phone"); 200]);
     earlier.publish_burst([retry("u2-old-phone")]);
     assert!((0..STORE_MESSAGES).any(|_| earlier.publish(&retry("u2-phone")) == Outcome::Acked(0x97)));
-    start_with_failing_token(&broker, "500").expect_line("push to u2 (offline): u2-old-phone");
+    let backend = start_with_failing_token(&broker, "500");
+    // The push can come before the backend has joined its last queue.
+    let mut lines = [(); 2].map(|()| backend.lines.recv_timeout(2 * WAIT).unwrap());
+    lines.sort();
+    assert_eq!(lines, ["push to u2 (offline): u2-old-phone", "the backend is ready"]);
 }
 
 /// Until the file `healed` exists, the push service responds for `u2-phone` with this JavaScript expression.
@@ -91,26 +104,22 @@ fn start_with_failing_token(broker: &Broker, response: &str) -> Running {
         assert_eq!(source.contains(STAND_IN), name == "push.js");
         fs::write(broker.dir().join(name), source.replace(STAND_IN, &format!("{FAILS} ? {response} : OK"))).unwrap();
     }
-    let backend = start_example_backend(broker, broker.dir());
-    backend.expect_line("the backend is ready");
-    backend
+    start_example_backend(broker, broker.dir())
 }
 
 #[test]
 fn paho_example_worker_forwards_its_backlog_across_crashes() {
-    const BACKLOG: usize = 2000;
-    // A small store would limit the messages in flight, and so hide an early acknowledgement.
+    const BACKLOG: usize = 300;
     let broker = Broker::start(sample_options());
     let backend = broker.superuser("backend");
     let (mut phone, mut inbox) = open_room(&broker);
     phone.publish_burst(room_letters(0..BACKLOG));
-    // A worker that acknowledges early needs this long to get ahead of its own publishes.
-    for count in [1050, 1300, 1550] {
+    for count in [50, 125, 200] {
         let _worker = Running::start(python_example(&broker, &backend, "worker-1"));
         inbox.read(count);
     }
     let _worker = Running::start(python_example(&broker, &backend, "worker-1"));
-    inbox.expect_all(0..BACKLOG);
+    inbox.expect_once_in_order(0..BACKLOG);
 }
 
 #[test]
@@ -121,12 +130,13 @@ fn paho_example_worker_forwards_every_valid_message_after_a_refusal() {
     phone.publish_burst(room_letters(0..50));
     let _worker = Running::start(python_example(&broker, &broker.superuser("backend"), "worker-1"));
     archive.delete_after(1);
-    inbox.expect_all(0..50);
+    inbox.expect_once_in_order(0..50);
 
     // This one fits the broker's limit only without the list of members.
     phone.publish_ok("chatsync", &"x".repeat((1 << 20) - 60), 1);
-    phone.publish_burst(room_letters(50..51));
-    inbox.expect_all(0..51);
+    // The phone repeats all but the last.
+    phone.publish_burst(room_letters(45..51));
+    inbox.expect_once_in_order(0..51);
     wait_until_empty(&broker, "workers");
 }
 
@@ -188,13 +198,16 @@ fn small_store() -> BrokerOptions {
 
 /// Declares the Python worker's group. Returns a phone that writes to its room, and the inbox of the last member.
 fn open_room(broker: &Broker) -> (Client, Inbox) {
-    assert_eq!(broker.rest.call("PUT", "/api/v1/groups/workers%2Fchatsync", Some(&json!({}))).status, 201);
+    assert_eq!(broker.rest.call("PUT", "/api/v1/groups/workers%2Fchatsync", Some(&json!({"work": {}}))).status, 201);
     let phone = broker.client(&broker.user("u2"), Version::V5, "phone");
     (phone, Inbox::open(broker, &broker.user("u100"), "chat/u100/#", Message::text))
 }
 
 fn room_letters(ids: Range<usize>) -> impl Iterator<Item = Publish> {
-    ids.map(|id| Publish::new("chatsync", id.to_string(), 1))
+    ids.map(|id| {
+        let property = mqtt::Value::Pair("id".into(), id.to_string().into());
+        Publish::new("chatsync", id.to_string(), 1).with(mqtt::id::USER_PROPERTY, property)
+    })
 }
 
 /// Waits until the workers have acknowledged all messages of a group.
@@ -209,29 +222,39 @@ fn wait_until_empty(broker: &Broker, name: &str) {
     });
 }
 
-/// A persistent device that collects the ids of its messages, and ignores repeats.
+/// A persistent device that collects the ids of its messages.
 struct Inbox {
     device: Client,
     id_of: fn(&Message) -> String,
     ids: BTreeSet<String>,
+    /// With repeats.
+    arrivals: Vec<String>,
 }
 
 impl Inbox {
     fn open(broker: &Broker, account: &Account, filter: &str, id_of: fn(&Message) -> String) -> Self {
         let mut device = resume(broker, account, "reader");
         device.subscribe(&[filter]);
-        Self { device, id_of, ids: BTreeSet::new() }
+        Self { device, id_of, ids: BTreeSet::new(), arrivals: Vec::new() }
     }
 
     /// Reads until so many distinct messages have arrived in all.
     #[track_caller]
     fn read(&mut self, count: usize) {
         while self.ids.len() < count {
-            match self.device.message_within(2 * WAIT) {
-                Ok(message) => self.ids.insert((self.id_of)(&message)),
+            let id = match self.device.message_within(2 * WAIT) {
+                Ok(message) => (self.id_of)(&message),
                 Err(event) => panic!("only {} of {count} messages have arrived: {event:?}", self.ids.len()),
             };
+            self.ids.insert(id.clone());
+            self.arrivals.push(id);
         }
+    }
+
+    #[track_caller]
+    fn expect_once_in_order(&mut self, ids: Range<usize>) {
+        self.read(ids.len());
+        assert_eq!(self.arrivals, ids.map(|id| id.to_string()).collect::<Vec<_>>());
     }
 
     #[track_caller]
