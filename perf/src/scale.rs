@@ -7,6 +7,7 @@ mod backend;
 mod broadcast;
 mod chat;
 mod device;
+mod estimate;
 mod expiry;
 mod failover;
 mod fill;
@@ -19,6 +20,7 @@ mod results;
 pub mod rooms;
 mod site;
 pub mod storage;
+pub mod work;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -137,6 +137,9 @@ enum Task {
     /// One message for a list of users, beside a separate publish for each of them
     #[command(disable_help_flag = true)]
     PerfRooms(perf::Args),
+    /// A work queue beside a plain group, publishes with and without idempotency keys, and NATS JetStream
+    #[command(disable_help_flag = true)]
+    PerfWork(perf::Args),
     /// What an absence, a lost disk and a purge cost with 5 GB on each of three nodes
     #[command(disable_help_flag = true)]
     PerfStorage(perf::Args),
@@ -201,6 +204,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::PerfMillion(args) => perf::run_million(&args),
         Task::PerfRehearsal(args) => perf::run("perf-rehearsal", &args),
         Task::PerfRooms(args) => perf::run("perf-rooms", &args),
+        Task::PerfWork(args) => perf::run("perf-work", &args),
         Task::PerfStorage(args) => perf::run("perf-storage", &args),
         Task::PerfZones(args) => perf::run("perf-zones", &args),
         Task::PerfSoak(args) => perf::run("perf-soak", &args),

@@ -15,7 +15,7 @@ pub const FANOUT: &str = "fanout/all";
 /// The size of private messages and broadcasts.
 pub const PAYLOAD_BYTES: usize = 100;
 /// Unacknowledged messages. The broker reads up to 1,024 ahead.
-const WINDOW: usize = 1000;
+pub const WINDOW: usize = 1000;
 const MESSAGE_EXPIRY: u8 = 0x02;
 const USER_PROPERTY: u8 = 0x26;
 
@@ -88,10 +88,12 @@ impl Backend {
 
     /// The same for a message to a list of userids, which are separated by commas.
     pub async fn queue_to_list(&mut self, message: &Message<'_>, userids: &str) -> anyhow::Result<()> {
-        let mut property = vec![USER_PROPERTY];
-        mqtt::put(&mut property, b"x-userids");
-        mqtt::put(&mut property, userids.as_bytes());
-        self.queue_with(message, property).await
+        self.queue_with(message, user_property("x-userids", userids)).await
+    }
+
+    /// The same for a message with an idempotency key.
+    pub async fn queue_with_key(&mut self, message: &Message<'_>, key: &str) -> anyhow::Result<()> {
+        self.queue_with(message, user_property("x-idempotency-key", key)).await
     }
 
     async fn queue_with(&mut self, message: &Message<'_>, mut properties: Vec<u8>) -> anyhow::Result<()> {
@@ -144,4 +146,11 @@ impl Backend {
         }
         Ok(())
     }
+}
+
+fn user_property(name: &str, value: &str) -> Vec<u8> {
+    let mut property = vec![USER_PROPERTY];
+    mqtt::put(&mut property, name.as_bytes());
+    mqtt::put(&mut property, value.as_bytes());
+    property
 }

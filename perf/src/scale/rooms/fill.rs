@@ -1,16 +1,14 @@
 //! `cargo xtask perf-rooms --fill`: the memory of a store that rooms have filled, beside the estimate of `check-config`.
 
 use std::convert::Infallible;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 
 use super::{Args, LISTS_PER_SEC, TOPIC};
-use crate::mqtt::ANSWER;
-use crate::process;
 use crate::scale::backend::{Backend, Message, PAYLOAD_BYTES};
 use crate::scale::device::Device;
+use crate::scale::estimate::Estimate;
 use crate::scale::fill::visit;
 use crate::scale::ledger::join_group;
 use crate::scale::pauses::write_until_snapshot;
@@ -19,9 +17,6 @@ use crate::scale::results::Results;
 use crate::scale::site::{DEVICES, MB, Site};
 
 const CALM: Duration = Duration::from_secs(2);
-/// The memory that `check-config` says to add to that of the store.
-const NODE_BYTES: f64 = 100e6;
-const SESSION_BYTES: f64 = 3e3;
 
 /// The backend's side of the rooms.
 struct Rooms {
@@ -40,7 +35,8 @@ pub(super) async fn run(args: &Args, store_part: f64) -> anyhow::Result<()> {
 
 async fn measure(args: &Args, store_part: f64, site: &Site, results: &mut Results) -> anyhow::Result<()> {
     results.enter("check_config");
-    let allowed = printed_memory(site)? + NODE_BYTES + site.users as f64 * SESSION_BYTES;
+    let estimate = Estimate::of(site)?;
+    let allowed = estimate.largest_store()? + estimate.node(site.users, 0)?;
     results.record("allowed_mb", allowed / MB)?;
 
     results.enter("empty");
@@ -129,19 +125,6 @@ fn take_peak(site: &Site, results: &mut Results) -> anyhow::Result<f64> {
     results.record("peak_mb", peak / MB)?;
     site.reset_peak()?;
     Ok(peak)
-}
-
-/// The most memory of the store according to `check-config`, in bytes.
-fn printed_memory(site: &Site) -> anyhow::Result<f64> {
-    let mut command = Command::new(&site.binary);
-    command.args(["check-config", "--config", "ciqadamq.toml"]).current_dir(site.broker.node_dir(0)).env_clear();
-    let text = process::output(&mut command, ANSWER)?;
-    let read = || {
-        let (_, rest) = text.split_once("peak memory:")?.1.split_once("up to ")?;
-        let (number, unit) = rest.split_once(' ')?;
-        Some(number.parse::<f64>().ok()? * if unit.starts_with("GB") { 1e9 } else { MB })
-    };
-    read().with_context(|| format!("check-config prints no peak memory: {text}"))
 }
 
 fn uuid(user: usize) -> String {
