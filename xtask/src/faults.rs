@@ -1,4 +1,4 @@
-//! `cargo xtask faults`: the fault run or the ordinary week of `tests/tests/faults`, for as long as is asked for.
+//! `cargo xtask faults`: the fault run, the ordinary week or the promise run of `tests/tests/faults`.
 
 use std::path::{self, Path, PathBuf};
 use std::process::{self, Command};
@@ -10,6 +10,7 @@ use crate::requirements::{EXAMPLE_WEEK_TEST, WEEK_TESTS};
 use crate::tools;
 
 const FAULT_TEST: &str = "nothing_that_was_acknowledged_is_lost_";
+const PROMISE_TESTS: &str = "promise::";
 
 /// The options of `cargo xtask faults`.
 #[derive(Debug, clap::Args)]
@@ -20,7 +21,13 @@ pub struct Args {
     /// Run only the week from person to person, with the backend.js of this directory, such as examples/chat
     #[arg(long, value_name = "DIR", requires = "week")]
     example: Option<PathBuf>,
-    /// How long each run lasts. A week finishes its round, and then waits up to five minutes for an empty list of problems
+    /// Fail the workers and the nodes of a work queue, and check that each message arrives once and in order
+    #[arg(long, conflicts_with_all = ["week", "round_trip_ms", "mixed_with"])]
+    promise: bool,
+    /// Leave out a part of the promise, so that the run must fail
+    #[arg(long, value_name = "PART", requires = "promise", value_parser = ["keys", "work-queue"])]
+    without: Option<String>,
+    /// How long each run lasts. A week or a promise run finishes its round. A week then waits up to five minutes for an empty list of problems
     #[arg(long, default_value_t = 5)]
     minutes: u64,
     /// The first seed, which decides the order of faults or steps; each run prints its seed [default: any]
@@ -71,6 +78,7 @@ fn test_command(args: &Args, broker: &Path) -> anyhow::Result<Command> {
     let mut command = cargo(&["test", "--workspace", "--locked", "--test", "faults"])?;
     command.args(TEST_FEATURES).args(args.release.then_some("--release"));
     let tests = match (args.week, &args.example) {
+        (false, _) if args.promise => PROMISE_TESTS,
         (false, _) => FAULT_TEST,
         (true, None) => WEEK_TESTS,
         (true, Some(_)) => EXAMPLE_WEEK_TEST,
@@ -85,6 +93,7 @@ fn test_command(args: &Args, broker: &Path) -> anyhow::Result<Command> {
         existing(&dir.join("backend.js"))?;
         command.env("CIQADAMQ_FAULTS_EXAMPLE", path::absolute(dir)?);
     }
+    command.envs(args.without.as_ref().map(|part| ("CIQADAMQ_FAULTS_WITHOUT", part)));
     command.envs(args.round_trip_ms.map(|ms| ("CIQADAMQ_FAULTS_ROUND_TRIP_MS", ms.to_string())));
     if let Some(binary) = &args.mixed_with {
         command.env("CIQADAMQ_FAULTS_MIXED_BIN", existing(binary)?);

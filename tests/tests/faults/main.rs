@@ -10,13 +10,18 @@
 //! `CIQADAMQ_FAULTS_ROUND_TRIP_MS` puts that round trip between the nodes. `CIQADAMQ_FAULTS_MIXED_BIN` names another
 //! binary, which one or two nodes run. The flags are `--round-trip-ms` and `--mixed-with`.
 //!
-//! The [`week`] runs what honest people do, and takes the seed and the duration.
+//! The [`week`] runs what honest people do, and the [`promise`] run fails the workers of a work queue. Both take the seed
+//! and the duration. Their clients are [`actor`]s with a [`link`], and they collect [`violations`].
 #![allow(clippy::unwrap_used)]
 
+mod actor;
 mod backlog;
 mod distance;
 mod faults;
 mod ledger;
+mod link;
+mod promise;
+mod violations;
 mod week;
 mod workload;
 

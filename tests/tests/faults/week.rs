@@ -1,9 +1,9 @@
 //! An ordinary week of a chat service, in which nobody is greedy.
 //!
-//! The [`site`] is the broker with `configs/chat.toml` and Kafka. The [`phones`] and the [`workers`] are [`actor`]s that
+//! The [`site`] is the broker with `configs/chat.toml` and Kafka. The [`phones`] and the [`workers`] are actors that
 //! keep a connection, and tell the [`ledger`] what they see. The seed chooses the order of the [`steps`], while the
 //! [`chatter`] goes on. After each step, the ledger must balance, and the [`status`] may name only real troubles.
-//! Whatever breaks a rule joins the [`violations`], and the week continues.
+//! Whatever breaks a rule joins the violations, and the week continues.
 //!
 //! In the week from person to person, copies of the [`example`] backend replace the workers, and both they and the nodes
 //! fail. The ledger then sees only the phones.
@@ -11,17 +11,15 @@
 //! By default a fixed seed runs each step once. With `CIQADAMQ_FAULTS_SECS`, further rounds follow until that time is
 //! over, and the week then waits up to five minutes for an empty list of problems.
 
-mod actor;
 mod chatter;
 mod example;
 mod ledger;
 mod letters;
-mod link;
 mod phones;
+mod session;
 mod site;
 mod status;
 mod steps;
-mod violations;
 mod workers;
 
 use std::sync::Arc;
@@ -36,16 +34,12 @@ use self::phones::Phones;
 use self::site::Site;
 use self::status::Status;
 use self::steps::Step;
-use self::violations::Kind;
 use self::workers::Workers;
+use crate::violations::{Kind, PATIENCE};
 
 /// This seed fills the store before the outages, and lets phones sleep through a restart and new passwords. A new step
 /// changes the order, so choose such a seed again.
 const SHORT_SEED: u64 = 5;
-/// Only a failing week waits this long for anything.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// A week that has already failed goes on only to find other kinds of violation.
-const PATIENCE_AFTER_VIOLATION: Duration = Duration::from_secs(10);
 
 #[test]
 fn an_ordinary_week_on_one_node() {
@@ -133,7 +127,7 @@ impl Week {
     fn settle(&self) {
         self.wait_for_clients();
         let scope = self.ledger.scope(self.phones.awake_ids());
-        if !happens_within(self.patience(), || self.ledger.is_balanced(&scope)) {
+        if !happens_within(self.ledger.violations.patience(), || self.ledger.is_balanced(&scope)) {
             self.ledger.write_off(&scope);
         }
     }
@@ -144,17 +138,8 @@ impl Week {
         self.expect(Kind::Stuck, || late().map_or(Ok(()), |actor| Err(format!("{} cannot connect", actor.name()))));
     }
 
-    /// Waits until `check` succeeds. Otherwise its last error is a violation.
-    fn expect(&self, kind: Kind, mut check: impl FnMut() -> Result<(), String>) {
-        if !happens_within(self.patience(), || check().is_ok())
-            && let Err(text) = check()
-        {
-            self.ledger.violations.add(kind, text);
-        }
-    }
-
-    fn patience(&self) -> Duration {
-        if self.ledger.violations.is_empty() { PATIENCE } else { PATIENCE_AFTER_VIOLATION }
+    fn expect(&self, kind: Kind, check: impl FnMut() -> Result<(), String>) {
+        self.ledger.violations.expect(kind, check);
     }
 
     fn finish(self) {

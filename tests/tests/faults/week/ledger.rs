@@ -18,7 +18,7 @@ pub use self::causes::Cause;
 use self::causes::Causes;
 use self::device::{Counts, Device};
 use super::letters::{Backend, Draft, Letter};
-use super::violations::{Kind, Violations};
+use crate::violations::{Kind, Violations};
 
 pub struct Ledger {
     pub violations: Violations,

@@ -9,10 +9,10 @@ use std::thread;
 use ciqadamq_tests::{Account, Broker, Random, Version};
 
 use self::app::App;
-use super::actor::{Actor, Login};
 use super::ledger::Ledger;
 use super::letters::{Address, Backend, Draft, Letter};
 use super::site::Site;
+use crate::actor::{Actor, Login};
 
 /// A large picture for all of them takes more than the quarter of the memory limit that a node has for its buffers.
 const REGULAR_PHONES: usize = 110;
@@ -109,7 +109,7 @@ impl Phone {
         let (outbox, letters) = mpsc::channel();
         let app = App::new(&account, &client_id, version, letters, ledger.clone());
         let login = Login { name: &client_id, username: &account.username, secret: &account.password };
-        let actor = Actor::start(app, &login, site, ledger, random.fork());
+        let actor = Actor::start(app, &login, &site.nodes, ledger.clone(), random.fork());
         Self { actor, userid: account.userid, version, outbox, ledger: ledger.clone() }
     }
 }

@@ -10,7 +10,8 @@ use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Signal, Toml, command, free
 use tempfile::TempDir;
 
 use super::ledger::Ledger;
-use super::violations::Kind;
+use crate::actor::Node;
+use crate::violations::Kind;
 
 /// The store is full at this many messages. The other sizes leave room for a picture in a queue that is not large.
 pub const STORE_MESSAGES: usize = 3000;
@@ -35,15 +36,6 @@ pub struct Site {
     pub disconnects_without_quorum: bool,
     /// The bridge's file and the secrets, which all nodes read.
     files: TempDir,
-}
-
-/// The addresses of a node.
-#[derive(Debug, Clone)]
-pub struct Node {
-    pub id: u8,
-    pub mqtt: SocketAddr,
-    pub amqp: SocketAddr,
-    pub api: SocketAddr,
 }
 
 enum Brokers {
@@ -82,7 +74,7 @@ impl Site {
         for id in 1..=nodes {
             let broker = site.node_mut(id);
             broker.rest.token.clone_from(&token);
-            let node = Node { id, mqtt: broker.tcp, amqp: amqp_of(id), api: broker.rest.addr };
+            let node = Node { id, mqtt: broker.tcp, amqp: Some(amqp_of(id)), api: broker.rest.addr };
             site.nodes.push(node);
         }
         site

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ciqadamq_tests::happens_within;
 
 use super::Week;
-use super::violations::Kind;
+use crate::violations::Kind;
 
 /// The list has the refusals and losses of this time.
 const MEMORY: Duration = Duration::from_secs(300);

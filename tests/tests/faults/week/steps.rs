@@ -11,10 +11,10 @@ mod services;
 mod store;
 mod workers;
 
-use super::actor::Mode;
 use super::chatter::Chatter;
 use super::phones::Phones;
 use super::{Plan, Week};
+use crate::actor::Mode;
 
 /// A name that completes "while ...", and a function.
 pub type Step = (&'static str, fn(&mut Week));

@@ -16,11 +16,11 @@ use ciqadamq_tests::{Account, Random};
 pub use self::amqp::{QUEUE, QUEUE_LENGTH};
 pub use self::events::EVENTS_GROUP;
 pub use self::mqtt::GROUP;
-use super::actor::{Actor, Ended, Login};
 use super::ledger::Ledger;
 use super::letters::{Backend, LIST, Letter};
 use super::site::Site;
-use super::violations::Kind;
+use crate::actor::{Actor, Ended, Login};
+use crate::violations::Kind;
 
 pub struct Workers {
     /// The members of the shared group, which have one login. The second has a clean session.
@@ -41,20 +41,21 @@ impl Workers {
         let mqtt = [("router-1", true), ("router-2", false)].map(|(name, is_persistent)| {
             let username = account.username.clone();
             let role = mqtt::Worker { username, client_id: name, is_persistent, ledger: ledger.clone() };
-            Actor::start(role, &login(name, &account), site, ledger, random.fork())
+            Actor::start(role, &login(name, &account), &site.nodes, ledger.clone(), random.fork())
         });
 
         let account = node.superuser("amqp-worker");
         let role = amqp::Worker::new(&account.username, ledger.clone());
-        let amqp = Actor::start(role, &login("amqp-worker", &account), site, ledger, random.fork());
+        let amqp = Actor::start(role, &login("amqp-worker", &account), &site.nodes, ledger.clone(), random.fork());
 
         let role = kafka::Worker::new(site, ledger.clone());
         let token = Login { name: "kafka-worker", username: "", secret: &node.rest.token };
-        let kafka = Actor::start(role, &token, site, ledger, random.fork());
+        let kafka = Actor::start(role, &token, &site.nodes, ledger.clone(), random.fork());
 
         let account = node.superuser("notices");
         let role = events::Worker { username: account.username.clone(), ledger: ledger.clone() };
-        let events = Actor::start(role, &login(events::CLIENT_ID, &account), site, ledger, random.fork());
+        let events =
+            Actor::start(role, &login(events::CLIENT_ID, &account), &site.nodes, ledger.clone(), random.fork());
         Self { mqtt, amqp, kafka, events, operator: node.superuser("operator") }
     }
 

@@ -7,12 +7,12 @@ use std::time::Instant;
 use ciqadamq_tests::mqtt::{Packet, Publish, kind};
 use ciqadamq_tests::{Account, Message, Version, slow_link};
 
-use crate::week::actor::{Ended, RETRY, Role};
+use crate::actor::{Ended, Node, RETRY, Role};
+use crate::link::{Link, property, unexpected, with_property};
+use crate::violations::Kind;
 use crate::week::ledger::{Cause, Ledger};
 use crate::week::letters::{Backend, LIST, Letter, TRACE};
-use crate::week::link::{Link, property, unexpected, with_property};
-use crate::week::site::Node;
-use crate::week::violations::Kind;
+use crate::week::session;
 
 /// 2 Mbit/s
 const BYTES_PER_SEC: u32 = 250_000;
@@ -38,7 +38,7 @@ impl Role for App {
         self.account.password = password.into();
         let connect = self.account.connect(self.version, &self.client_id);
         let filter = format!("chat/{}/#", self.account.userid);
-        Link::resume(slow_link::stream(node.mqtt, BYTES_PER_SEC), connect, &filter, &self.ledger)
+        session::resume(slow_link::stream(node.mqtt, BYTES_PER_SEC), connect, &filter, &self.ledger)
     }
 
     fn work(&mut self, link: &mut Link) -> Result<(), Ended> {

@@ -7,10 +7,10 @@ use std::time::Instant;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Client, Connect, Message, Outcome, Version};
 
+use crate::link::{SESSION_EXPIRY_SECS, with_property};
+use crate::violations::Kind;
 use crate::week::Week;
 use crate::week::letters::{Address, Backend, Draft, LIST, Letter, TEXT_BYTES, TRACE};
-use crate::week::link::{SESSION_EXPIRY_SECS, with_property};
-use crate::week::violations::Kind;
 
 /// The most letters that a job has in flight.
 const BATCH: usize = 300;
@@ -70,7 +70,7 @@ pub fn collect(week: &mut Week, group: &str, letters: &[Arc<Letter>], copy_in: f
     let mut worker = connect(week, "collector");
     worker.subscribe(&[&format!("$share/{group}")]);
     // The chatter can reach the group too, so silence is no sign of the end.
-    let deadline = Instant::now() + week.patience();
+    let deadline = Instant::now() + week.ledger.violations.patience();
     while !lacking.is_empty() {
         let Ok(message) = worker.message_within(deadline.saturating_duration_since(Instant::now())) else {
             let text = format!("the group {group} lacks {} of {count} messages", lacking.len());
@@ -89,7 +89,7 @@ pub fn watch(week: &mut Week, watcher: &mut Client, group: &str) {
     watcher.subscribe(&[&format!("$share/{group}")]);
     week.phones.chat(20, TEXT_BYTES, &mut week.random);
     for _ in 0..10 {
-        match watcher.message_within(week.patience()) {
+        match watcher.message_within(week.ledger.violations.patience()) {
             Ok(message) => drop(week.ledger.identify("the watcher", &message.payload)),
             Err(event) => return week.ledger.violations.add(Kind::Stuck, format!("the watcher got {event:?}")),
         }

@@ -5,12 +5,12 @@ use ciqadamq_tests::{Toml, random_token};
 use serde_json::{Value, json};
 
 use super::jobs;
+use crate::actor::Actor;
+use crate::violations::Kind;
 use crate::week::Week;
-use crate::week::actor::Actor;
 use crate::week::ledger::Cause;
 use crate::week::letters::TEXT_BYTES;
 use crate::week::status::Row;
-use crate::week::violations::Kind;
 use crate::week::workers::{EVENTS_GROUP, GROUP};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -164,7 +164,7 @@ pub fn change_password(week: &Week, clients: &[&Actor], sessions: Sessions) {
 
 fn fill_unread_queues(week: &Week) -> Reply<()> {
     let operator = &week.workers.operator;
-    let mut client = Login::new(&operator.username, &operator.password).connect(week.site.nodes[0].amqp)?;
+    let mut client = Login::new(&operator.username, &operator.password).connect(week.site.nodes[0].amqp.unwrap())?;
     client.declare(&Queue::durable("latest").with("x-max-length", 2))?;
     client.fill("latest", &["first report", "second report", "third report"]);
     client.declare(&Queue::durable("failed"))?;

@@ -8,14 +8,14 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{BrokerOptions, Random, Role};
 
 use super::{Step, jobs, operator, phones, store};
-use crate::week::actor::{Actor, Mode};
+use crate::actor::{Actor, Mode};
+use crate::violations::Kind;
 use crate::week::example::COPIES;
 use crate::week::ledger::{Cause, Ledger};
 use crate::week::letters::{Address, Backend, Draft, Letter, TEXT_BYTES};
 use crate::week::phones::Phones;
 use crate::week::site::{DISCONNECT_KEY, STORE_MESSAGES, Site};
 use crate::week::status::Row;
-use crate::week::violations::Kind;
 use crate::week::{Plan, Week};
 
 pub const PLAN: Plan = Plan {

@@ -1,9 +1,9 @@
 //! What users do with their phones.
 
+use crate::actor::Mode;
+use crate::violations::Kind;
 use crate::week::Week;
-use crate::week::actor::Mode;
 use crate::week::letters::{Address, Backend, Draft, TEXT_BYTES};
-use crate::week::violations::Kind;
 
 const PICTURE_BYTES: usize = 100_000;
 /// A phone needs over three seconds for it.

@@ -6,11 +6,11 @@ use serde_json::Value;
 
 use super::jobs::{self, LetterCopy};
 use super::{operator, store};
+use crate::violations::Kind;
 use crate::week::Week;
 use crate::week::letters::{Address, Letter, TEXT_BYTES, TRACE};
 use crate::week::site::{QUEUE_MESSAGES, STORE_MESSAGES};
 use crate::week::status::Row;
-use crate::week::violations::Kind;
 
 /// They make a large queue, but stay far below the backend's share.
 const RECEIPTS: usize = STORE_MESSAGES / 10;

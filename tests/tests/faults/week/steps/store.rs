@@ -1,11 +1,11 @@
 //! The store fills with messages for phones that do not return. `configs/chat.toml` expects that, so it is no problem.
 
 use super::{jobs, operator, start_chatter};
+use crate::violations::Kind;
 use crate::week::Week;
 use crate::week::letters::Address;
 use crate::week::phones::Phone;
 use crate::week::site::STORE_MESSAGES;
-use crate::week::violations::Kind;
 
 /// The store gets this many more reminders than it has room for, so that each lost phone loses one.
 const EXCESS: usize = 90;

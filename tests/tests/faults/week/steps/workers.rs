@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::operator::{self, Sessions};
 use super::{jobs, meanwhile, start_chatter};
+use crate::actor::{Actor, Mode};
+use crate::violations::Kind;
 use crate::week::Week;
-use crate::week::actor::{Actor, Mode};
 use crate::week::ledger::Cause;
 use crate::week::letters::{Backend, TEXT_BYTES};
 use crate::week::site::BRIDGE;
 use crate::week::status::Row;
-use crate::week::violations::Kind;
 use crate::week::workers::{GROUP, QUEUE, QUEUE_LENGTH};
 
 /// The length of a short trouble.

@@ -6,11 +6,10 @@ use ciqadamq_tests::amqp::{Client, Closed, Login, Message, Queue, Reply};
 use ciqadamq_tests::mqtt::{Link, Stream};
 
 use super::{Forwarded, handle};
+use crate::actor::{Ended, Node, POLL, Role};
 use crate::week::PATIENCE;
-use crate::week::actor::{Ended, POLL, Role};
 use crate::week::ledger::Ledger;
 use crate::week::letters::{Backend, LIST, Letter};
-use crate::week::site::Node;
 
 pub const QUEUE: &str = "inbox";
 /// Only the step that fills the queue lets so many letters wait.
@@ -38,7 +37,8 @@ impl Role for Worker {
     type Connection = Channels;
 
     fn connect(&mut self, node: &Node, password: &str) -> Result<Channels, Ended> {
-        let stream = Stream::open(&Link::Tcp, node.amqp).map_err(|error| Ended::Unexplained(error.to_string()))?;
+        let addr = node.amqp.expect("the week's nodes listen for AMQP");
+        let stream = Stream::open(&Link::Tcp, addr).map_err(|error| Ended::Unexplained(error.to_string()))?;
         let mut channels = Channels { client: Client::over(stream), consuming: 0, publishing: 0 };
         channels.client.timeout = PATIENCE;
         channels.open(&Login::new(&self.username, password)).map_err(|closed| channels.ended(closed))?;

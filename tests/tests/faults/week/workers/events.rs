@@ -6,10 +6,10 @@ use ciqadamq_tests::mqtt::{self, Stream};
 use ciqadamq_tests::{Connect, Version};
 use serde_json::Value;
 
-use crate::week::actor::{Ended, Role};
+use crate::actor::{Ended, Node, Role};
+use crate::link::Link;
 use crate::week::ledger::Ledger;
-use crate::week::link::Link;
-use crate::week::site::Node;
+use crate::week::session;
 
 pub const CLIENT_ID: &str = "notices-1";
 pub const EVENTS_GROUP: &str = "notices/$events/dropped/+";
@@ -25,7 +25,7 @@ impl Role for Worker {
     fn connect(&mut self, node: &Node, password: &str) -> Result<Link, Ended> {
         let connect = Connect::new(Version::V5, mqtt::Link::Tcp, CLIENT_ID).login(&self.username, password);
         let stream = Stream::open(&connect.link, node.mqtt);
-        Link::resume(stream, connect, &format!("$share/{EVENTS_GROUP}"), &self.ledger)
+        session::resume(stream, connect, &format!("$share/{EVENTS_GROUP}"), &self.ledger)
     }
 
     fn work(&mut self, link: &mut Link) -> Result<(), Ended> {

@@ -11,10 +11,10 @@ use ciqadamq_tests::{kafka, request};
 use serde_json::json;
 
 use super::{Forwarded, handle};
-use crate::week::actor::{Ended, POLL, RETRY, Role};
+use crate::actor::{Ended, Node, POLL, RETRY, Role};
 use crate::week::ledger::Ledger;
 use crate::week::letters::{Address, Backend, Letter};
-use crate::week::site::{Node, Site};
+use crate::week::site::Site;
 
 const PARTITIONS: usize = 4;
 

@@ -6,11 +6,11 @@ use ciqadamq_tests::mqtt::{self, Publish, Stream, Value, id};
 use ciqadamq_tests::{Connect, Message, Version};
 
 use super::{Forwarded, handle};
-use crate::week::actor::{Ended, Role};
+use crate::actor::{Ended, Node, Role};
+use crate::link::{Link, with_property};
 use crate::week::ledger::Ledger;
 use crate::week::letters::{Backend, LIST, Letter};
-use crate::week::link::{Link, with_property};
-use crate::week::site::Node;
+use crate::week::session;
 
 /// The group's name and filter, as the list of problems has them.
 pub const GROUP: &str = "routers/chatsync/+";
@@ -32,7 +32,7 @@ impl Role for Worker {
         let connect = connect.receive_maximum(RECEIVE_MAXIMUM);
         let filter = format!("$share/{GROUP}");
         if self.is_persistent {
-            Link::resume(stream, connect, &filter, &self.ledger)
+            session::resume(stream, connect, &filter, &self.ledger)
         } else {
             Link::start_clean(stream, &connect, &filter)
         }

@@ -1,10 +1,16 @@
-//! Collects the broken rules of a week, so that one fault does not hide the next.
+//! Collects the broken rules of a run, so that one fault does not hide the next.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Mutex;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use ciqadamq_tests::happens_within;
+
+/// Only a failing run waits this long for anything.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+/// A run that has already failed goes on only to find other kinds of violation.
+const PATIENCE_AFTER_VIOLATION: Duration = Duration::from_secs(10);
 /// The output has this many violations of each kind and step, and counts the rest.
 const SHOWN_MAX: usize = 2;
 
@@ -13,8 +19,16 @@ const SHOWN_MAX: usize = 2;
 pub enum Kind {
     /// An acknowledged message has not reached one of the backend's queues.
     LostForBackend,
-    /// A device lacks a message, and neither a dropped event nor a missing Session Present says so.
+    /// A device lacks a message, and no dropped event, missing Session Present or new epoch says so.
     LostSilently,
+    /// A device at QoS 2 has got a message again.
+    Repeated,
+    /// A message has reached a device after a later one from the same sender.
+    Reordered,
+    /// A good message is parked, or a bad one is not.
+    WronglyParked,
+    /// An epoch has changed without a loss, or has stayed after one.
+    WrongEpoch,
     /// A full store has dropped messages that the manual ranks above those that it has kept.
     DroppedOutOfTurn,
     /// A client has got a message that was meant for others, or has been given the means.
@@ -74,8 +88,20 @@ impl Violations {
         similar.push(text);
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.found.lock().unwrap().is_empty()
+    /// Waits until `check` succeeds. Otherwise its last error is a violation.
+    pub fn expect(&self, kind: Kind, mut check: impl FnMut() -> Result<(), String>) {
+        if !happens_within(self.patience(), || check().is_ok())
+            && let Err(text) = check()
+        {
+            self.add(kind, text);
+        }
+    }
+
+    /// A repeat or a wrong order shortens no wait, or a slow message would be reported as lost.
+    pub fn patience(&self) -> Duration {
+        let is_moving =
+            self.found.lock().unwrap().keys().all(|(kind, _)| matches!(kind, Kind::Repeated | Kind::Reordered));
+        if is_moving { PATIENCE } else { PATIENCE_AFTER_VIOLATION }
     }
 
     pub fn assert_none(&self) {
@@ -86,6 +112,6 @@ impl Violations {
                 writeln!(report, "    {text}").unwrap();
             }
         }
-        assert!(report.is_empty(), "the week has violations:\n{report}");
+        assert!(report.is_empty(), "the run has violations:\n{report}");
     }
 }

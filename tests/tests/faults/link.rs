@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 use ciqadamq_tests::mqtt::{Event, Packet, Properties, Publish, Stream, Value, id, kind, packet, subscribe};
 use ciqadamq_tests::{Client, Connect, Message};
 
-use super::PATIENCE;
-use super::actor::{Ended, POLL};
-use super::ledger::Ledger;
+use crate::actor::{Ended, POLL};
+use crate::violations::PATIENCE;
 
 /// What docs/chat-backend.md recommends.
 pub const SESSION_EXPIRY_SECS: u32 = 2_592_000;
@@ -24,24 +23,10 @@ pub struct Link {
 }
 
 impl Link {
-    /// Resumes a persistent session, and subscribes only if that is new.
-    pub fn resume(stream: io::Result<Stream>, connect: Connect, filter: &str, ledger: &Ledger) -> Result<Self, Ended> {
-        let began = Instant::now();
-        let client_id = String::from_utf8(connect.client_id.clone()).unwrap();
-        let (mut link, is_present) = Self::log_in(stream, &connect.persistent(SESSION_EXPIRY_SECS))?;
-        // A login that broke off may have left a session without the subscription.
-        let is_resumed = is_present && ledger.has_session(&client_id);
-        if !is_resumed {
-            link.subscribe(filter)?;
-        }
-        ledger.connected(&client_id, began, is_resumed);
-        Ok(link)
-    }
-
     /// Starts a clean session, and subscribes.
     pub fn start_clean(stream: io::Result<Stream>, connect: &Connect, filter: &str) -> Result<Self, Ended> {
         let (mut link, _) = Self::log_in(stream, connect)?;
-        link.subscribe(filter)?;
+        link.subscribe(filter, 1)?;
         Ok(link)
     }
 
@@ -63,7 +48,18 @@ impl Link {
     }
 
     pub fn acknowledge(&mut self, message: &Message) {
-        self.client.ack(kind::PUBACK, message.packet_id.expect("every message of the week has QoS 1"));
+        self.client.ack(kind::PUBACK, message.packet_id.expect("the message has QoS 1"));
+    }
+
+    /// Sends a PUBACK with the Reason Code "Unspecified error".
+    pub fn refuse(&mut self, message: &Message) {
+        let [high, low] = message.packet_id.expect("the message has QoS 1").to_be_bytes();
+        self.client.send(&packet(kind::PUBACK, 0, &[high, low, 0x80]));
+    }
+
+    /// Sends PUBREC, PUBREL or PUBCOMP.
+    pub fn continue_exchange(&mut self, kind: u8, packet_id: u16) {
+        self.client.ack(kind, packet_id);
     }
 
     pub fn send(&mut self, message: &Publish) {
@@ -85,7 +81,7 @@ impl Link {
     }
 
     /// Also returns Session Present.
-    fn log_in(stream: io::Result<Stream>, connect: &Connect) -> Result<(Self, bool), Ended> {
+    pub fn log_in(stream: io::Result<Stream>, connect: &Connect) -> Result<(Self, bool), Ended> {
         let stream = stream.map_err(|error| Ended::Unexplained(error.to_string()))?;
         let client = Client::over(connect.version, stream);
         let mut link = Self { client, inbox: VecDeque::new(), pinged: Instant::now() };
@@ -96,16 +92,17 @@ impl Link {
         }
     }
 
-    fn subscribe(&mut self, filter: &str) -> Result<(), Ended> {
+    pub fn subscribe(&mut self, filter: &str, qos: u8) -> Result<(), Ended> {
         let packet_id = self.client.packet_id();
-        self.client.send(&subscribe(self.client.version, packet_id, &[(filter, 1)]));
+        self.client.send(&subscribe(self.client.version, packet_id, &[(filter, qos)]));
         match self.response()? {
-            Packet::Suback { codes, .. } if codes == [1] => Ok(()),
+            Packet::Suback { codes, .. } if codes == [qos] => Ok(()),
             other => Err(unexpected(&other)),
         }
     }
 
-    fn response(&mut self) -> Result<Packet, Ended> {
+    /// Waits for a packet other than PUBLISH.
+    pub fn response(&mut self) -> Result<Packet, Ended> {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
             match self.read()? {

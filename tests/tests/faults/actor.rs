@@ -1,19 +1,39 @@
 //! A client with a thread of its own. It follows the steps' orders, and connects again whenever it loses its connection.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::Random;
 
-use super::ledger::{Cause, Ledger};
-use super::site::{Node, Site};
-use super::violations::Kind;
-
 /// The longest time for which a role waits for input, before its actor looks for a new order.
 pub const POLL: Duration = Duration::from_millis(100);
 /// The time before a client tries again after a refusal.
 pub const RETRY: Duration = Duration::from_millis(300);
+
+/// The addresses of a node.
+#[derive(Debug, Clone)]
+pub struct Node {
+    pub id: u8,
+    pub mqtt: SocketAddr,
+    pub amqp: Option<SocketAddr>,
+    pub api: SocketAddr,
+}
+
+/// Decides whether the loss of a connection is a violation.
+pub trait Judge: Send + Sync {
+    fn disconnected(&self, disconnect: &Disconnect<'_>);
+}
+
+/// A connection that has ended with [`Ended::Unexplained`].
+pub struct Disconnect<'a> {
+    pub name: &'a str,
+    pub username: &'a str,
+    pub node: u8,
+    pub opened: Instant,
+    pub text: &'a str,
+}
 
 /// What a phone or a worker does with a connection.
 pub trait Role: Send + 'static {
@@ -32,7 +52,7 @@ pub trait Role: Send + 'static {
 /// The end of a connection that the client has not asked for.
 #[derive(Debug)]
 pub enum Ended {
-    /// The actor looks for a cause. The text says what the client saw.
+    /// The [`Judge`] looks for a cause. The text says what the client saw.
     Unexplained(String),
     /// The role has judged it already.
     Judged,
@@ -79,14 +99,14 @@ pub struct Login<'a> {
 
 impl Actor {
     /// The actor begins as [`Mode::Stopped`].
-    pub fn start(role: impl Role, login: &Login<'_>, site: &Site, ledger: &Arc<Ledger>, random: Random) -> Self {
+    pub fn start(role: impl Role, login: &Login<'_>, nodes: &[Node], judge: Arc<dyn Judge>, random: Random) -> Self {
         let orders = Arc::new(Mutex::new(Orders { secret: login.secret.into(), ..Orders::default() }));
         let runner = Runner {
             name: login.name.into(),
             username: login.username.into(),
             orders: orders.clone(),
-            nodes: site.nodes.clone(),
-            ledger: ledger.clone(),
+            nodes: nodes.to_vec(),
+            judge,
             random,
         };
         let thread = thread::spawn(move || runner.run(role));
@@ -149,7 +169,7 @@ struct Runner {
     username: String,
     orders: Arc<Mutex<Orders>>,
     nodes: Vec<Node>,
-    ledger: Arc<Ledger>,
+    judge: Arc<dyn Judge>,
     random: Random,
 }
 
@@ -213,10 +233,9 @@ impl Runner {
 
     fn judge<C>(&self, open: &Open<C>, ended: Ended) {
         let Ended::Unexplained(text) = ended else { return };
-        let causes = [Cause::Shutdown(open.node), Cause::Failure(open.node), Cause::NewPassword(self.username.clone())];
-        let has_cause = causes.iter().any(|cause| self.ledger.causes.has_held(cause, open.since));
-        if !has_cause && !self.orders.lock().unwrap().is_over {
-            self.ledger.violations.add(Kind::Disconnected, format!("{} on node {}: {text}", self.name, open.node));
+        if !self.orders.lock().unwrap().is_over {
+            let Self { name, username, .. } = self;
+            self.judge.disconnected(&Disconnect { name, username, node: open.node, opened: open.since, text: &text });
         }
     }
 }

@@ -1,0 +1,209 @@
+//! The steps of a round. Each fault strikes while letters are on their way.
+
+use std::thread;
+
+use ciqadamq_tests::{Random, Role};
+
+use super::letter::Flaw;
+use super::phone::Phone;
+use super::workers::{Mishap, Point};
+use super::{QUEUE_MESSAGES, Run, runs_without};
+use crate::actor::Mode;
+use crate::violations::Kind;
+
+/// A name for the output, and the action.
+pub type Step = (&'static str, fn(&mut Run));
+
+/// The letters of each phone in one chat.
+const BURST: usize = 4;
+const ROOM_MEMBERS: usize = 3;
+
+const FAULTS: [Step; 7] = [
+    ("workers crash at each point", crash_workers),
+    ("a worker hangs", hang_worker),
+    ("a new worker replaces an old one", replace_worker),
+    ("phones change their networks", move_phones),
+    ("the leader is killed", kill_leader),
+    ("a node shuts down or is killed", restart_node),
+    ("a node is paused", pause_node),
+];
+
+pub fn round(order: &mut Random) -> Vec<Step> {
+    let mut steps = order.shuffled(FAULTS);
+    // A bad letter would stop a plain group for good, which would hide its other violations.
+    if !runs_without("work-queue") {
+        steps.insert(0, ("phones send bad letters", send_bad_letters));
+        steps.push(("the bad letters are parked", park));
+    }
+    // The letters behind a bad one could join the full queue at any time.
+    steps.insert(*order.pick(&[0, steps.len()]), ("a device's queue overflows", overflow));
+    steps.push(("each device reads its epoch", move_phones));
+    steps
+}
+
+/// Each bad letter has good ones of its sender behind it.
+fn send_bad_letters(run: &mut Run) {
+    chat(run);
+    let senders = run.random.shuffled(0..run.phones.len());
+    for (sender, flaw) in senders.into_iter().zip(Flaw::ALL) {
+        let phone = &run.phones[sender];
+        phone.send(run.ledger.write(&phone.userid, vec![phone.userid.clone()], Some(flaw)));
+        write_burst(run, sender);
+    }
+    chat(run);
+}
+
+fn park(run: &mut Run) {
+    chat(run);
+    let bad = run.ledger.take_bad();
+    run.ledger.violations.expect(Kind::WronglyParked, || {
+        run.queue.retry_overdue();
+        run.queue.check_parked(&bad)
+    });
+    run.settle();
+    run.queue.delete_parked();
+}
+
+/// At most two crashes come together. After a third return, a letter would wait for half a minute.
+fn crash_workers(run: &mut Run) {
+    for points in run.random.shuffled(Point::ALL).chunks(2) {
+        points.iter().for_each(|point| run.workers.plan(*point, Mishap::Crash));
+        chat_through_mishaps(run);
+    }
+}
+
+/// The later letters of the lane arrive only when the broker has disconnected the worker.
+fn hang_worker(run: &mut Run) {
+    let point = *run.random.pick(&[Point::Received, Point::Published, Point::Recorded, Point::Confirmed]);
+    run.workers.plan(point, Mishap::Hang);
+    chat_through_mishaps(run);
+}
+
+fn replace_worker(run: &mut Run) {
+    chat_for_a_moment(run);
+    run.workers.add();
+    wait_until(run, "the workers connect", || run.workers.are_connected());
+    chat_for_a_moment(run);
+    run.workers.remove_oldest();
+}
+
+/// Each device abandons its connection in the middle of its exchanges.
+fn move_phones(run: &mut Run) {
+    chat_for_a_moment(run);
+    run.devices().for_each(|phone| phone.actor.run());
+}
+
+fn kill_leader(run: &mut Run) {
+    let [leader, ..] = run.cluster.by_role::<3>(Role::Leader);
+    chat_for_a_moment(run);
+    run.cluster.kill(leader);
+    chat(run);
+    run.settle();
+    run.cluster[leader].spawn();
+    run.cluster.wait_ready();
+}
+
+fn restart_node(run: &mut Run) {
+    let node = choose_node(run);
+    chat_for_a_moment(run);
+    if run.random.below(3) == 0 {
+        run.cluster.kill(node);
+    } else {
+        run.cluster[node].sigterm();
+    }
+    chat(run);
+    run.cluster[node].spawn();
+    run.cluster.wait_ready();
+}
+
+/// A long pause outlasts an election and the wait for an acknowledgement. The node then acts on stale input.
+fn pause_node(run: &mut Run) {
+    let node = choose_node(run);
+    chat_for_a_moment(run);
+    run.cluster.stop(node);
+    chat(run);
+    thread::sleep(run.random.millis(1000, 7000));
+    run.cluster.resume(node);
+    run.cluster.wait_ready();
+}
+
+/// The tablet sleeps through two batches, of which its queue holds only one. Its user's phone sleeps through the second.
+fn overflow(run: &mut Run) {
+    let batch = QUEUE_MESSAGES * 11 / 20;
+    let phone = &run.phones[0];
+    let tablet = run.tablet.actor.name();
+    let count_before = run.ledger.count_of(tablet);
+    let send_batch = || {
+        // A sender's last letter goes to its own phone, which shows that the earlier ones are queued.
+        let senders = &run.phones[1..];
+        let to_sleeper = senders.iter().cycle().take(batch).map(|sender| (sender, phone));
+        for (sender, to) in to_sleeper.chain(senders.iter().zip(senders)) {
+            sender.send(run.ledger.write(&sender.userid, vec![to.userid.clone()], None));
+        }
+        run.settle();
+    };
+    put_to_sleep(run, &run.tablet);
+    send_batch();
+    put_to_sleep(run, phone);
+    run.ledger.expect_overflow(tablet);
+    send_batch();
+    phone.actor.run();
+    run.tablet.actor.run();
+    run.settle();
+    let lost = (count_before + 2 * batch).saturating_sub(run.ledger.count_of(tablet));
+    run.ledger.violations.say(&format!("  {tablet} has lost {lost} letters"));
+    if lost == 0 {
+        run.ledger.violations.add(Kind::Stuck, "the queue has not overflowed".into());
+    }
+}
+
+fn put_to_sleep(run: &Run, phone: &Phone) {
+    phone.actor.order(Mode::Stopped);
+    run.wait_for_devices();
+    run.cluster[1].rest.wait_offline(phone.actor.name());
+}
+
+fn choose_node(run: &mut Run) -> u8 {
+    let role = *run.random.pick(&Role::BOTH);
+    run.cluster.by_role::<3>(role)[0]
+}
+
+fn chat_through_mishaps(run: &mut Run) {
+    chat(run);
+    run.settle();
+    wait_until(run, "the planned mishaps happen", || run.workers.planned().is_empty());
+}
+
+/// Returns while the backend is in the middle of a burst.
+fn chat_for_a_moment(run: &mut Run) {
+    let enough = run.ledger.deliveries() + 1 + run.random.below(8) as usize;
+    chat(run);
+    wait_until(run, "letters arrive", || run.ledger.deliveries() >= enough);
+}
+
+fn chat(run: &mut Run) {
+    for sender in 0..run.phones.len() {
+        if !run.ledger.is_held_up(&run.phones[sender].userid) {
+            write_burst(run, sender);
+        }
+    }
+}
+
+/// The letters go to one contact or to a room with that contact, who can therefore see any change of their order.
+fn write_burst(run: &mut Run, sender: usize) {
+    let phone = &run.phones[sender];
+    let userids = run.random.shuffled(run.phones.iter().map(|phone| phone.userid.clone()));
+    for _ in 0..BURST {
+        let recipients = *run.random.pick(&[1, 1, ROOM_MEMBERS]);
+        let letter = run.ledger.write(&phone.userid, userids[..recipients].to_vec(), None);
+        // An app that has missed the acknowledgement sends its letter again.
+        if run.random.below(20) == 0 {
+            phone.send(letter.clone());
+        }
+        phone.send(letter);
+    }
+}
+
+fn wait_until(run: &Run, what: &str, is_true: impl Fn() -> bool) {
+    run.ledger.violations.expect(Kind::Stuck, || is_true().then_some(()).ok_or_else(|| format!("still not: {what}")));
+}
