@@ -95,6 +95,7 @@ async function routeToPerson(sender, { id, from, text }, to) {
  * @param {string} room
  */
 async function routeToRoom(sender, { id, from, text }, room) {
+  // These rooms never change. If yours do, store the members with the message: a retry for other userids is a new message.
   const members = ROOMS.get(room);
   if (!members?.includes(from)) throw new PermanentError("the sender is no member of the room");
   const properties = { userProperties: { "x-userids": members.join(","), ...keyOf(from, id) } };

@@ -52,7 +52,11 @@ pub(crate) fn publish_fully(cx: &mut Apply<'_>, publish: &Publish<'_>, quota: Qu
         return Ok(Reply::Duplicate);
     }
     let reply = publish_new(cx, publish, quota)?;
-    idempotency::remember(cx, key);
+    // AMQP returns an unroutable message to its publisher, which may declare a queue and try again.
+    let is_unroutable = reply == Reply::Published(0) && publish.users.is_empty() && !has_clean_subscribers;
+    if !is_unroutable || matches!(publish.way, Way::Topic) {
+        idempotency::remember(cx, key);
+    }
     if has_clean_subscribers && !publish.message.reaches_clean_sessions_through_log() {
         relay(cx, publish);
     }

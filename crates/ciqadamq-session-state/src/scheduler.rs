@@ -23,7 +23,8 @@ pub(crate) type Place = u64;
 /// A hash of a userid or a topic. A message that has a lane of its own uses its place.
 pub(crate) type LaneId = u64;
 
-/// The lane of the messages whose senders are unknown, because they are older than their work queue.
+/// The lane of the messages whose senders are unknown, because they are older than their work queue. Any sender may have
+/// messages in it, so it goes before the other lanes unless it keeps failing.
 pub(crate) const MIXED_LANE: LaneId = 0;
 /// A message that succeeds after this many returns shows that an outage has ended.
 const RETURNS_OF_OUTAGE: u32 = 3;
@@ -38,6 +39,10 @@ pub(crate) struct Scheduler {
     /// These messages wait in their lanes, or are held.
     failing: PagedMap<Place, Record>,
     parked: PagedMap<Place, Record>,
+    /// The retries that have returned since the last success.
+    returned_retries: u32,
+    /// The lane of the latest among them whose success would end all waits.
+    probe: Option<LaneId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,10 +106,10 @@ impl Scheduler {
         self.update(lane);
     }
 
-    /// Forgets a waiting or parked message. Its lane keeps its wait, or a short expiry would evade that.
+    /// Forgets a waiting or parked message.
     pub(crate) fn remove(&mut self, lane: LaneId, place: Place) {
         self.parked.remove(&place);
-        let lane = self.failing.remove(&place).map_or(lane, |record| record.lane);
+        let lane = self.abandon(place).unwrap_or(lane);
         self.lanes.remove(lane, place);
         self.update(lane);
     }
@@ -126,7 +131,8 @@ impl Scheduler {
         now: Millis,
         has_room: impl Fn(SessionId, usize) -> bool,
     ) -> Option<(SessionId, Place)> {
-        let fresh = self.lanes.next_fresh();
+        let is_mixed_first = self.settings.is_ordered && self.lanes.is_moving(MIXED_LANE);
+        let fresh = if is_mixed_first { self.lanes.if_fresh(MIXED_LANE) } else { self.lanes.next_fresh() };
         let older = self.lanes.retries().take_while(|retry| fresh.is_none_or(|fresh| *retry < fresh));
         let retry = older.take(RETRIES_SEARCHED).find_map(|(_, lane)| {
             Some((lane, self.members.for_retry(self.lanes.failed_by(lane), &self.settings, &has_room)?))
@@ -153,7 +159,7 @@ impl Scheduler {
             Attempt::Returned if is_overdue => self.fail(member, held, FailureReason::Timeout, true, now),
             Attempt::Returned => self.fail(member, held, FailureReason::Disconnected, true, now),
             Attempt::Excused => self.lanes.insert(held.lane, place),
-            Attempt::Discarded => drop(self.failing.remove(&place)),
+            Attempt::Discarded => drop(self.abandon(place)),
         }
         self.update(held.lane);
         Some(!matches!(attempt, Attempt::Succeeded | Attempt::Discarded))
@@ -190,9 +196,9 @@ impl Scheduler {
     /// Returns whether the message was in that state. One that a member holds is discarded when that attempt ends.
     pub(crate) fn delete(&mut self, state: FailedState, place: Place) -> bool {
         let Some(&Record { lane, .. }) = self.records(state).get(&place) else { return false };
-        if state == FailedState::Failing {
+        if self.failing.remove(&place).is_some() {
             self.members.mark_deleted(place);
-            self.lanes.resume(lane);
+            self.lanes.restart(lane);
         }
         self.remove(lane, place);
         true
@@ -228,32 +234,51 @@ impl Scheduler {
         if self.failing.remove(&place).is_some_and(|record| record.returns >= RETURNS_OF_OUTAGE) {
             self.lanes.end_all_waits();
         }
+        // An outage may have ended, so one lane tries early. Its return alone causes no further such attempt.
+        let returned_retries = std::mem::take(&mut self.returned_retries);
+        if let Some(probe) = self.probe.take().filter(|_| returned_retries > 1) {
+            self.lanes.resume(probe);
+            self.update(probe);
+        }
+    }
+
+    /// Forgets a failing message that has no verdict, and returns its lane. That keeps its wait and, after a return, its
+    /// failures. A sender could otherwise crash workers without end, with messages that expire at once.
+    fn abandon(&mut self, place: Place) -> Option<LaneId> {
+        let Record { lane, returns, .. } = self.failing.remove(&place)?;
+        if returns > 0 {
+            self.lanes.keep_failures(lane);
+        }
+        Some(lane)
     }
 
     fn fail(&mut self, member: SessionId, held: Held, reason: FailureReason, is_return: bool, now: Millis) {
         let Held { place, .. } = held;
-        // Without an order to keep, the message leaves its lane, so that it holds up no other.
-        let lane = if self.settings.is_ordered && held.lane != MIXED_LANE { held.lane } else { place };
+        let earlier = self.failing.remove(&place);
+        // A lane that several senders may share must not wait for one message, so the message gets a lane of its own.
+        let leaves_lane = !self.settings.is_ordered || held.lane == MIXED_LANE && earlier.is_some();
+        let lane = if leaves_lane { place } else { held.lane };
         let first = Record { lane, failure: WorkFailure { reason, count: 0, first_at: now, last_at: now }, returns: 0 };
-        let Record { failure, returns, .. } = self.failing.remove(&place).unwrap_or(first);
+        let Record { failure, returns, .. } = earlier.unwrap_or(first);
         let failure = WorkFailure { reason, count: failure.count.saturating_add(1), last_at: now, ..failure };
         let record = Record { lane, failure, returns: returns.saturating_add(is_return.into()) };
 
         // The messages of one lane that were in flight together count as one failure.
-        if held.is_retry || !self.lanes.has_failures(held.lane) {
-            self.lanes.pause(held.lane, member, is_return, now);
+        if held.is_retry || !self.lanes.has_failures(lane) {
+            self.lanes.pause(lane, member, is_return, now);
+        }
+        if held.is_retry && is_return {
+            self.returned_retries = self.returned_retries.saturating_add(1);
+            self.probe = (record.returns >= RETURNS_OF_OUTAGE).then_some(lane).or(self.probe);
         }
         if now < after(failure.first_at, self.settings.park_after_secs) {
-            if lane != held.lane {
-                self.lanes.pause(lane, member, is_return, now);
-            }
             self.failing.insert(place, record);
             return self.add(lane, place);
         }
         self.parked.insert(place, record);
         // After a retry of many parked messages, each would otherwise crash a worker without a pause.
-        if self.lanes.first_in(held.lane).is_none_or(|next| self.failing.get(&next).is_none()) {
-            self.lanes.resume(held.lane);
+        if self.lanes.first_in(lane).is_none_or(|next| self.failing.get(&next).is_none()) {
+            self.lanes.restart(lane);
         }
     }
 

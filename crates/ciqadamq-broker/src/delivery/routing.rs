@@ -459,6 +459,11 @@ fn find(state: &State, log: &SessionLog, message: &Message, logging: Logging, wi
                 .names
                 .extend(with_names.then(|| ((*session.client_id).into(), Some(((*key.filter).into(), name.clone())))));
         }
+        if state.work_status(key).is_some() {
+            // Like a named queue, a work queue gets every message through the log.
+            found.is_logged |= can_log(state, log);
+            continue;
+        }
         let members = state.online_members(id).filter_map(|member| {
             let session = state.session_by_id(member.session)?;
             Some(((*session.client_id).into(), found.target(session, member, publish)?))

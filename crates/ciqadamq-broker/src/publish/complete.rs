@@ -113,14 +113,16 @@ impl Publisher {
         if publish.retain && self.retention.logs_retained() {
             return true;
         }
-        // A QoS 0 message goes through the log if it has a list of userids, or matches a stream or a named queue.
+        // A QoS 0 message goes through the log if it has a list of userids, or matches a stream, a named queue or a work queue.
         let is_logged = |state: &State| {
             let matches = state.matches(&publish.topic, "");
-            !matches.streams.is_empty() || !matches.queues.is_empty()
+            let mut groups = matches.route.shares.iter().filter_map(|id| state.shared_queue(*id));
+            !matches.streams.is_empty() || !matches.queues.is_empty() || groups.any(|group| group.work.is_some())
         };
+        let may_be_logged = || self.replica.log.estimate(&publish.topic).is_none_or(|estimate| estimate.shared > 0);
         publish.qos == QoS::AtMostOnce
             && pipeline.has_targeted_messages()
-            && (has_list || self.replica.log.estimate(&publish.topic).is_none() && self.replica.read(is_logged))
+            && (has_list || may_be_logged() && self.replica.read(is_logged))
     }
 
     /// Waits until the other nodes have queued the sender's direct messages, so that none is overtaken through the log.

@@ -11,6 +11,7 @@ use crate::{Millis, SessionId};
 
 const FIRST_WAIT: Millis = 1000;
 const WAIT_MAX: Millis = 30_000;
+const FAILURES_PER_RETURN: u32 = 2;
 /// A return may have cost a worker's process, so its retries are rarer. An empty lane remembers its failures for as long.
 const WAIT_AFTER_RETURN_MAX: Millis = 15 * 60_000;
 
@@ -58,6 +59,8 @@ struct Backoff {
     failures: u32,
     failed_by: SessionId,
     is_paused: bool,
+    /// Whether the failures outlast a success, until the timer is due without a pause.
+    is_kept: bool,
     /// It ends the pause. Without a pause, it forgets the failures if the lane is empty.
     timer: Timer,
 }
@@ -82,6 +85,16 @@ impl Lanes {
 
     pub(super) fn next_fresh(&self) -> Option<(Turn, LaneId)> {
         self.fresh.iter().next().map(|(turn, lane)| (*turn, *lane))
+    }
+
+    pub(super) fn if_fresh(&self, id: LaneId) -> Option<(Turn, LaneId)> {
+        self.active.get(&id).filter(|lane| lane.line == Line::Fresh).map(|lane| (lane.turn, id))
+    }
+
+    /// Whether a lane has messages, and no more failures than the restart of a worker causes.
+    pub(super) fn is_moving(&self, id: LaneId) -> bool {
+        self.active.get(&id).is_some()
+            && self.backoffs.get(&id).is_none_or(|backoff| backoff.failures <= FAILURES_PER_RETURN)
     }
 
     pub(super) fn retries(&self) -> impl Iterator<Item = (Turn, LaneId)> {
@@ -135,12 +148,12 @@ impl Lanes {
 
     /// Counts a failure, and makes the lane wait. The jitter takes off up to half of the time.
     pub(super) fn pause(&mut self, lane: LaneId, failed_by: SessionId, is_return: bool, now: Millis) {
-        let (weight, wait_max) = if is_return { (2, WAIT_AFTER_RETURN_MAX) } else { (1, WAIT_MAX) };
+        let (weight, wait_max) = if is_return { (FAILURES_PER_RETURN, WAIT_AFTER_RETURN_MAX) } else { (1, WAIT_MAX) };
         let failures = self.take_backoff(lane).map_or(0, |backoff| backoff.failures).saturating_add(weight);
         let wait = FIRST_WAIT.saturating_mul(Millis::saturating_pow(2, failures - 1)).min(wait_max);
         let jitter = mix(mix(lane) ^ now.cast_unsigned()).cast_signed().rem_euclid(wait / 2);
         let timer = (self.generation, now.saturating_add(wait - jitter));
-        self.put_backoff(lane, Backoff { failures, failed_by, is_paused: true, timer });
+        self.put_backoff(lane, Backoff { failures, failed_by, is_paused: true, is_kept: false, timer });
     }
 
     /// Ends the lane's wait, and keeps the number of its failures.
@@ -150,8 +163,23 @@ impl Lanes {
         }
     }
 
+    /// Ends the wait of a lane whose failing message is out of the way. Its next message starts with short waits.
+    pub(super) fn restart(&mut self, lane: LaneId) {
+        if let Some(backoff) = self.backoffs.get_mut(&lane) {
+            backoff.is_paused = false;
+            backoff.failures = 0;
+        }
+    }
+
+    pub(super) fn keep_failures(&mut self, lane: LaneId) {
+        if let Some(backoff) = self.backoffs.get_mut(&lane) {
+            backoff.is_kept = true;
+        }
+    }
+
     pub(super) fn forget_failures(&mut self, id: LaneId) {
-        if self.take_backoff(id).is_some()
+        if self.backoffs.get(&id).is_some_and(|backoff| !backoff.is_kept)
+            && self.take_backoff(id).is_some()
             && let Some(lane) = self.active.get_mut(&id)
         {
             lane.is_catching_up = true;
@@ -177,7 +205,8 @@ impl Lanes {
         let backoff = self.take_backoff(lane)?;
         if backoff.is_paused || self.active.get(&lane).is_some() {
             let timer = (self.generation, now.saturating_add(WAIT_AFTER_RETURN_MAX));
-            self.put_backoff(lane, Backoff { is_paused: false, timer, ..backoff });
+            let is_kept = backoff.is_kept && backoff.is_paused;
+            self.put_backoff(lane, Backoff { is_paused: false, is_kept, timer, ..backoff });
         }
         Some(lane)
     }

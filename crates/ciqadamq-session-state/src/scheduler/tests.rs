@@ -138,6 +138,27 @@ fn a_success_after_three_returns_ends_all_waits() {
 }
 
 #[test]
+fn the_first_success_after_an_outage_brings_the_waiting_lanes_back() {
+    for mut world in worlds(3) {
+        (1..=5).for_each(|user| _ = world.send(user, Acknowledge));
+        world.run(200, 0.0, |_, _, _| Some(Crash));
+        world.send(6, Acknowledge);
+        assert_recovers(&mut world, 2);
+    }
+}
+
+#[test]
+fn bad_messages_of_a_shared_login_delay_no_other() {
+    for mut world in worlds(3) {
+        world.scheduler.settings.is_ordered = false;
+        (0..12).for_each(|_| _ = world.send(1, Refuse));
+        let good = world.send(1, Acknowledge);
+        world.run_well(1, 0.0);
+        assert!(!world.open.contains_key(&good));
+    }
+}
+
+#[test]
 fn a_fixed_window_gives_half_to_failing_lanes() {
     let (mut scheduler, reader) = (Scheduler::default(), SessionId(1));
     scheduler.settings.fixed_window = 8.try_into().ok();

@@ -6,8 +6,8 @@ use super::index::{hash, with_key};
 use super::share::Share;
 use crate::state::Data;
 use crate::{
-    ConnectionId, Delivery, DueWill, GroupDeclaration, GroupSummary, Handle, Process, QoS, Recipient, Session,
-    SessionId, ShareId, State, SubscriptionKey,
+    ConnectionId, Delivery, DueWill, GroupDeclaration, GroupSummary, Handle, Process, Recipient, Session, SessionId,
+    ShareId, State, SubscriptionKey,
 };
 
 impl State {
@@ -99,10 +99,7 @@ impl State {
     /// The connected members of a group. The driver picks one for a QoS 0 message.
     pub fn online_members(&self, id: ShareId) -> impl Iterator<Item = Recipient> {
         let share = self.data.shares.get(&id).into_iter();
-        share.flat_map(|share| {
-            let online = share.online.iter().filter_map(|id| Some(Recipient::new(*id, share.members.get(id)?)));
-            online.filter(|member| share.work.is_none() || member.qos != QoS::AtMostOnce)
-        })
+        share.flat_map(|share| share.online.iter().filter_map(|id| Some(Recipient::new(*id, share.members.get(id)?))))
     }
 
     /// The number of messages that wait in groups and named queues.

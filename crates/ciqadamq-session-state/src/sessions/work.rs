@@ -152,14 +152,12 @@ fn take_next(cx: &mut Apply<'_>, id: ShareId) -> Option<(Recipient, Delivery)> {
             .is_some_and(|session| session.has_room_for_shared() || held == 0 && session.window.has_free_id())
     };
     let (member, place) = scheduler.next(cx.now, has_room)?;
-    let delivery = backlog.take(order_of(place))?;
-    if delivery.qos == QoS::AtMostOnce || delivery.expires_at <= cx.now {
-        // No acknowledgement will come.
+    // A QoS 0 message needs an acknowledgement too. Otherwise the next message would fail for the crash that it causes.
+    let delivery = Delivery { qos: QoS::AtLeastOnce, ..backlog.take(order_of(place))? };
+    if delivery.expires_at <= cx.now {
         scheduler.finish(member, place, Attempt::Discarded, cx.now);
     }
-    let to = Recipient { qos: QoS::AtLeastOnce, ..Recipient::new(member, members.get(&member)?) };
-
-    Some((to, delivery))
+    Some((Recipient::new(member, members.get(&member)?), delivery))
 }
 
 fn keep(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery) {

@@ -211,9 +211,11 @@ pub(crate) fn is_over_quota_in(cx: &Apply<'_>, id: ShareId, share: &Share) -> bo
     has_quota(cx, sender, share) && (is_summed || reaches_quota(cx, cx.data.input.load_in(sender.payer.key, id)))
 }
 
-/// Whether the sender's message counts in a queue. A length limit of its own makes the quota unnecessary.
+/// Whether the sender's message counts in a queue. A length limit of its own makes the quota unnecessary, except in a
+/// work queue, where one waiting lane could displace all others.
 pub(crate) fn has_quota(cx: &Apply<'_>, sender: &Sender, share: &Share) -> bool {
-    let is_exempt = || share.has_length_limit() || sessions::service_of(cx, share) < sender.service_min;
+    let is_limited = share.has_length_limit() && share.work.is_none();
+    let is_exempt = || is_limited || sessions::service_of(cx, share) < sender.service_min;
     share.kind().is_backend && !(cx.data.rules.limits_senders_per_queue && is_exempt())
 }
 

@@ -113,9 +113,69 @@ fn a_backlog_of_version_7_is_adopted_within_the_budget_and_keeps_each_order() {
     rig.declare_work();
     rig.send_as("b", lasting("in", "150")).unwrap();
     rig.subscriber(worker("w"), &[SHARED]);
-    assert_eq!(rig.work("w"), numbers(0..151));
+    assert!(rig.work("w").is_empty());
     rig.advance(1000);
-    assert_eq!(rig.work("w"), ["of no user"]);
+    assert_eq!(rig.work("w"), [vec!["of no user".into()], numbers(0..151)].concat());
+}
+
+#[test]
+fn the_messages_that_a_worker_held_before_the_declaration_stay_first() {
+    for leaves_before in [true, false] {
+        let mut rig = rig(Overflow::Refuse, ROOMY);
+        rig.subscriber(worker("old"), &[SHARED]);
+        rig.send_texts(&["a1", "a2", "a3"]);
+        rig.take_jobs("old");
+        if !leaves_before {
+            rig.declare_work();
+        }
+        rig.disconnect("old");
+        rig.declare_work();
+        rig.send_texts(&["a4", "a5"]);
+        rig.subscriber(worker("w"), &[SHARED]);
+        rig.advance(2000);
+        assert_eq!(rig.work("w"), ["a1", "a2", "a3", "a4", "a5"]);
+    }
+}
+
+#[test]
+fn neither_qos_0_nor_a_short_expiry_evades_the_waits() {
+    let mut rig = queue(&[]);
+    let mut crashes = 0;
+    for _ in 0..40 {
+        rig.send_as("a", Message { expiry_secs: 1, ..message("in", QoS::AtMostOnce, "bad") }).unwrap();
+        if !rig.take_jobs("w").is_empty() {
+            crashes += 1;
+            rig.disconnect("w");
+            rig.connect(worker("w"), 10);
+        }
+        rig.send_texts(&["a good one"]);
+        rig.advance(2000);
+        rig.work("w");
+    }
+    assert_eq!(crashes, 4);
+}
+
+#[test]
+fn the_senders_quota_applies_beside_a_length() {
+    let mut rig = queue(&[]);
+    let mut declaration = GroupDeclaration::default();
+    declaration.messages_max = 50.try_into().ok();
+    rig.change_work(GroupChange::Declare(declaration));
+    rig.limit_accounts(|policy| policy.input_messages = 2);
+    rig.send_texts(&["a1", "a2", "a3"]);
+    assert_eq!(rig.send_as("a", lasting("in", "a4")), Err(Refusal::StoreFull));
+}
+
+#[test]
+fn the_message_behind_a_parked_one_starts_with_a_short_wait() {
+    let mut rig = queue(&["a!", "a2!"]);
+    for _ in 0..10 {
+        rig.work("w");
+        rig.advance(400_000);
+    }
+    rig.work("w");
+    rig.advance(2000);
+    assert_eq!((rig.failed(FailedState::Parked).len(), rig.take_jobs("w").len()), (1, 1));
 }
 
 #[test]

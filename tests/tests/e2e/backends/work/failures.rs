@@ -35,6 +35,20 @@ fn a_failing_message_holds_its_lane_until_an_operator_deletes_it() {
 }
 
 #[test]
+fn a_message_at_qos_0_is_retried_in_its_senders_order() {
+    let broker = Broker::start_default();
+    declare(&broker, &json!({}));
+    let mut worker = join(clean_client(&broker, &broker.superuser("backend"), "worker"));
+    let mut phone = clean_client(&broker, &broker.user("ann"), "phone");
+    for text in ["0", "1"] {
+        phone.publish_ok(TOPIC, text, 0);
+    }
+    for (text, code) in [("0", UNSPECIFIED_ERROR), ("0", 0), ("1", 0)] {
+        respond(&mut worker, text, code);
+    }
+}
+
+#[test]
 fn messages_that_are_too_large_are_parked_and_can_be_retried_or_deleted() {
     let broker = Broker::start_default();
     let backend = park_one_of_each(&broker, &["ann", "cy", "dee", "eve"]);

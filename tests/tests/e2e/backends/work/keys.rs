@@ -11,6 +11,17 @@ pub fn with_header(message: amqp::Message, key: &str) -> amqp::Message {
 }
 
 #[test]
+fn a_message_that_amqp_returns_leaves_no_key() {
+    let node = Native::start(with_keys());
+    let mut channel = node.backend();
+    let message = with_header(amqp::Message::new("chat.bob.inbox", "hello"), "key");
+    assert_eq!(channel.publish(&message), Ok(Confirm::Returned));
+    let mut tab = online(&node.broker, &node.broker.user("bob"));
+    assert_eq!(channel.publish(&message), Ok(Confirm::Routed));
+    tab.expect(INBOX, "hello");
+}
+
+#[test]
 fn all_protocols_share_the_keys_and_no_recipient_sees_one() {
     let node = Native::start(with_keys());
     let broker = &node.broker;
