@@ -27,11 +27,12 @@ apply to a single node, so that it can grow.
 {{- /*
 The node sheds clients from 75 % of its memory on, and needs 100 MB itself. The store gets two thirds of the rest, and
 80 % of the volume. With one message in 400 bytes, each byte takes up to 0.94 bytes of memory and 3.7 bytes of disk.
-It gives way to mqtt.max_connections, down to a tenth of the rest.
+It gives way to mqtt.max_connections and mqtt.idempotency_keys, down to a tenth of the rest.
 */ -}}
 {{- $room := subf (mulf $memory 0.75) 100e6 -}}
 {{- $connections := mulf 12e3 (dig "max_connections" 0 $mqtt) -}}
-{{- $share := subf $room $connections | maxf (divf $room 10) | minf (divf (mulf $room 2) 3) -}}
+{{- $keys := mulf 48 (dig "idempotency_keys" 0 $mqtt) -}}
+{{- $share := subf $room $connections $keys | maxf (divf $room 10) | minf (divf (mulf $room 2) 3) -}}
 {{- $byMemory := divf $share (addf 0.94 $payloads) -}}
 {{- $byVolume := divf (subf (mulf $volume 0.8) (mulf 4 $checkpoint)) 3.7 -}}
 {{- $bytes := $inMemory | ternary $byMemory (minf $byMemory $byVolume) | floor -}}
@@ -47,7 +48,7 @@ It gives way to mqtt.max_connections, down to a tenth of the rest.
 {{- $usualDisk := addf (mulf 3 (addf $bytes (mulf $held 28))) (mulf 4 (maxf $checkpoint (mulf 16 (minf $most (mulf $held 3))))) -}}
 {{- $roomsDisk := addf (mulf 3 $held 76) (mulf 4 (maxf $checkpoint (mulf 26 $most))) -}}
 {{- $disk := $inMemory | ternary 0.0 (maxf $usualDisk $roomsDisk) -}}
-{{- $needed := addf $peak 100e6 $connections -}}
+{{- $needed := addf $peak 100e6 $connections $keys -}}
 
 {{- if .Values.checkStoreLimits -}}
   {{- $remedy := "lower mqtt.msg_max_bytes, mqtt.msg_max_msgs or mqtt.max_connections in config, or set checkStoreLimits=false" -}}
