@@ -86,6 +86,7 @@ fn amqp_backends() -> anyhow::Result<()> {
     }
     client_style("amqp")?;
     client_style("frameworks")?;
+    client_style("work")?;
     client_types("amqp", &tools::AMQP_PYTHON, &tools::AMQP_MODULES)
 }
 

@@ -54,7 +54,7 @@ fn a_file_of_the_official_plugin_gives_records_in_its_format() {
 fn only_an_entry_that_asks_for_them_forwards_properties() {
     use ciqadamq_tests::mqtt::Value::{Bytes, Pair};
 
-    let mut kafka = Kafka::start();
+    let kafka = Kafka::start();
     let entry = |filter: &str, option: &str| {
         format!("[[bridges.entries]]\nlocal.topic_filter = '{filter}'\nremote.topic = '{}'\n{option}\n", kafka.topic)
     };
