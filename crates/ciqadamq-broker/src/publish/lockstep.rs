@@ -18,6 +18,9 @@ pub(crate) struct Lockstep {
     /// A message until this time is a reaction to the last confirmation.
     reacts_until: Option<Instant>,
     rounds: u8,
+    /// Whether the sender's socket lacks `TCP_NODELAY`. A pause then helps a round of several messages: in two commits, its
+    /// second confirmation would wait 40 ms for the TCP acknowledgement of the first.
+    pub(crate) has_nagle: bool,
 }
 
 impl Lockstep {
@@ -33,7 +36,8 @@ impl Lockstep {
         let silence = now - sent;
         // A sender at its own pace goes on during the pause, so it sends for longer than it is silent.
         let sending = self.round_began.map_or(Duration::ZERO, |began| sent - began);
-        self.reacts_until = (silence >= SILENCE_MIN.max(sending)).then(|| now + silence / 2);
+        let gains = !self.has_nagle || sending.is_zero();
+        self.reacts_until = (gains && silence >= SILENCE_MIN.max(sending)).then(|| now + silence / 2);
     }
 
     pub(super) fn is_held_back(&self) -> bool {
@@ -45,19 +49,26 @@ impl Lockstep {
 mod tests {
     use super::*;
 
+    /// The round from which a sender with these microseconds counts as held back.
+    fn first_held_back(micros: [u64; 3], has_nagle: bool) -> Option<u8> {
+        let [sending, silence, gap] = micros.map(Duration::from_micros);
+        let (mut lockstep, mut now) = (Lockstep { has_nagle, ..Lockstep::default() }, Instant::now());
+        (0..10).find(|_| {
+            lockstep.begin_round(now);
+            lockstep.end_round(now + sending, now + sending + silence);
+            now += sending + silence + gap;
+            lockstep.is_held_back()
+        })
+    }
+
     #[test]
     fn only_a_sender_that_reacts_to_late_confirmations_is_held_back() {
-        let rounds_micros = [[200, 7000, 500], [0, 7000, 50_000], [0, 900, 100], [0, 2100, 100], [8000, 3500, 500]];
-        let verdicts = rounds_micros.map(|micros| {
-            let [sending, silence, gap] = micros.map(Duration::from_micros);
-            let (mut lockstep, mut now) = (Lockstep::default(), Instant::now());
-            (0..10).find(|_| {
-                lockstep.begin_round(now);
-                lockstep.end_round(now + sending, now + sending + silence);
-                now += sending + silence + gap;
-                lockstep.is_held_back()
-            })
-        });
-        assert_eq!(verdicts, [Some(4), None, None, None, None]);
+        let rounds = [[200, 7000, 500], [0, 7000, 50_000], [0, 900, 100], [0, 2100, 100], [8000, 3500, 500]];
+        assert_eq!(rounds.map(|micros| first_held_back(micros, false)), [Some(4), None, None, None, None]);
+    }
+
+    #[test]
+    fn without_nodelay_only_single_messages_are_held_back() {
+        assert_eq!([0, 200].map(|sending| first_held_back([sending, 7000, 500], true)), [Some(4), None]);
     }
 }

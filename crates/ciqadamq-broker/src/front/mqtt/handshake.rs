@@ -80,6 +80,8 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
     socket.mqtt.limit_keep_alive(broker.settings().keep_alive_secs_max);
     socket.mqtt.send_topic_aliases(broker.settings().server_topic_aliases);
     broker.scx().connections.inc();
+    let mut pipeline = Pipeline::new(attached.barrier);
+    pipeline.order.lockstep.has_nagle = !listener.nodelay;
     Some(Box::new(Client {
         engine: session.engine.clone(),
         hooks: broker.scx().extends.hook_mgr().hook(session.engine.clone()),
@@ -92,7 +94,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         broker,
         session,
         socket,
-        pipeline: Pipeline::new(attached.barrier),
+        pipeline,
         failure: None,
         timer: None,
         throttled_until: None,
