@@ -53,11 +53,6 @@ async function consume(broker, login, name, filter, handle, declaration = { work
       if (client.connected && client.stream === connection) acknowledge(code);
     },
   });
-  // A message that was published at QoS 0 has no acknowledgement, and so no retry.
-  client.handleMessage = async ({ qos, topic, payload }, done) => {
-    if (qos === 0) await attempt(topic, Buffer.from(payload));
-    done();
-  };
 
   await new Promise((resolve) => {
     client.on("connect", () => {
