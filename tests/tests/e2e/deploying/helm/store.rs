@@ -35,7 +35,8 @@ impl Checked {
     }
 
     fn peak_memory(&self) -> f64 {
-        self.figure("and up to ").unwrap() + NODE_MEMORY
+        let of_keys = self.figure("in work queues, and ").unwrap_or(0.0);
+        self.figure("and up to ").unwrap() + NODE_MEMORY + of_keys
     }
 
     fn disk(&self) -> f64 {
