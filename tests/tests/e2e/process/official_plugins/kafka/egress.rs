@@ -63,7 +63,7 @@ fn only_an_entry_that_asks_for_them_forwards_properties() {
     let broker = crate::process::official_plugins::start(BrokerOptions::new(), EGRESS, &file);
     let mut client = backend(&broker);
     for topic in ["plain", "whole"] {
-        let message = Publish::new(topic, "", 1)
+        let message = Publish::new(topic, topic, 1)
             .with(0x09, Bytes("id".into()))
             .with(0x26, Pair("from_username".into(), "other".into()));
         assert_eq!(client.publish(&message), Outcome::Acked(0));
