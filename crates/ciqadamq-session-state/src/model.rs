@@ -18,8 +18,8 @@ use crate::sessions::Role;
 use crate::wire::SettingsPart;
 use crate::{
     Ack, Attach, Author, BackupId, Decline, Delay, Delayed, Epoch, ExchangeCommand, Flow, GroupChange, Handle,
-    Idempotency, Identities, Import, Inbound, Leave, ListedUser, LossReason, Message, PayloadId, Process, QueueCommand,
-    Resolution, Restore, SavedExtra, ShareId, Subscription, SubscriptionKey, Ticket, Token, UseridChange,
+    Idempotency, Identities, Import, Inbound, Leave, ListedUser, LossReason, Message, Nack, PayloadId, Process,
+    QueueCommand, Resolution, Restore, SavedExtra, ShareId, Subscription, SubscriptionKey, Ticket, Token, UseridChange,
 };
 
 /// One change of an entry. [`crate::Record`] and [`crate::Change`] describe the variants.
@@ -71,6 +71,7 @@ pub(crate) enum SessionAction<'a> {
     Unsubscribe(&'a SubscriptionKey),
     Acknowledge(&'a [(u64, Ack)]),
     Decline(&'a [(u64, Decline)]),
+    Nack(&'a [(u64, Nack)]),
     Settle(Settle<'a>),
     Bind(u64),
     Widen(NonZeroU16),

@@ -92,6 +92,7 @@ impl Apply<'_> {
             SessionAction::Purge => return Ok(Reply::discarded(sessions::purge(self, id))),
             SessionAction::Acknowledge(acks) => sessions::acknowledge(self, id, acks),
             SessionAction::Decline(declined) => sessions::decline(self, id, declined),
+            SessionAction::Nack(declined) => sessions::decline(self, id, declined),
             SessionAction::Settle(ref settle) => amqp::settle(self, id, settle),
             SessionAction::Bind(position) => sessions::bind(self, id, position)?,
             SessionAction::Widen(window) => sessions::widen(self, id, window)?,

@@ -77,6 +77,8 @@ pub enum Operation {
     PublishOnce(Option<Handle>, Box<(Publication, Idempotency, bool)>),
     /// [`Self::Leave`] after [`crate::Node::excuse`].
     LeaveExcused(Handle, Leave),
+    /// [`Self::Decline`] with failures. [`crate::Node`] proposes this.
+    Nack(Handle, Vec<(u64, Nack)>),
 }
 
 /// The facts about a client that [`Attach`] lacks.
@@ -115,8 +117,27 @@ pub enum Decline {
     Discard,
     /// The message returns to its group, if it has one, because the client may not read it.
     Return,
+}
+
+/// A negative acknowledgement: a [`Decline`], or a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Nack {
+    /// See [`Decline::Discard`].
+    Discard,
+    /// See [`Decline::Return`].
+    Return,
     /// The message has failed, and its work queue tries it again. Needs version 8.
     Fail(FailureReason),
+}
+
+impl From<Decline> for Nack {
+    fn from(decline: Decline) -> Self {
+        match decline {
+            Decline::Discard => Self::Discard,
+            Decline::Return => Self::Return,
+        }
+    }
 }
 
 impl Leave {

@@ -5,8 +5,7 @@ use std::sync::PoisonError;
 
 use super::outbox::Unproposed;
 use crate::{
-    ConnectionId, Decline, Delivery, Node, Operation, Outbound, Outbox, OutboxGuard, PayloadId, QoS, Request, State,
-    Urgency,
+    ConnectionId, Decline, Delivery, Nack, Node, Outbound, Outbox, OutboxGuard, PayloadId, QoS, Request, State, Urgency,
 };
 
 impl Node {
@@ -52,6 +51,18 @@ impl Node {
         self.with_outbox(state, id, |outbox| outbox.declined(packet_id, qos, decline))?
     }
 
+    /// See [`OutboxGuard::nacked`].
+    pub fn nacked(
+        &mut self,
+        state: &State,
+        id: ConnectionId,
+        packet_id: NonZeroU16,
+        qos: QoS,
+        nack: Nack,
+    ) -> Option<Delivery> {
+        self.with_outbox(state, id, |outbox| outbox.nacked(packet_id, qos, nack))?
+    }
+
     /// Proposes the acknowledgements of all connections or of none, so that no connection starves.
     pub(super) fn flush_all(&mut self) {
         if self.proposer.has_room_for_acks() {
@@ -73,7 +84,7 @@ impl Node {
             self.proposer.push_for(session, |handle| flow.encode(handle));
         }
         if !declined.is_empty() {
-            self.proposer.push_for(session, |handle| Operation::Decline(handle, declined));
+            self.proposer.push_for(session, |handle| Nack::encode(handle, declined));
         }
         if !acks.is_empty() {
             self.proposer.push_request(session, Request::Acknowledge(acks.into_iter().collect()));

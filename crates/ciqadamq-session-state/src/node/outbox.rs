@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 
 use crate::streams::next_in;
 use crate::{
-    Ack, ConnectionId, Decline, Delivery, Handle, PayloadId, Process, QoS, QueueFlow, Request, Session, State,
+    Ack, ConnectionId, Decline, Delivery, Handle, Nack, PayloadId, Process, QoS, QueueFlow, Request, Session, State,
 };
 
 const WIDENING: NonZeroU16 = NonZeroU16::new(4).unwrap();
@@ -81,7 +81,7 @@ pub(super) struct Progress {
 pub(super) struct Unproposed {
     pub(super) requests: Vec<Request>,
     pub(super) acks: BTreeMap<u64, Ack>,
-    pub(super) declined: Vec<(u64, Decline)>,
+    pub(super) declined: Vec<(u64, Nack)>,
     /// The settlements and the credit for named queues.
     pub(super) flow: Option<Box<QueueFlow>>,
 }
@@ -214,16 +214,21 @@ impl OutboxGuard<'_> {
         self.acknowledge(packet_id, qos, Ack::Settled)
     }
 
+    /// [`Self::nacked`] without a failure.
+    pub fn declined(&mut self, packet_id: NonZeroU16, qos: QoS, decline: Decline) -> Option<Delivery> {
+        self.nacked(packet_id, qos, decline.into())
+    }
+
     /// Ends an exchange without the client's acknowledgement, and returns its message if it exists.
     ///
-    /// [`Decline::Fail`] discards a message that has no [`Delivery::work_id`].
-    pub fn declined(&mut self, packet_id: NonZeroU16, qos: QoS, decline: Decline) -> Option<Delivery> {
+    /// [`Nack::Fail`] discards a message that has no [`Delivery::work_id`].
+    pub fn nacked(&mut self, packet_id: NonZeroU16, qos: QoS, decline: Nack) -> Option<Delivery> {
         let delivery = self.settled(packet_id, qos)?;
         let position = self.session.window.find(packet_id)?.position;
         if self.state.data.rules.proposes_reports {
             let is_sent = position < self.progress.unsent;
-            let is_final = matches!(decline, Decline::Fail(_)) && delivery.job().is_none();
-            let decline = if is_final { Decline::Discard } else { decline };
+            let is_final = matches!(decline, Nack::Fail(_)) && delivery.job().is_none();
+            let decline = if is_final { Nack::Discard } else { decline };
             let unproposed = self.unproposed(Urgency::Soon);
             // A resumed exchange that this connection has yet to send needs its entry in `acks`, or it would be sent.
             // The `Decline` is proposed first, so that entry then has no effect.

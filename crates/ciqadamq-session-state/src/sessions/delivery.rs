@@ -16,7 +16,7 @@ use crate::scheduler::Attempt;
 use crate::store::{COPY_BYTES, Demand, QueueKind, Quota, Room, window_max, with_reserve};
 use crate::streams::{Streams, interleave, next_in};
 use crate::{
-    Ack, Decline, Delivery, DropReason, Effect, Millis, Notice, OfflineNotices, PayloadId, Recipient, Refusal, Session,
+    Ack, Delivery, DropReason, Effect, Millis, Nack, Notice, OfflineNotices, PayloadId, Recipient, Refusal, Session,
     SessionId, ShareId, events, gaps, streams,
 };
 
@@ -71,19 +71,20 @@ pub(crate) fn acknowledge(cx: &mut Apply<'_>, id: SessionId, acks: &[(u64, Ack)]
     refill(cx, id);
 }
 
-pub(crate) fn decline(cx: &mut Apply<'_>, id: SessionId, declined: &[(u64, Decline)]) {
+pub(crate) fn decline(cx: &mut Apply<'_>, id: SessionId, declined: &[(u64, impl Into<Nack> + Copy)]) {
     for &(position, decline) in declined {
+        let decline = decline.into();
         let attempt = match decline {
-            Decline::Discard => Attempt::Discarded,
-            Decline::Return => Attempt::Excused,
-            Decline::Fail(reason) => Attempt::Failed(reason),
+            Nack::Discard => Attempt::Discarded,
+            Nack::Return => Attempt::Excused,
+            Nack::Fail(reason) => Attempt::Failed(reason),
         };
         let declined = take_from_window(cx, id, position);
         let Some(delivery) = declined.and_then(|delivery| work::finish(cx, id, delivery, attempt)) else { continue };
-        if delivery.leaves_gap(cx.now) && (decline == Decline::Discard || !delivery.is_shared()) {
+        if delivery.leaves_gap(cx.now) && (decline == Nack::Discard || !delivery.is_shared()) {
             gaps::note(cx, id);
         }
-        if decline == Decline::Discard {
+        if decline == Nack::Discard {
             events::push_discarded(cx, id, delivery.payload);
             cx.out.unused.push(delivery.payload);
         } else {

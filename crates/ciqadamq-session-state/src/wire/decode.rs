@@ -7,8 +7,8 @@ use super::SettingsPart;
 use crate::model::{Action, Connect, Manage, Publish, SessionAction, Settle, Step, Target, Way};
 use crate::sessions::Role;
 use crate::{
-    Attach, Change, Client, Command, Decline, FromAmqp, GroupChange, Handle, Identities, KeyedMessage, Leave,
-    Management, Message, Operation, Publication, QueueFlow, Record, Request, RoutedMessage, Token, TopologyChange,
+    Attach, Change, Client, Command, FromAmqp, GroupChange, Handle, Identities, KeyedMessage, Leave, Management,
+    Message, Operation, Publication, QueueFlow, Record, Request, RoutedMessage, Token, TopologyChange,
 };
 
 impl Change {
@@ -151,10 +151,8 @@ impl Operation {
             Self::Delay(delay) => (3, Action::Delay(delay)),
             Self::PublishDelayed(delayed, message) => (3, Action::PublishDelayed(*delayed, message.as_deref())),
             Self::Restore(restore) => (restore.2.version(), Action::RestoreExtra(restore.0, restore.1, &restore.2)),
-            Self::Decline(handle, declined) => {
-                let has_failures = declined.iter().any(|(_, decline)| matches!(decline, Decline::Fail(_)));
-                (if has_failures { 8 } else { 4 }, Action::Session(*handle, SessionAction::Decline(declined)))
-            }
+            Self::Decline(handle, declined) => (4, Action::Session(*handle, SessionAction::Decline(declined))),
+            Self::Nack(handle, declined) => (8, Action::Session(*handle, SessionAction::Nack(declined))),
             Self::ReportLoss(handle, reason) => (4, Action::Session(*handle, SessionAction::ReportLoss(*reason))),
             Self::Suspend(handle, suspends) => (4, Action::Session(*handle, SessionAction::Suspend(*suspends))),
             Self::ForgetPresence(userid) => (4, Action::ForgetPresence(userid)),

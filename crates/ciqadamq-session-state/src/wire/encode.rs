@@ -4,14 +4,30 @@ use ciqadamq_core::ExchangeName;
 
 use crate::rules::Rules;
 use crate::{
-    Attach, Audience, Change, Client, Command, Feature, Flow, FromAmqp, Handle, Identities, KeyedMessage, Leave,
-    Management, Operation, Process, Publication, QueueFlow, Record, Request, RoutedMessage, TopologyChange,
+    Attach, Audience, Change, Client, Command, Decline, Feature, Flow, FromAmqp, Handle, Identities, KeyedMessage,
+    Leave, Management, Nack, Operation, Process, Publication, QueueFlow, Record, Request, RoutedMessage,
+    TopologyChange,
 };
 
 /// A proposal in a form of version 1, or in a later one.
 pub(crate) enum Encoded {
     Command(Command),
     Operation(Operation),
+}
+
+impl Nack {
+    /// The oldest form that carries all of these.
+    pub(crate) fn encode(handle: Handle, nacks: Vec<(u64, Self)>) -> Operation {
+        let declined = nacks.iter().map(|&(position, nack)| match nack {
+            Self::Discard => Some((position, Decline::Discard)),
+            Self::Return => Some((position, Decline::Return)),
+            Self::Fail(_) => None,
+        });
+        match declined.collect() {
+            Some(declined) => Operation::Decline(handle, declined),
+            None => Operation::Nack(handle, nacks),
+        }
+    }
 }
 
 impl From<Command> for Encoded {
@@ -153,6 +169,7 @@ impl Change {
                 Operation::Flow(_, flow) => **flow = Flow::default(),
                 Operation::QueueFlow(_, flow) => **flow = QueueFlow::default(),
                 Operation::Decline(_, declined) => declined.clear(),
+                Operation::Nack(_, declined) => declined.clear(),
                 Operation::Attach(..) | Operation::Connect(..) | Operation::ConnectWithToken(..) => {}
                 Operation::Publish(..) | Operation::PublishKeyed(..) | Operation::PublishRouted(..) => {}
                 Operation::PublishWithPriority(..) | Operation::Delay(_) | Operation::PublishDelayed(..) => {}

@@ -15,7 +15,7 @@ use crate::values::*;
 use crate::version_4::{ROOMY, chat_policy, device, numbers, rig, worker};
 
 const SHARED: &str = "$share/g/in";
-const REFUSAL: Decline = Decline::Fail(FailureReason::FailureCode(0x80));
+const REFUSAL: Nack = Nack::Fail(FailureReason::FailureCode(0x80));
 
 fn key() -> SubscriptionKey {
     subscription(SHARED, Q1).key
@@ -65,7 +65,7 @@ impl Rig {
             for (packet_id, delivery) in jobs {
                 let (state, id, text) = (&self.store.state, self.connections[client_id], self.store.text(delivery));
                 if text.ends_with('!') {
-                    self.node.declined(state, id, *packet_id, Q1, REFUSAL).unwrap();
+                    self.node.nacked(state, id, *packet_id, Q1, REFUSAL).unwrap();
                 } else {
                     self.node.settled(state, id, *packet_id, Q1).unwrap();
                     done.push(text);
@@ -90,7 +90,7 @@ fn version_7_refuses_the_changes_of_version_8() {
     rig.connect(worker("w"), 1);
     let operations = [
         Operation::ChangeGroup(key(), Box::new(GroupChange::DeclareWork(GroupDeclaration::default(), None))),
-        Operation::Decline(rig.state().session("w").unwrap().handle(), vec![(0, REFUSAL)]),
+        Operation::Nack(rig.state().session("w").unwrap().handle(), vec![(0, REFUSAL)]),
         Operation::Restore(Box::new(([1; 32], 0, SavedExtra::IdempotencyKeys(Vec::new())))),
     ];
     let propose = |operation| Change::Operation {

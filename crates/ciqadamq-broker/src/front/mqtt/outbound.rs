@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use ciqadamq_codec::to_qos;
 use ciqadamq_core::FailureReason;
 use ciqadamq_protocol::Millis;
-use ciqadamq_session_state::{self as state, Decline, Feature, PACKET_IDS, PayloadId};
+use ciqadamq_session_state::{self as state, Feature, Nack, PACKET_IDS, PayloadId};
 use ciqadamq_transfer::SMALL_BYTES;
 use rmqtt::types::{HashMap, QoS};
 use tracing::error;
@@ -214,7 +214,7 @@ impl Client {
         let mut refused = None;
         let in_log = replica.with_outbox(&self.session.mailbox, |outbox| {
             let delivery = match failure_code.map(FailureReason::FailureCode) {
-                Some(reason) => outbox?.declined(packet_id, to_qos(qos), Decline::Fail(reason))?,
+                Some(reason) => outbox?.nacked(packet_id, to_qos(qos), Nack::Fail(reason))?,
                 None => outbox?.settled(packet_id, to_qos(qos))?,
             };
             refused = failure_code.filter(|_| delivery.work_id().is_none()).map(|_| delivery.clone());
@@ -405,9 +405,9 @@ impl Client {
     async fn skip(&mut self, Outbound { delivery, packet_id, .. }: Outbound, cause: DropCause) {
         let Self { broker, session, logged, .. } = self;
         let decline = match cause {
-            DropCause::Forbidden => Decline::Return,
-            DropCause::TooLarge => Decline::Fail(FailureReason::TooLarge),
-            DropCause::Other(_) => Decline::Discard,
+            DropCause::Forbidden => Nack::Return,
+            DropCause::TooLarge => Nack::Fail(FailureReason::TooLarge),
+            DropCause::Other(_) => Nack::Discard,
         };
         let mut is_returned = false;
         let mut in_log = None;
@@ -415,10 +415,10 @@ impl Client {
             Some(id) if is_logged(id) => {
                 let replica = broker.replica();
                 in_log =
-                    replica.with_outbox(&session.mailbox, |outbox| outbox?.declined(id, to_qos(delivery.qos), decline));
+                    replica.with_outbox(&session.mailbox, |outbox| outbox?.nacked(id, to_qos(delivery.qos), decline));
                 is_returned = match decline {
-                    Decline::Return => delivery.is_shared && replica.has(Feature::ReturnsToGroups),
-                    Decline::Fail(_) => in_log.as_ref().is_some_and(|logged| logged.work_id().is_some()),
+                    Nack::Return => delivery.is_shared && replica.has(Feature::ReturnsToGroups),
+                    Nack::Fail(_) => in_log.as_ref().is_some_and(|logged| logged.work_id().is_some()),
                     _ => false,
                 };
             }

@@ -52,9 +52,9 @@ fn each_kind_of_loss_changes_it() {
     })));
     assert!(changes(with_one_message(|rig| {
         rig.connect(device("ann", "ann"), 10);
-        let too_large = Decline::Fail(FailureReason::TooLarge);
+        let too_large = Nack::Fail(FailureReason::TooLarge);
         let (packet_id, _) = rig.take_jobs("ann").remove(0);
-        rig.node.declined(&rig.store.state, rig.connections["ann"], packet_id, Q1, too_large).unwrap();
+        rig.node.nacked(&rig.store.state, rig.connections["ann"], packet_id, Q1, too_large).unwrap();
         rig.disconnect("ann");
     })));
 }

@@ -78,9 +78,9 @@ fn respond(rig: &mut Rig, rng: &mut StdRng, name: &str) {
         let (state, id) = (&rig.store.state, rig.connections[name]);
         match rng.random_range(0..20) {
             0 => {}
-            1 => drop(rig.node.declined(state, id, packet_id, Q1, Decline::Return)),
-            2 => drop(rig.node.declined(state, id, packet_id, Q1, Decline::Discard)),
-            3..8 => drop(rig.node.declined(state, id, packet_id, Q1, REFUSAL)),
+            1 => drop(rig.node.nacked(state, id, packet_id, Q1, Nack::Return)),
+            2 => drop(rig.node.nacked(state, id, packet_id, Q1, Nack::Discard)),
+            3..8 => drop(rig.node.nacked(state, id, packet_id, Q1, REFUSAL)),
             _ => drop(rig.node.settled(state, id, packet_id, Q1)),
         }
     }
