@@ -48,6 +48,10 @@ pub enum FailureReason {
     Disconnected,
     /// The member has not acknowledged the message in time.
     Timeout,
+    /// The backend of an HTTP group has responded with this status.
+    HttpStatus(u16),
+    /// The request of an HTTP group has ended without a response.
+    NoResponse,
 }
 
 /// The failures of one message.
@@ -115,6 +119,8 @@ impl FailureReason {
             Self::TooLarge => "too_large",
             Self::Disconnected => "disconnected",
             Self::Timeout => "timeout",
+            Self::HttpStatus(_) => "http_status",
+            Self::NoResponse => "no_response",
         }
     }
 }
@@ -126,6 +132,8 @@ impl fmt::Display for FailureReason {
             Self::TooLarge => f.write_str("it exceeds the worker's Maximum Packet Size"),
             Self::Disconnected => f.write_str("the worker's connection ended"),
             Self::Timeout => f.write_str("the worker did not acknowledge it in time"),
+            Self::HttpStatus(status) => write!(f, "the backend responded with {status}"),
+            Self::NoResponse => f.write_str("the request ended without a response"),
         }
     }
 }
