@@ -6,6 +6,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::*;
 use crate::amqp::Trail;
+use crate::queue::Job;
 use crate::{MessageEvent, MessageEventKind, QoS};
 
 fn any_delivery(random: &mut SmallRng) -> Delivery {
@@ -89,6 +90,31 @@ fn a_packed_queue_behaves_as_a_plain_one_and_leaves_its_copies_unchanged() {
             assert_eq!(decoded.earliest_expiry(), halved.clone().map(|queued| queued.expires_at).min());
             assert!(decoded.iter().eq(halved), "seed {seed}");
         }
+    }
+}
+
+#[test]
+fn a_sorted_queue_finds_takes_and_relabels_by_order() {
+    let with_place =
+        |delivery: Delivery, place| delivery.with_job(Some(Job { place, lane: place % 7, ..Job::default() }));
+    let mut random = SmallRng::seed_from_u64(0);
+    let any = std::iter::repeat_with(|| any_delivery(&mut random)).filter(|delivery| delivery.trail().is_none());
+    let mut plain: Vec<_> = any.zip(0..500).map(|(delivery, place)| with_place(delivery, place)).collect();
+    let mut packed = Packed::new();
+    plain.iter().for_each(|delivery| packed.insert(usize::MAX, delivery.clone()));
+    for part in [430..500, 1..430, 0..1] {
+        part.clone().for_each(|at| plain[at] = with_place(plain[at].clone(), 1000 + at as u64));
+        packed.relabel(part.start, plain[part].to_vec());
+    }
+    while !plain.is_empty() {
+        let taken = plain.remove(random.random_range(0..plain.len()));
+        assert_eq!(packed.get(taken.order()).as_ref(), Some(&taken));
+        assert_eq!(packed.take(taken.order()).as_ref(), Some(&taken));
+        assert_eq!((packed.get(taken.order()), packed.take(taken.order())), (None, None));
+        assert!(packed.iter().eq(plain.iter().cloned()));
+        assert_eq!(packed.earliest_expiry(), plain.iter().map(|queued| queued.expires_at).min());
+        let rebuilt = postcard::from_bytes::<Packed>(&postcard::to_stdvec(&packed).unwrap()).unwrap();
+        assert!(rebuilt.sums() == packed.sums());
     }
 }
 
