@@ -9,7 +9,7 @@ use crate::cargo::root;
 
 /// The variants of `Operation` that are one of several forms of a command.
 const OPERATIONS: &str = "Attach Connect ConnectWithToken Publish PublishKeyed PublishRouted PublishWithPriority Yield \
-    Leave Flow QueueFlow Queue QueueFor Exchange Manage PublishOnce LeaveExcused";
+    Leave Flow QueueFlow Queue QueueFor Exchange Manage PublishOnce LeaveExcused Decline Nack";
 /// The other forms, and the released methods that give or take one.
 const NAMES: &str = "Command::Attach Command::Publish Request::Publish Request::Detach KeyedMessage RoutedMessage \
     Change::Configure DeliveryPolicy AccountPolicy BackendPolicy SettingsParts attach_checked attach_limited \

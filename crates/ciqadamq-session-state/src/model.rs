@@ -6,6 +6,7 @@ mod class;
 mod outcomes;
 mod settings;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
@@ -17,9 +18,9 @@ pub(crate) use self::settings::has_prefix;
 use crate::sessions::Role;
 use crate::wire::SettingsPart;
 use crate::{
-    Ack, Attach, Author, BackupId, Decline, Delay, Delayed, Epoch, ExchangeCommand, Flow, GroupChange, Handle,
-    Idempotency, Identities, Import, Inbound, Leave, ListedUser, LossReason, Message, Nack, PayloadId, Process,
-    QueueCommand, Resolution, Restore, SavedExtra, ShareId, Subscription, SubscriptionKey, Ticket, Token, UseridChange,
+    Ack, Attach, Author, BackupId, Delay, Delayed, Epoch, ExchangeCommand, Flow, GroupChange, Handle, Idempotency,
+    Identities, Import, Inbound, Leave, ListedUser, LossReason, Message, Nack, PayloadId, Process, QueueCommand,
+    Resolution, Restore, SavedExtra, ShareId, Subscription, SubscriptionKey, Ticket, Token, UseridChange,
 };
 
 /// One change of an entry. [`crate::Record`] and [`crate::Change`] describe the variants.
@@ -70,8 +71,7 @@ pub(crate) enum SessionAction<'a> {
     Subscribe(&'a Subscription),
     Unsubscribe(&'a SubscriptionKey),
     Acknowledge(&'a [(u64, Ack)]),
-    Decline(&'a [(u64, Decline)]),
-    Nack(&'a [(u64, Nack)]),
+    Nack(Cow<'a, [(u64, Nack)]>),
     Settle(Settle<'a>),
     Bind(u64),
     Widen(NonZeroU16),

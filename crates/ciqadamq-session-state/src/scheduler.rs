@@ -7,6 +7,7 @@ mod lanes;
 mod members;
 #[cfg(test)]
 mod tests;
+mod window;
 
 use std::ops::Bound::Excluded;
 
@@ -20,12 +21,9 @@ use crate::types::after;
 use crate::{Millis, SessionId};
 
 pub(crate) type Place = u64;
-/// A hash of a userid or a topic. A message that has a lane of its own uses its place.
+/// A hash of a userid or a topic. In a queue without order, it also covers the Client Identifier.
 pub(crate) type LaneId = u64;
 
-/// The lane of the messages whose senders are unknown, because they are older than their work queue. Any sender may have
-/// messages in it, so it goes before the other lanes unless it keeps failing.
-pub(crate) const MIXED_LANE: LaneId = 0;
 /// A message that succeeds after this many returns shows that an outage has ended.
 const RETURNS_OF_OUTAGE: u32 = 3;
 /// The search for a retry whose member has room looks at this many lanes.
@@ -74,6 +72,10 @@ impl Scheduler {
         status
     }
 
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.settings.is_ordered
+    }
+
     pub(crate) fn configure(&mut self, settings: WorkSettings) {
         self.settings = settings;
         self.members.lanes().into_iter().for_each(|lane| self.update(lane));
@@ -98,18 +100,16 @@ impl Scheduler {
         self.parked.insert(place, Record { lane, failure, returns: 0 });
     }
 
-    /// Notes that a member has a message that no lane lists.
+    /// Notes that a member has a message from before the work queue. It is older than the others that the member holds.
     pub(crate) fn add_held(&mut self, member: SessionId, lane: LaneId, place: Place, now: Millis) {
-        let is_retry = self.is_failing(lane, place);
-        self.members.hold(member, Held { place, lane, is_retry, is_deleted: false }, now);
-        self.lanes.begin_attempt(lane);
-        self.update(lane);
+        self.begin_attempt(member, lane, place, now);
+        self.members.move_last_to_front(member);
     }
 
     /// Forgets a waiting or parked message.
     pub(crate) fn remove(&mut self, lane: LaneId, place: Place) {
         self.parked.remove(&place);
-        let lane = self.abandon(place).unwrap_or(lane);
+        self.abandon(place);
         self.lanes.remove(lane, place);
         self.update(lane);
     }
@@ -131,8 +131,7 @@ impl Scheduler {
         now: Millis,
         has_room: impl Fn(SessionId, usize) -> bool,
     ) -> Option<(SessionId, Place)> {
-        let is_mixed_first = self.settings.is_ordered && self.lanes.is_moving(MIXED_LANE);
-        let fresh = if is_mixed_first { self.lanes.if_fresh(MIXED_LANE) } else { self.lanes.next_fresh() };
+        let fresh = self.lanes.next_fresh();
         let older = self.lanes.retries().take_while(|retry| fresh.is_none_or(|fresh| *retry < fresh));
         let retry = older.take(RETRIES_SEARCHED).find_map(|(_, lane)| {
             Some((lane, self.members.for_retry(self.lanes.failed_by(lane), &self.settings, &has_room)?))
@@ -143,7 +142,7 @@ impl Scheduler {
         })?;
         let place = self.lanes.first_in(lane)?;
         self.lanes.remove(lane, place);
-        self.add_held(member, lane, place, now);
+        self.begin_attempt(member, lane, place, now);
         Some((member, place))
     }
 
@@ -154,12 +153,12 @@ impl Scheduler {
         self.lanes.end_attempt(held.lane);
         let attempt = if held.is_deleted { Attempt::Discarded } else { attempt };
         match attempt {
-            Attempt::Succeeded => self.succeed(held),
+            Attempt::Succeeded => self.succeed(held, now),
             Attempt::Failed(reason) => self.fail(member, held, reason, false, now),
             Attempt::Returned if is_overdue => self.fail(member, held, FailureReason::Timeout, true, now),
             Attempt::Returned => self.fail(member, held, FailureReason::Disconnected, true, now),
             Attempt::Excused => self.lanes.insert(held.lane, place),
-            Attempt::Discarded => drop(self.abandon(place)),
+            Attempt::Discarded => self.abandon(place),
         }
         self.update(held.lane);
         Some(!matches!(attempt, Attempt::Succeeded | Attempt::Discarded))
@@ -229,8 +228,22 @@ impl Scheduler {
         ready.chain(busy).filter_map(|lane| self.lanes.first_in(lane)).min()
     }
 
-    fn succeed(&mut self, Held { lane, place, .. }: Held) {
-        self.lanes.forget_failures(lane);
+    /// The message to drop for the queue's length: the oldest of the longest lane, where the parked ones count as a lane.
+    /// `None` if no lane stands out.
+    pub(crate) fn victim(&self) -> Option<Place> {
+        let longest = self.lanes.longest().filter(|lane| self.lanes.len_of(*lane) > self.parked.len());
+        longest.and_then(|lane| self.lanes.first_in(lane)).or_else(|| Some(*self.parked.iter().next()?.0))
+    }
+
+    fn begin_attempt(&mut self, member: SessionId, lane: LaneId, place: Place, now: Millis) {
+        let is_retry = self.lanes.has_failures(lane) || self.failing.get(&place).is_some();
+        self.members.hold(member, Held { place, lane, is_retry, is_deleted: false }, now);
+        self.lanes.begin_attempt(lane);
+        self.update(lane);
+    }
+
+    fn succeed(&mut self, Held { lane, place, .. }: Held, now: Millis) {
+        self.lanes.forget_failures(lane, now);
         if self.failing.remove(&place).is_some_and(|record| record.returns >= RETURNS_OF_OUTAGE) {
             self.lanes.end_all_waits();
         }
@@ -242,22 +255,16 @@ impl Scheduler {
         }
     }
 
-    /// Forgets a failing message that has no verdict, and returns its lane. That keeps its wait and, after a return, its
-    /// failures. A sender could otherwise crash workers without end, with messages that expire at once.
-    fn abandon(&mut self, place: Place) -> Option<LaneId> {
-        let Record { lane, returns, .. } = self.failing.remove(&place)?;
-        if returns > 0 {
-            self.lanes.keep_failures(lane);
+    /// Forgets a failing message that has no verdict. Its lane keeps its wait.
+    fn abandon(&mut self, place: Place) {
+        if let Some(record) = self.failing.remove(&place).filter(|record| record.returns > 0) {
+            self.lanes.note_abandoned(record.lane);
         }
-        Some(lane)
     }
 
     fn fail(&mut self, member: SessionId, held: Held, reason: FailureReason, is_return: bool, now: Millis) {
-        let Held { place, .. } = held;
+        let Held { place, lane, .. } = held;
         let earlier = self.failing.remove(&place);
-        // A lane that several senders may share must not wait for one message, so the message gets a lane of its own.
-        let leaves_lane = !self.settings.is_ordered || held.lane == MIXED_LANE && earlier.is_some();
-        let lane = if leaves_lane { place } else { held.lane };
         let first = Record { lane, failure: WorkFailure { reason, count: 0, first_at: now, last_at: now }, returns: 0 };
         let Record { failure, returns, .. } = earlier.unwrap_or(first);
         let failure = WorkFailure { reason, count: failure.count.saturating_add(1), last_at: now, ..failure };
@@ -277,18 +284,18 @@ impl Scheduler {
         }
         self.parked.insert(place, record);
         // After a retry of many parked messages, each would otherwise crash a worker without a pause.
-        if self.lanes.first_in(lane).is_none_or(|next| self.failing.get(&next).is_none()) {
+        if !self.has_failing_first(lane) {
             self.lanes.restart(lane);
         }
     }
 
     fn update(&mut self, lane: LaneId) {
-        let is_failing = self.lanes.first_in(lane).map(|first| self.is_failing(lane, first));
+        let is_failing = self.lanes.has_failures(lane) || self.has_failing_first(lane);
         self.lanes.line_up(lane, is_failing, self.settings.is_ordered);
     }
 
-    fn is_failing(&self, lane: LaneId, first: Place) -> bool {
-        self.lanes.has_failures(lane) || self.failing.get(&first).is_some()
+    fn has_failing_first(&self, lane: LaneId) -> bool {
+        self.failing.len() > 0 && self.lanes.first_in(lane).is_some_and(|first| self.failing.get(&first).is_some())
     }
 
     fn records(&self, state: FailedState) -> &PagedMap<Place, Record> {

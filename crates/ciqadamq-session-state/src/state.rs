@@ -177,7 +177,7 @@ impl State {
         let has_releases = !self.data.purged.is_empty() || self.data.input.has_work() || self.data.has_excess_keys();
         let has_readers = !streams.rounds.is_empty() || !reports.audits.is_empty();
         let has_queue_work =
-            self.data.has_dead_letters() || self.is_applying_policies() || !self.data.unfinished_work.is_empty();
+            self.data.has_dead_letters() || self.is_applying_policies() || self.has_unfinished_work_queue();
         let has_session_work = !departures.is_empty() || !self.data.sweeps.is_empty();
         has_session_work || has_readers || has_losses || has_releases || has_queue_work
     }

@@ -269,7 +269,7 @@ impl Contents {
             loaded.push(stored.with(Arc::new(message)));
             return Ok(());
         }
-        let blobs = read(run.iter().map(|stored| stored.payload.clone()).collect()).await?;
+        let blobs = read_all(run).await?;
         for (stored, blob) in run.iter().zip(blobs) {
             loaded.push(self.decode(stored, || Some(blob)).ok_or_else(malformed)?);
         }
@@ -352,6 +352,11 @@ pub(crate) async fn read(payloads: Vec<Option<Payload>>) -> Result<Vec<Blob>, Fa
         });
     }
     Ok(contents)
+}
+
+/// Reads the encoded messages with one trip to the disk.
+pub(crate) async fn read_all(all: &[Stored]) -> Result<Vec<Blob>, Failure> {
+    read(all.iter().map(|stored| stored.payload.clone()).collect()).await
 }
 
 async fn read_one(payload: Option<Payload>) -> Result<Blob, Failure> {

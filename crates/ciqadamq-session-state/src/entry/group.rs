@@ -17,8 +17,10 @@ pub enum GroupChange {
     /// [`crate::Reply::discarded_messages`] has the number of discarded messages, unless the group does not exist.
     Delete,
     /// [`Self::Declare`], which keeps the settings of a work queue, with new ones. `None` makes it a plain group. This and the
-    /// following change need version 8.
+    /// following changes need version 8.
     DeclareWork(GroupDeclaration, Option<WorkSettings>),
     /// Retries or deletes those of these numbered messages that are in this state. [`crate::Reply::handled_messages`] counts them.
     HandleFailed(FailedState, FailedAction, Vec<u64>),
+    /// Gives lanes to the messages of a [`crate::Adoption`]. A repeat does no harm.
+    Adopt(Vec<crate::Origin>),
 }

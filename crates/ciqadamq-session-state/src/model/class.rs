@@ -82,9 +82,7 @@ fn of_session_action(session: SessionId, action: &SessionAction<'_>, usual: Clas
         SessionAction::Acknowledge(_) => Class { may_wait: true, ..usual },
         SessionAction::Settle(_) => Class { may_wait: true, may_cause_events: false, ..usual },
         SessionAction::Bind(_) => Class { sync: SyncNeed::Always, ..usual },
-        SessionAction::Release(_) | SessionAction::Decline(_) | SessionAction::Nack(_) | SessionAction::Widen(_) => {
-            usual
-        }
+        SessionAction::Release(_) | SessionAction::Nack(_) | SessionAction::Widen(_) => usual,
         SessionAction::Subscribe(_) | SessionAction::Unsubscribe(_) => usual,
         SessionAction::ReportLoss(_) | SessionAction::Suspend(_) | SessionAction::Purge => usual,
         SessionAction::Leave(_) | SessionAction::End { .. } => usual,

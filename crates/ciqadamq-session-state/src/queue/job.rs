@@ -12,13 +12,12 @@ use crate::types::UniqueId;
 pub(crate) struct Job {
     /// No two messages of a queue have the same, and its backlog is sorted by it. A restore assigns a new one.
     pub(crate) place: Place,
-    /// For an ordinary user's message, this is the user key.
     pub(crate) lane: LaneId,
     /// It is assigned with the first place, and never changes.
     pub(crate) id: UniqueId,
     pub(crate) sender: Option<Arc<str>>,
-    /// Whether it counts against the sender's quota while it waits.
-    pub(crate) is_charged: bool,
+    /// The sender's user key, if the message counts against that user's quota while it waits.
+    pub(crate) payer: Option<u64>,
 }
 
 impl Delivery {

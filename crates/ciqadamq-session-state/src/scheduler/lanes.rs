@@ -24,6 +24,8 @@ pub(super) struct Lanes {
     waiting: PagedMap<(LaneId, Place), ()>,
     /// The lanes that have a message, waiting or held.
     active: PagedMap<LaneId, Lane>,
+    /// The lanes with several waiting messages, longest first. See [`rank`].
+    by_length: PagedMap<(u32, LaneId), ()>,
     /// The ready lanes without a failure.
     fresh: PagedMap<Turn, LaneId>,
     /// The other ready lanes.
@@ -40,6 +42,7 @@ pub(super) struct Lanes {
 struct Lane {
     turn: Turn,
     line: Line,
+    waiting: usize,
     in_flight: u32,
     /// Whether it has recovered from a failure, and has not been empty since.
     is_catching_up: bool,
@@ -53,25 +56,49 @@ enum Line {
     Retries,
 }
 
-/// The failures of a lane since its last success.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The recent failures of a lane.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Backoff {
     failures: u32,
     failed_by: SessionId,
-    is_paused: bool,
-    /// Whether the failures outlast a success, until the timer is due without a pause.
-    is_kept: bool,
-    /// It ends the pause. Without a pause, it forgets the failures if the lane is empty.
+    phase: Phase,
+    /// Whether a message has returned and then gone without a verdict, since the last success.
+    has_abandoned: bool,
+    /// The failures that outlast a success: one return for each success that followed such a message. A sender could
+    /// otherwise crash workers without end, by alternating good messages with bad ones that expire at once.
+    kept_failures: u32,
+    /// It ends the pause. Otherwise it forgets the failures, if the lane is empty or has recovered.
     timer: Timer,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Phase {
+    #[default]
+    Paused,
+    Retrying,
+    /// The lane is an ordinary one until its next failure.
+    Recovered,
 }
 
 impl Lanes {
     pub(super) fn insert(&mut self, lane: LaneId, place: Place) {
         self.waiting.insert((lane, place), ());
+        self.change_len(lane, |len| len + 1);
     }
 
     pub(super) fn remove(&mut self, lane: LaneId, place: Place) {
-        self.waiting.remove(&(lane, place));
+        if self.waiting.remove(&(lane, place)).is_some() {
+            self.change_len(lane, |len| len - 1);
+        }
+    }
+
+    pub(super) fn len_of(&self, id: LaneId) -> usize {
+        self.active.get(&id).map_or(0, |lane| lane.waiting)
+    }
+
+    /// No lane is twice as long as this one.
+    pub(super) fn longest(&self) -> Option<LaneId> {
+        self.by_length.iter().next().map(|((_, lane), ())| *lane)
     }
 
     pub(super) fn first_in(&self, lane: LaneId) -> Option<Place> {
@@ -85,16 +112,6 @@ impl Lanes {
 
     pub(super) fn next_fresh(&self) -> Option<(Turn, LaneId)> {
         self.fresh.iter().next().map(|(turn, lane)| (*turn, *lane))
-    }
-
-    pub(super) fn if_fresh(&self, id: LaneId) -> Option<(Turn, LaneId)> {
-        self.active.get(&id).filter(|lane| lane.line == Line::Fresh).map(|lane| (lane.turn, id))
-    }
-
-    /// Whether a lane has messages, and no more failures than the restart of a worker causes.
-    pub(super) fn is_moving(&self, id: LaneId) -> bool {
-        self.active.get(&id).is_some()
-            && self.backoffs.get(&id).is_none_or(|backoff| backoff.failures <= FAILURES_PER_RETURN)
     }
 
     pub(super) fn retries(&self) -> impl Iterator<Item = (Turn, LaneId)> {
@@ -114,20 +131,21 @@ impl Lanes {
         }
     }
 
-    /// Puts a lane into the line that its state calls for. `is_failing` is `None` if no message waits in it.
-    pub(super) fn line_up(&mut self, id: LaneId, is_failing: Option<bool>, is_ordered: bool) {
-        let known = self.active.get(&id).copied();
-        let lane = known.unwrap_or_default();
+    /// Puts a lane into the line that its state calls for.
+    pub(super) fn line_up(&mut self, id: LaneId, is_failing: bool, is_ordered: bool) {
+        let Some(&lane) = self.active.get(&id) else { return };
         let is_idle = lane.in_flight == 0;
+        let is_paused = || self.backoffs.get(&id).is_some_and(|backoff| backoff.phase == Phase::Paused);
         let line = match is_failing {
-            Some(false) if is_idle || !is_ordered => Line::Fresh,
-            Some(true) if is_idle && self.backoffs.get(&id).is_none_or(|backoff| !backoff.is_paused) => Line::Retries,
+            _ if lane.waiting == 0 => Line::NotReady,
+            false if is_idle || !is_ordered => Line::Fresh,
+            true if is_idle && !is_paused() => Line::Retries,
             _ => Line::NotReady,
         };
-        if is_failing.is_none() && is_idle {
+        if lane.waiting == 0 && is_idle {
             self.leave_line(lane);
             self.active.remove(&id);
-        } else if line != lane.line || known.is_none() {
+        } else if line != lane.line {
             self.leave_line(lane);
             self.last_turn += 1;
             let turn = self.last_turn;
@@ -139,7 +157,7 @@ impl Lanes {
     }
 
     pub(super) fn has_failures(&self, lane: LaneId) -> bool {
-        self.backoffs.get(&lane).is_some()
+        self.backoffs.get(&lane).is_some_and(|backoff| backoff.phase != Phase::Recovered)
     }
 
     pub(super) fn failed_by(&self, lane: LaneId) -> Option<SessionId> {
@@ -149,40 +167,45 @@ impl Lanes {
     /// Counts a failure, and makes the lane wait. The jitter takes off up to half of the time.
     pub(super) fn pause(&mut self, lane: LaneId, failed_by: SessionId, is_return: bool, now: Millis) {
         let (weight, wait_max) = if is_return { (FAILURES_PER_RETURN, WAIT_AFTER_RETURN_MAX) } else { (1, WAIT_MAX) };
-        let failures = self.take_backoff(lane).map_or(0, |backoff| backoff.failures).saturating_add(weight);
+        let earlier = self.take_backoff(lane).unwrap_or_default();
+        let failures = earlier.failures.saturating_add(weight);
         let wait = FIRST_WAIT.saturating_mul(Millis::saturating_pow(2, failures - 1)).min(wait_max);
         let jitter = mix(mix(lane) ^ now.cast_unsigned()).cast_signed().rem_euclid(wait / 2);
         let timer = (self.generation, now.saturating_add(wait - jitter));
-        self.put_backoff(lane, Backoff { failures, failed_by, is_paused: true, is_kept: false, timer });
+        self.put_backoff(lane, Backoff { failures, failed_by, phase: Phase::Paused, timer, ..earlier });
     }
 
     /// Ends the lane's wait, and keeps the number of its failures.
     pub(super) fn resume(&mut self, lane: LaneId) {
-        if let Some(backoff) = self.backoffs.get_mut(&lane) {
-            backoff.is_paused = false;
+        if let Some(backoff) = self.backoffs.get_mut(&lane).filter(|backoff| backoff.phase == Phase::Paused) {
+            backoff.phase = Phase::Retrying;
         }
     }
 
     /// Ends the wait of a lane whose failing message is out of the way. Its next message starts with short waits.
     pub(super) fn restart(&mut self, lane: LaneId) {
+        self.resume(lane);
         if let Some(backoff) = self.backoffs.get_mut(&lane) {
-            backoff.is_paused = false;
             backoff.failures = 0;
         }
     }
 
-    pub(super) fn keep_failures(&mut self, lane: LaneId) {
+    pub(super) fn note_abandoned(&mut self, lane: LaneId) {
         if let Some(backoff) = self.backoffs.get_mut(&lane) {
-            backoff.is_kept = true;
+            backoff.has_abandoned = true;
         }
     }
 
-    pub(super) fn forget_failures(&mut self, id: LaneId) {
-        if self.backoffs.get(&id).is_some_and(|backoff| !backoff.is_kept)
-            && self.take_backoff(id).is_some()
-            && let Some(lane) = self.active.get_mut(&id)
-        {
+    pub(super) fn forget_failures(&mut self, id: LaneId, now: Millis) {
+        let Some(backoff) = self.has_failures(id).then(|| self.take_backoff(id)).flatten() else { return };
+        if let Some(lane) = self.active.get_mut(&id) {
             lane.is_catching_up = true;
+        }
+        let kept_failures =
+            backoff.kept_failures.saturating_add(FAILURES_PER_RETURN * u32::from(backoff.has_abandoned));
+        if kept_failures > 0 {
+            let kept = Backoff { failures: kept_failures, kept_failures, has_abandoned: false, ..backoff };
+            self.remember(id, Backoff { phase: Phase::Recovered, ..kept }, now);
         }
     }
 
@@ -203,12 +226,29 @@ impl Lanes {
     pub(super) fn end_wait(&mut self, now: Millis) -> Option<LaneId> {
         let (&(_, lane), ()) = self.timers.iter().next().filter(|_| self.deadline() <= now)?;
         let backoff = self.take_backoff(lane)?;
-        if backoff.is_paused || self.active.get(&lane).is_some() {
-            let timer = (self.generation, now.saturating_add(WAIT_AFTER_RETURN_MAX));
-            let is_kept = backoff.is_kept && backoff.is_paused;
-            self.put_backoff(lane, Backoff { is_paused: false, is_kept, timer, ..backoff });
+        let is_retrying = backoff.phase == Phase::Retrying && self.active.get(&lane).is_some();
+        if backoff.phase == Phase::Paused || is_retrying {
+            self.remember(lane, Backoff { phase: Phase::Retrying, ..backoff }, now);
         }
         Some(lane)
+    }
+
+    fn remember(&mut self, lane: LaneId, backoff: Backoff, now: Millis) {
+        let timer = (self.generation, now.saturating_add(WAIT_AFTER_RETURN_MAX));
+        self.put_backoff(lane, Backoff { timer, ..backoff });
+    }
+
+    fn change_len(&mut self, id: LaneId, change: impl Fn(usize) -> usize) {
+        let Some(lane) = self.active.get_mut(&id) else {
+            return self.active.insert(id, Lane { waiting: change(0), ..Lane::default() });
+        };
+        let before = rank(lane.waiting);
+        lane.waiting = change(lane.waiting);
+        let after = rank(lane.waiting);
+        if before != after {
+            before.and_then(|rank| self.by_length.remove(&(rank, id)));
+            after.inspect(|rank| self.by_length.insert((*rank, id), ()));
+        }
     }
 
     fn take_backoff(&mut self, lane: LaneId) -> Option<Backoff> {
@@ -235,4 +275,9 @@ impl Lanes {
             Line::Retries => Some(&mut self.retries),
         }
     }
+}
+
+/// A lane's rank changes only when its length doubles or halves, so most messages leave the index alone.
+fn rank(len: usize) -> Option<u32> {
+    (len > 1).then(|| (len as u64).leading_zeros())
 }

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use ciqadamq_core::WorkSettings;
 use serde::{Deserialize, Serialize};
 
+use super::window::Window;
 use super::{Attempt, LaneId, Place};
 use crate::types::after;
 use crate::{Millis, SessionId};
 
-/// A larger window hides more of a commit's time, and makes more lanes wait when its member crashes or hangs.
-pub(super) const WINDOW_MAX: usize = 32;
 /// A deadline that is noticed later than this shows that the log was paused, so that no member could acknowledge.
 const LATENESS_MAX: Millis = 5000;
 
@@ -29,7 +28,7 @@ struct Member {
     retries: usize,
     /// Since when the first of them has been the first.
     oldest_since: Millis,
-    window: usize,
+    window: Window,
     takes_messages: bool,
     /// Whether its latest verdict was a success.
     is_working: bool,
@@ -103,6 +102,11 @@ impl Members {
         member.held.push_back(held);
     }
 
+    /// Makes the message that a member has just got its oldest.
+    pub(super) fn move_last_to_front(&mut self, id: SessionId) {
+        self.member(id).held.rotate_right(1);
+    }
+
     pub(super) fn release(&mut self, id: SessionId, place: Place, attempt: Attempt, now: Millis) -> Option<Held> {
         let member = self.all.get_mut(&id)?;
         let at = member.held.iter().position(|held| held.place == place)?;
@@ -115,7 +119,9 @@ impl Members {
             self.clock += 1;
             member.heard = self.clock;
             member.is_working = attempt == Attempt::Succeeded;
-            member.window = WINDOW_MAX.min(member.window + usize::from(member.is_working));
+        }
+        if attempt == Attempt::Succeeded {
+            member.window.note_success(now);
         }
         if !member.takes_messages {
             self.leave(id);
@@ -161,14 +167,15 @@ impl Members {
     fn member(&mut self, id: SessionId) -> &mut Member {
         self.all.entry(id).or_insert_with(|| {
             self.clock += 1;
-            Member { window: 1, heard: self.clock, ..Member::default() }
+            Member { heard: self.clock, ..Member::default() }
         })
     }
 }
 
 impl Member {
     fn has_room(&self, settings: &WorkSettings) -> bool {
-        self.takes_messages && self.held.len() < settings.fixed_window.map_or(self.window, |window| window.get().into())
+        self.takes_messages
+            && self.held.len() < settings.fixed_window.map_or(self.window.size(), |window| window.get().into())
     }
 
     fn deadline(&self, settings: &WorkSettings) -> Millis {

@@ -32,6 +32,7 @@ pub(crate) fn change_group(cx: &mut Apply<'_>, key: &SubscriptionKey, change: &G
         (GroupChange::HandleFailed(state, action, places), id) => {
             Ok(id.map_or(Reply::NOT_FOUND, |id| work::handle_failed(cx, id, *state, *action, places)))
         }
+        (GroupChange::Adopt(origins), id) => Ok(id.map_or(Reply::NOT_FOUND, |id| work::adopt(cx, id, origins))),
         (GroupChange::Delete, Some(id)) => Ok(Reply::discarded(delete(cx, id))),
         (GroupChange::Delete, None) if forget_group(cx, key) => Ok(Reply::discarded(0)),
         (GroupChange::Delete, None) => Ok(Reply::NOT_FOUND),

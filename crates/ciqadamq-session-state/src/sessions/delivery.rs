@@ -71,9 +71,8 @@ pub(crate) fn acknowledge(cx: &mut Apply<'_>, id: SessionId, acks: &[(u64, Ack)]
     refill(cx, id);
 }
 
-pub(crate) fn decline(cx: &mut Apply<'_>, id: SessionId, declined: &[(u64, impl Into<Nack> + Copy)]) {
+pub(crate) fn decline(cx: &mut Apply<'_>, id: SessionId, declined: &[(u64, Nack)]) {
     for &(position, decline) in declined {
-        let decline = decline.into();
         let attempt = match decline {
             Nack::Discard => Attempt::Discarded,
             Nack::Return => Attempt::Excused,

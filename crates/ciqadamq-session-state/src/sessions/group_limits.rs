@@ -1,6 +1,7 @@
 //! The length and the age of a declared group, and the expiry of its messages.
 
 use super::discards::discard_shared;
+use super::work::take_excess;
 use crate::apply::Apply;
 use crate::queue::Backlog;
 use crate::types::after;
@@ -16,13 +17,13 @@ pub(crate) fn copy_for_group(cx: &Apply<'_>, id: ShareId, delivery: &Delivery, o
     copy
 }
 
-/// Drops the oldest messages beyond the declared length, within the budget. The group's timer continues the work.
+/// Drops the messages beyond the declared length, within the budget. The group's timer continues the work.
 pub(super) fn trim_group(cx: &mut Apply<'_>, id: ShareId) {
     let excess = cx.data.shares.get(&id).map_or(0, |group| group.excess());
     // One message costs nothing, so that each new one displaces an old one.
     let Some(work) = excess.checked_sub(1).map(|further| further.min(cx.budget)) else { return };
     let Some(group) = cx.data.shares.edit().get_mut(&id) else { return };
-    let dropped: Vec<_> = (0..=work).filter_map(|_| group.backlog.pop()).collect();
+    let dropped: Vec<_> = (0..=work).filter_map(|_| take_excess(group)).collect();
     cx.spend(work);
     // The push events and receipts of these messages are for other groups, and must stay there.
     let with_events = cx.out.dropped.len();

@@ -175,8 +175,7 @@ pub(crate) fn give_back(cx: &mut Apply<'_>, delivery: Delivery, was_sent: bool) 
     let origin = delivery.source().and_then(|source| Some((source, cx.data.shares.edit().get_mut(&source.share)?)));
     let Some((source, share)) = origin else { return cx.out.unused.push(delivery.payload) };
     if share.work.is_some() {
-        // The scheduler has not followed this attempt, so the message is new to it.
-        return work::append(cx, source.share, delivery.with(source.qos, source.retain, &[]), None);
+        return work::take_back(cx, source.share, delivery.with(source.qos, source.retain, &[]));
     }
     let returned = match &*share.queue {
         None => delivery.with(source.qos, source.retain, &[]),

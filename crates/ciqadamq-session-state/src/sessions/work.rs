@@ -2,14 +2,18 @@
 //!
 //! The waiting and the parked messages stay in the backlog, so the limits, expiry and purges of a group apply to them.
 
+mod adoption;
 mod declaration;
 mod failed;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ciqadamq_core::WorkFailure;
 use serde::{Deserialize, Serialize};
 
+pub use self::adoption::{Adoption, Origin};
+pub(super) use self::adoption::{adopt, take_back};
 pub(super) use self::declaration::configure;
 pub(crate) use self::declaration::restore_work;
 pub(super) use self::failed::handle_failed;
@@ -19,33 +23,37 @@ use super::share::Share;
 use crate::amqp::Order;
 use crate::apply::Apply;
 use crate::queue::Job;
-use crate::scheduler::{Attempt, LaneId, MIXED_LANE, Place, Scheduler};
+use crate::scheduler::{Attempt, LaneId, Place, Scheduler};
 use crate::state::Data;
 use crate::store::user_key;
-use crate::types::UniqueId;
+use crate::types::{UniqueId, mix};
 use crate::{Delivery, PayloadId, QoS, Recipient, Session, SessionId, ShareId, StreamNotice, store};
+
+/// The lane of a message from before the work queue that its adoption has missed, as one in a QoS 2 exchange.
+const UNKNOWN_LANE: LaneId = 0;
 
 /// The order of the fields is part of the format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WorkQueue {
     pub(crate) scheduler: Scheduler,
-    /// The messages before this place are older than the work queue, and have no lanes yet. No message leaves meanwhile.
-    pub(crate) adopts_before: Option<Place>,
+    /// The free places for the messages that are older than the work queue. No message leaves until those have lanes.
+    pub(crate) adoption: Option<Range<Place>>,
 }
 
 /// Gives a new message its lane and its sender, if the group is a work queue.
-pub(crate) fn with_lane(cx: &Apply<'_>, id: ShareId, delivery: Delivery, topic: &str) -> Delivery {
-    let Some(group) = cx.data.shares.get(&id).filter(|group| group.work.is_some()) else { return delivery };
+pub(crate) fn with_lane(cx: &Apply<'_>, id: ShareId, delivery: Delivery, (topic, client_id): (&str, &str)) -> Delivery {
+    let Some(group @ Share { work: Some(work), .. }) = cx.data.shares.get(&id) else { return delivery };
     let mut job = Job::default();
     if let Some(sender) = cx.sender.as_ref().filter(|_| delivery.event().is_none()) {
         job.lane = sender.payer.key;
         job.sender = Some(Arc::from(&*sender.payer.userid));
-        job.is_charged = store::has_quota(cx, sender, group);
+        job.payer = store::has_quota(cx, sender, group).then_some(sender.payer.key);
     } else {
         job.lane = lane_of_topic(topic);
         // An event is published when the request that has caused it is over.
         job.sender = cx.requester.and_then(|id| cx.data.sessions.get(&id)?.owner.userid.as_deref()).map(Arc::from);
     }
+    job.lane = lane_of_client(job.lane, client_id, work.scheduler.is_ordered());
     delivery.with_job(Some(job))
 }
 
@@ -74,6 +82,17 @@ pub(super) fn forget(cx: &mut Apply<'_>, id: ShareId, delivery: &Delivery) {
     }
 }
 
+/// Takes the message that a group drops for its length. One sender's flood must not displace the messages of others.
+pub(super) fn take_excess(group: &mut Share) -> Option<Delivery> {
+    let Some(work) = group.work.as_mut().filter(|work| work.adoption.is_none()) else { return group.backlog.pop() };
+    let victim = match work.scheduler.victim() {
+        Some(place) => group.backlog.take(order_of(place))?,
+        None => group.backlog.pop()?,
+    };
+    victim.job().inspect(|job| work.scheduler.remove(job.lane, job.place));
+    Some(victim)
+}
+
 /// Call it for each message that leaves a window. It takes over the reference of a work queue's message, and returns any other.
 #[inline]
 pub(super) fn finish(cx: &mut Apply<'_>, member: SessionId, delivery: Delivery, attempt: Attempt) -> Option<Delivery> {
@@ -91,7 +110,7 @@ pub(super) fn finish(cx: &mut Apply<'_>, member: SessionId, delivery: Delivery, 
 /// Gives the members all that they may have.
 pub(super) fn dispatch(cx: &mut Apply<'_>, id: ShareId) {
     let has_ended_waits = end_waits(cx, id);
-    let has_assigned_all = declaration::adopt(cx, id) && assign(cx, id);
+    let has_assigned_all = adoption::try_finish(cx, id) && assign(cx, id);
     if !has_ended_waits || !has_assigned_all {
         cx.data.unfinished_work.edit().insert(id);
     }
@@ -168,10 +187,10 @@ fn keep(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery) {
     cx.changed_shares.insert(id);
 }
 
-/// A message without a lane gets that of its event, or the mixed one.
+/// A message without a lane gets that of its event, or the unknown one.
 fn with_place(mut delivery: Delivery, new: UniqueId) -> Delivery {
     if delivery.job().is_none() {
-        let lane = delivery.event().map_or(MIXED_LANE, |event| lane_of_topic(&event.topic()));
+        let lane = delivery.event().map_or(UNKNOWN_LANE, |event| lane_of_topic(&event.topic()));
         delivery = delivery.with_job(Some(Job { lane, ..Job::default() }));
     }
     if let Some(job) = delivery.job_mut() {
@@ -186,6 +205,11 @@ fn with_place(mut delivery: Delivery, new: UniqueId) -> Delivery {
 /// It differs from the lane of a userid with the same text.
 fn lane_of_topic(topic: &str) -> LaneId {
     !user_key(topic)
+}
+
+/// Many devices may share the login of a queue without order, and the failure of one must not make the others wait.
+fn lane_of_client(lane: LaneId, client_id: &str, is_ordered: bool) -> LaneId {
+    if is_ordered || client_id.is_empty() { lane } else { mix(lane) ^ user_key(client_id) }
 }
 
 fn order_of(place: Place) -> Order {

@@ -237,7 +237,7 @@ pub(crate) fn charge_input(cx: &mut Apply<'_>, id: ShareId, delivery: &Delivery)
 
 /// Counts a message of a work queue against its sender, each time that it enters the backlog.
 pub(crate) fn charge_job(cx: &mut Apply<'_>, id: ShareId, delivery: &Delivery) {
-    if let Some(Job { lane: user, sender: Some(userid), is_charged: true, .. }) = delivery.job() {
+    if let Some(Job { payer: Some(user), sender: Some(userid), .. }) = delivery.job() {
         cx.data.input.edit().insert((id, delivery.order()), *user, userid, delivery.size);
     }
 }

@@ -151,8 +151,11 @@ impl Operation {
             Self::Delay(delay) => (3, Action::Delay(delay)),
             Self::PublishDelayed(delayed, message) => (3, Action::PublishDelayed(*delayed, message.as_deref())),
             Self::Restore(restore) => (restore.2.version(), Action::RestoreExtra(restore.0, restore.1, &restore.2)),
-            Self::Decline(handle, declined) => (4, Action::Session(*handle, SessionAction::Decline(declined))),
-            Self::Nack(handle, declined) => (8, Action::Session(*handle, SessionAction::Nack(declined))),
+            Self::Decline(handle, declined) => {
+                let nacks = declined.iter().map(|&(position, decline)| (position, decline.into())).collect();
+                (4, Action::Session(*handle, SessionAction::Nack(nacks)))
+            }
+            Self::Nack(handle, declined) => (8, Action::Session(*handle, SessionAction::Nack(declined.into()))),
             Self::ReportLoss(handle, reason) => (4, Action::Session(*handle, SessionAction::ReportLoss(*reason))),
             Self::Suspend(handle, suspends) => (4, Action::Session(*handle, SessionAction::Suspend(*suspends))),
             Self::ForgetPresence(userid) => (4, Action::ForgetPresence(userid)),
@@ -162,7 +165,7 @@ impl Operation {
             Self::ChangeGroup(key, change) => {
                 let version = match **change {
                     GroupChange::Declare(_) | GroupChange::Delete => 7,
-                    GroupChange::DeclareWork(..) | GroupChange::HandleFailed(..) => 8,
+                    GroupChange::DeclareWork(..) | GroupChange::HandleFailed(..) | GroupChange::Adopt(_) => 8,
                 };
                 (version, Action::ChangeGroup(key, change))
             }

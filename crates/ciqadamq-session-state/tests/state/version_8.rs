@@ -32,6 +32,16 @@ impl Rig {
 
     fn declare_work(&mut self) {
         self.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), Some(WorkSettings::default())));
+        while self.adopt(50) {}
+    }
+
+    /// Reads some messages as the driver does, and returns whether any waited. The first letter of a text is its sender.
+    fn adopt(&mut self, count: usize) -> bool {
+        let Some(adoption) = self.state().adoptions().next() else { return false };
+        let origin = |message| adoption.origin(message, "in", self.store.text(message).get(..1), "");
+        let origins = adoption.unknown.iter().take(count).map(origin).collect();
+        assert!(self.change_work(GroupChange::Adopt(origins)).handled_messages() > Some(0));
+        true
     }
 
     fn send_as(&mut self, user: &str, message: Message) -> Result<Reply, Refusal> {

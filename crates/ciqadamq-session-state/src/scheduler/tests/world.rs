@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use crate::scheduler::members::WINDOW_MAX;
+use crate::scheduler::window::USUAL_MAX;
 use crate::scheduler::*;
 
 /// A worker handles one message in this time.
@@ -116,6 +116,12 @@ impl World {
         self.crashes += 1;
     }
 
+    pub fn expire(&mut self, place: Place) {
+        let user = self.open.remove(&place).unwrap().user;
+        self.by_user.get_mut(&user).unwrap().retain(|own| *own != place);
+        self.scheduler.remove(user, place);
+    }
+
     pub fn parked(&self) -> Vec<Place> {
         self.scheduler.failed(FailedState::Parked, 0).map(|(place, _)| place).collect()
     }
@@ -142,7 +148,7 @@ impl World {
             let inbox = &mut self.workers[at].inbox;
             inbox.push_back(place);
             let retries = inbox.iter().filter(|held| self.scheduler.failing.get(*held).is_some()).count();
-            assert!(inbox.len() <= WINDOW_MAX && retries <= 1);
+            assert!(inbox.len() <= USUAL_MAX && retries <= 1);
         }
     }
 

@@ -27,7 +27,8 @@ fn step(rig: &mut Rig, rng: &mut StdRng) {
     let name = ["u", "v", "w"][rng.random_range(0..3)];
     let state = [FailedState::Failing, FailedState::Parked][rng.random_range(0..2)];
     match rng.random_range(0..100) {
-        0..35 => send_some(rig, rng),
+        0..28 => send_some(rig, rng),
+        28..35 => drop(rig.adopt(rng.random_range(1..200))),
         35..45 => rig.advance(rng.random_range(0..4000)),
         45..51 => redeclare(rig, rng),
         51..54 => drop(rig.handle_all(state, FailedAction::Retry)),

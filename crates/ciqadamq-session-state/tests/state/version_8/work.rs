@@ -102,20 +102,18 @@ fn only_the_members_own_end_counts_as_a_failure() {
 }
 
 #[test]
-fn a_backlog_of_version_7_is_adopted_within_the_budget_and_keeps_each_order() {
+fn a_backlog_of_version_7_keeps_each_order_and_its_bad_messages_stop_only_their_senders() {
     let mut rig = Rig::with_version(7, policy(256, 7), ROOMY);
     rig.change_work(GroupChange::Declare(GroupDeclaration::default()));
-    rig.publish(lasting("in", "of no user!")).unwrap();
+    rig.publish(lasting("in", "c!")).unwrap();
     rig.send_texts(&["a!", "a2"]);
     numbers(0..150).iter().for_each(|text| _ = rig.send_as("b", lasting("in", text)).unwrap());
-    rig.publish(lasting("in", "of no user")).unwrap();
+    ["c2", "d1"].iter().for_each(|text| _ = rig.publish(lasting("in", text)).unwrap());
     rig.version = LATEST_VERSION;
     rig.declare_work();
     rig.send_as("b", lasting("in", "150")).unwrap();
     rig.subscriber(worker("w"), &[SHARED]);
-    assert!(rig.work("w").is_empty());
-    rig.advance(1000);
-    assert_eq!(rig.work("w"), [vec!["of no user".into()], numbers(0..151)].concat());
+    assert_eq!(rig.work("w"), [vec!["d1".into()], numbers(0..151)].concat());
 }
 
 #[test]
@@ -135,6 +133,62 @@ fn the_messages_that_a_worker_held_before_the_declaration_stay_first() {
         rig.advance(2000);
         assert_eq!(rig.work("w"), ["a1", "a2", "a3", "a4", "a5"]);
     }
+}
+
+#[test]
+fn a_worker_that_hangs_since_before_the_declaration_stops_only_the_senders_that_it_holds() {
+    let mut rig = rig(Overflow::Refuse, ROOMY);
+    rig.subscriber(worker("hung"), &[SHARED]);
+    rig.send_texts(&["a1", "a2"]);
+    rig.take_jobs("hung");
+    rig.declare_work();
+    rig.subscriber(worker("w"), &[SHARED]);
+    rig.send_texts(&["a3", "b1"]);
+    assert_eq!(rig.work("w"), ["b1"]);
+    rig.advance(60_000);
+    rig.advance(2000);
+    assert_eq!(rig.work("w"), ["a1", "a2", "a3"]);
+}
+
+#[test]
+fn a_message_that_returns_during_the_adoption_keeps_its_place() {
+    let mut rig = rig(Overflow::Refuse, ROOMY);
+    rig.subscriber(worker("old"), &[SHARED]);
+    rig.send_texts(&["a1", "a2", "a3"]);
+    rig.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), Some(WorkSettings::default())));
+    assert!(rig.adopt(1));
+    rig.disconnect("old");
+    rig.subscriber(worker("w"), &[SHARED]);
+    rig.send_texts(&["a4"]);
+    assert!(rig.work("w").is_empty());
+    assert!(rig.adopt(2));
+    rig.advance(2000);
+    assert_eq!(rig.work("w"), ["a1", "a2", "a3", "a4"]);
+}
+
+#[test]
+fn without_order_a_bad_message_stops_only_its_device() {
+    let mut rig = queue(&[]);
+    let mut settings = WorkSettings::default();
+    settings.is_ordered = false;
+    rig.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), Some(settings)));
+    ["a", "b"].iter().for_each(|client_id| _ = rig.connect(device(client_id, "shared"), 10));
+    for text in ["a!", "a2", "b1"] {
+        rig.send_as(&text[..1], Message { publisher: text[..1].into(), ..lasting("in", text) }).unwrap();
+    }
+    assert_eq!(rig.work("w"), ["b1"]);
+}
+
+#[test]
+fn the_length_drops_from_the_longest_lane() {
+    let mut rig = queue(&["b1", "b2", "c1"]);
+    let mut declaration = GroupDeclaration::default();
+    declaration.messages_max = 5.try_into().ok();
+    rig.change_work(GroupChange::Declare(declaration));
+    rig.send_texts(&["a1", "a2", "a3", "a4", "a5", "a6"]);
+    let mut done = rig.work("w");
+    done.sort();
+    assert_eq!(done, ["a4", "a5", "a6", "b1", "b2", "c1"]);
 }
 
 #[test]

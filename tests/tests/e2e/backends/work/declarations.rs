@@ -78,3 +78,28 @@ fn a_bad_request_names_its_field_and_creates_nothing() {
     }
     assert_eq!(broker.rest.delete(&format!("{PATH}/failed?id=7")).status, 404);
 }
+
+#[test]
+fn the_backlog_of_a_plain_group_joins_the_lanes_of_its_senders() {
+    let broker = Broker::start_default();
+    // With a length, no message counts against a quota, so the broker must read who has sent it.
+    assert_eq!(put(&broker, PATH, &json!({"messages_max": 10_000})).status, 201);
+    let ann = broker.user("ann");
+    let mut gone = clean_client(&broker, &ann, "gone");
+    gone.publish_ok(TOPIC, "old", 1);
+    gone.disconnect();
+    broker.rest.wait_gone("gone");
+    let mut other = clean_client(&broker, &broker.user("bob"), "other");
+    other.publish_ok(TOPIC, "other old", 1);
+    declare(&broker, &json!(true));
+
+    let backend = broker.superuser("backend");
+    let mut slow = join(clean_client(&broker, &backend, "slow"));
+    slow.expect(TOPIC, "old");
+    clean_client(&broker, &ann, "phone").publish_ok(TOPIC, "new", 1);
+    other.publish_ok(TOPIC, "other new", 1);
+    let mut worker = join(clean_client(&broker, &backend, "worker"));
+    ["other old", "other new"].iter().for_each(|text| respond(&mut worker, text, 0));
+    slow.disconnect();
+    ["old", "new"].iter().for_each(|text| respond(&mut worker, text, 0));
+}
