@@ -212,6 +212,15 @@ impl Scheduler {
         Some(self.parked.get(&place)?.failure)
     }
 
+    /// Whether a lane has a message that waits or is held.
+    pub(crate) fn has_lane(&self, lane: LaneId) -> bool {
+        self.lanes.is_active(lane)
+    }
+
+    pub(crate) fn is_failing(&self, lane: LaneId, place: Place) -> bool {
+        self.lanes.has_failures(lane) || self.failing.get(&place).is_some()
+    }
+
     pub(crate) fn held(&self) -> impl Iterator<Item = (SessionId, Place)> {
         self.members.held().map(|(member, held)| (member, held.place))
     }
@@ -236,7 +245,7 @@ impl Scheduler {
     }
 
     fn begin_attempt(&mut self, member: SessionId, lane: LaneId, place: Place, now: Millis) {
-        let is_retry = self.lanes.has_failures(lane) || self.failing.get(&place).is_some();
+        let is_retry = self.is_failing(lane, place);
         self.members.hold(member, Held { place, lane, is_retry, is_deleted: false }, now);
         self.lanes.begin_attempt(lane);
         self.update(lane);

@@ -92,6 +92,10 @@ impl Lanes {
         }
     }
 
+    pub(super) fn is_active(&self, id: LaneId) -> bool {
+        self.active.get(&id).is_some()
+    }
+
     pub(super) fn len_of(&self, id: LaneId) -> usize {
         self.active.get(&id).map_or(0, |lane| lane.waiting)
     }

@@ -34,6 +34,21 @@ impl State {
         })
     }
 
+    /// Whether a message that a member holds has failed before, or comes from a failing lane.
+    pub fn is_retry(&self, held: &Delivery) -> bool {
+        let work = held.source().and_then(|source| self.data.shares.get(&source.share)?.work.as_ref());
+        work.zip(held.job()).is_some_and(|(work, job)| work.scheduler.is_failing(job.lane, job.place))
+    }
+
+    /// Whether a held message is from an open work queue, while the closed one `other` has unparked messages in its lane.
+    pub fn has_lane_elsewhere(&self, other: ShareId, held: &Delivery) -> bool {
+        let work = self.data.shares.get(&other).and_then(|group| group.work.as_ref());
+        let has_lane = work.zip(held.job()).is_some_and(|(work, job)| work.scheduler.has_lane(job.lane));
+        let declaration = |id| self.data.shares.get(&id).and_then(|group| group.declaration);
+        let is_closed = |id| declaration(id).is_some_and(|declaration| declaration.is_closed);
+        has_lane && is_closed(other) && held.source().is_some_and(|source| !is_closed(source.share))
+    }
+
     /// The message whose age shows how far the consumers of a group or a queue are behind. In a work queue, that is none
     /// that is parked or waits because of a failure.
     pub fn oldest_due(&self, id: ShareId) -> Option<Delivery> {
