@@ -23,8 +23,13 @@ use crate::sweep::bar;
 
 const CHAT_CONFIG: &str = include_str!("../../../configs/chat.toml");
 /// The keys of that file that version 2.5.0 refuses. They are left out, so that it can be measured too.
-const UNMEASURED_KEYS: [&str; 4] =
-    ["close_when_unavailable", "disconnect_without_quorum_secs", "erase_within_secs", "replace_control_characters"];
+const UNMEASURED_KEYS: [&str; 5] = [
+    "close_when_unavailable",
+    "disconnect_without_quorum_secs",
+    "erase_within_secs",
+    "idempotency_keys",
+    "replace_control_characters",
+];
 const NODES: u8 = 3;
 const DEFAULT_CHECKPOINT_BYTES: u64 = 64 << 20;
 /// The size of every message.
