@@ -23,7 +23,7 @@ async function startSite(port, brokerUrl, backend) {
   async function content(target) {
     const { pathname, searchParams } = new URL(target, "http://localhost");
     const json = (/** @type {unknown} */ value) => ({ type: "application/json", body: JSON.stringify(value) });
-    if (pathname === "/devices") return json({ brokerUrl, devices: backend.devices });
+    if (pathname === "/devices") return json({ brokerUrls: [brokerUrl], devices: backend.devices });
     if (pathname === "/presence") return json(await backend.presence(searchParams.getAll("userid")));
     const file = FILES.get(pathname);
     return file && { type: file[0], body: await fs.readFile(file[1]) };

@@ -28,17 +28,17 @@ class Device {
   incomingStore = new mqtt.Store({ clean: false });
 
   /**
-   * @param {string} brokerUrl
+   * @param {string[]} brokerUrls One for each node.
    * @param {Login} login
    */
-  constructor(brokerUrl, login) {
-    this.brokerUrl = brokerUrl;
+  constructor(brokerUrls, login) {
+    this.brokerUrls = brokerUrls;
     this.login = login;
     this.contact = login.contacts[0];
     this.card = /** @type {HTMLElement} */ (find(document, "template").content.children[0].cloneNode(true));
     this.card.ariaLabel = login.username;
     find(this.card, "h2").textContent = login.username;
-    find(this.card, "input").placeholder = `Message to ${this.contact}`;
+    find(this.card, "input").placeholder = `To ${this.contact}`;
     find(this.card, "button").onclick = () => (this.client ? this.disconnect() : this.connect());
     this.freezeButton = /** @type {HTMLButtonElement} */ (this.card.querySelector(".freeze"));
     this.freezeButton.onclick = () => this.toggleFreeze();
@@ -50,8 +50,11 @@ class Device {
 
   connect() {
     const { username, password } = this.login;
+    let node = Math.floor(Math.random() * this.brokerUrls.length);
     // The same client id and `clean: false` resume the session, with the messages that arrived meanwhile.
-    const client = mqtt.connect(this.brokerUrl, {
+    const client = mqtt.connect(this.brokerUrls[node], {
+      // Each attempt goes to the next node.
+      transformWsUrl: () => this.brokerUrls[node++ % this.brokerUrls.length],
       clientId: username,
       username,
       password,
@@ -204,9 +207,9 @@ class Device {
  */
 const find = (parent, tag) => /** @type {HTMLElementTagNameMap[Tag]} */ (parent.querySelector(tag));
 
-const { brokerUrl, devices } = await (await fetch("devices")).json();
+const { brokerUrls, devices } = await (await fetch("devices")).json();
 for (const login of devices) {
-  const device = new Device(brokerUrl, login);
+  const device = new Device(brokerUrls, login);
   find(document, "main").append(device.card);
   device.connect();
 }
