@@ -61,6 +61,13 @@ pub fn framework_python() -> Command {
     python
 }
 
+/// Python with the packages of `examples/chat-http`: `CIQADAMQ_CHAT_PYTHON`, or else `python3`.
+pub fn chat_python() -> Command {
+    let mut python = env::var_os("CIQADAMQ_CHAT_PYTHON").map_or_else(|| find("python3"), Command::new);
+    python.env("PYTHONDONTWRITEBYTECODE", "1");
+    python
+}
+
 /// Node.js with NestJS from `CIQADAMQ_NEST_MODULES`, or else from its default module directories.
 pub fn nest() -> Command {
     let mut node = find("node");

@@ -1,5 +1,5 @@
-//! `cargo xtask lint`: formatting, layers, clippy, the console, the AMQP backends, documentation, features,
-//! dependencies, workflows.
+//! `cargo xtask lint`: formatting, layers, clippy, the console, the AMQP backends, the HTTP example, documentation,
+//! features, dependencies, workflows.
 
 use std::fs;
 use std::path::Path;
@@ -13,10 +13,13 @@ use crate::{chat, deny, features, layers, perf, requirements, rustdoc, simulate,
 /// The features that clippy and rustdoc add to each crate's default ones.
 pub const FEATURES: [&str; 2] = [COMPAT, KAFKA];
 
+const CLIENTS: &str = "tests/clients";
+const HTTP_EXAMPLE: &str = "examples/chat-http";
+
 type Check = fn() -> anyhow::Result<()>;
 
 /// Each check with its name.
-pub const CHECKS: [(&str, Check); 12] = [
+pub const CHECKS: [(&str, Check); 13] = [
     ("formatting", formatting),
     ("layers", layers::check),
     ("wire forms", wire_forms::check),
@@ -25,6 +28,7 @@ pub const CHECKS: [(&str, Check); 12] = [
     ("clippy on the simulation", simulate::lint),
     ("console", console),
     ("AMQP backends", amqp_backends),
+    ("HTTP example", http_example),
     ("documentation", documentation),
     ("features", features::check),
     ("cargo-deny", deny::offline_checks),
@@ -95,27 +99,45 @@ pub fn framework_types() -> anyhow::Result<()> {
     client_types("frameworks", &tools::FRAMEWORK_PYTHON, &tools::NEST_MODULES)
 }
 
-fn client_style(dir: &str) -> anyhow::Result<()> {
-    let bin = tools::PYTHON_LINTERS.provide()?;
-    execute(client_linter(dir, &bin, "ruff").args(["check", "--no-cache"]))?;
-    execute(client_linter(dir, &bin, "ruff").args(["format", "--check", "--no-cache", "--line-length=120"]))?;
-    execute(client_linter(dir, &tools::CONSOLE_LINTERS.provide()?, "biome").args(["ci", "--error-on-warnings"]))
+/// The lints, formatting and types of `examples/chat-http`.
+fn http_example() -> anyhow::Result<()> {
+    if locate("python3").is_none() {
+        eprintln!("HTTP example: skipped: python3 is not installed");
+        return Ok(());
+    }
+    python_style(HTTP_EXAMPLE).and(python_types(HTTP_EXAMPLE, &tools::CHAT_PYTHON))
 }
 
-fn client_types(dir: &str, python: &Tool, modules: &Tool) -> anyhow::Result<()> {
-    let mut mypy = client_linter(dir, &tools::PYTHON_LINTERS.provide()?, "mypy");
-    mypy.arg("--python-executable").arg(python.provide()?);
-    execute(mypy.arg("--cache-dir").arg(target_directory()?.join("tmp/mypy").join(dir)).args(["--strict", "."]))?;
+fn client_style(name: &str) -> anyhow::Result<()> {
+    let dir = format!("{CLIENTS}/{name}");
+    python_style(&dir)?;
+    execute(linter(&dir, &tools::CONSOLE_LINTERS.provide()?, "biome").args(["ci", "--error-on-warnings"]))
+}
 
+fn client_types(name: &str, python: &Tool, modules: &Tool) -> anyhow::Result<()> {
+    let dir = format!("{CLIENTS}/{name}");
+    python_types(&dir, python)?;
     let modules = modules.provide()?;
-    let mut tsc = client_linter(dir, &tools::CONSOLE_LINTERS.provide()?, "tsc");
+    let mut tsc = linter(&dir, &tools::CONSOLE_LINTERS.provide()?, "tsc");
     execute(tsc.arg("--baseUrl").arg(&modules).arg("--typeRoots").arg(modules.join("@types")))
 }
 
-/// A program of `bin` that runs in this directory of `tests/clients`.
-fn client_linter(dir: &str, bin: &Path, program: &str) -> Command {
+fn python_style(dir: &str) -> anyhow::Result<()> {
+    let bin = tools::PYTHON_LINTERS.provide()?;
+    execute(linter(dir, &bin, "ruff").args(["check", "--no-cache"]))?;
+    execute(linter(dir, &bin, "ruff").args(["format", "--check", "--no-cache", "--line-length=120"]))
+}
+
+fn python_types(dir: &str, python: &Tool) -> anyhow::Result<()> {
+    let mut mypy = linter(dir, &tools::PYTHON_LINTERS.provide()?, "mypy");
+    mypy.arg("--python-executable").arg(python.provide()?);
+    execute(mypy.arg("--cache-dir").arg(target_directory()?.join("tmp/mypy").join(dir)).args(["--strict", "."]))
+}
+
+/// A program of `bin` that runs in this directory of the repository.
+fn linter(dir: &str, bin: &Path, program: &str) -> Command {
     let mut command = Command::new(bin.join(program));
-    command.current_dir(root().join("tests/clients").join(dir));
+    command.current_dir(root().join(dir));
     command
 }
 

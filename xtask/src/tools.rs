@@ -6,7 +6,7 @@ use std::{env, fs};
 
 use anyhow::ensure;
 
-use crate::cargo::{cargo, execute, is_there, locate, target_directory};
+use crate::cargo::{cargo, execute, is_there, locate, root, target_directory};
 use crate::cross;
 
 /// A third party's package of the OpenBao binary, and therefore pinned. Debian 12 does not ship OpenBao.
@@ -107,6 +107,19 @@ pub const NEST_MODULES: Tool = Tool {
             "rxjs@7.8.2",
         ];
         npm_install(&dir.join("frameworks"), &packages)
+    },
+};
+
+/// Python with the packages of `examples/chat-http` and their types. Its own environment has no MQTT library.
+pub const CHAT_PYTHON: Tool = Tool {
+    variable: "CIQADAMQ_CHAT_PYTHON",
+    program: None,
+    path: "chat-http/venv/bin/python",
+    works: |python| is_there(Command::new(python).args(["-c", "import flask, httpx, standardwebhooks, waitress"])),
+    install: |dir| {
+        let requirements = format!("--requirement={}", root().join("examples/chat-http/requirements.txt").display());
+        let packages = ["types-waitress>=3,<4", &requirements];
+        packages.into_iter().try_for_each(|package| pip_install(&dir.join("chat-http"), package))
     },
 };
 

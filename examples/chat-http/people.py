@@ -1,0 +1,21 @@
+"""Stands in for the database of a real backend."""
+
+import hmac
+
+CONTACTS = {"u1": ["u2"], "u2": ["u1"]}
+# No device of u3 has ever connected.
+ROOMS = {"lobby": ["u1", "u2", "u3"]}
+# Each device has its own username, so that a lost phone can be revoked alone.
+DEVICES = {"u1-phone": "u1", "u1-laptop": "u1", "u2-phone": "u2", "u2-laptop": "u2"}
+
+
+def logins(secret: str) -> list[dict[str, str]]:
+    """Each start derives the same passwords. A real backend creates a random one when a device signs in."""
+    return [
+        {
+            "username": username,
+            "userid": userid,
+            "password": hmac.digest(secret.encode(), username.encode(), "sha256").hex(),
+        }
+        for username, userid in DEVICES.items()
+    ]
