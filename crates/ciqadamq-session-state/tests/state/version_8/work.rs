@@ -172,7 +172,7 @@ fn without_order_a_bad_message_stops_only_its_device() {
     let mut settings = WorkSettings::default();
     settings.is_ordered = false;
     rig.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), Some(settings)));
-    ["a", "b"].iter().for_each(|client_id| _ = rig.connect(device(client_id, "shared"), 10));
+    ["a", "b"].iter().for_each(|client_id| rig.connect(device(client_id, "shared"), 10));
     for text in ["a!", "a2", "b1"] {
         rig.send_as(&text[..1], Message { publisher: text[..1].into(), ..lasting("in", text) }).unwrap();
     }
