@@ -53,6 +53,14 @@ impl<T: Backend> Source for T {
         self.place(&SecretId::Token(name.into()))
     }
 
+    async fn read_webhook(&self, name: &str) -> Result<Found, ReadError> {
+        self.fetch(SecretId::Webhook(name.into())).await
+    }
+
+    fn describe_webhook(&self, name: &str) -> String {
+        self.place(&SecretId::Webhook(name.into()))
+    }
+
     fn kind(&self) -> &'static str {
         Backend::kind(self)
     }

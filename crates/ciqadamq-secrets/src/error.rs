@@ -16,6 +16,8 @@ pub(crate) const NOT_CURRENT: &str = "current, because a later version was read 
 pub(crate) const NOT_HYPERION: &str = "hyperion-vault's, but looks like that of HashiCorp Vault or OpenBao";
 /// The same for the response of a TLS listener to plain HTTP.
 pub(crate) const NOT_PLAIN_HTTP: &str = "from its API, because the port expects TLS";
+/// The same for a value that no library of Standard Webhooks would take.
+pub(crate) const NOT_WEBHOOK_SECRET: &str = "a webhook secret, which has 24 to 64 bytes in base64";
 
 /// Why a source gave no value. Completes the sentence "SOURCE ...".
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -116,6 +118,7 @@ impl ReadError {
             Self::Nonsense(NOT_CURRENT) => "check its replication; restart this node if the older version is right",
             Self::Nonsense(NOT_HYPERION) => "set secrets.provider = \"vault\" (SECRETS_PROVIDER)",
             Self::Nonsense(NOT_PLAIN_HTTP) => "start its address (VAULT_ADDR) with https://",
+            Self::Nonsense(NOT_WEBHOOK_SECRET) => "store a random value (echo whsec_$(openssl rand -base64 32))",
             Self::TooLarge(_) | Self::Nonsense(_) => "check that VAULT_ADDR points to the vault",
             Self::Value(_) => "store a random value (openssl rand -hex 32)",
             Self::File(_) => "correct the file",

@@ -74,17 +74,9 @@ impl Http {
             .redirect(Policy::custom(within_one_server))
             .user_agent(concat!("ciqadamq/", env!("CARGO_PKG_VERSION")));
         if let Some(path) = ca_file {
-            let wrong = |reason: String| SetupError::CaFile { path: path.display().to_string(), reason };
-            let pem = std::fs::read(path)
-                .map_err(|error| wrong(ciqadamq_permissions::explain_read(path, error).to_string()))?;
-            let certificates = Certificate::from_pem_bundle(file_text(&pem).expose())
-                .map_err(|_| wrong("is not a PEM file".into()))?;
-            if certificates.is_empty() {
-                return Err(wrong("has no certificate".into()));
-            }
             // A configured authority replaces the public ones.
             builder = builder.tls_built_in_root_certs(false);
-            for certificate in certificates {
+            for certificate in read_authorities(path)? {
                 builder = builder.add_root_certificate(certificate);
             }
         }
@@ -154,6 +146,19 @@ pub fn parse_address(text: &str) -> Result<Url, SetupError> {
         () if url.query().is_some() || url.fragment().is_some() => Err(wrong("has a query or a fragment")),
         () => Ok(url),
     }
+}
+
+/// Reads the certificates of a PEM file, of which there must be at least one.
+pub fn read_authorities(path: &Path) -> Result<Vec<Certificate>, SetupError> {
+    let wrong = |reason: String| SetupError::CaFile { path: path.display().to_string(), reason };
+    let pem =
+        std::fs::read(path).map_err(|error| wrong(ciqadamq_permissions::explain_read(path, error).to_string()))?;
+    let certificates =
+        Certificate::from_pem_bundle(file_text(&pem).expose()).map_err(|_| wrong("is not a PEM file".into()))?;
+    if certificates.is_empty() {
+        return Err(wrong("has no certificate".into()));
+    }
+    Ok(certificates)
 }
 
 /// The address without a slash at its end, to append paths to.

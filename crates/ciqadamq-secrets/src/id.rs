@@ -1,12 +1,13 @@
-//! Names a secret in its sources: one of the node's own, or a named API token.
+//! Names a secret in its sources: one of the node's own, a named API token, or that of an HTTP group.
 
 use std::fmt;
 use std::sync::Arc;
 
 use ciqadamq_core::SecretName;
 
-use crate::error::ReadError;
+use crate::error::{NOT_WEBHOOK_SECRET, ReadError};
 use crate::source::{Found, Source};
+use crate::value::webhook_key;
 
 /// A secret that a source may hold.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -16,6 +17,8 @@ pub enum SecretId {
     Node(SecretName),
     /// The API token with this name. The name must be fit for a file name and a URL.
     Token(Arc<str>),
+    /// The secret that signs the requests of the HTTP group with this name, which has the same form.
+    Webhook(Arc<str>),
 }
 
 impl SecretId {
@@ -24,6 +27,7 @@ impl SecretId {
         match self {
             Self::Node(name) => name.short().into(),
             Self::Token(name) => format!("{}-{name}", SecretName::ApiToken.short()),
+            Self::Webhook(name) => format!("webhook-secret-{name}"),
         }
     }
 
@@ -31,9 +35,7 @@ impl SecretId {
     pub fn variable(&self) -> String {
         match self {
             Self::Node(name) => name.variable().into(),
-            Self::Token(name) => {
-                format!("{}_{}", SecretName::ApiToken.variable(), name.to_ascii_uppercase().replace('-', "_"))
-            }
+            Self::Token(_) | Self::Webhook(_) => self.short().to_ascii_uppercase().replace('-', "_"),
         }
     }
 
@@ -41,7 +43,7 @@ impl SecretId {
     pub(crate) fn checked_as(&self) -> SecretName {
         match self {
             Self::Node(name) => *name,
-            Self::Token(_) => SecretName::ApiToken,
+            Self::Token(_) | Self::Webhook(_) => SecretName::ApiToken,
         }
     }
 
@@ -49,6 +51,12 @@ impl SecretId {
         match self {
             Self::Node(name) => source.read(*name).await,
             Self::Token(name) => source.read_token(name).await,
+            Self::Webhook(name) => match source.read_webhook(name).await? {
+                Found::Value { secret, .. } if webhook_key(&secret).is_none() => {
+                    Err(ReadError::Nonsense(NOT_WEBHOOK_SECRET))
+                }
+                found => Ok(found),
+            },
         }
     }
 
@@ -56,6 +64,7 @@ impl SecretId {
         match self {
             Self::Node(name) => source.describe(*name),
             Self::Token(name) => source.describe_token(name),
+            Self::Webhook(name) => source.describe_webhook(name),
         }
     }
 }
@@ -72,6 +81,7 @@ impl fmt::Display for SecretId {
         match self {
             Self::Node(name) => name.fmt(f),
             Self::Token(name) => write!(f, "{}-{name}", SecretName::ApiToken),
+            Self::Webhook(_) => write!(f, "ciqada/{}", self.short()),
         }
     }
 }

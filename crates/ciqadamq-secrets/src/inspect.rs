@@ -1,6 +1,8 @@
 //! Reports, without starting a node, where each secret would come from and whether it is usable.
 
-use ciqadamq_core::SecretName;
+use std::collections::BTreeMap;
+
+use ciqadamq_core::{Secret, SecretName};
 use prometheus::Registry;
 
 use crate::claims::{Claims, Duplicate};
@@ -8,7 +10,7 @@ use crate::error::ReadError;
 use crate::id::SecretId;
 use crate::metrics::Metrics;
 use crate::secrets::{ConfiguredTokens, Setup};
-use crate::start::{ONE_ATTEMPT, Origin, Resolved, resolve, resolve_tokens};
+use crate::start::{ONE_ATTEMPT, Origin, Resolved, resolve, resolve_named};
 
 /// The result for one secret, without its value.
 #[derive(Debug)]
@@ -21,7 +23,7 @@ pub struct Finding {
     pub state: State,
 }
 
-/// The result for one named API token, without its value.
+/// The result for one named API token or webhook secret, without its value.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct TokenFinding {
@@ -59,7 +61,7 @@ pub enum State {
 pub struct Examination {
     /// One for each secret.
     pub findings: Vec<Finding>,
-    /// One for each named API token.
+    /// One for each named API token and webhook secret.
     pub tokens: Vec<TokenFinding>,
     /// Problems with the source's own credential.
     pub warnings: Vec<String>,
@@ -77,9 +79,18 @@ pub async fn examine(setup: &Setup) -> Result<Examination, prometheus::Error> {
 
 /// Like [`examine`], and also asks for these named API tokens.
 pub async fn examine_with_tokens(setup: &Setup, tokens: ConfiguredTokens) -> Result<Examination, prometheus::Error> {
+    examine_with_webhooks(setup, tokens, BTreeMap::new()).await
+}
+
+/// Like [`examine_with_tokens`], with the further secrets of [`crate::Secrets::load_with_webhooks`].
+pub async fn examine_with_webhooks(
+    setup: &Setup,
+    tokens: ConfiguredTokens,
+    webhooks: BTreeMap<String, Option<Secret>>,
+) -> Result<Examination, prometheus::Error> {
     let metrics = Metrics::register(&Registry::new())?;
     let (own, named) =
-        tokio::join!(read_all(setup, &metrics), resolve_tokens(setup.source.as_ref(), tokens.named, &metrics));
+        tokio::join!(read_all(setup, &metrics), resolve_named(setup.source.as_ref(), tokens.named, webhooks, &metrics));
     let claims = Claims::new(tokens.read_only, setup.overlap, own.iter().chain(&named));
     let token = |(id, resolved): (SecretId, Resolved)| {
         let duplicate = claims.claim_first(&id, &resolved).err();

@@ -17,7 +17,8 @@ use crate::id::SecretId;
 use crate::metrics::Metrics;
 use crate::slot::{Before, First, Slot, Trouble};
 use crate::source::Source;
-use crate::start::{Origin, Resolved, StartError, resolve, resolve_tokens};
+use crate::start::{Origin, Resolved, StartError, resolve, resolve_named};
+use crate::value::webhook_key;
 
 /// The condition in `/ready`.
 const CONDITION: &str = "secrets";
@@ -109,6 +110,18 @@ impl Secrets {
         health: Arc<Health>,
         registry: &Registry,
     ) -> Result<Self, StartError> {
+        Self::load_with_webhooks(setup, tokens, BTreeMap::new(), health, registry).await
+    }
+
+    /// Like [`Self::load_with_tokens`], and also reads the secrets of HTTP groups. `webhooks` has their names, each with
+    /// its value from the configuration, if it has one.
+    pub async fn load_with_webhooks(
+        setup: Setup,
+        tokens: ConfiguredTokens,
+        webhooks: BTreeMap<String, Option<Secret>>,
+        health: Arc<Health>,
+        registry: &Registry,
+    ) -> Result<Self, StartError> {
         let Setup { source, configured, start_timeout, overlap } = setup;
         let metrics = Metrics::register(registry)?;
         let ids = SecretName::ALL.map(SecretId::Node);
@@ -131,7 +144,7 @@ impl Secrets {
                 "secret cannot be read; /internal/ stays closed until it is available");
         }
         // The source has had its time to come up, and a node needs no named token to start.
-        let named = resolve_tokens(source.as_ref(), tokens.named, &metrics).await;
+        let named = resolve_named(source.as_ref(), tokens.named, webhooks, &metrics).await;
         if let Some(source) = &source {
             named.iter().for_each(|(id, resolved)| warn_if_missing(&**source, id, resolved));
         }
@@ -199,6 +212,23 @@ impl Secrets {
     /// The value in force of the named API token `name`.
     pub fn token(&self, name: &str) -> Option<Secret> {
         self.value_of(&SecretId::Token(name.into()))
+    }
+
+    /// The keys that sign the requests of an HTTP group: the current one, and the previous one during the overlap.
+    pub fn webhook_keys(&self, name: &str) -> Vec<Secret> {
+        let id = SecretId::Webhook(name.into());
+        let mut secrets = Vec::from_iter(self.value_of(&id));
+        if let Some(Before::Value(previous)) = self.slot(&id).and_then(|slot| slot.before()) {
+            secrets.push(previous);
+        }
+        secrets.iter().filter_map(webhook_key).collect()
+    }
+
+    /// Reads the secret of an HTTP group before its next poll. It does not wait for the result.
+    pub fn reread_webhook(&self, name: &str) {
+        if let Some(slot) = self.slot(&SecretId::Webhook(name.into())) {
+            slot.request_read();
+        }
     }
 
     /// Whether the secret's value or its absence is known. It is unknown until a failed source responds.
@@ -352,14 +382,15 @@ async fn log_out(source: &dyn Source) {
 
 fn warn_if_missing(source: &dyn Source, id: &SecretId, resolved: &Resolved) {
     let (source, instead) = (id.describe(source), id.variable());
+    let user = if matches!(id, SecretId::Webhook(_)) { "HTTP group" } else { "API token" };
     match resolved {
         Resolved::Value(..) => {}
         Resolved::Absent => {
-            warn!(secret = %id, %source, instead, "secret not found; this API token works once it is stored");
+            warn!(secret = %id, %source, instead, "secret not found; this {user} works once it is stored");
         }
         Resolved::Unknown(error) => {
             warn!(secret = %id, %source, %error, remedy = error.remedy(), instead,
-                "secret cannot be read; this API token works once it is available");
+                "secret cannot be read; this {user} works once it is available");
         }
     }
 }

@@ -146,6 +146,11 @@ impl Slot {
         !matches!(&*self.held.read(), Held::Unknown)
     }
 
+    /// Asks for a read, and does not wait for it.
+    pub(crate) fn request_read(&self) {
+        self.wanted.notify_one();
+    }
+
     /// See [`ciqadamq_core::SecretRefresh`].
     pub(crate) async fn look_again(&self, known: &(dyn Fn() -> bool + Send + Sync)) -> LookedAgain {
         let pace = self.source.pace();
@@ -156,7 +161,7 @@ impl Slot {
         let Ok(_place) = self.waiting.try_acquire() else { return LookedAgain::Busy };
         let mut answered = self.answered.subscribe();
         let after = self.put.load(Ordering::SeqCst);
-        self.wanted.notify_one();
+        self.request_read();
         let wait = async {
             loop {
                 // An error means that the task is gone: the node is stopping.
@@ -330,8 +335,9 @@ impl Slot {
     /// The failure in a few words. The node's own secrets keep the metric's label, which monitoring may match.
     fn summary(&self, error: &ReadError) -> String {
         match (&self.name, error) {
-            (SecretId::Token(_), ReadError::Value(fault)) => fault.to_string(),
-            (SecretId::Token(_), ReadError::File(_)) => "a file cannot be read".into(),
+            (SecretId::Token(_) | SecretId::Webhook(_), ReadError::Value(fault)) => fault.to_string(),
+            (SecretId::Token(_) | SecretId::Webhook(_), ReadError::File(_)) => "a file cannot be read".into(),
+            (SecretId::Webhook(_), ReadError::Nonsense(expected)) => format!("the value is not {expected}"),
             _ => error.kind().into(),
         }
     }

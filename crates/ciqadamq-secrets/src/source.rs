@@ -49,6 +49,16 @@ pub trait Source: Send + Sync {
         self.kind().into()
     }
 
+    /// Reads the secret of the HTTP group `name`. By default, the source has none.
+    async fn read_webhook(&self, _name: &str) -> Result<Found, ReadError> {
+        Ok(Found::Absent)
+    }
+
+    /// Like [`Self::describe`], for the secret of an HTTP group.
+    fn describe_webhook(&self, _name: &str) -> String {
+        self.kind().into()
+    }
+
     /// The kind of source, for unauthenticated responses.
     fn kind(&self) -> &'static str;
 

@@ -111,15 +111,18 @@ async fn insist(source: &dyn Source, name: &SecretId, budget: Duration, metrics:
     }
 }
 
-/// Resolves the named API tokens concurrently, with one attempt each. The result is sorted by name.
-pub(crate) async fn resolve_tokens(
+/// Resolves the named API tokens and the webhook secrets concurrently, with one attempt each. The result is sorted.
+pub(crate) async fn resolve_named(
     source: Option<&Arc<dyn Source>>,
     tokens: BTreeMap<String, Option<Secret>>,
+    webhooks: BTreeMap<String, Option<Secret>>,
     metrics: &Metrics,
 ) -> Vec<(SecretId, Resolved)> {
     let mut reads = JoinSet::new();
-    for (name, configured) in tokens {
-        let (source, metrics, id) = (source.cloned(), metrics.clone(), SecretId::Token(name.into()));
+    let tokens = tokens.into_iter().map(|(name, configured)| (SecretId::Token(name.into()), configured));
+    let webhooks = webhooks.into_iter().map(|(name, configured)| (SecretId::Webhook(name.into()), configured));
+    for (id, configured) in tokens.chain(webhooks) {
+        let (source, metrics) = (source.cloned(), metrics.clone());
         reads.spawn(async move {
             let resolved = resolve(source.as_ref(), &id, configured, ONE_ATTEMPT, &metrics).await;
             (id, resolved)

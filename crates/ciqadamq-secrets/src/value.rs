@@ -3,6 +3,8 @@
 //! A vault, a proxy or a template without its data can return anything. Implausible values are refused here, so that
 //! they never replace a good value or grant access.
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use ciqadamq_core::{Secret, SecretName, file_text};
 use thiserror::Error;
 
@@ -119,6 +121,13 @@ pub fn check(name: SecretName, raw: &[u8]) -> Result<Secret, BadValue> {
         }
         SecretName::ApiToken | SecretName::ReplToken => Ok(Secret::new(value)),
     }
+}
+
+/// The key in a secret of Standard Webhooks: 24 to 64 bytes in base64, after the optional prefix `whsec_`.
+pub fn webhook_key(secret: &Secret) -> Option<Secret> {
+    let text = secret.expose();
+    let key = Secret::new(BASE64_STANDARD.decode(text.strip_prefix(b"whsec_").unwrap_or(text)).ok()?);
+    (24..=64).contains(&key.len()).then_some(key)
 }
 
 fn is_markup(text: &str) -> bool {
