@@ -30,10 +30,11 @@ mod start;
 
 pub use admin::connections::Connections;
 pub use admin::resources::ResourceMonitor;
+pub use base::limits::holder::HTTP_QUEUE_KIND;
 pub use base::settings::Settings;
 pub use front::bridges::{
     BridgeConsumer, BridgeError, BridgeMemory, BridgeMessage, BridgePublisher, BridgeQueue, BridgeReceipt,
-    BridgeReporter, Bridges, Leftovers, QueueLimits, Unpublishable,
+    BridgeReporter, Bridges, Job, Leftovers, QueueLimits, Unpublishable, WorkConsumer, WorkQueue,
 };
 pub use publish::shortcuts::{HookShortcuts, PublishCheck, UnusedHooks};
 pub use sessions::retention::RetainedBy;

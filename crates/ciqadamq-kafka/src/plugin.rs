@@ -81,7 +81,7 @@ impl Bridge {
         let queue =
             |route: &EgressRoute| bridges.queue(QUEUE_KIND, &route.queue_name, &route.filter, Some(route.limits));
         let queues: Vec<_> = routes.iter().map(queue).collect();
-        bridges.keep_only(&queues);
+        bridges.keep_only(QUEUE_KIND, &queues);
         for (route, queue) in routes.into_iter().zip(queues) {
             let node = self.shared.scx.node.id();
             let reporter = self.reporter("egress", route.bridge()).for_queues(QUEUE_KIND, &route.queue_name);

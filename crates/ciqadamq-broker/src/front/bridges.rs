@@ -2,6 +2,7 @@
 //!
 //! * A [`BridgeQueue`] is a declared group with one member: a persistent, trusted session that never expires. The group is
 //!   therefore one of the backend's queues. One node at a time attaches to the session, which keeps the messages in order.
+//! * A [`WorkQueue`] is such a queue whose group is a work queue, so each message succeeds or fails by itself.
 //! * A [`BridgeMemory`] keeps what a queue's consumer has learnt about the other system, for the next consumer.
 //! * A [`BridgePublisher`] publishes messages in order, and says how many of them are durable.
 //! * A [`BridgeReporter`] puts a bridge's faults and losses on the list of problems.
@@ -17,10 +18,13 @@ mod queue;
 mod reporter;
 mod roster;
 mod upkeep;
+mod work_consumer;
+mod work_queue;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ciqadamq_core::WorkSettings;
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -37,6 +41,8 @@ pub use self::reporter::BridgeReporter;
 pub use self::roster::QueueLimits;
 use self::roster::Roster;
 use self::upkeep::Upkeep;
+pub use self::work_consumer::{Job, WorkConsumer};
+pub use self::work_queue::WorkQueue;
 use crate::base::env::Env;
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::tasks::Tasks;
@@ -99,9 +105,23 @@ impl Bridges {
         BridgeQueue::new(name, self.roster.clone(), self.restored.clone(), self.phase.subscribe())
     }
 
-    /// Takes all other queues out of this node's configuration.
-    pub fn keep_only(&self, queues: &[BridgeQueue]) {
-        self.roster.retain(|name| queues.iter().any(|queue| queue.name == *name));
+    /// Like [`Self::queue`], for a work queue.
+    pub fn work_queue(
+        &self,
+        kind: &str,
+        name: &str,
+        filter: &str,
+        limits: QueueLimits,
+        work: WorkSettings,
+    ) -> WorkQueue {
+        let queue = WorkQueue(self.queue(kind, name, filter, Some(limits)));
+        queue.configure(limits, work);
+        queue
+    }
+
+    /// Takes all other queues of this kind out of this node's configuration.
+    pub fn keep_only(&self, kind: &str, queues: &[BridgeQueue]) {
+        self.roster.retain(|name| name.kind() != kind || queues.iter().any(|queue| queue.name == *name));
     }
 
     /// Creates a publisher. `stored_expiry` is how long its messages are kept as Retained Messages and by
@@ -124,7 +144,7 @@ impl Bridges {
         self.started.get_or_init(|| self.roster.clone());
         let replica = broker.replica();
         let entries = self.roster.entries();
-        let all_exist = || replica.read(|state| entries.iter().all(|entry| entry.name.member(state).is_some()));
+        let all_exist = || entries.iter().all(|entry| entry.exists(replica));
         replica.until(COMMIT_WAIT, || all_exist() || replica.read(|state| state.is_restoring())).await;
         let upkeep =
             Upkeep { broker: broker.clone(), surveys: self.surveys.clone(), roster: self.roster.clone(), leftovers };

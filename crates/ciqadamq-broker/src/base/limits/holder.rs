@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 /// The prefixes of the userids of imported and service users. Those userids are hashes of the user names.
 const HASHED_USERID_PREFIXES: [&str; 2] = ["rmq-", "ext-"];
 
+/// The first part of the Share Name of an HTTP group's queues. Stored groups have it.
+pub const HTTP_QUEUE_KIND: &str = "http";
+
 const BRIDGE: &str = "bridge";
 const TOPIC: &str = "topic";
 
@@ -73,6 +76,10 @@ impl Holder {
 
     pub(crate) fn is_group_of_bridge(&self) -> bool {
         self.share_name().is_some_and(is_of_bridge)
+    }
+
+    pub(crate) fn is_http_group(&self) -> bool {
+        self.share_name().and_then(|name| name.split_once('+')).is_some_and(|(kind, _)| kind == HTTP_QUEUE_KIND)
     }
 
     /// `None` unless it is a group.

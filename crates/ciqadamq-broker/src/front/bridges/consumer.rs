@@ -26,8 +26,8 @@ use crate::replica::content::Stored;
 /// when it is full, as a slow client's mailbox does.
 pub struct BridgeConsumer {
     pub(super) broker: Arc<Broker>,
-    mailbox: Arc<Mailbox>,
-    connection: ConnectionId,
+    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) connection: ConnectionId,
     /// The number of groups in which the session was last seen.
     groups: usize,
     /// QoS 0 messages that have left the mailbox, and wait for older messages in the log. The mailbox keeps the later ones.
@@ -180,7 +180,7 @@ impl BridgeConsumer {
     /// stays in the session.
     ///
     /// A QoS 0 message has no Packet Identifier. The log has one only if it arrived while the queue had no consumer.
-    fn take_window(&self) -> (Vec<Option<NonZeroU16>>, Vec<Stored>, Option<PayloadId>) {
+    pub(super) fn take_window(&self) -> (Vec<Option<NonZeroU16>>, Vec<Stored>, Option<PayloadId>) {
         let replica = self.broker.replica();
         let (mut packet_ids, mut stored) = (Vec::new(), Vec::new());
         let next = replica.with_outbox(&self.mailbox, |outbox| {
@@ -208,7 +208,7 @@ impl BridgeConsumer {
         }
     }
 
-    fn hand_out(&mut self, delivery: Delivery, packet_id: Option<NonZeroU16>) -> BridgeMessage {
+    pub(super) fn hand_out(&mut self, delivery: Delivery, packet_id: Option<NonZeroU16>) -> BridgeMessage {
         let receipt = packet_id.map_or(Receipt::Unstored { bytes: delivery.size }, Receipt::Stored);
         if packet_id.is_none() {
             self.unstored_messages += 1;

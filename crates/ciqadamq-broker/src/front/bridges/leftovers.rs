@@ -86,12 +86,14 @@ fn has_successor(state: &State, name: &QueueName) -> bool {
     group.is_some_and(|(_, mut members)| members.any(|member| member.client_id != name.client_id))
 }
 
-/// Closes a group. It stays as durable as it was, or becomes as durable as its successor.
+/// Closes a group. It stays as durable as it was, or becomes as durable as its successor, whose work settings it gets.
 fn closing(state: &State, name: &QueueName, successor: Option<&Entry>) -> Option<Step> {
     let is_durable = |declaration: Option<GroupDeclaration>| declaration.is_some_and(|declared| declared.is_durable);
     let current = state.group_declaration(&name.group);
     let mut closed = current.unwrap_or_default();
     closed.is_closed = true;
     closed.is_durable = is_durable(current) || is_durable(successor.and_then(|entry| entry.declaration));
-    (current != Some(closed)).then(|| Step::Declare(name.group.clone(), closed))
+    // A work queue that has a session proves that the cluster version allows these settings.
+    let work = successor.filter(|entry| entry.name.member(state).is_some()).and_then(|entry| entry.work);
+    (current != Some(closed) || work.is_some()).then(|| Step::Declare(name.group.clone(), closed, work))
 }

@@ -39,6 +39,10 @@ impl QueueName {
         &self.client_id[CLIENT_ID_PREFIX.len()..]
     }
 
+    pub(super) fn kind(&self) -> &str {
+        self.as_str().split(SEPARATOR).next().unwrap_or_default()
+    }
+
     /// The queue's session, if that is a member of its group.
     pub(super) fn member<'a>(&self, state: &'a State) -> Option<&'a Session> {
         let is_subscribed = |session: &&Session| session.subscriptions.iter().any(|one| one.key == self.group);

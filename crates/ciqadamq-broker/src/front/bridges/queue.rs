@@ -30,8 +30,8 @@ const RETURN_DELAY: Duration = Duration::from_secs(1);
 /// A durable queue that at most one node consumes at a time.
 pub struct BridgeQueue {
     pub(super) name: QueueName,
-    roster: Arc<Roster>,
-    restored: Restored,
+    pub(super) roster: Arc<Roster>,
+    pub(super) restored: Restored,
     phase: watch::Receiver<Phase>,
     presence: Presence,
 }

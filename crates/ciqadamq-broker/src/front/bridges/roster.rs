@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
-use ciqadamq_core::filter_contains;
-use ciqadamq_session_state::{GroupDeclaration, Millis, SessionId, State};
+use ciqadamq_core::{WorkSettings, filter_contains};
+use ciqadamq_session_state::{Feature, GroupDeclaration, Millis, SessionId, State};
 use parking_lot::Mutex;
 
 use super::name::QueueName;
+use crate::replica::Replica;
 
 /// How long a queue keeps its messages, and how many. It applies from cluster version 7 on.
 #[derive(Clone, Copy)]
@@ -26,11 +27,35 @@ pub(super) struct Entry {
     pub(super) name: QueueName,
     /// `None` leaves the group undeclared.
     pub(super) declaration: Option<GroupDeclaration>,
+    pub(super) work: Option<WorkSettings>,
     /// The session for which this node has declared the group, and when that was created. Each node declares only once for a
     /// session, so that nodes with different files do not take turns.
     pub(super) declared_for: Option<(SessionId, Millis)>,
     /// Whether the group was missing when this node first looked. `None` until then.
     is_new: Option<bool>,
+}
+
+impl QueueLimits {
+    fn declaration(self) -> GroupDeclaration {
+        let mut declaration = GroupDeclaration::default();
+        declaration.is_durable = self.is_durable;
+        declaration.messages_max = self.messages_max;
+        declaration
+    }
+}
+
+impl Entry {
+    /// Whether the queue takes messages. A work queue has no session until the cluster version allows work queues.
+    pub(super) fn exists(&self, replica: &Replica) -> bool {
+        if self.work.is_some() && !replica.has(Feature::WorkQueues) {
+            return replica.read(|state| self.is_open(state));
+        }
+        replica.read(|state| self.name.member(state).is_some())
+    }
+
+    pub(super) fn is_open(&self, state: &State) -> bool {
+        state.group_declaration(&self.name.group).is_some_and(|declaration| !declaration.is_closed)
+    }
 }
 
 impl Roster {
@@ -40,13 +65,21 @@ impl Roster {
     }
 
     pub(super) fn insert(&self, name: QueueName, limits: Option<QueueLimits>) {
-        let declaration = limits.map(|limits| {
-            let mut declaration = GroupDeclaration::default();
-            declaration.is_durable = limits.is_durable;
-            declaration.messages_max = limits.messages_max;
-            declaration
-        });
-        self.0.lock().insert(name.clone(), Entry { name, declaration, declared_for: None, is_new: None });
+        let declaration = limits.map(QueueLimits::declaration);
+        self.0.lock().insert(name.clone(), Entry { name, declaration, work: None, declared_for: None, is_new: None });
+    }
+
+    /// Changes the settings of a work queue, which this node then declares again.
+    pub(super) fn configure(&self, name: &QueueName, limits: QueueLimits, work: WorkSettings) {
+        if let Some(entry) = self.0.lock().get_mut(name) {
+            entry.declaration = Some(limits.declaration());
+            entry.work = Some(work);
+            entry.declared_for = None;
+        }
+    }
+
+    pub(super) fn entry(&self, name: &QueueName) -> Option<Entry> {
+        self.0.lock().get(name).cloned()
     }
 
     pub(super) fn retain(&self, mut keeps: impl FnMut(&QueueName) -> bool) {
@@ -67,7 +100,10 @@ impl Roster {
     pub(super) fn note_declared(&self, declared: &Entry, session: (SessionId, Millis)) {
         let mut entries = self.0.lock();
         // The plugin may have read its file again meanwhile.
-        if let Some(entry) = entries.get_mut(&declared.name).filter(|entry| entry.declaration == declared.declaration) {
+        if let Some(entry) = entries.get_mut(&declared.name)
+            && entry.declaration == declared.declaration
+            && entry.work == declared.work
+        {
             entry.declared_for = Some(session);
         }
     }
@@ -75,11 +111,11 @@ impl Roster {
 
 /// The entry that an edit has made of a queue that is no longer configured.
 ///
-/// It is new, and has kept the name with a wider filter, or else the filter. If several fit, none is chosen, because
-/// the messages could go to the wrong place.
+/// It is new and of the same kind, and has kept the name with a wider filter, or else the filter. If several fit, none
+/// is chosen, because the messages could go to the wrong place.
 pub(super) fn successor<'a>(entries: &'a [Entry], old: &QueueName) -> Option<&'a Entry> {
+    let new = || entries.iter().filter(|entry| entry.is_new == Some(true) && entry.name.kind() == old.kind());
     let old = &old.group;
-    let new = || entries.iter().filter(|entry| entry.is_new == Some(true));
     let has_wider_filter =
         |entry: &&Entry| entry.name.group.share == old.share && filter_contains(&entry.name.group.filter, &old.filter);
     let mut fitting: Vec<_> = new().filter(has_wider_filter).collect();
@@ -99,7 +135,7 @@ mod tests {
         let successor_among = |queues: &[(&str, &str, bool)]| {
             let entry = |(name, filter, is_new): &(&str, &str, bool)| {
                 let name = QueueName::new("kafka", name, filter);
-                Entry { name, declaration: None, declared_for: None, is_new: Some(*is_new) }
+                Entry { name, declaration: None, work: None, declared_for: None, is_new: Some(*is_new) }
             };
             let entries: Vec<_> = queues.iter().map(entry).collect();
             successor(&entries, &old).map(|entry| entry.name.as_str().to_owned()).unwrap_or_default()
@@ -110,5 +146,9 @@ mod tests {
         assert_eq!(successor_among(&[("out", "a/#", true), ("out", "#", true)]), "");
         assert_eq!(successor_among(&[("out", "a/b", true), ("out", "+/b", true)]), "");
         assert_eq!(successor_among(&[("out", "b/+", true), ("renamed", "a/#", true)]), "");
+
+        let name = QueueName::new("http", "out", "a/+");
+        let of_other_kind = Entry { name, declaration: None, work: None, declared_for: None, is_new: Some(true) };
+        assert!(successor(&[of_other_kind], &old).is_none());
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_core::WorkSettings;
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{
     Feature, GroupChange, GroupDeclaration, Handle, Operation, Request, Session, SessionIdentity, State,
@@ -33,7 +34,8 @@ pub(super) struct Upkeep {
 
 /// One change to the log.
 pub(super) enum Step {
-    Declare(SubscriptionKey, GroupDeclaration),
+    /// Without settings, a work queue keeps those that it has.
+    Declare(SubscriptionKey, GroupDeclaration, Option<WorkSettings>),
     /// The log refuses it if a node has attached to the session, or left it, since the step was planned.
     Ask((Handle, SessionIdentity), Request),
 }
@@ -121,8 +123,12 @@ impl Step {
     pub(super) async fn take_all(steps: Vec<Self>, replica: &Replica) -> Result<(), Failure> {
         for step in steps {
             let commit = match step {
-                Self::Declare(key, declaration) => {
-                    let operation = Operation::ChangeGroup(key, Box::new(GroupChange::Declare(declaration)));
+                Self::Declare(key, declaration, work) => {
+                    let change = match work {
+                        Some(_) => GroupChange::DeclareWork(declaration, work),
+                        None => GroupChange::Declare(declaration),
+                    };
+                    let operation = Operation::ChangeGroup(key, Box::new(change));
                     replica.propose_operation(operation, None).await?
                 }
                 Self::Ask(session, request) => replica.change_session(session, request, Flush::Now).await?,
@@ -138,8 +144,10 @@ fn declaration(state: &State, entry: &Entry, session: &Session) -> Option<Step> 
     let wanted = entry.declaration?;
     let current = state.group_declaration(&entry.name.group);
     let has_declared = entry.declared_for == Some((session.handle().session, session.created_at));
-    let is_due = current.is_none_or(|current| current.is_closed || current != wanted && !has_declared);
-    is_due.then(|| Step::Declare(entry.name.group.clone(), wanted))
+    let current_work = state.work_status(&entry.name.group).map(|work| work.settings);
+    let differs = current != Some(wanted) || current_work != entry.work;
+    let is_due = !entry.is_open(state) || differs && !has_declared;
+    is_due.then(|| Step::Declare(entry.name.group.clone(), wanted, entry.work))
 }
 
 /// Ends the memberships that an edit has left behind, so that a configured group has one member and an emptied one ends.

@@ -63,7 +63,8 @@ pub(super) fn unserved(facts: &Facts<'_>) -> Vec<Finding> {
             );
             let finding = Finding::new(Kind::NoConsumer, &queue.holder, fact, step);
             // Failing messages may be the cause, but their remedy does not start a worker.
-            let finding = if queue.work.is_some() { finding.with_own_step() } else { finding };
+            let needs_worker = queue.work.is_some() && !queue.holder.is_group_of_bridge();
+            let finding = if needs_worker { finding.with_own_step() } else { finding };
             let is_for_trusted = is_declared(facts, queue) && !queue.holder.is_group_of_bridge();
             let finding = finding.advising(is_for_trusted.then_some(TRUSTED_ONLY));
             let finding = finding.advising((!queue.is_backend).then_some(UNTRUSTED));
@@ -108,7 +109,11 @@ pub(super) fn behind(facts: &Facts<'_>) -> Vec<Finding> {
                 load(queue.load),
                 duration(queue.oldest_secs),
             );
-            let step = "Check that the consumers acknowledge their messages, or add consumers.";
+            let step = if queue.holder.is_http_group() {
+                "Make the backend respond sooner, or raise the group's max_requests."
+            } else {
+                "Check that the consumers acknowledge their messages, or add consumers."
+            };
             Finding::new(Kind::OldBacklog, &queue.holder, fact, step).raised_by(Some(AGE_SETTING))
         })
         .collect()

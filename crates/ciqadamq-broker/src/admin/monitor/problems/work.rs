@@ -1,6 +1,6 @@
 //! Finds the failing and the parked messages of work queues, and idempotency keys that do not last.
 
-use ciqadamq_core::{FailedState, excerpt};
+use ciqadamq_core::{FailedState, FailureReason, excerpt};
 
 use super::Facts;
 use super::findings::{Finding, Kind};
@@ -57,5 +57,20 @@ fn describe(facts: &Facts<'_>, queue: &QueueSample, state: FailedState) -> Optio
             Finding::new(Kind::Parked, &queue.holder, fact, step).with_own_cause("parked")
         }
     };
-    Some(finding)
+    Some(finding.advising(http_hint(failure.reason)))
+}
+
+/// The usual mistakes behind a failure of an HTTP group.
+fn http_hint(reason: FailureReason) -> Option<&'static str> {
+    Some(match reason {
+        FailureReason::HttpStatus(300..=399) => {
+            "The broker follows no redirect, so the group's url must be the final one, and must need no login."
+        }
+        FailureReason::HttpStatus(413) => "Raise the backend's limit on the size of a request.",
+        FailureReason::HttpStatus(400..=499) => {
+            "If all messages fail, check the group's url and secret, the clocks, and that the route needs no CSRF token."
+        }
+        FailureReason::NoResponse => "If the backend is only slow, raise the group's timeout_secs.",
+        _ => return None,
+    })
 }
