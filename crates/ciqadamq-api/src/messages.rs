@@ -47,7 +47,7 @@ pub struct NewMessage {
 }
 
 /// The MQTT 5 properties of a message.
-#[derive(Serialize, ToSchema)]
+#[derive(Default, Serialize, ToSchema)]
 #[salvo(schema(name = Properties))]
 pub struct Properties {
     /// the Payload Format Indicator: the payload is UTF-8; default false
@@ -158,6 +158,16 @@ pub struct RetainedList {
     pub next: Option<String>,
 }
 
+impl Encoding {
+    /// Writes bytes as text, in base64 unless they are UTF-8.
+    pub fn encode(bytes: Vec<u8>) -> (String, Self) {
+        match String::from_utf8(bytes) {
+            Ok(text) => (text, Self::Utf8),
+            Err(binary) => (STANDARD.encode(binary.as_bytes()), Self::Base64),
+        }
+    }
+}
+
 impl Published {
     /// `has_list` says whether a message has named users.
     pub fn new(results: &[PublishResult], has_list: bool) -> Self {
@@ -185,8 +195,8 @@ impl From<RetainedInfo> for RetainedView {
 
 /// A payload as JSON can hold it, and the name of its [`Encoding`].
 pub(crate) fn encode_payload(payload: Vec<u8>) -> (String, String) {
-    match String::from_utf8(payload) {
-        Ok(text) => (text, "utf8".into()),
-        Err(binary) => (STANDARD.encode(binary.as_bytes()), "base64".into()),
+    match Encoding::encode(payload) {
+        (text, Encoding::Utf8) => (text, "utf8".into()),
+        (text, Encoding::Base64) => (text, "base64".into()),
     }
 }

@@ -5,6 +5,7 @@
 //! lets it talk to this node and nobody else.
 
 mod nullable;
+mod webhooks;
 
 use std::sync::LazyLock;
 
@@ -86,7 +87,9 @@ pub(crate) fn openapi(router: &Router, version: &str) -> serde_json::Result<Stri
             }
         }
     }
+    let webhooks = webhooks::describe(&mut document.components);
     let mut document = serde_json::to_value(document)?;
+    document["webhooks"] = webhooks;
     unwrap_references(&mut document);
     nullable::mark_optional_request_fields(&mut document);
     serde_json::to_string(&document)
