@@ -224,11 +224,7 @@ fn python_example(broker: &Broker, backend: &Account, name: &str) -> Command {
 /// The browser example runs under Node.js, with `clients/page.js` as a stand-in for the page.
 #[test]
 fn documented_examples_relay_messages_and_resume_the_session() {
-    [BrokerOptions::new(), sample_options()].into_iter().for_each(run_the_examples);
-}
-
-fn run_the_examples(options: BrokerOptions) {
-    let broker = Broker::start(options);
+    let broker = Broker::start(sample_options());
     let backend = broker.superuser("backend");
     let wait_subscribed = |client_id: &str| {
         ciqadamq_tests::eventually("the example is subscribed", || {
@@ -257,7 +253,7 @@ fn run_the_examples(options: BrokerOptions) {
 
     let mut last_member = broker.client(&broker.user("u100"), Version::V5, "phone");
     last_member.subscribe(&["chat/u100/#"]);
-    last_member.publish_ok("chatsync", "sent while offline", 1);
+    last_member.publish_ok("chatsync/u100", "sent while offline", 1);
     last_member.expect("chat/u100/m/all", "sent while offline");
 
     // If both workers forwarded a message, its duplicate would arrive before the reply.

@@ -74,7 +74,7 @@ fn only_a_temporary_refusal_loses_its_connack_and_only_with_the_key() {
 
 #[test]
 fn documented_examples_return_after_a_refusal() {
-    let broker = Broker::start(BrokerOptions::new().set("mqtt.max_connections", 2));
+    let broker = Broker::start(sample_options().unset("mqtt.close_when_unavailable").set("mqtt.max_connections", 2));
     let backend = broker.superuser("backend");
     let others = ["first", "second"].map(|client_id| broker.client(&backend, Version::V5, client_id));
     let wait_refused = |client_id: &str| {

@@ -113,7 +113,7 @@ fn paho_example_worker_forwards_its_backlog_across_crashes() {
     let broker = Broker::start(sample_options());
     let backend = broker.superuser("backend");
     let (mut phone, mut inbox) = open_room(&broker);
-    phone.publish_burst(room_letters(0..BACKLOG));
+    phone.publish_burst(room_letters("u2", 0..BACKLOG));
     for count in [50, 125, 200] {
         let _worker = Running::start(python_example(&broker, &backend, "worker-1"));
         inbox.read(count);
@@ -127,16 +127,20 @@ fn paho_example_worker_forwards_every_valid_message_after_a_refusal() {
     let broker = Broker::start(small_store());
     let (mut phone, mut inbox) = open_room(&broker);
     let archive = FullArchive::of(&broker, "chat/#", "chat/nobody");
-    phone.publish_burst(room_letters(0..50));
+    phone.publish_burst(room_letters("u2", 0..50));
     let _worker = Running::start(python_example(&broker, &broker.superuser("backend"), "worker-1"));
     archive.delete_after(1);
     inbox.expect_once_in_order(0..50);
 
     // This one fits the broker's limit only without the list of members.
-    phone.publish_ok("chatsync", &"x".repeat((1 << 20) - 60), 1);
+    phone.publish_ok("chatsync/u2", &"x".repeat((1 << 20) - 60), 1);
     // The phone repeats all but the last.
-    phone.publish_burst(room_letters(45..51));
+    phone.publish_burst(room_letters("u2", 45..51));
     inbox.expect_once_in_order(0..51);
+
+    // Another user's message with a known id is no repeat.
+    broker.client(&broker.user("u3"), Version::V5, "other").publish_burst(room_letters("u3", 0..1));
+    inbox.device.expect("chat/u100/m/all", "0");
     wait_until_empty(&broker, "workers");
 }
 
@@ -175,8 +179,8 @@ fn mqtt_js_example_page_sends_a_refused_message_again() {
     let broker = Broker::start(small_store());
     let user = json!({"username": "u1-token", "userid": "u1", "password": "u1-password"});
     assert_eq!(broker.rest.post("/api/v1/users", &user).status, 201);
-    let archive = FullArchive::of(&broker, "chatsync", "chatsync");
-    let mut inbox = Inbox::open(&broker, &broker.superuser("backend"), "chatsync", Message::text);
+    let archive = FullArchive::of(&broker, "chatsync/u1", "chatsync/u1");
+    let mut inbox = Inbox::open(&broker, &broker.superuser("backend"), "chatsync/u1", Message::text);
     let mut node = programs::mqtt_js();
     node.arg(programs::script("page.js")).args([&example("html", &broker), "0"]).current_dir(broker.dir());
     let _page = Running::start(node);
@@ -198,15 +202,16 @@ fn small_store() -> BrokerOptions {
 
 /// Declares the Python worker's group. Returns a phone that writes to its room, and the inbox of the last member.
 fn open_room(broker: &Broker) -> (Client, Inbox) {
-    assert_eq!(broker.rest.call("PUT", "/api/v1/groups/workers%2Fchatsync", Some(&json!({"work": {}}))).status, 201);
+    let group = "/api/v1/groups/workers%2Fchatsync%2F%2B";
+    assert_eq!(broker.rest.call("PUT", group, Some(&json!({"work": {}}))).status, 201);
     let phone = broker.client(&broker.user("u2"), Version::V5, "phone");
     (phone, Inbox::open(broker, &broker.user("u100"), "chat/u100/#", Message::text))
 }
 
-fn room_letters(ids: Range<usize>) -> impl Iterator<Item = Publish> {
-    ids.map(|id| {
+fn room_letters(sender: &str, ids: Range<usize>) -> impl Iterator<Item = Publish> {
+    ids.map(move |id| {
         let property = mqtt::Value::Pair("id".into(), id.to_string().into());
-        Publish::new("chatsync", id.to_string(), 1).with(mqtt::id::USER_PROPERTY, property)
+        Publish::new(format!("chatsync/{sender}"), id.to_string(), 1).with(mqtt::id::USER_PROPERTY, property)
     })
 }
 
