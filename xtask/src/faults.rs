@@ -21,7 +21,7 @@ pub struct Args {
     /// Run only the week from person to person, with the backend.js of this directory, such as examples/chat
     #[arg(long, value_name = "DIR", requires = "week")]
     example: Option<PathBuf>,
-    /// Fail the workers and the nodes of a work queue, and check that each message arrives once and in order
+    /// Fail the nodes with MQTT workers and then with examples/chat-http, and check that each message arrives once and in order
     #[arg(long, conflicts_with_all = ["week", "round_trip_ms", "mixed_with"])]
     promise: bool,
     /// Leave out a part of the promise, so that the run must fail
@@ -88,6 +88,9 @@ fn test_command(args: &Args, broker: &Path) -> anyhow::Result<Command> {
         for tool in [tools::KAFKA_CLIENT, tools::MQTT_JS] {
             command.env(tool.variable, tool.provide()?);
         }
+    }
+    if args.promise {
+        command.env(tools::CHAT_PYTHON.variable, tools::CHAT_PYTHON.provide()?);
     }
     if let Some(dir) = &args.example {
         existing(&dir.join("backend.js"))?;

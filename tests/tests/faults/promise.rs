@@ -2,11 +2,12 @@
 //!
 //! Each [`phone`] sends [`letter`]s to the work [`queue`] of three nodes, and the [`workers`] [`forward`] them with
 //! idempotency keys. The seed chooses the order of the [`steps`], in which workers and nodes fail. The [`ledger`] knows
-//! only what the phones have sent and got, so it can judge any backend.
+//! only what the phones have sent and got, so it can judge any backend. A second run has the [`example`] in plain HTTP.
 //!
 //! A run has one round, and further ones until `CIQADAMQ_FAULTS_SECS` are over. `CIQADAMQ_FAULTS_WITHOUT` checks the
 //! ledger itself: with the value `keys` or `work-queue`, the run lacks that part and must fail.
 
+mod example;
 mod forward;
 mod ledger;
 mod letter;
@@ -18,8 +19,9 @@ mod workers;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::{BrokerOptions, Cluster, Random, Version, env_number};
+use ciqadamq_tests::{BrokerOptions, Cluster, Random, Version, env_number, free_addresses};
 
+use self::example::{Endpoint, Example};
 use self::forward::Forwarder;
 use self::ledger::Ledger;
 use self::phone::Phone;
@@ -29,6 +31,7 @@ use self::workers::Workers;
 use crate::actor::Node;
 use crate::violations::Kind;
 
+const CHAT_CONFIG: &str = include_str!("../../../configs/chat.toml");
 const DEFAULT_SEED: u64 = 1;
 /// Each has a phone that writes. The first has a second device, which only reads.
 const PEOPLE: usize = 8;
@@ -37,21 +40,40 @@ const QUEUE_MESSAGES: usize = 100;
 
 #[test]
 fn each_message_arrives_once_and_in_order_while_workers_and_nodes_fail() {
+    let mut order = seeded();
+    let options = BrokerOptions::new().set_all(CHAT_CONFIG).set("mqtt.max_mqueue_len", QUEUE_MESSAGES as i64);
+    let run = Run::start(&options, order.fork(), |cluster, ledger, random| {
+        let queue = Queue::declare(&cluster[1].rest, !runs_without("work-queue"));
+        let forwarder = Forwarder { token: cluster[1].rest.token.clone(), has_keys: !runs_without("keys") };
+        let workers = Workers::start(cluster[1].superuser("router"), forwarder, nodes(cluster), ledger, random);
+        Mqtt { workers, queue }
+    });
+    run.take_rounds(|| steps::round(&mut order));
+}
+
+#[test]
+fn the_http_example_delivers_once_and_in_order_while_it_and_the_nodes_fail() {
+    let mut order = seeded();
+    let [addr] = free_addresses();
+    let endpoint = Endpoint::at(addr);
+    let options =
+        endpoint.options().set_all(CHAT_CONFIG).set("http_groups.backend.ordered", !runs_without("work-queue"));
+    let run = Run::start(&options, order.fork(), |cluster, _, _| Example::start(&endpoint, cluster));
+    run.take_rounds(|| example::round(&mut order));
+}
+
+fn seeded() -> Random {
     let seed = env_number("CIQADAMQ_FAULTS_SEED").unwrap_or(DEFAULT_SEED);
     println!("seed {seed}");
-    let mut order = Random::new(seed);
-    let mut run = Run::start(order.fork());
-    let end = Instant::now() + Duration::from_secs(env_number("CIQADAMQ_FAULTS_SECS").unwrap_or_default());
-    loop {
-        for step in steps::round(&mut order) {
-            run.take(step);
-        }
-        if Instant::now() >= end {
-            break;
-        }
-    }
-    println!("{}", run.ledger.summary());
-    run.ledger.violations.assert_none();
+    Random::new(seed)
+}
+
+fn userids() -> Vec<String> {
+    (0..PEOPLE).map(|number| format!("u{number}")).collect()
+}
+
+fn nodes(cluster: &Cluster) -> Vec<Node> {
+    cluster.ids().map(|id| Node { id, mqtt: cluster[id].tcp, amqp: None, api: cluster[id].rest.addr }).collect()
 }
 
 fn runs_without(part: &str) -> bool {
@@ -59,47 +81,60 @@ fn runs_without(part: &str) -> bool {
 }
 
 /// What a step acts on. The clients come before the cluster, so that they are dropped first.
-struct Run {
+struct Run<B> {
     phones: Vec<Phone>,
     /// The second device of the first phone's user.
     tablet: Phone,
-    workers: Workers,
-    queue: Queue,
+    backend: B,
     cluster: Cluster,
     ledger: Arc<Ledger>,
     random: Random,
 }
 
-impl Run {
-    fn start(mut random: Random) -> Self {
+/// The backend that speaks MQTT.
+struct Mqtt {
+    workers: Workers,
+    queue: Queue,
+}
+
+impl<B> Run<B> {
+    fn start(
+        options: &BrokerOptions,
+        mut random: Random,
+        start_backend: impl FnOnce(&Cluster, &Arc<Ledger>, Random) -> B,
+    ) -> Self {
         let ledger = Arc::new(Ledger::new());
         ledger.violations.begin_step("the site starts");
-        let options = BrokerOptions::new()
-            .set_all(include_str!("../../../configs/chat.toml"))
-            .set("mqtt.max_mqueue_len", QUEUE_MESSAGES as i64);
         let cluster = Cluster::start(3, |_| options.clone());
-        let node = |id| Node { id, mqtt: cluster[id].tcp, amqp: None, api: cluster[id].rest.addr };
-        let nodes: Vec<_> = cluster.ids().map(node).collect();
-        let queue = Queue::declare(&cluster[1].rest, !runs_without("work-queue"));
+        let nodes = nodes(&cluster);
+        let backend = start_backend(&cluster, &ledger, random.fork());
 
-        let accounts: Vec<_> = (0..PEOPLE).map(|number| cluster[1].user(&format!("u{number}"))).collect();
+        let accounts: Vec<_> = userids().iter().map(|userid| cluster[1].user(userid)).collect();
         let mut device = |account, name| {
             let version = *random.pick(&Version::COMMON);
             Phone::start(account, name, version, &nodes, &ledger, random.fork())
         };
         let phones = accounts.iter().map(|account| device(account, "phone")).collect();
         let tablet = device(&accounts[0], "tablet");
-        let forwarder = Forwarder { token: cluster[1].rest.token.clone(), has_keys: !runs_without("keys") };
-        let workers = Workers::start(cluster[1].superuser("router"), forwarder, nodes, &ledger, random.fork());
-        let run = Self { phones, tablet, workers, queue, cluster, ledger, random };
+        let run = Self { phones, tablet, backend, cluster, ledger, random };
         run.wait_for_devices();
         run
     }
 
-    fn take(&mut self, (name, step): Step) {
-        self.ledger.violations.begin_step(name);
-        step(self);
-        self.settle();
+    fn take_rounds(mut self, mut next_round: impl FnMut() -> Vec<Step<B>>) {
+        let end = Instant::now() + Duration::from_secs(env_number("CIQADAMQ_FAULTS_SECS").unwrap_or_default());
+        loop {
+            for (name, step) in next_round() {
+                self.ledger.violations.begin_step(name);
+                step(&mut self);
+                self.settle();
+            }
+            if Instant::now() >= end {
+                break;
+            }
+        }
+        println!("{}", self.ledger.summary());
+        self.ledger.violations.assert_none();
     }
 
     fn devices(&self) -> impl Iterator<Item = &Phone> {

@@ -20,7 +20,7 @@ pub struct Forwarder {
 impl Forwarder {
     /// The message for an MQTT 5 connection.
     pub fn message(&self, letter: &Letter) -> Publish {
-        let mut message = Publish::new(topic(letter), letter.to_string(), 2);
+        let mut message = Publish::new(topic(letter), letter.payload(), 2);
         if self.has_keys {
             message = with_property(message, "x-idempotency-key", &key(letter));
         }
@@ -32,7 +32,7 @@ impl Forwarder {
 
     /// Publishes over HTTP, and returns whether the broker has confirmed that.
     pub fn post(&self, api: SocketAddr, letter: &Letter, violations: &Violations) -> bool {
-        let mut body = json!({"topic": topic(letter), "payload": letter.to_string(), "qos": 2});
+        let mut body = json!({"topic": topic(letter), "payload": letter.payload(), "qos": 2});
         if self.has_keys {
             body["idempotency_key"] = json!(key(letter));
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 
-use ciqadamq_tests::mqtt::id;
+use ciqadamq_tests::mqtt::Value;
 use ciqadamq_tests::{Message, happens_within};
 
 use super::letter::{Flaw, Letter};
@@ -66,8 +66,7 @@ impl Ledger {
         let mut books = self.books();
         let text = format!("{client_id} got `{}` on {}", message.text(), message.topic);
         let known = Letter::parse(&message.text()).filter(|letter| books.letters.get(letter.number) == Some(letter));
-        // A worker sets only the key and the list of userids, and the broker must deliver neither.
-        let Some(letter) = known.filter(|_| !has_user_property(message)) else {
+        let Some(letter) = known.filter(|_| !has_private_property(message)) else {
             return self.violations.add(Kind::Altered, format!("{text} with {:?}", message.properties));
         };
         let device = books.device(client_id);
@@ -166,6 +165,7 @@ impl Books {
     }
 }
 
-fn has_user_property(message: &Message) -> bool {
-    message.properties.get(id::USER_PROPERTY).is_some()
+/// The broker must deliver neither the key nor the list of userids. The example names the sender for its receipts.
+fn has_private_property(message: &Message) -> bool {
+    message.properties.0.iter().any(|(_, value)| matches!(value, Value::Pair(name, _) if name != b"from"))
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde_json::{Value, json};
+
 /// Why no backend can handle a letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Flaw {
@@ -26,9 +28,16 @@ impl Flaw {
 }
 
 impl Letter {
-    /// The reverse of `to_string`.
+    /// The JSON that the page of the chat example sends. A room's name lists its members.
+    pub fn payload(&self) -> String {
+        let recipient = if self.is_for_room() { "room" } else { "to" };
+        json!({"id": self.number.to_string(), recipient: self.to.join(","), "text": self.to_string()}).to_string()
+    }
+
+    /// Reads only the text, because a backend may add fields.
     pub fn parse(payload: &str) -> Option<Self> {
-        let mut words = payload.split(' ');
+        let body: Value = serde_json::from_str(payload).ok()?;
+        let mut words = body["text"].as_str()?.split(' ');
         let number = words.next()?.parse().ok()?;
         let (sender, to) = words.next()?.split_once('>')?;
         let flaw = words.next().and_then(|word| Flaw::ALL.into_iter().find(|flaw| format!("{flaw:?}") == word));

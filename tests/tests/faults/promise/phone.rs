@@ -20,7 +20,7 @@ pub struct Phone {
     /// It counts as connected once the ledger has checked the epoch of that connection.
     pub actor: Actor,
     pub userid: String,
-    outbox: Sender<Letter>,
+    outbox: Sender<Vec<u8>>,
 }
 
 struct App {
@@ -31,9 +31,9 @@ struct App {
     has_epoch: bool,
     /// The Packet Identifiers that await PUBREL. They outlive a connection (MQTT 5.0 §4.3.3).
     unreleased: BTreeSet<u16>,
-    outbox: Receiver<Letter>,
+    outbox: Receiver<Vec<u8>>,
     /// The letter that has left the outbox, and has no acknowledgement yet.
-    letter: Option<Letter>,
+    letter: Option<Vec<u8>>,
     awaits_puback: bool,
     ledger: Arc<Ledger>,
 }
@@ -68,8 +68,12 @@ impl Phone {
         Self { actor, userid: account.userid.clone(), outbox }
     }
 
-    pub fn send(&self, letter: Letter) {
-        self.outbox.send(letter).expect("the phone's thread has failed");
+    pub fn send(&self, letter: &Letter) {
+        self.send_payload(letter.payload().into_bytes());
+    }
+
+    pub fn send_payload(&self, payload: Vec<u8>) {
+        self.outbox.send(payload).expect("the phone's thread has failed");
     }
 }
 
@@ -124,7 +128,7 @@ impl App {
     fn send_next(&mut self, link: &mut Link) {
         self.letter = self.letter.take().or_else(|| self.outbox.try_recv().ok());
         if let Some(letter) = self.letter.as_ref().filter(|_| !self.awaits_puback) {
-            link.send(&Publish::new(format!("chatsync/{}", self.userid), letter.to_string(), 1));
+            link.send(&Publish::new(format!("chatsync/{}", self.userid), letter.clone(), 1));
             self.awaits_puback = true;
         }
     }
@@ -135,7 +139,8 @@ impl App {
             return self.ledger.received_epoch(&self.client_id, message.text());
         }
         let packet_id = message.packet_id.filter(|_| message.qos == 2).expect("a letter arrives at QoS 2");
-        if self.unreleased.insert(packet_id) {
+        let is_own_copy = message.topic.ends_with("/sent");
+        if self.unreleased.insert(packet_id) && !is_own_copy {
             self.ledger.received(&self.client_id, message);
         }
         link.continue_exchange(kind::PUBREC, packet_id);

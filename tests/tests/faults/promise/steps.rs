@@ -7,18 +7,18 @@ use ciqadamq_tests::{Random, Role};
 use super::letter::Flaw;
 use super::phone::Phone;
 use super::workers::{Mishap, Point};
-use super::{QUEUE_MESSAGES, Run, runs_without};
+use super::{Mqtt, QUEUE_MESSAGES, Run, runs_without, userids};
 use crate::actor::Mode;
 use crate::violations::Kind;
 
 /// A name for the output, and the action.
-pub type Step = (&'static str, fn(&mut Run));
+pub type Step<B> = (&'static str, fn(&mut Run<B>));
 
 /// The letters of each phone in one chat.
 const BURST: usize = 4;
 const ROOM_MEMBERS: usize = 3;
 
-const FAULTS: [Step; 7] = [
+const FAULTS: [Step<Mqtt>; 7] = [
     ("workers crash at each point", crash_workers),
     ("a worker hangs", hang_worker),
     ("a new worker replaces an old one", replace_worker),
@@ -28,7 +28,7 @@ const FAULTS: [Step; 7] = [
     ("a node is paused", pause_node),
 ];
 
-pub fn round(order: &mut Random) -> Vec<Step> {
+pub fn round(order: &mut Random) -> Vec<Step<Mqtt>> {
     let mut steps = order.shuffled(FAULTS);
     // A bad letter would stop a plain group for good, which would hide its other violations.
     if !runs_without("work-queue") {
@@ -42,68 +42,73 @@ pub fn round(order: &mut Random) -> Vec<Step> {
 }
 
 /// Each bad letter has good ones of its sender behind it.
-fn send_bad_letters(run: &mut Run) {
+fn send_bad_letters(run: &mut Run<Mqtt>) {
     chat(run);
     let senders = run.random.shuffled(0..run.phones.len());
     for (sender, flaw) in senders.into_iter().zip(Flaw::ALL) {
         let phone = &run.phones[sender];
-        phone.send(run.ledger.write(&phone.userid, vec![phone.userid.clone()], Some(flaw)));
+        phone.send(&run.ledger.write(&phone.userid, vec![phone.userid.clone()], Some(flaw)));
         write_burst(run, sender);
     }
     chat(run);
 }
 
-fn park(run: &mut Run) {
+fn park(run: &mut Run<Mqtt>) {
     chat(run);
     let bad = run.ledger.take_bad();
     run.ledger.violations.expect(Kind::WronglyParked, || {
-        run.queue.retry_overdue();
-        run.queue.check_parked(&bad)
+        run.backend.queue.retry_overdue();
+        run.backend.queue.check_parked(&bad)
     });
     run.settle();
-    run.queue.delete_parked();
+    run.backend.queue.delete_parked();
 }
 
 /// At most two crashes come together. After a third return, a letter would wait for half a minute.
-fn crash_workers(run: &mut Run) {
+fn crash_workers(run: &mut Run<Mqtt>) {
     for points in run.random.shuffled(Point::ALL).chunks(2) {
-        points.iter().for_each(|point| run.workers.plan(*point, Mishap::Crash));
+        points.iter().for_each(|point| run.backend.workers.plan(*point, Mishap::Crash));
         chat_through_mishaps(run);
     }
 }
 
 /// The later letters of the lane arrive only when the broker has disconnected the worker.
-fn hang_worker(run: &mut Run) {
+fn hang_worker(run: &mut Run<Mqtt>) {
     let point = *run.random.pick(&[Point::Received, Point::Published, Point::Recorded, Point::Confirmed]);
-    run.workers.plan(point, Mishap::Hang);
+    run.backend.workers.plan(point, Mishap::Hang);
     chat_through_mishaps(run);
 }
 
-fn replace_worker(run: &mut Run) {
+fn replace_worker(run: &mut Run<Mqtt>) {
     chat_for_a_moment(run);
-    run.workers.add();
-    wait_until(run, "the workers connect", || run.workers.are_connected());
+    run.backend.workers.add();
+    wait_until(run, "the workers connect", || run.backend.workers.are_connected());
     chat_for_a_moment(run);
-    run.workers.remove_oldest();
+    run.backend.workers.remove_oldest();
 }
 
 /// Each device abandons its connection in the middle of its exchanges.
-fn move_phones(run: &mut Run) {
+pub fn move_phones<B>(run: &mut Run<B>) {
     chat_for_a_moment(run);
     run.devices().for_each(|phone| phone.actor.run());
 }
 
-fn kill_leader(run: &mut Run) {
+pub fn kill_leader<B>(run: &mut Run<B>) {
     let [leader, ..] = run.cluster.by_role::<3>(Role::Leader);
+    kill_node(run, leader);
+}
+
+/// All letters must arrive before the node returns.
+pub fn kill_node<B>(run: &mut Run<B>, node: u8) {
     chat_for_a_moment(run);
-    run.cluster.kill(leader);
+    run.cluster.kill(node);
     chat(run);
     run.settle();
-    run.cluster[leader].spawn();
+    run.cluster[node].spawn();
     run.cluster.wait_ready();
 }
 
-fn restart_node(run: &mut Run) {
+fn restart_node(run: &mut Run<Mqtt>) {
     let node = choose_node(run);
     chat_for_a_moment(run);
     if run.random.below(3) == 0 {
@@ -117,7 +122,7 @@ fn restart_node(run: &mut Run) {
 }
 
 /// A long pause outlasts an election and the wait for an acknowledgement. The node then acts on stale input.
-fn pause_node(run: &mut Run) {
+pub fn pause_node<B>(run: &mut Run<B>) {
     let node = choose_node(run);
     chat_for_a_moment(run);
     run.cluster.stop(node);
@@ -128,7 +133,7 @@ fn pause_node(run: &mut Run) {
 }
 
 /// The tablet sleeps through two batches, of which its queue holds only one. Its user's phone sleeps through the second.
-fn overflow(run: &mut Run) {
+fn overflow(run: &mut Run<Mqtt>) {
     let batch = QUEUE_MESSAGES * 11 / 20;
     let phone = &run.phones[0];
     let tablet = run.tablet.actor.name();
@@ -138,7 +143,7 @@ fn overflow(run: &mut Run) {
         let senders = &run.phones[1..];
         let to_sleeper = senders.iter().cycle().take(batch).map(|sender| (sender, phone));
         for (sender, to) in to_sleeper.chain(senders.iter().zip(senders)) {
-            sender.send(run.ledger.write(&sender.userid, vec![to.userid.clone()], None));
+            sender.send(&run.ledger.write(&sender.userid, vec![to.userid.clone()], None));
         }
         run.settle();
     };
@@ -157,31 +162,31 @@ fn overflow(run: &mut Run) {
     }
 }
 
-fn put_to_sleep(run: &Run, phone: &Phone) {
+fn put_to_sleep(run: &Run<Mqtt>, phone: &Phone) {
     phone.actor.order(Mode::Stopped);
     run.wait_for_devices();
     run.cluster[1].rest.wait_offline(phone.actor.name());
 }
 
-fn choose_node(run: &mut Run) -> u8 {
+fn choose_node<B>(run: &mut Run<B>) -> u8 {
     let role = *run.random.pick(&Role::BOTH);
     run.cluster.by_role::<3>(role)[0]
 }
 
-fn chat_through_mishaps(run: &mut Run) {
+fn chat_through_mishaps(run: &mut Run<Mqtt>) {
     chat(run);
     run.settle();
-    wait_until(run, "the planned mishaps happen", || run.workers.planned().is_empty());
+    wait_until(run, "the planned mishaps happen", || run.backend.workers.planned().is_empty());
 }
 
 /// Returns while the backend is in the middle of a burst.
-fn chat_for_a_moment(run: &mut Run) {
+pub fn chat_for_a_moment<B>(run: &mut Run<B>) {
     let enough = run.ledger.deliveries() + 1 + run.random.below(8) as usize;
     chat(run);
     wait_until(run, "letters arrive", || run.ledger.deliveries() >= enough);
 }
 
-fn chat(run: &mut Run) {
+pub fn chat<B>(run: &mut Run<B>) {
     for sender in 0..run.phones.len() {
         if !run.ledger.is_held_up(&run.phones[sender].userid) {
             write_burst(run, sender);
@@ -190,20 +195,22 @@ fn chat(run: &mut Run) {
 }
 
 /// The letters go to one contact or to a room with that contact, who can therefore see any change of their order.
-fn write_burst(run: &mut Run, sender: usize) {
+fn write_burst<B>(run: &mut Run<B>, sender: usize) {
     let phone = &run.phones[sender];
-    let userids = run.random.shuffled(run.phones.iter().map(|phone| phone.userid.clone()));
+    let mut userids = run.random.shuffled(userids().into_iter().filter(|userid| *userid != phone.userid));
+    // Only a member may write to a room.
+    userids.insert(1, phone.userid.clone());
     for _ in 0..BURST {
         let recipients = *run.random.pick(&[1, 1, ROOM_MEMBERS]);
         let letter = run.ledger.write(&phone.userid, userids[..recipients].to_vec(), None);
         // An app that has missed the acknowledgement sends its letter again.
         if run.random.below(20) == 0 {
-            phone.send(letter.clone());
+            phone.send(&letter);
         }
-        phone.send(letter);
+        phone.send(&letter);
     }
 }
 
-fn wait_until(run: &Run, what: &str, is_true: impl Fn() -> bool) {
+pub fn wait_until<B>(run: &Run<B>, what: &str, is_true: impl Fn() -> bool) {
     run.ledger.violations.expect(Kind::Stuck, || is_true().then_some(()).ok_or_else(|| format!("still not: {what}")));
 }
