@@ -1,7 +1,9 @@
 //! `cargo xtask perf-work`: a work queue beside a plain declared group, and publishes with and without idempotency keys.
 //!
 //! The [`load`] is the same for our [`own`] broker and for [`nats`]. Each measurement has a fresh server.
+//! The scenario [`http`] measures an HTTP group.
 
+mod http;
 mod load;
 mod nats;
 mod own;
@@ -23,6 +25,7 @@ use crate::table::median;
 const PLAIN: Variant = Variant { name: "plain", queue: Queue::Plain, has_keys: false };
 const WORK: Variant = Variant { name: "work-queue", queue: Queue::Work, has_keys: false };
 const KEYS: Variant = Variant { name: "keys", queue: Queue::Plain, has_keys: true };
+const HTTP: Variant = Variant { name: "http-group", queue: Queue::Http, has_keys: false };
 const NATS: Variant = Variant { name: "nats", queue: Queue::JetStream, has_keys: false };
 const NATS_IDS: Variant = Variant { name: "nats-ids", queue: Queue::JetStream, has_keys: true };
 
@@ -39,7 +42,7 @@ pub struct Args {
     #[arg(long, env = "PERF_NATS", value_name = "PROGRAM")]
     nats: Option<PathBuf>,
     /// The scenarios, separated by commas
-    #[arg(long, value_delimiter = ',', default_value = "senders,backlog,keys,key-memory")]
+    #[arg(long, value_delimiter = ',', default_value = "senders,backlog,keys,key-memory,http")]
     scenarios: Vec<Scenario>,
     /// Rounds in which the variants take turns; key-memory has one
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u8).range(1..))]
@@ -56,6 +59,12 @@ pub struct Args {
     /// Messages in the backlog, and remembered keys
     #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u32).range(1000..=10_000_000))]
     messages: u32,
+    /// The HTTP group's limit on concurrent requests
+    #[arg(long, default_value_t = 16, value_parser = value_parser!(u16).range(1..=1024))]
+    max_requests: u16,
+    /// The time that the HTTP backend takes for a request
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..=1000))]
+    backend_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -68,12 +77,15 @@ enum Scenario {
     Keys,
     /// the memory of a key
     KeyMemory,
+    /// the senders publish while the broker posts to a slow backend
+    Http,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Queue {
     Plain,
     Work,
+    Http,
     JetStream,
 }
 
@@ -136,6 +148,7 @@ impl Scenario {
             Self::Backlog => "backlog",
             Self::Keys => "keys",
             Self::KeyMemory => "key_memory",
+            Self::Http => "http",
         }
     }
 
@@ -143,13 +156,14 @@ impl Scenario {
         match self {
             Self::Senders | Self::Backlog => &[PLAIN, WORK, NATS_IDS],
             Self::Keys | Self::KeyMemory => &[PLAIN, KEYS, NATS, NATS_IDS],
+            Self::Http => &[HTTP],
         }
     }
 }
 
 impl Series {
     fn enter(&self, args: &Args, scenario: Scenario, results: &mut Results) {
-        let has_senders = matches!(scenario, Scenario::Senders | Scenario::Backlog);
+        let has_senders = matches!(scenario, Scenario::Senders | Scenario::Backlog | Scenario::Http);
         let size = Size { sessions: if has_senders { args.senders.into() } else { 1 }, nodes: 1 };
         results.begin(Subject { broker: self.variant.name, version: self.version.clone(), size });
         results.enter(scenario.name());

@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
+use super::http::WebBackend;
 use super::{Args, Figures, Scenario};
 use crate::mqtt::ANSWER;
 use crate::process;
@@ -29,6 +30,11 @@ pub trait Server {
     fn pid(&self) -> u32;
 
     fn has_keys(&self) -> bool;
+
+    /// The backend to which the server posts the queue's messages.
+    fn web_backend(&self) -> Option<&WebBackend> {
+        None
+    }
 
     /// Logs in as this user, or as the backend.
     async fn publisher(&self, user: Option<usize>) -> anyhow::Result<Self::Publisher>;
@@ -53,7 +59,7 @@ pub trait Publisher {
 }
 
 /// Measures the time and the server's CPU time.
-struct Stopwatch {
+pub struct Stopwatch {
     pid: u32,
     began: Instant,
     cpu: Duration,
@@ -74,6 +80,7 @@ pub async fn measure(
     match scenario {
         Scenario::Senders => send_to_workers(server, args).await,
         Scenario::Backlog => read_backlog(server, args, results).await,
+        Scenario::Http => server.web_backend().context("the server has no HTTP group")?.measure(server, args).await,
         Scenario::Keys => publish(server, |_, secs| secs < args.secs).await,
         Scenario::KeyMemory => {
             publish(server, |sent, _| sent < args.messages as usize).await?;
@@ -133,7 +140,7 @@ async fn publish(server: &impl Server, goes_on: impl Fn(usize, u64) -> bool) -> 
     Ok(figures)
 }
 
-async fn connect_senders<S: Server>(server: &S, args: &Args) -> anyhow::Result<Vec<S::Publisher>> {
+pub async fn connect_senders<S: Server>(server: &S, args: &Args) -> anyhow::Result<Vec<S::Publisher>> {
     let logins = stream::iter(0..args.senders.into()).map(|user| server.publisher(Some(user)));
     logins.buffered(LOGINS_AT_ONCE).try_collect().await
 }
@@ -175,7 +182,7 @@ async fn beside_workers(
     }
 }
 
-async fn wait_for_workers(handled: &Cell<usize>, is_done: impl Fn() -> bool) -> anyhow::Result<()> {
+pub async fn wait_for_workers(handled: &Cell<usize>, is_done: impl Fn() -> bool) -> anyhow::Result<()> {
     let mut progressed = Instant::now();
     while !is_done() {
         let before = handled.get();
@@ -199,7 +206,7 @@ fn megabytes(kb: Option<u64>) -> anyhow::Result<f64> {
 }
 
 impl Stopwatch {
-    fn start(pid: u32) -> anyhow::Result<Self> {
+    pub fn start(pid: u32) -> anyhow::Result<Self> {
         Ok(Self { pid, began: Instant::now(), cpu: process::cpu(&[pid]).context("the server has ended")? })
     }
 
@@ -207,7 +214,7 @@ impl Stopwatch {
         self.began.elapsed().as_secs()
     }
 
-    fn stop(&self, messages: usize) -> anyhow::Result<Figures> {
+    pub fn stop(&self, messages: usize) -> anyhow::Result<Figures> {
         ensure!(messages > 0, "no message has passed");
         let now = Self::start(self.pid)?;
         let rate = messages as f64 / (now.began - self.began).as_secs_f64();

@@ -1,4 +1,4 @@
-//! One node of our broker, with a declared group.
+//! One node of our broker, with a declared group or an HTTP group.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
+use super::http::WebBackend;
 use super::load::{PAYLOAD, Publisher, Server, key};
 use super::{Args, Queue, Scenario, Variant};
 use crate::broker::Setup;
@@ -26,6 +27,7 @@ const CALM: Duration = Duration::from_secs(2);
 pub struct Own {
     pub site: Site,
     variant: Variant,
+    web_backend: Option<WebBackend>,
 }
 
 pub struct Sender {
@@ -45,15 +47,21 @@ impl Own {
         // A group may fill three quarters of the store. A larger store would flatter the estimate of its memory.
         let store_messages = if scenario == Scenario::Backlog { args.messages * 7 / 5 } else { LARGE_STORE_MESSAGES };
         let keys = if variant.has_keys { args.messages } else { 0 };
-        let mqtt = format!(
+        let mut mqtt = format!(
             "msg_max_msgs = {store_messages}\nmsg_max_bytes = \"20GB\"\nidempotency_keys = {keys}\n\
              [limits]\npublish_messages_per_sec = 0\ninput_messages_per_user = {store_messages}\n\
              [acl]\npublish_topics = [\"chatsync/{{userid}}\"]\n"
         );
+        let web_backend = if variant.queue == Queue::Http { Some(WebBackend::bind(args).await?) } else { None };
+        if let Some(backend) = &web_backend {
+            mqtt += &backend.section(args)?;
+        }
         let setup = Setup { own: Some(binary), mqtt, ..Setup::of(0) };
         let site = Site::start(&setup, usize::from(args.senders) * DEVICES, userid, results).await?;
-        let own = Self { site, variant };
-        own.call_group("PUT", "", if variant.queue == Queue::Work { r#"{"work": {}}"# } else { "{}" }).await?;
+        let own = Self { site, variant, web_backend };
+        if own.web_backend.is_none() {
+            own.call_group("PUT", "", if variant.queue == Queue::Work { r#"{"work": {}}"# } else { "{}" }).await?;
+        }
         Ok(own)
     }
 
@@ -81,6 +89,10 @@ impl Server for Own {
 
     fn has_keys(&self) -> bool {
         self.variant.has_keys
+    }
+
+    fn web_backend(&self) -> Option<&WebBackend> {
+        self.web_backend.as_ref()
     }
 
     async fn publisher(&self, user: Option<usize>) -> anyhow::Result<Sender> {
