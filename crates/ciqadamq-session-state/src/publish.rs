@@ -137,7 +137,7 @@ pub(crate) fn fan_out(
     delivery: &Delivery,
     for_groups: Option<&Delivery>,
     own_expiry: Millis,
-    (topic, publisher, route): (&str, &str, &Route),
+    (topic, route): (&str, &Route),
     room: &Room,
 ) {
     for recipient in &route.recipients {
@@ -145,7 +145,7 @@ pub(crate) fn fan_out(
     }
     for share in &route.shares {
         let copy = sessions::copy_for_group(cx, *share, for_groups.unwrap_or(delivery), own_expiry);
-        sessions::enqueue_shared(cx, *share, sessions::with_lane(cx, *share, copy, (topic, publisher)), room);
+        sessions::enqueue_shared(cx, *share, sessions::with_lane(cx, *share, copy, topic), room);
     }
 }
 

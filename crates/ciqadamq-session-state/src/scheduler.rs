@@ -21,7 +21,7 @@ use crate::types::after;
 use crate::{Millis, SessionId};
 
 pub(crate) type Place = u64;
-/// A hash of a userid or a topic. In a queue without order, it also covers the Client Identifier.
+/// A hash of a userid or a topic. A message that has a lane of its own uses its place.
 pub(crate) type LaneId = u64;
 
 /// A message that succeeds after this many returns shows that an outage has ended.
@@ -72,10 +72,6 @@ impl Scheduler {
         status
     }
 
-    pub(crate) fn is_ordered(&self) -> bool {
-        self.settings.is_ordered
-    }
-
     pub(crate) fn configure(&mut self, settings: WorkSettings) {
         self.settings = settings;
         self.members.lanes().into_iter().for_each(|lane| self.update(lane));
@@ -109,6 +105,7 @@ impl Scheduler {
     /// Forgets a waiting or parked message.
     pub(crate) fn remove(&mut self, lane: LaneId, place: Place) {
         self.parked.remove(&place);
+        let lane = self.failing.get(&place).map_or(lane, |record| record.lane);
         self.abandon(place);
         self.lanes.remove(lane, place);
         self.update(lane);
@@ -272,7 +269,8 @@ impl Scheduler {
     }
 
     fn fail(&mut self, member: SessionId, held: Held, reason: FailureReason, is_return: bool, now: Millis) {
-        let Held { place, lane, .. } = held;
+        let Held { place, .. } = held;
+        let lane = self.lane_after_failure(member, held, is_return, now);
         let earlier = self.failing.remove(&place);
         let first = Record { lane, failure: WorkFailure { reason, count: 0, first_at: now, last_at: now }, returns: 0 };
         let Record { failure, returns, .. } = earlier.unwrap_or(first);
@@ -296,6 +294,22 @@ impl Scheduler {
         if !self.has_failing_first(lane) {
             self.lanes.restart(lane);
         }
+    }
+
+    /// Without order, a failed message moves to a lane of its own, so that the others go on.
+    ///
+    /// A return is different, because the sender's next messages may crash workers too. It always makes the sender's lane
+    /// wait. It moves only a retry, because all other messages of the member have returned with the cause.
+    fn lane_after_failure(&mut self, member: SessionId, held: Held, is_return: bool, now: Millis) -> LaneId {
+        let own = held.place;
+        if self.settings.is_ordered || held.lane == own || is_return && !held.is_retry {
+            return held.lane;
+        }
+        if is_return {
+            self.lanes.copy_failures(held.lane, own);
+            self.lanes.pause(held.lane, member, is_return, now);
+        }
+        own
     }
 
     fn update(&mut self, lane: LaneId) {

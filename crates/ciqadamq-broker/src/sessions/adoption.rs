@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_session_state::{Adoption, GroupChange, Operation, State};
+use ciqadamq_session_state::{Adoption, GroupChange, Operation, Origin, State};
 use ciqadamq_ticks::sleep_to_tick;
 use rmqtt::types::FromType;
-use tracing::debug;
+use tracing::warn;
 
 use crate::base::failure::Failure;
 use crate::base::message::Message;
@@ -25,7 +25,11 @@ pub(crate) async fn adopt_messages(replica: Arc<Replica>, owners: Arc<Owners>) {
         for (adoption, batch) in next_batches(&replica) {
             match propose(&replica, &owners, adoption, batch).await {
                 Ok(adopted) => has_advanced |= adopted > 0,
-                Err(reason) => debug!(%reason, "a work queue will adopt its messages later"),
+                Err(reason) => {
+                    if let Some(suppressed) = owners.env().log_budget().spend() {
+                        warn!(%reason, suppressed, "a new work queue waits until its messages are read");
+                    }
+                }
             }
         }
         if !has_advanced {
@@ -60,12 +64,7 @@ async fn propose(replica: &Replica, owners: &Owners, adoption: Adoption, batch: 
         tokio::task::consume_budget().await;
         let message = stored.decode(&content).unwrap_or_else(Message::placeholder);
         let userid = sender(replica, owners, &message)?;
-        origins.push(adoption.origin(
-            &stored.delivery,
-            &message.publish.topic,
-            userid.as_deref(),
-            &message.from.client_id,
-        ));
+        origins.push(Origin::new(&stored.delivery, &message.publish.topic, userid.as_deref()));
     }
     let operation = Operation::ChangeGroup(adoption.key, Box::new(GroupChange::Adopt(origins)));
     let committed = replica.operate(operation).await?.done().await?;

@@ -163,7 +163,7 @@ fn deliver(cx: &mut Apply<'_>, leg: &mut Leg<'_>, stub: Option<&Blob>, delivery:
             })
         });
     }
-    fan_out(cx, delivery, for_groups.as_ref(), own_expiry, (&message.topic, &message.publisher, route), room);
+    fan_out(cx, delivery, for_groups.as_ref(), own_expiry, (&message.topic, route), room);
     if !queues.is_empty() {
         amqp::enqueue_all(cx, queues, delivery, &message.topic, leg.entering, room);
     }

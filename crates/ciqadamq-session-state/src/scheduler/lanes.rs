@@ -140,10 +140,11 @@ impl Lanes {
         let Some(&lane) = self.active.get(&id) else { return };
         let is_idle = lane.in_flight == 0;
         let is_paused = || self.backoffs.get(&id).is_some_and(|backoff| backoff.phase == Phase::Paused);
+        let may_overlap = || !is_ordered && !self.has_failures(id);
         let line = match is_failing {
             _ if lane.waiting == 0 => Line::NotReady,
             false if is_idle || !is_ordered => Line::Fresh,
-            true if is_idle && !is_paused() => Line::Retries,
+            true if is_idle && !is_paused() || may_overlap() => Line::Retries,
             _ => Line::NotReady,
         };
         if lane.waiting == 0 && is_idle {
@@ -177,6 +178,13 @@ impl Lanes {
         let jitter = mix(mix(lane) ^ now.cast_unsigned()).cast_signed().rem_euclid(wait / 2);
         let timer = (self.generation, now.saturating_add(wait - jitter));
         self.put_backoff(lane, Backoff { failures, failed_by, phase: Phase::Paused, timer, ..earlier });
+    }
+
+    pub(super) fn copy_failures(&mut self, from: LaneId, to: LaneId) {
+        if let Some(&backoff) = self.backoffs.get(&from) {
+            self.take_backoff(to);
+            self.put_backoff(to, backoff);
+        }
     }
 
     /// Ends the lane's wait, and keeps the number of its failures.

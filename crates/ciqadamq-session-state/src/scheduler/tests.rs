@@ -93,7 +93,7 @@ fn exactly_the_bad_messages_are_parked_and_their_lanes_go_on() {
             let bad = [(1, Refuse), (2, Crash), (3, Hang)].map(|(user, verdict)| world.send(user, verdict));
             world.run_well(3590, 0.5);
             assert!(world.parked().is_empty());
-            assert!(world.open.len() > 70, "a lane waits for its bad message");
+            assert_eq!(world.open.len() > 70, is_ordered, "only an ordered lane waits for its bad message");
             world.run_well(1200, 0.0);
             assert_eq!((world.parked(), world.open.len()), (bad.into(), 3));
             let reasons = bad.map(|place| world.scheduler.parked(place).unwrap().reason.as_str());
@@ -148,12 +148,25 @@ fn the_first_success_after_an_outage_brings_the_waiting_lanes_back() {
 }
 
 #[test]
-fn crashing_messages_in_a_queue_without_order_stop_the_workers_only_at_first() {
+fn crashing_messages_in_a_queue_without_order_delay_other_users_by_at_most_3_s() {
     for mut world in worlds(3) {
         world.scheduler.settings.is_ordered = false;
         (0..1000).for_each(|_| _ = world.send(BAD_USER, Crash));
         world.run_well(300, 50.0);
-        assert!(world.delay_max <= 3000 && world.crashes < 10, "{} ms, {} crashes", world.delay_max, world.crashes);
+        assert!(world.delay_max <= 3000 && world.crashes < 20, "{} ms, {} crashes", world.delay_max, world.crashes);
+    }
+}
+
+#[test]
+fn bad_messages_of_a_shared_login_delay_its_good_ones_only_briefly() {
+    for (verdict, count, secs) in [(Refuse, 12, 1), (Crash, 1, 12)] {
+        for mut world in worlds(1).chain(worlds(3)) {
+            world.scheduler.settings.is_ordered = false;
+            (0..count).for_each(|_| _ = world.send(1, verdict));
+            (0..20).for_each(|_| _ = world.send(1, Acknowledge));
+            world.run_well(secs, 0.0);
+            assert_eq!(world.open.len(), count, "{verdict:?}");
+        }
     }
 }
 

@@ -199,6 +199,10 @@ impl Share {
 
     /// The number of waiting messages beyond the declared length.
     pub(super) fn excess(&self) -> usize {
+        // A work queue drops from its longest lane, so it needs the lanes first.
+        if self.work.as_ref().is_some_and(|work| work.is_adopting) {
+            return 0;
+        }
         let messages_max = self.declaration.and_then(|declaration| declaration.messages_max);
         messages_max.map_or(0, |max| (self.backlog.items().len() as u64).saturating_sub(max.get()) as usize)
     }

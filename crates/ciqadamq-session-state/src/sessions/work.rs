@@ -26,23 +26,25 @@ use crate::queue::Job;
 use crate::scheduler::{Attempt, LaneId, Place, Scheduler};
 use crate::state::Data;
 use crate::store::user_key;
-use crate::types::{UniqueId, mix};
+use crate::types::UniqueId;
 use crate::{Delivery, PayloadId, QoS, Recipient, Session, SessionId, ShareId, StreamNotice, store};
 
-/// The lane of a message from before the work queue that its adoption has missed, as one in a QoS 2 exchange.
+/// The lane of a message that a backup has caught before its adoption.
 const UNKNOWN_LANE: LaneId = 0;
 
 /// The order of the fields is part of the format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WorkQueue {
     pub(crate) scheduler: Scheduler,
-    /// The free places for the messages that are older than the work queue. No message leaves until those have lanes.
-    pub(crate) adoption: Option<Range<Place>>,
+    /// The unused places for the messages that are older than the work queue.
+    free_places: Range<Place>,
+    /// Whether some of those messages wait for their lanes. No message leaves meanwhile.
+    pub(crate) is_adopting: bool,
 }
 
 /// Gives a new message its lane and its sender, if the group is a work queue.
-pub(crate) fn with_lane(cx: &Apply<'_>, id: ShareId, delivery: Delivery, (topic, client_id): (&str, &str)) -> Delivery {
-    let Some(group @ Share { work: Some(work), .. }) = cx.data.shares.get(&id) else { return delivery };
+pub(crate) fn with_lane(cx: &Apply<'_>, id: ShareId, delivery: Delivery, topic: &str) -> Delivery {
+    let Some(group) = cx.data.shares.get(&id).filter(|group| group.work.is_some()) else { return delivery };
     let mut job = Job::default();
     if let Some(sender) = cx.sender.as_ref().filter(|_| delivery.event().is_none()) {
         job.lane = sender.payer.key;
@@ -53,7 +55,6 @@ pub(crate) fn with_lane(cx: &Apply<'_>, id: ShareId, delivery: Delivery, (topic,
         // An event is published when the request that has caused it is over.
         job.sender = cx.requester.and_then(|id| cx.data.sessions.get(&id)?.owner.userid.as_deref()).map(Arc::from);
     }
-    job.lane = lane_of_client(job.lane, client_id, work.scheduler.is_ordered());
     delivery.with_job(Some(job))
 }
 
@@ -84,7 +85,7 @@ pub(super) fn forget(cx: &mut Apply<'_>, id: ShareId, delivery: &Delivery) {
 
 /// Takes the message that a group drops for its length. One sender's flood must not displace the messages of others.
 pub(super) fn take_excess(group: &mut Share) -> Option<Delivery> {
-    let Some(work) = group.work.as_mut().filter(|work| work.adoption.is_none()) else { return group.backlog.pop() };
+    let Some(work) = &mut group.work else { return group.backlog.pop() };
     let victim = match work.scheduler.victim() {
         Some(place) => group.backlog.take(order_of(place))?,
         None => group.backlog.pop()?,
@@ -205,11 +206,6 @@ fn with_place(mut delivery: Delivery, new: UniqueId) -> Delivery {
 /// It differs from the lane of a userid with the same text.
 fn lane_of_topic(topic: &str) -> LaneId {
     !user_key(topic)
-}
-
-/// Many devices may share the login of a queue without order, and the failure of one must not make the others wait.
-fn lane_of_client(lane: LaneId, client_id: &str, is_ordered: bool) -> LaneId {
-    if is_ordered || client_id.is_empty() { lane } else { mix(lane) ^ user_key(client_id) }
 }
 
 fn order_of(place: Place) -> Order {

@@ -150,7 +150,7 @@ impl State {
 
     /// The scheduler must list exactly the messages of the backlog, in their order, and only held ones that exist.
     fn check_work_queue(&self, id: ShareId, group: &Share) -> Result<(), Violation> {
-        let Some(work) = group.work.as_ref().filter(|work| work.adoption.is_none()) else { return Ok(()) };
+        let Some(work) = group.work.as_ref().filter(|work| !work.is_adopting) else { return Ok(()) };
         let mut kept: Vec<_> = work.scheduler.kept().map(Some).collect();
         kept.sort_unstable();
         let has_backlog = group.backlog.items().iter().map(|delivery| Some(delivery.job()?.place)).eq(kept);

@@ -38,7 +38,7 @@ impl Rig {
     /// Reads some messages as the driver does, and returns whether any waited. The first letter of a text is its sender.
     fn adopt(&mut self, count: usize) -> bool {
         let Some(adoption) = self.state().adoptions().next() else { return false };
-        let origin = |message| adoption.origin(message, "in", self.store.text(message).get(..1), "");
+        let origin = |message| Origin::new(message, "in", self.store.text(message).get(..1));
         let origins = adoption.unknown.iter().take(count).map(origin).collect();
         assert!(self.change_work(GroupChange::Adopt(origins)).handled_messages() > Some(0));
         true

@@ -1,16 +1,15 @@
 //! Gives lanes and places to the messages that a group had when it became a work queue.
 //!
 //! The state cannot read a message, so the leader's driver reads each [`Adoption`] and proposes the [`Origin`]s. The newest
-//! messages go first, because that keeps the backlog sorted. Those that members hold come last.
+//! messages go first, because that keeps the backlog sorted. A message that no member holds at QoS 1 is adopted if it returns.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{append, lane_of_client, lane_of_topic, order_of, scheduler, with_place};
+use super::{WorkQueue, append, lane_of_topic, order_of, scheduler, with_place};
 use crate::apply::Apply;
 use crate::queue::Job;
 use crate::scheduler::{LaneId, Place};
@@ -35,7 +34,6 @@ pub struct Adoption {
     /// The change needs the origin of the first of these, and stops at the first without one. The list is empty if the
     /// state knows all of the next senders.
     pub unknown: Vec<Delivery>,
-    is_ordered: bool,
 }
 
 /// The lane of a message. The order of the fields is part of the format.
@@ -45,11 +43,11 @@ pub struct Origin {
     lane: LaneId,
 }
 
-impl Adoption {
+impl Origin {
     /// `userid` is that of the sender, or `None` for the backend.
-    pub fn origin(&self, message: &Delivery, topic: &str, userid: Option<&str>, client_id: &str) -> Origin {
+    pub fn new(message: &Delivery, topic: &str, userid: Option<&str>) -> Self {
         let lane = userid.map_or_else(|| lane_of_topic(topic), user_key);
-        Origin { copy: copy_id(message), lane: lane_of_client(lane, client_id, self.is_ordered) }
+        Self { copy: copy_id(message), lane }
     }
 }
 
@@ -63,7 +61,6 @@ impl State {
             Some(Adoption {
                 key: group.key.clone(),
                 unknown: messages.filter(|message| known_lane(data, *id, message).is_none()).collect(),
-                is_ordered: group.work.as_ref()?.scheduler.is_ordered(),
             })
         })
     }
@@ -74,13 +71,15 @@ impl State {
     }
 }
 
-/// Reserves the places, so that new messages come behind the adopted ones.
+/// Reserves the places, so that new messages come behind the adopted ones. This visits all sessions, because
+/// a former member may still hold messages.
 pub(super) fn begin(cx: &mut Apply<'_>, id: ShareId) {
     let start = cx.data.next_id();
-    let count = waiting_before(cx.data, id, start) + held_before(cx.data, id, start).count();
+    let held: usize = cx.data.sessions.values().map(|session| session.window.shared()).sum();
+    let count = waiting_before(cx.data, id, start) + held;
     cx.data.last_id += count as u64;
     let free = start..cx.data.last_id;
-    set_free_places(cx.data, id, Some(free));
+    continue_with(cx.data, id, free);
 }
 
 /// Ends an adoption that has nothing left to do, and returns whether all messages have lanes.
@@ -89,9 +88,7 @@ pub(super) fn try_finish(cx: &mut Apply<'_>, id: ShareId) -> bool {
     let first = cx.data.shares.get(&id).and_then(|group| group.backlog.items().front());
     let has_waiting = first.is_some_and(|first| first.order() < order_of(free.start));
     let is_done = free.is_empty() || !has_waiting && held_before(cx.data, id, free.start).next().is_none();
-    if is_done {
-        set_free_places(cx.data, id, None);
-    }
+    work_mut(cx.data, id).into_iter().for_each(|work| work.is_adopting = !is_done);
     is_done
 }
 
@@ -122,21 +119,21 @@ pub(in crate::sessions) fn adopt(cx: &mut Apply<'_>, id: ShareId, origins: &[Ori
         group.backlog.relabel(start, waiting);
     }
     let adopted = (end - free.end) as usize;
-    set_free_places(cx.data, id, Some(free));
+    continue_with(cx.data, id, free);
     cx.changed_shares.insert(id);
     Reply::handled(adopted)
 }
 
 /// Takes a message that comes back from an attempt which the scheduler has not followed.
 pub(in crate::sessions) fn take_back(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery) {
-    let can_adopt = free_places(cx.data, id).is_some_and(|free| {
-        delivery.order() < order_of(free.start)
-            && free.start + (waiting_before(cx.data, id, free.start) as u64) < free.end
-    });
-    match cx.data.shares.edit().get_mut(&id).filter(|_| can_adopt) {
-        Some(group) => group.backlog.insert_in_order(delivery),
-        None => append(cx, id, delivery, None),
+    let free = work_mut(cx.data, id).map(|work| work.free_places.clone()).unwrap_or_default();
+    if delivery.order() >= order_of(free.start) || spare_places(cx.data, id, &free) == 0 {
+        return append(cx, id, delivery, None);
     }
+    if let Some(group) = cx.data.shares.edit().get_mut(&id) {
+        group.backlog.insert_in_order(delivery);
+    }
+    continue_with(cx.data, id, free);
     cx.changed_shares.insert(id);
 }
 
@@ -145,14 +142,22 @@ fn next_batch(data: &Data, id: ShareId) -> Vec<(Option<SessionId>, Delivery)> {
     let Some((group, free)) = data.shares.get(&id).zip(free_places(data, id)) else { return Vec::new() };
     let end = waiting_before(data, id, free.start);
     let start = end.saturating_sub(BATCH);
-    let mut batch: Vec<_> = group.backlog.items().iter_from(start).take(end - start).map(|old| (None, old)).collect();
-    batch.reverse();
-    if start == 0 {
-        batch.extend(held_before(data, id, free.start).map(|(member, old)| (Some(member), old.clone())));
-        batch[end..].sort_by_key(|(_, old)| Reverse(old.order()));
-    }
-    batch.truncate(BATCH.min((free.end - free.start) as usize));
-    batch
+    let mut waiting: Vec<_> = group.backlog.items().iter_from(start).take(end - start).collect();
+    let mut held: Vec<_> = held_before(data, id, free.start).take(spare_places(data, id, &free)).collect();
+    held.sort_by_key(|(_, message)| message.order());
+    let newest = std::iter::from_fn(|| {
+        let newest_waiting = waiting.last().map(Delivery::order);
+        match held.pop_if(|(_, message)| Some(message.order()) > newest_waiting) {
+            Some((member, message)) => Some((Some(member), message.clone())),
+            None => Some((None, waiting.pop()?)),
+        }
+    });
+    newest.take(BATCH).collect()
+}
+
+/// The free places that the backlog does not need.
+fn spare_places(data: &Data, id: ShareId, free: &Range<Place>) -> usize {
+    ((free.end - free.start) as usize).saturating_sub(waiting_before(data, id, free.start))
 }
 
 fn waiting_before(data: &Data, id: ShareId, place: Place) -> usize {
@@ -175,7 +180,7 @@ fn known_lane(data: &Data, id: ShareId, message: &Delivery) -> Option<LaneId> {
         return Some(lane_of_topic(&event.topic()));
     }
     let (user, _) = data.input.sender_in(id, message)?;
-    data.shares.get(&id)?.work.as_ref()?.scheduler.is_ordered().then_some(user)
+    Some(user)
 }
 
 fn with_job(cx: &Apply<'_>, id: ShareId, old: &Delivery, lane: LaneId, place: Place) -> Delivery {
@@ -202,12 +207,19 @@ fn copy_id(message: &Delivery) -> CopyId {
     (message.payload, message.userid().map(user_key))
 }
 
+/// `None` unless an adoption is under way.
 fn free_places(data: &Data, id: ShareId) -> Option<Range<Place>> {
-    data.shares.get(&id)?.work.as_ref()?.adoption.clone()
+    let work = data.shares.get(&id)?.work.as_ref()?;
+    work.is_adopting.then(|| work.free_places.clone())
 }
 
-fn set_free_places(data: &mut Data, id: ShareId, free: Option<Range<Place>>) {
-    if let Some(work) = data.shares.edit().get_mut(&id).and_then(|group| group.work.as_mut()) {
-        work.adoption = free;
+fn continue_with(data: &mut Data, id: ShareId, free: Range<Place>) {
+    if let Some(work) = work_mut(data, id) {
+        work.free_places = free;
+        work.is_adopting = true;
     }
+}
+
+fn work_mut(data: &mut Data, id: ShareId) -> Option<&mut WorkQueue> {
+    data.shares.edit().get_mut(&id)?.work.as_deref_mut()
 }

@@ -53,7 +53,7 @@ impl State {
     /// that is parked or waits because of a failure.
     pub fn oldest_due(&self, id: ShareId) -> Option<Delivery> {
         let share = self.data.shares.get(&id)?;
-        match &share.work {
+        match share.work.as_ref().filter(|work| !work.is_adopting) {
             Some(work) => share.backlog.items().get(order_of(work.scheduler.oldest_due()?)),
             None => share.backlog.items().front().cloned(),
         }

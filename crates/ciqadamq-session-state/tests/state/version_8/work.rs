@@ -167,16 +167,49 @@ fn a_message_that_returns_during_the_adoption_keeps_its_place() {
 }
 
 #[test]
-fn without_order_a_bad_message_stops_only_its_device() {
-    let mut rig = queue(&[]);
-    let mut settings = WorkSettings::default();
-    settings.is_ordered = false;
-    rig.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), Some(settings)));
-    ["a", "b"].iter().for_each(|client_id| rig.connect(device(client_id, "shared"), 10));
-    for text in ["a!", "a2", "b1"] {
-        rig.send_as(&text[..1], Message { publisher: text[..1].into(), ..lasting("in", text) }).unwrap();
+fn held_messages_stay_behind_older_waiting_ones() {
+    let mut rig = rig(Overflow::Refuse, ROOMY);
+    for (name, text) in [("first", "a1"), ("second", "a2")] {
+        rig.connect(Attach { window: NonZeroU16::MIN, ..worker(name) }, 1);
+        rig.request(name, Request::Subscribe(subscription(SHARED, Q1))).unwrap();
+        rig.send_texts(&[text]);
+        assert_eq!(rig.take_jobs(name).len(), 1);
     }
-    assert_eq!(rig.work("w"), ["b1"]);
+    rig.disconnect("first");
+    rig.declare_work();
+    rig.disconnect("second");
+    rig.subscriber(worker("w"), &[SHARED]);
+    rig.advance(2000);
+    assert_eq!(rig.work("w"), ["a1", "a2"]);
+}
+
+#[test]
+fn the_messages_of_a_former_member_are_adopted_when_they_return() {
+    let mut rig = rig(Overflow::Refuse, ROOMY);
+    rig.change_work(GroupChange::Declare(GroupDeclaration::default()));
+    rig.subscriber(worker("old"), &[SHARED]);
+    rig.send_texts(&["b!", "a1", "a2"]);
+    rig.take_jobs("old");
+    rig.request("old", Request::Unsubscribe(key())).unwrap();
+    rig.declare_work();
+    rig.send_texts(&["a3"]);
+    rig.disconnect("old");
+    assert!(rig.adopt(3));
+    rig.subscriber(worker("w"), &[SHARED]);
+    assert_eq!(rig.work("w"), ["a1", "a2", "a3"]);
+}
+
+#[test]
+fn a_length_that_comes_with_the_work_queue_waits_for_the_lanes() {
+    let mut rig = rig(Overflow::Refuse, ROOMY);
+    let mut declaration = GroupDeclaration::default();
+    rig.change_work(GroupChange::Declare(declaration));
+    rig.send_texts(&["b1", "a1", "a2", "a3"]);
+    declaration.messages_max = 2.try_into().ok();
+    rig.change_work(GroupChange::DeclareWork(declaration, Some(WorkSettings::default())));
+    assert!(rig.adopt(0));
+    rig.subscriber(worker("w"), &[SHARED]);
+    assert_eq!(rig.work("w"), ["a3", "b1"]);
 }
 
 #[test]

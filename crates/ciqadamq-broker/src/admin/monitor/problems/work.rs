@@ -44,8 +44,8 @@ fn describe(facts: &Facts<'_>, queue: &QueueSample, state: FailedState) -> Optio
     let group = label(&queue.holder);
     let finding = match state {
         FailedState::Failing => {
-            let failing = count_messages(work.failing as u64);
-            let fact = format!("The {group} is retrying {failing}, and their senders' later messages wait. {example}");
+            let waiting = if work.settings.is_ordered { ", and their senders' later messages wait" } else { "" };
+            let fact = format!("The {group} is retrying {}{waiting}. {example}", count_messages(work.failing as u64));
             let step = "Read the workers' logs, and repair what fails. `ciqadamq groups failing` lists the messages. With \
                 --retry it tries them at once, and with --delete it deletes them.";
             Finding::new(Kind::Failing, &queue.holder, fact, step)
