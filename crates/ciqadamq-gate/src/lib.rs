@@ -39,6 +39,7 @@ pub use peers::EnginePeers;
 pub use proxy::{read_proxy_source, skip_proxy_header};
 pub use socket::bind_socket;
 pub use stream::{Accepted, CloseReason, Handler, Stream};
+pub use tls::chain::Chain;
 pub use tls::pinned::pinned_tls_config;
 pub use tls::shared::{ClientTls, Duplex, ServerTls};
 pub use tls::validity::{Standing, Validity};

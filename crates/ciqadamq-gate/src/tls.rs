@@ -1,6 +1,7 @@
 //! Certificate, key and client CA from PEM files, with errors that say what to do.
 
 mod causes;
+pub(crate) mod chain;
 pub(crate) mod hello;
 #[cfg(feature = "openssl")]
 mod legacy_clients;

@@ -72,11 +72,16 @@ impl ClientTls {
     }
 }
 
-fn trusting(path: &Path) -> Result<Arc<ClientConfig>, TlsError> {
+pub(super) fn read_authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for ca in read_certs("CA", path)? {
         roots.add(ca).map_err(|error| invalid("CA", path, error))?;
     }
+    Ok(roots)
+}
+
+fn trusting(path: &Path) -> Result<Arc<ClientConfig>, TlsError> {
+    let roots = read_authorities(path)?;
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| invalid("CA", path, error))?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
