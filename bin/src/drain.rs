@@ -10,6 +10,7 @@ use ciqadamq_certificates::Certificates;
 use ciqadamq_cluster::Cluster;
 use ciqadamq_core::{AccessRules, Condition, Health};
 use ciqadamq_gate::GateHandle;
+use ciqadamq_http_groups::HttpGroups;
 use ciqadamq_rest::RestHandle;
 use ciqadamq_secrets::Secrets;
 use ciqadamq_session_log::SessionLog;
@@ -36,6 +37,7 @@ pub struct Running {
     pub health: Arc<Health>,
     pub connections: Arc<Connections>,
     pub bridges: Arc<Bridges>,
+    pub http_groups: HttpGroups,
     pub auth: Option<Arc<Authenticator>>,
     pub gate: Option<GateHandle>,
     pub rest: Option<RestHandle>,

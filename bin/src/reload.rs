@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use ciqadamq_cli::Global;
-use ciqadamq_config::reload::always_applies;
+use ciqadamq_config::reload::applies;
 use ciqadamq_config::{Config, changed_keys, load, quotas, settings};
 use ciqadamq_core::Condition;
 use prometheus::{IntGauge, Registry};
@@ -67,10 +67,13 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
     let config =
         spawn_blocking(move || load(&global.overrides())).await?.map_err(|problems| anyhow!("{problems}"))?.config;
     let rules = settings::access_rules(&config)?;
+    let for_backends = config.clone();
+    let backends = spawn_blocking(move || settings::http_backends(&for_backends)).await??;
     let mut in_force = quotas::reloaded(started, &config)?;
     in_force.acl.publish_topics.clone_from(&config.acl.publish_topics);
     ciqadamq_logging::set_filter(&config.log.0)?;
     let mut changed = changed_keys(started, &config);
+    changed.retain(|key| !applies(key, started, &config));
     let fanout_prefixes = settings::cluster_settings(&config).fanout_prefixes;
     let certificates = running.certificates.clone();
     let tls = spawn_blocking(move || certificates.reload(&config)).await?;
@@ -84,10 +87,11 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
         settings.delayed_per_user = reloaded.delayed_per_user;
     });
     running.connections.reload(settings::broker(&in_force));
+    running.http_groups.reload(backends);
     if running.rules.replace(&rules) {
         running.connections.remove_forbidden_subscriptions().await;
     }
-    changed.retain(|key| !always_applies(key) && !tls.keys.contains(key));
+    changed.retain(|key| !tls.keys.contains(key));
     if !changed.is_empty() {
         warn!(keys = changed.join(", "), "changed keys need a restart");
     }

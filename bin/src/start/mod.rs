@@ -24,8 +24,9 @@ use ciqadamq_broker::ResourceMonitor;
 use ciqadamq_certificates::Certificates;
 use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::Config;
-use ciqadamq_config::settings::has_acl;
+use ciqadamq_config::settings::{has_acl, http_backends};
 use ciqadamq_core::{AccessRules, ClusterParts, Condition, Health, InternalServices, Peers, Principals};
+use ciqadamq_http_groups::HttpGroups;
 use ciqadamq_rotation::Rotation;
 use ciqadamq_secrets::Secrets;
 use ciqadamq_session_log::SessionLog;
@@ -88,6 +89,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     let bridges = Arc::new(connections.bridges());
     #[cfg(feature = "bridge-kafka")]
     node.register_kafka(&bridges).await?;
+    let http_groups = HttpGroups::start(http_backends(config)?, &bridges, node.secrets.clone(), &node.metrics)?;
     if let Some(gate) = &mut gate {
         node.register_amqp(&connections, gate).await.context("ciqadamq-amqp")?;
     }
@@ -121,6 +123,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
         health,
         connections,
         bridges,
+        http_groups,
         auth: plugins.auth,
         gate,
         rest,

@@ -21,7 +21,8 @@ pub(super) async fn load(config: &Config, health: Arc<Health>, metrics: &Registr
         setup.configured.api_token = Some(load_or_create_token_file(&path)?);
         info!(path = %path.display(), "management token");
     }
-    Ok(Arc::new(Secrets::load_with_tokens(setup, settings::api_tokens(config), health, metrics).await?))
+    let (tokens, webhooks) = (settings::api_tokens(config), settings::webhook_secrets(config));
+    Ok(Arc::new(Secrets::load_with_webhooks(setup, tokens, webhooks, health, metrics).await?))
 }
 
 /// The API's tokens, which follow the secrets.

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use ciqadamq_config::{Config, SecretsProvider, load, settings};
 use ciqadamq_core::SecretName;
-use ciqadamq_secrets::{Duplicate, Examination, Finding, SecretId, State, TokenFinding, examine_with_tokens};
+use ciqadamq_secrets::{Duplicate, Examination, Finding, SecretId, State, TokenFinding, examine_with_webhooks};
 
 use crate::args::Global;
 use crate::print::{failed, say};
@@ -34,11 +34,15 @@ pub fn run(global: &Global) -> ExitCode {
     }
 }
 
-fn look(config: &Config) -> anyhow::Result<Examination> {
+pub fn look(config: &Config) -> anyhow::Result<Examination> {
     let mut setup = settings::secrets(config)?;
     settings::add_pepper_file(config, &mut setup)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    Ok(runtime.block_on(examine_with_tokens(&setup, settings::api_tokens(config)))?)
+    Ok(runtime.block_on(examine_with_webhooks(
+        &setup,
+        settings::api_tokens(config),
+        settings::webhook_secrets(config),
+    ))?)
 }
 
 /// The exit code: 0 if all is well, 1 if a secret failed but the broker would start, and [`NO_SECRET`] if it would not
@@ -60,7 +64,7 @@ fn code(config: &Config, findings: &[Finding], tokens: &[TokenFinding]) -> u8 {
 }
 
 /// A node without any other source makes a management token at its first start.
-fn makes_one(config: &Config) -> bool {
+pub fn makes_one(config: &Config) -> bool {
     config.secrets.provider() == SecretsProvider::Environment
 }
 
@@ -102,10 +106,11 @@ fn row(id: &SecretId, verdict: &str, place: &str, note: &str) -> String {
 
 /// The consequence of a missing secret.
 fn without(id: &SecretId) -> &'static str {
-    let SecretId::Node(name) = id else { return "nobody can use this token" };
-    match name {
-        SecretName::ApiToken => "the broker will not start",
-        SecretName::Pepper => "the fast verifier is off",
-        SecretName::ReplToken => "/internal/ is closed or accepts the management token",
+    match id {
+        SecretId::Node(SecretName::ApiToken) => "the broker will not start",
+        SecretId::Node(SecretName::Pepper) => "the fast verifier is off",
+        SecretId::Node(SecretName::ReplToken) => "/internal/ is closed or accepts the management token",
+        SecretId::Webhook(_) => "the messages of its HTTP group wait",
+        _ => "nobody can use this token",
     }
 }

@@ -1,6 +1,9 @@
 //! The keys that a running node reads again at SIGHUP.
 
+use ciqadamq_core::Secret;
+
 use crate::quotas;
+use crate::values::{Config, HTTP_GROUPS, HttpGroup};
 
 /// The TLS files of the MQTT and AMQP listeners. Each list of files is loaded as a whole, and only while it is in use.
 pub const MQTT_TLS: &[&str] = &["mqtt.tls_cert", "mqtt.tls_key", "mqtt.tls_client_ca"];
@@ -11,8 +14,21 @@ pub const MANAGEMENT_TLS: &[&str] = &["rabbitmq.management_tls_cert", "rabbitmq.
 /// The authorities of the other nodes.
 pub const PEER_TLS: &[&str] = &["cluster.peer_ca"];
 
+/// Whether a reload applies all that has changed in this key since the start. It leaves out the TLS files.
+pub fn applies(key: &str, started: &Config, new: &Config) -> bool {
+    if key == HTTP_GROUPS {
+        return started.http_groups.iter().map(fixed_part).eq(new.http_groups.iter().map(fixed_part));
+    }
+    always_applies(key)
+}
+
 /// Whether a reload applies every change of this key.
 pub fn always_applies(key: &str) -> bool {
     let is_acl_rule = key.starts_with("acl.") && key != "acl.enabled";
     key == "log" || is_acl_rule || quotas::KEYS.contains(&key)
+}
+
+/// The settings of an HTTP group that only a restart changes.
+fn fixed_part<'a>((name, group): (&'a String, &'a HttpGroup)) -> (&'a str, &'a [String], Option<&'a [u8]>) {
+    (name, &group.filters, group.secret.as_ref().map(Secret::expose))
 }

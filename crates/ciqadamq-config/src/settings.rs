@@ -3,6 +3,7 @@
 mod auth_http;
 mod broker;
 mod cluster;
+mod http_groups;
 mod listener;
 mod oidc;
 mod pepper;
@@ -33,6 +34,8 @@ pub use auth_http::auth_http;
 pub(crate) use auth_http::auth_http_problem;
 pub use broker::broker;
 pub use cluster::cluster;
+pub(crate) use http_groups::http_group_problems;
+pub use http_groups::{http_backends, webhook_secrets};
 pub use oidc::oidc;
 pub(crate) use oidc::oidc_problem;
 pub use pepper::add_pepper_file;

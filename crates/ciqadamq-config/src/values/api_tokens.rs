@@ -9,7 +9,7 @@ use toml_edit::{InlineTable, Value};
 
 use super::error::ValueError;
 use super::keys::{KEYS, TOKEN};
-use super::kinds::{Checked, Input, Kind, List, Opt, excerpt, wrong_type};
+use super::kinds::{Checked, Input, Kind, List, Opt, excerpt, invalid, wrong_type};
 use super::model::{Config, SecretsProvider};
 use super::read::Reading;
 
@@ -31,7 +31,7 @@ pub struct ApiToken {
 
 impl ApiToken {
     /// Whether it may manage ordinary users, but no others.
-    fn is_provisioner(&self) -> bool {
+    pub(crate) fn is_provisioner(&self) -> bool {
         self.scopes.contains(&ApiScope::Users) && !self.scopes.contains(&ApiScope::Admin)
     }
 }
@@ -139,17 +139,21 @@ fn variable(name: &str) -> String {
 }
 
 /// A name becomes part of a file's name, a URL and a variable. Without `_`, no two names have the same variable.
-fn check_name(name: &str) -> Result<(), ValueError> {
+pub(super) fn check_secret_name(name: &str) -> Result<(), ValueError> {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
+        return Err(invalid(format!("names of 1 to {NAME_BYTES_MAX} of the characters a-z, 0-9 and -"), name));
+    }
+    Ok(())
+}
+
+fn check_name(name: &str) -> Result<(), ValueError> {
+    check_secret_name(name)?;
     let variable = variable(name);
-    let expected = if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
-        format!("names of 1 to {NAME_BYTES_MAX} of the characters a-z, 0-9 and -")
-    } else if KEYS.iter().any(|key| key.env == Some(variable.as_str())) {
-        format!("a name whose variable is not {variable}")
-    } else {
-        return Ok(());
-    };
-    Err(ValueError::Invalid { expected, found: format!("`{}`", excerpt(name)) })
+    if KEYS.iter().any(|key| key.env == Some(variable.as_str())) {
+        return Err(invalid(format!("a name whose variable is not {variable}"), name));
+    }
+    Ok(())
 }
 
 fn read_token(value: &Value) -> Result<ApiToken, ValueError> {
@@ -199,6 +203,6 @@ fn scope_names() -> String {
     ApiScope::ALL.iter().map(|scope| format!("\"{scope}\"")).collect::<Vec<_>>().join(", ")
 }
 
-fn entry(name: &str, error: ValueError) -> ValueError {
+pub(super) fn entry(name: &str, error: ValueError) -> ValueError {
     ValueError::Entry { name: name.into(), error: Box::new(error) }
 }

@@ -142,7 +142,7 @@ pub(super) fn unnamed_backend(config: &Config) -> Option<String> {
 }
 
 /// Whether a request to this URL leaves the machine without TLS.
-pub(super) fn is_unencrypted(url: &str) -> bool {
+pub(crate) fn is_unencrypted(url: &str) -> bool {
     parse_address(url).is_ok_and(|url| {
         let host = url.host_str().unwrap_or_default();
         let is_loopback = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());

@@ -13,6 +13,7 @@ use super::api_tokens::ApiTokens;
 use super::auth_http::HttpMethod;
 use super::duration::{Millis, Secs};
 use super::error::ValueError;
+use super::http_groups::{HTTP_GROUPS, HttpGroups};
 use super::kinds::{
     Addr, Bool, Checked, Choice, ClaimName, Database, FilePath, Filter, Hidden, HttpServer, Input, Int, Kind,
     LargeSize, List, Networks, NodeList, Opt, Size, VaultPath,
@@ -81,6 +82,7 @@ fn check_userid_pattern(regex: &str) -> Result<(), ValueError> {
 
 keys! {
     log ("RUST_LOG") = Filter;
+    http_groups = HttpGroups;
 
     mqtt.tcp_addr = Opt(Addr);
     mqtt.ws_addr = Opt(Addr);
@@ -322,7 +324,7 @@ keys! {
 }
 
 /// The keys whose value is a table, which may be written as a section.
-pub const TABLES: &[&str] = &["api.tokens", "auth.oidc.require"];
+pub const TABLES: &[&str] = &["api.tokens", "auth.oidc.require", HTTP_GROUPS];
 
 /// The keys whose values differ, secrets included.
 pub fn changed_keys(old: &Config, new: &Config) -> Vec<&'static str> {
@@ -331,6 +333,8 @@ pub fn changed_keys(old: &Config, new: &Config) -> Vec<&'static str> {
         let secret = field.downcast_ref::<Option<Secret>>().and_then(Option::as_ref);
         let tokens = field.downcast_ref::<<ApiTokens as Kind>::Out>().into_iter().flat_map(|tokens| tokens.values());
         let secrets = secret.into_iter().chain(tokens.filter_map(|token| token.token.as_ref()));
+        let groups = field.downcast_ref::<<HttpGroups as Kind>::Out>().into_iter().flat_map(|groups| groups.values());
+        let secrets = secrets.chain(groups.filter_map(|group| group.secret.as_ref()));
         ((key.show)(config), secrets.map(Secret::expose).collect())
     }
     KEYS.iter().filter(|key| value(key, old) != value(key, new)).map(|key| key.path).collect()

@@ -24,7 +24,7 @@ pub enum Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    fn text(self, wanted: &str) -> Result<&'a str, ValueError> {
+    pub(super) fn text(self, wanted: &str) -> Result<&'a str, ValueError> {
         match self {
             Self::Text(text) => Ok(text),
             Self::Toml(Value::String(s)) => Ok(s.value()),
@@ -39,7 +39,7 @@ pub fn wrong_type(expected: impl Into<String>, found: &Value) -> ValueError {
 }
 
 /// The error for a text that is not among the accepted ones. It quotes the text.
-fn invalid(expected: impl Into<String>, found: &str) -> ValueError {
+pub fn invalid(expected: impl Into<String>, found: &str) -> ValueError {
     ValueError::Invalid { expected: expected.into(), found: format!("`{}`", excerpt(found)) }
 }
 
@@ -146,7 +146,8 @@ impl Kind for LargeSize {
     }
 }
 
-fn parse_size(text: &str) -> Option<u64> {
+/// Reads a number of bytes, which may have a unit, as in `10GB`.
+pub fn parse_size(text: &str) -> Option<u64> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let factor = match text[digits..].trim().to_ascii_uppercase().as_str() {

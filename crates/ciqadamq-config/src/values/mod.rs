@@ -11,6 +11,7 @@ mod cluster;
 mod duration;
 mod error;
 mod files;
+mod http_groups;
 mod keys;
 mod kinds;
 mod layout;
@@ -31,13 +32,16 @@ use std::path::{Path, PathBuf};
 
 use ciqadamq_permissions::explain_read;
 
+pub(crate) use auth_http::is_unencrypted;
 pub use auth_http::{AUTH_HTTP_PLUGIN, HttpMethod};
 pub use certificates::CertificateFile;
 pub use checks::{OTHER_AUTHENTICATION, OWN_PLUGINS};
 pub use cluster::ROUTING_PLUGIN;
 pub use duration::show_secs;
 pub use files::Source;
+pub use http_groups::{HTTP_GROUPS, HttpGroup};
 pub use keys::changed_keys;
+pub use kinds::parse_size;
 #[cfg(feature = "vault")]
 pub use model::VaultAuth;
 pub use model::{Config, Durability, LogFilter, Mqtt, OnDeny, RetainFor, SecretsProvider};
@@ -226,6 +230,7 @@ fn odd(reading: &Reading) -> Vec<String> {
     );
     warnings.extend(early_expiry(&config.mqtt));
     warnings.extend(api_tokens::warnings(config));
+    warnings.extend(http_groups::warnings(config));
     warnings.extend(auth_http::warning(config));
     warnings.extend(auth_http::unnamed_backend(config));
     warnings
@@ -233,7 +238,7 @@ fn odd(reading: &Reading) -> Vec<String> {
 
 /// Warns if messages expire long before their sessions, because a returning device expects its messages. The default
 /// values differ by less than the margin, so they cause no warning.
-fn early_expiry(mqtt: &Mqtt) -> Option<String> {
+pub(crate) fn early_expiry(mqtt: &Mqtt) -> Option<String> {
     const MARGIN_SECS: u32 = 2 * 3600;
     let message_secs = mqtt.message_expiry_secs;
     // `session_expiry_secs` cannot be longer.

@@ -12,6 +12,7 @@ use ipnet::IpNet;
 
 use super::api_tokens::ApiToken;
 use super::auth_http::{AUTH_HTTP_PLUGIN, AuthHttp};
+use super::http_groups::HttpGroup;
 use super::oidc::Oidc;
 
 /// Everything that can be configured.
@@ -29,6 +30,8 @@ pub struct Config {
     pub presence: Presence,
     /// The events about messages.
     pub events: Events,
+    /// The groups that deliver over HTTP, by their names.
+    pub http_groups: BTreeMap<String, HttpGroup>,
     /// The topics that users may publish and subscribe to.
     pub acl: Acl,
     /// The limits of each client and user.

@@ -64,6 +64,7 @@ impl Reading {
                 self.complain(key.path, error.to_string());
             }
         }
+        super::http_groups::read_environment(self, &lookup);
         super::api_tokens::read_environment(self, lookup);
     }
 
@@ -84,6 +85,9 @@ impl Reading {
                         problem(error.to_string());
                     }
                     self.places.insert(key.path, place);
+                }
+                (Some(key), _) if keys::TABLES.contains(&key.path) => {
+                    problem("expects a section in single brackets; see configs/ciqadamq.toml".into());
                 }
                 (Some(_), _) => problem("expects a value, found a section; write `key = value`".into()),
                 (None, _) if keys::is_section(&path) => match item.as_table_like() {
@@ -127,6 +131,7 @@ fn unknown(path: &str, item: &Item) -> String {
 
 fn nearest_section(path: &str) -> Option<&'static str> {
     let sections = KEYS.iter().filter_map(|key| key.path.rsplit_once('.').map(|(section, _)| section));
+    let sections = sections.chain(keys::TABLES.iter().copied());
     let (distance, near) = sections.map(|section| (strsim::damerau_levenshtein(path, section), section)).min()?;
     (distance <= 2 && distance < path.len()).then_some(near)
 }

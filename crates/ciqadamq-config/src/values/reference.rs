@@ -115,6 +115,8 @@ fn reloads(path: &str) -> &'static str {
         "yes"
     } else if [MQTT_TLS, API_TLS, MANAGEMENT_TLS, PEER_TLS].concat().contains(&path) {
         "path"
+    } else if path == super::HTTP_GROUPS {
+        "see above"
     } else {
         "no"
     }

@@ -1,0 +1,48 @@
+//! The settings of the HTTP groups.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use ciqadamq_broker::QueueLimits;
+use ciqadamq_core::Secret;
+use ciqadamq_http_groups::{Backend, Settings};
+use ciqadamq_secrets::read_authorities;
+
+use crate::values::{Config, HTTP_GROUPS, HttpGroup};
+
+/// The backend of each group, with its CA file read.
+pub fn http_backends(config: &Config) -> anyhow::Result<Vec<Backend>> {
+    let backend = |(name, group): (&String, &HttpGroup)| {
+        Backend::new(settings(name, group)).with_context(|| format!("{HTTP_GROUPS}.{name}"))
+    };
+    config.http_groups.iter().map(backend).collect()
+}
+
+/// The name of each group, with the secret that the file or the environment gives it.
+pub fn webhook_secrets(config: &Config) -> BTreeMap<String, Option<Secret>> {
+    config.http_groups.iter().map(|(name, group)| (name.clone(), group.secret.clone())).collect()
+}
+
+/// The CA files that cannot be used.
+pub(crate) fn http_group_problems(config: &Config) -> impl Iterator<Item = (&'static str, String)> {
+    config.http_groups.iter().filter_map(|(name, group)| {
+        let error = read_authorities(group.ca_file.as_ref()?).err()?;
+        Some((HTTP_GROUPS, format!("`{name}`: `ca_file`: {error}")))
+    })
+}
+
+fn settings(name: &str, group: &HttpGroup) -> Settings {
+    Settings {
+        name: name.into(),
+        filters: group.filters.clone(),
+        url: group.url.clone(),
+        ca_file: group.ca_file.clone(),
+        requests_max: group.max_requests,
+        timeout: Duration::from_secs(group.timeout_secs),
+        is_ordered: group.ordered,
+        park_after_secs: group.park_after_secs,
+        limits: QueueLimits { is_durable: group.durable, messages_max: NonZeroU64::new(group.max_messages) },
+    }
+}
