@@ -1,7 +1,8 @@
-//! What a backend uses: AMQP, chat events, declared groups, rooms and work queues.
+//! What a backend uses: AMQP, chat events, declared groups, HTTP groups, rooms and work queues.
 
 pub mod amqp;
 pub mod chat;
 pub mod declared;
+mod http_groups;
 mod rooms;
 mod work;

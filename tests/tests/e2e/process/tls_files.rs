@@ -4,7 +4,7 @@
 mod expiry;
 #[cfg(unix)]
 mod plain_ports;
-mod serving;
+pub mod serving;
 
 use std::fs;
 use std::path::Path;

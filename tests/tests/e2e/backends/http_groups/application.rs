@@ -1,0 +1,182 @@
+//! A web application that records its requests, and responds as the test says.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex};
+use std::thread;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use ciqadamq_tests::{WAIT, eventually_within, free_addresses};
+use hmac::{Hmac, Mac as _};
+use serde_json::Value;
+use sha2::Sha256;
+use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
+
+pub struct Application {
+    pub addr: SocketAddr,
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Request {
+    pub line: String,
+    pub headers: BTreeMap<String, String>,
+    pub json: Value,
+    /// `None` while the application holds the request.
+    pub status: Option<u16>,
+    /// Counts from 0.
+    pub connection: usize,
+    body: Vec<u8>,
+}
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+type Rule = Box<dyn FnMut(&Request) -> Option<u16> + Send>;
+
+#[derive(Default)]
+struct State {
+    rule: Option<Rule>,
+    requests: Vec<Request>,
+    has_ended: bool,
+}
+
+impl Application {
+    /// An application that takes no connection until [`Self::listen`].
+    pub fn down() -> Self {
+        let [addr] = free_addresses();
+        Self { addr, shared: Arc::default() }
+    }
+
+    /// It responds with 200 until it gets a rule.
+    pub fn start() -> Self {
+        let app = Self::down();
+        app.listen(None);
+        app
+    }
+
+    pub fn listen(&self, tls: Option<Arc<ServerConfig>>) {
+        let listener = TcpListener::bind(self.addr).unwrap();
+        let shared = self.shared.clone();
+        thread::spawn(move || {
+            let sockets = listener.incoming().flatten().take_while(|_| !shared.state.lock().unwrap().has_ended);
+            for (number, socket) in sockets.enumerate() {
+                let (shared, tls) = (shared.clone(), tls.clone());
+                thread::spawn(move || match tls {
+                    Some(tls) => shared.serve(StreamOwned::new(ServerConnection::new(tls).unwrap(), socket), number),
+                    None => shared.serve(socket, number),
+                });
+            }
+        });
+    }
+
+    pub fn url(&self) -> String {
+        format!("http://{}/index.php?route=mqtt", self.addr)
+    }
+
+    /// The rule gives a request's status. With `None`, the request waits for the next rule.
+    pub fn respond(&self, rule: impl FnMut(&Request) -> Option<u16> + Send + 'static) {
+        self.shared.state.lock().unwrap().rule = Some(Box::new(rule));
+        self.shared.changed.notify_all();
+    }
+
+    /// All requests, in the order of their arrival.
+    pub fn requests(&self) -> Vec<Request> {
+        self.shared.state.lock().unwrap().requests.clone()
+    }
+
+    /// Waits for at least this many requests that meet a condition, and returns them.
+    #[track_caller]
+    pub fn wait_for(&self, count: usize, condition: impl Fn(&Request) -> bool) -> Vec<Request> {
+        eventually_within(2 * WAIT, &format!("the application has {count} such requests"), || {
+            let found: Vec<_> = self.requests().into_iter().filter(&condition).collect();
+            (found.len() >= count).then_some(found)
+        })
+    }
+
+    #[track_caller]
+    pub fn accepted(&self, count: usize) -> Vec<Request> {
+        self.wait_for(count, |request| matches!(request.status, Some(200..=299)))
+    }
+
+    #[track_caller]
+    pub fn held(&self, count: usize) -> Vec<Request> {
+        self.wait_for(count, |request| request.status.is_none())
+    }
+}
+
+impl Drop for Application {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            self.requests()
+                .iter()
+                .for_each(|request| eprintln!("{:?}: {:.300}", request.status, request.json.to_string()));
+        }
+        self.shared.state.lock().unwrap().has_ended = true;
+        self.respond(|_| Some(503));
+        // Wakes the listener, if there is one.
+        TcpStream::connect(self.addr).ok();
+    }
+}
+
+impl Request {
+    pub fn id(&self) -> &str {
+        &self.headers["webhook-id"]
+    }
+
+    pub fn is_signed_with(&self, secret: &str) -> bool {
+        let key = BASE64_STANDARD.decode(secret.strip_prefix("whsec_").unwrap()).unwrap();
+        let signed = [self.id().as_bytes(), self.headers["webhook-timestamp"].as_bytes(), &self.body].join(&b'.');
+        let mac = Hmac::<Sha256>::new_from_slice(&key).unwrap().chain_update(signed).finalize().into_bytes();
+        let expected = format!("v1,{}", BASE64_STANDARD.encode(mac));
+        self.headers["webhook-signature"].split(' ').any(|signature| signature == expected)
+    }
+
+    fn read(stream: &mut BufReader<impl Read>, connection: usize) -> Option<Self> {
+        let mut head = stream.lines().map_while(Result::ok).take_while(|line| !line.is_empty());
+        let line = head.next()?;
+        let header = |line: String| line.split_once(": ").map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let headers: BTreeMap<_, _> = head.filter_map(header).collect();
+        let mut body = vec![0; headers.get("content-length").map_or(0, |length| length.parse().unwrap())];
+        stream.read_exact(&mut body).ok()?;
+        Some(Self {
+            line,
+            headers,
+            json: serde_json::from_slice(&body).unwrap_or_default(),
+            status: None,
+            connection,
+            body,
+        })
+    }
+}
+
+impl Shared {
+    fn serve(&self, stream: impl Read + Write, connection: usize) {
+        let mut stream = BufReader::new(stream);
+        while let Some(request) = Request::read(&mut stream, connection) {
+            let status = self.decide(&request);
+            let response = format!("HTTP/1.1 {status} Status\r\nLocation: /moved\r\nContent-Length: 4\r\n\r\nbody");
+            if stream.get_mut().write_all(response.as_bytes()).is_err() {
+                return;
+            }
+        }
+    }
+
+    fn decide(&self, request: &Request) -> u16 {
+        let mut state = self.state.lock().unwrap();
+        let position = state.requests.len();
+        state.requests.push(request.clone());
+        loop {
+            if let Some(status) = state.rule.as_mut().map_or(Some(200), |rule| rule(request)) {
+                state.requests[position].status = Some(status);
+                return status;
+            }
+            state = self.changed.wait(state).unwrap();
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Three nodes, and an older cluster version.
+
+use ciqadamq_tests::Cluster;
+
+use super::*;
+
+#[test]
+fn every_node_names_the_error_and_another_takes_over_from_a_killed_one() {
+    let app = Application::down();
+    let mut cluster = Cluster::start_lean(3, |_| options(&app));
+    cluster.wait_session_voters(&[1, 2, 3]);
+    send(&mut phone(&cluster[1], "ann"), 0..20);
+    for node in cluster.nodes() {
+        expect_status(node, "bridge", TITLE, &["cannot connect"]);
+    }
+    app.respond(|request| Some(if request.json["payload"] == "10" { 503 } else { 200 }));
+    app.listen(None);
+    for node in cluster.nodes() {
+        expect_status(node, "failing_messages", GROUP, &["the backend responded with 503"]);
+    }
+
+    app.respond(|_| None);
+    let open = app.held(1).remove(0);
+    cluster.kill(reading_node(&cluster));
+    assert_eq!(app.held(2)[1].id(), open.id());
+    app.respond(|_| Some(200));
+    assert_eq!(texts_of("ann", &app.accepted(21)), [numbers(0..11), numbers(10..20)].concat());
+}
+
+#[cfg(unix)]
+#[test]
+fn a_node_that_cannot_connect_hands_the_queue_to_another() {
+    let (app, unreachable) = (Application::start(), Application::down());
+    let cluster = Cluster::start_lean(3, |_| options(&unreachable));
+    send(&mut phone(&cluster[1], "ann"), 0..3);
+    let reading = reading_node(&cluster);
+    for node in cluster.ids().filter(|node| *node != reading) {
+        crate::process::reload::reload(&cluster[node], &[(&unreachable.url(), &app.url())], "configuration reloaded");
+    }
+    assert_eq!(texts_of("ann", &app.accepted(3)), numbers(0..3));
+}
+
+#[test]
+fn at_cluster_version_7_the_messages_wait_and_keep_their_sender() {
+    let app = Application::start();
+    let mut broker = Broker::start(options(&app).set("cluster.version_max", 7));
+    send(&mut phone(&broker, "ann"), 0..3);
+    expect_status(&broker, "bridge", TITLE, &["cluster version 8"]);
+    assert!(app.requests().is_empty());
+
+    broker.set("cluster.version_max", 8);
+    broker.restart();
+    assert_eq!(texts_of("ann", &app.accepted(3)), numbers(0..3));
+    wait_for_no_problem(&broker);
+}
+
+fn reading_node(cluster: &Cluster) -> u8 {
+    eventually("a node reads the queue", || {
+        let found = cluster[1].rest.get("/api/v1/sessions/$bridge%2Fhttp%2Bapp%2Fchatsync").json();
+        found["session"]["node"].as_u64()?.try_into().ok()
+    })
+}

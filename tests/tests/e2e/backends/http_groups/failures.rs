@@ -1,0 +1,125 @@
+//! An application that is down, fails or hangs.
+
+use std::collections::BTreeSet;
+
+use ciqadamq_tests::Outcome;
+use ciqadamq_tests::mqtt::{self, id};
+
+use super::*;
+
+const QUOTA_EXCEEDED: u8 = 0x97;
+
+#[test]
+fn messages_and_push_events_outlast_a_crash_while_the_application_is_down() {
+    let app = Application::down();
+    let mut broker = Broker::start(options(&app).set(FILTERS, [TOPIC, "$events/offline/+"]));
+    send(&mut phone(&broker, "ann"), 0..10);
+    leave_session(&broker, &broker.user("bob"), "bob", &["chat/bob"]);
+    broker.rest.post("/api/v1/publish", &json!({"topic": "chat/bob", "payload": "hello", "qos": 1}));
+    broker.kill9();
+    broker.start_again();
+
+    app.listen(None);
+    let requests = app.accepted(11);
+    assert_eq!(texts_of("ann", &requests), numbers(0..10));
+    assert!(requests.iter().any(|request| request.json["event"]["payload"] == "hello"));
+}
+
+#[test]
+fn an_application_that_takes_no_connection_fails_no_message_and_gets_no_expired_one() {
+    let app = Application::down();
+    let broker = Broker::start(options(&app).set("http_groups.app.park_after_secs", 1));
+    let mut ann = phone(&broker, "ann");
+    ann.publish(&Publish::new(TOPIC, "expires", 1).with(id::MESSAGE_EXPIRY, mqtt::Value::Int(1)));
+    send(&mut ann, 0..3);
+
+    expect_status(&broker, "bridge", TITLE, &[&format!("cannot connect to http://{}", app.addr), "refused"]);
+    let work = &listed(&broker, SHARE_NAME)["work"];
+    assert_eq!(json!([work["failing"], work["parked"]]), json!([0, 0]));
+    assert!((2..50).contains(&count_requests(&broker, "no_connection")));
+    app.listen(None);
+    assert_eq!(texts_of("ann", &app.accepted(3)), numbers(0..3));
+    assert!(!broker.log().contains("route=mqtt"));
+}
+
+#[test]
+fn an_outage_with_any_status_parks_nothing_follows_no_redirect_and_keeps_the_ids() {
+    const STATUSES: [u16; 5] = [400, 500, 503, 302, 307];
+    let app = Application::start();
+    app.respond(|request| request.json["sender"].as_str()?[1..].parse().ok());
+    let broker = Broker::start(options(&app).set("http_groups.app.park_after_secs", 60));
+    for status in STATUSES {
+        send(&mut phone(&broker, &format!("u{status}")), 0..3);
+    }
+    for status in STATUSES {
+        app.wait_for(2, |request| request.status == Some(status));
+    }
+    expect_status(&broker, "failing_messages", GROUP, &["the backend responded with 400", "secret"]);
+
+    app.respond(|_| Some(200));
+    let accepted = app.accepted(15);
+    for status in STATUSES {
+        assert_eq!(texts_of(&format!("u{status}"), &accepted), numbers(0..3));
+    }
+    let all = app.requests();
+    assert!(all.iter().all(|request| request.line.contains("/index.php")));
+    assert_eq!(all.iter().map(Request::id).collect::<BTreeSet<_>>().len(), 15);
+    wait_for_no_problem(&broker);
+}
+
+#[test]
+fn a_full_quota_of_messages_that_get_404_holds_up_nobody_else() {
+    let app = Application::start();
+    app.respond(|request| Some(if request.json["sender"] == "eve" { 404 } else { 200 }));
+    let options = options(&app).set("limits.input_messages_per_user", 100).set("http_groups.app.max_requests", 1);
+    let broker = Broker::start(options);
+    let mut eve = phone(&broker, "eve");
+    send(&mut eve, 0..100);
+    let is_refused = |_| eve.publish(&Publish::new(TOPIC, "more", 1)) == Outcome::Acked(QUOTA_EXCEEDED);
+    assert!((0..3).any(is_refused));
+
+    send(&mut phone(&broker, "ann"), 0..30);
+    assert_eq!(texts_of("ann", &app.accepted(30)), numbers(0..30));
+    let tried = texts_of("eve", &app.requests());
+    assert!((1..10).contains(&tried.len()) && tried.iter().all(|text| text == "0"), "{tried:?}");
+}
+
+#[test]
+fn failing_lanes_get_half_of_the_requests() {
+    let app = Application::start();
+    let mut seen = BTreeSet::new();
+    // The first attempt of each other user fails, and the second hangs.
+    app.respond(move |request| match request.json["sender"].as_str() {
+        Some("ann") => Some(200),
+        _ => seen.insert(request.id().to_owned()).then_some(500),
+    });
+    let broker =
+        Broker::start(options(&app).set("http_groups.app.max_requests", 4).set("http_groups.app.timeout_secs", 300));
+    for number in 0..6 {
+        send(&mut phone(&broker, &format!("u{number}")), 0..1);
+    }
+    eventually("the reader holds all retries", || {
+        let group = listed(&broker, SHARE_NAME);
+        (group["work"]["failing"] == 6 && group["backlog"] == 0).then_some(())
+    });
+    send(&mut phone(&broker, "ann"), 0..5);
+    app.accepted(5);
+    assert_eq!(app.held(2).len(), 2);
+}
+
+#[test]
+fn a_message_whose_requests_time_out_is_parked_and_keeps_its_id_for_the_retry() {
+    let app = Application::start();
+    app.respond(|request| (request.json["payload"] != "0").then_some(200));
+    let broker =
+        Broker::start(options(&app).set("http_groups.app.timeout_secs", 1).set("http_groups.app.park_after_secs", 1));
+    send(&mut phone(&broker, "ann"), 0..2);
+    assert_eq!(app.accepted(1)[0].json["payload"], "1");
+    expect_status(&broker, "parked_messages", GROUP, &["without a response", "timeout_secs"]);
+
+    let attempts = app.held(2);
+    app.respond(|_| Some(200));
+    run(&broker, &format!("groups parked {GROUP} --retry"), 0);
+    app.wait_for(attempts.len() + 1, |request| request.id() == attempts[0].id());
+    wait_for_no_problem(&broker);
+}

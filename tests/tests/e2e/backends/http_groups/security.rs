@@ -1,0 +1,107 @@
+//! The secret, HTTPS, and who may read a group.
+
+use std::fs;
+use std::sync::Arc;
+
+use ciqadamq_tests::Version;
+use ciqadamq_tests::vault::Hyperion;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use super::*;
+use crate::backends::declared::put;
+use crate::process::tls_files::serving::issue;
+
+const TOPIC_FILTER_INVALID: u8 = 0x8F;
+const NEXT_SECRET: &str = "whsec_dGhlIHNlY29uZCBzZWNyZXQgb2YgdGhlc2UgdGVzdHM=";
+
+#[test]
+fn messages_wait_for_a_secret_file_and_both_values_sign_after_its_rotation() {
+    let app = Application::start();
+    let options =
+        options(&app).unset("http_groups.app.secret").set("secrets.provider", "files").set("secrets.dir", ".");
+    let broker = Broker::start(options);
+    let store = |value: &str| fs::write(broker.dir().join("webhook-secret-app"), format!("{value}\r\n")).unwrap();
+    let mut ann = phone(&broker, "ann");
+    send(&mut ann, 0..1);
+    expect_status(&broker, "bridge", TITLE, &["has no secret", "webhook-secret-app", "WEBHOOK_SECRET_APP"]);
+    store("this-is-long-enough-but-not-base64");
+    let said = run(&broker, "secrets check", 1);
+    assert!(said.contains("24 to 64 bytes") && !said.contains("long-enough"), "{said}");
+    assert!(app.requests().is_empty());
+
+    store(SECRET);
+    assert!(app.accepted(1)[0].is_signed_with(SECRET));
+    store(NEXT_SECRET);
+    app.respond(only_next_secret);
+    send(&mut ann, 1..2);
+    assert!(app.accepted(2)[1].is_signed_with(SECRET));
+    wait_for_no_problem(&broker);
+    assert!([SECRET, NEXT_SECRET].iter().all(|secret| !broker.log().contains(&secret[6..])));
+}
+
+#[test]
+fn a_refusal_makes_the_node_ask_its_vault_and_the_old_value_ends_with_the_overlap() {
+    const NAME: &str = "ciqada/webhook-secret-app";
+    let app = Application::start();
+    app.respond(only_next_secret);
+    let vault = Hyperion::start(&[(NAME, SECRET)]);
+    let options = options(&app).unset("http_groups.app.secret").set("api.token_overlap_secs", 0);
+    let broker = Broker::start(options.env("VAULT_ADDR", &vault.url()));
+    vault.put(NAME, NEXT_SECRET);
+    send(&mut phone(&broker, "ann"), 0..1);
+    assert!(!app.accepted(1)[0].is_signed_with(SECRET));
+    assert!(app.requests()[0].is_signed_with(SECRET));
+}
+
+#[test]
+fn https_needs_the_private_authority_and_a_variable_overrides_the_secret() {
+    let (authority, server) = issue_certificate();
+    let app = Application::down();
+    app.listen(Some(server));
+    let options = options(&app).set("http_groups.app.url", format!("https://{}", app.addr));
+    let mut broker = Broker::start(options.env("WEBHOOK_SECRET_APP", NEXT_SECRET));
+    send(&mut phone(&broker, "ann"), 0..1);
+    expect_status(&broker, "bridge", TITLE, &["certificate", "ca_file"]);
+    assert!(app.requests().is_empty());
+
+    fs::write(broker.dir().join("ca.pem"), authority).unwrap();
+    broker.set("http_groups.app.ca_file", "ca.pem");
+    broker.restart();
+    assert!(app.accepted(1)[0].is_signed_with(NEXT_SECRET));
+}
+
+#[test]
+fn no_client_joins_or_declares_the_group_and_a_deleted_one_comes_back() {
+    const PATH: &str = "/api/v1/groups/http%2Bapp%2Fchatsync";
+    let app = Application::start();
+    let broker = Broker::start(options(&app));
+    let root = broker.superuser("root");
+    assert!(!broker.connect(&root.connect(Version::V5, &format!("$bridge/{GROUP}"))).is_accepted());
+    let codes = clean_client(&broker, &root, "worker").try_subscribe(&[(&format!("$share/{GROUP}"), 1)]);
+    assert_eq!(codes, [TOPIC_FILTER_INVALID]);
+    assert_eq!(put(&broker, PATH, &json!({"work": false})).status, 400);
+
+    assert!(broker.rest.delete(PATH).status < 300);
+    eventually("the reader is back", || (listed(&broker, SHARE_NAME)["online"] == 1).then_some(()));
+    send(&mut phone(&broker, "ann"), 0..1);
+    assert_eq!(texts_of("ann", &app.accepted(1)), ["0"]);
+}
+
+fn only_next_secret(request: &Request) -> Option<u16> {
+    Some(if request.is_signed_with(NEXT_SECRET) { 200 } else { 400 })
+}
+
+/// A new authority in PEM format, and a server whose certificate it has signed.
+fn issue_certificate() -> (String, Arc<ServerConfig>) {
+    let [authority, certificate, key] = issue().map(|(_, pem)| pem);
+    let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap();
+    let server = ServerConfig::builder_with_provider(ring::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate], PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap());
+    (authority, server.unwrap().into())
+}
