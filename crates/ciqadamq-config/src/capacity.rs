@@ -1,8 +1,15 @@
 //! The memory and the disk space that a full session store takes. `docs/operating/sizing.md` explains the figures.
 
+mod fit;
+
 use ciqadamq_resources::memory::CONNECTION_BYTES;
 use ciqadamq_session_log::{Durability, LogConfig};
 
+pub use self::fit::Fit;
+use crate::{Config, settings};
+
+/// The memory of a node without sessions.
+const NODE_MEMORY: f64 = 100e6;
 /// The memory of a stored message, and of each queue's entry for it. Both allow for messages that wait far apart.
 const MESSAGE_MEMORY: f64 = 35.0;
 const ENTRY_MEMORY: f64 = 15.0;
@@ -76,13 +83,24 @@ pub fn describe_additions(idempotency_keys: u32) -> String {
     text
 }
 
-pub(crate) fn key_memory(idempotency_keys: u32) -> f64 {
+fn key_memory(idempotency_keys: u32) -> f64 {
     f64::from(idempotency_keys) * KEY_MEMORY
 }
 
-/// The peak memory of a full store in which each message waits for three devices. 0 if the store has no limit.
-pub(crate) fn usual_memory(log: &LogConfig) -> f64 {
-    FullStore::new(log).usual_memory()
+/// The peak memory of a node with all its connections, and a full store in which each message waits for three devices.
+/// A store without a limit counts as empty.
+pub(crate) fn usual_node_memory(config: &Config) -> f64 {
+    memory_beside_store(config) + FullStore::new(&settings::session_log(config)).usual_memory()
+}
+
+/// Like [`usual_node_memory`], for a store that is full of rooms.
+pub(crate) fn most_node_memory(config: &Config) -> f64 {
+    memory_beside_store(config) + FullStore::new(&settings::session_log(config)).most_memory()
+}
+
+fn memory_beside_store(config: &Config) -> f64 {
+    let connections = config.mqtt.max_connections as f64 * CONNECTION_BYTES as f64;
+    NODE_MEMORY + connections + key_memory(config.mqtt.idempotency_keys)
 }
 
 struct FullStore {
@@ -125,7 +143,6 @@ pub(crate) fn show_bytes(bytes: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Config, settings};
 
     #[test]
     fn the_estimate_follows_the_limits_and_the_durability() {

@@ -10,6 +10,7 @@ pub mod capacity;
 pub mod data_directory;
 pub mod official;
 pub mod plugins;
+pub mod production;
 pub mod quotas;
 pub mod reload;
 pub mod settings;
@@ -18,10 +19,10 @@ pub mod thresholds;
 mod unused_mount;
 mod values;
 
-pub use system_limits::{lowered_alarm, memory_limit};
+pub use system_limits::{connection_limit, lowered_alarm, memory_limit};
 pub use values::{
     CertificateFile, Config, Durability, Loaded, LogFilter, Mqtt, Overrides, Problems, SecretsProvider, Source,
-    changed_keys, effective, salvage, show_secs,
+    changed_keys, effective, parse_size, salvage, show_secs,
 };
 
 /// Reads and checks the configuration, the files that it names, and the settings of the official plugins.
@@ -67,5 +68,6 @@ fn inspect(config: &Config) -> Vec<(&'static str, String)> {
     found.extend(settings::secrets_problem(config));
     found.extend(settings::auth_http_problem(config));
     found.extend(settings::oidc_problem(config));
+    found.extend(settings::http_group_problems(config));
     found
 }

@@ -1,19 +1,25 @@
 //! Warns of settings that do not fit the process's limits of memory and open files.
 
 use ciqadamq_broker::ResourceMonitor;
-use ciqadamq_resources::memory::{CONNECTION_BYTES, MemoryLimit};
+use ciqadamq_resources::memory::MemoryLimit;
 use ciqadamq_resources::{Caller, files};
 
-use crate::capacity::{key_memory, show_bytes, usual_memory};
-use crate::{Config, settings};
+use crate::Config;
+use crate::capacity::{show_bytes, usual_node_memory};
 
 /// A lower limit is worth a warning even without `mqtt.max_connections`.
 const OPEN_FILES_LOW: u64 = 4096;
-const NODE_MEMORY: f64 = 100e6;
 
 /// The lowest of `limits.memory_bytes`, the cgroup's limit and the machine's memory, if any is known.
 pub fn memory_limit(config: &Config) -> Option<u64> {
     MemoryLimit::find(config.limits.memory_bytes).bytes()
+}
+
+/// The highest `mqtt.max_connections` that suits the open file limit, if the system has one.
+pub fn connection_limit() -> Option<u64> {
+    let allowed = files::allowed(files::limits()?.hard, Caller::Client);
+    // The rest is for the files that are open already, and for the reserve of trusted logins.
+    Some(allowed / 20 * 19)
 }
 
 /// Gives the level of the memory alarm, if the room for a password hash lowers it.
@@ -40,9 +46,7 @@ fn memory_warnings(config: &Config, limit: u64) -> Vec<String> {
     if config.limits.memory_bytes > limit {
         warnings.push(format!("limits.memory_bytes has no effect: the cgroup or machine allows only {shown}"));
     }
-    let connections = config.mqtt.max_connections as f64 * CONNECTION_BYTES as f64;
-    let keys = key_memory(config.mqtt.idempotency_keys);
-    let needed = NODE_MEMORY + connections + keys + usual_memory(&settings::session_log(config));
+    let needed = usual_node_memory(config);
     if needed > limit as f64 {
         warnings.push(format!(
             "the memory limit is {shown}, but this node needs about {} with a full store; \
@@ -53,7 +57,7 @@ fn memory_warnings(config: &Config, limit: u64) -> Vec<String> {
     warnings
 }
 
-fn file_warning(config: &Config, limit: u64) -> Option<String> {
+pub(crate) fn file_warning(config: &Config, limit: u64) -> Option<String> {
     let allowed = files::allowed(limit, Caller::Client);
     let is_low = match config.mqtt.max_connections as u64 {
         0 => limit < OPEN_FILES_LOW,

@@ -31,6 +31,7 @@ pub(crate) use check::kafka_properties;
 pub use check::{check, misspelt_keys, warnings};
 pub use external::external_userid;
 pub(crate) use external::trust_problem;
+pub(crate) use settings::http_api_addr;
 pub use settings::prepare;
 
 const ACL: &str = "rmqtt-acl";

@@ -1,7 +1,7 @@
 //! The settings of official plugins: the operator's file, or else safe built-in settings.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -92,6 +92,13 @@ pub(super) fn read(name: &str, path: &Path) -> anyhow::Result<serde_json::Value>
         .add_source(variables)
         .build()?
         .try_deserialize()?)
+}
+
+/// The address of rmqtt-http-api, if it starts with a valid file of the operator's.
+pub(crate) fn http_api_addr(config: &Config) -> Option<SocketAddr> {
+    const PLUGIN_DEFAULT: &str = "0.0.0.0:6060";
+    let path = file_of(config, HTTP_API).filter(|_| starts(config, HTTP_API))?;
+    read(HTTP_API, &path).ok()?["http_laddr"].as_str().unwrap_or(PLUGIN_DEFAULT).parse().ok()
 }
 
 /// The built-in settings of rmqtt-http-api: a loopback address and a token. By default the plugin listens on every

@@ -1,0 +1,46 @@
+//! The rules of `check-config --production`: settings that a node starts with, but that are unsafe for real users.
+//!
+//! `docs/init.md` lists them. The values of the secrets are checked by the command, because that may need a vault.
+
+mod access;
+mod machine;
+mod network;
+mod storage;
+
+use std::fmt;
+
+pub use self::machine::machine_risks;
+pub use self::network::plain_ports;
+use crate::Config;
+
+/// An unsafe setting.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Risk {
+    /// The key or plugin, by which an operator can accept the risk.
+    pub key: String,
+    /// The consequence and the remedy.
+    pub text: String,
+}
+
+impl Risk {
+    /// `text` follows the key and a colon.
+    pub fn new(key: impl Into<String>, text: impl Into<String>) -> Self {
+        Self { key: key.into(), text: text.into() }
+    }
+}
+
+impl fmt::Display for Risk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.key, self.text)
+    }
+}
+
+/// The risks of the settings and the files that they name. Unlike [`machine_risks`], they hold on any machine.
+pub fn risks(config: &Config) -> Vec<Risk> {
+    [plain_ports(config), network::risks(config), access::risks(config), storage::risks(config)].concat()
+}
+
+/// Takes rows of a condition, a key and a text, and keeps those whose condition holds.
+fn matching(rules: &[(bool, &str, &str)]) -> Vec<Risk> {
+    rules.iter().filter(|(holds, ..)| *holds).map(|(_, key, text)| Risk::new(*key, *text)).collect()
+}

@@ -1,0 +1,61 @@
+//! Settings that do not fit this process's limits, and secrets that the machine's other users can read.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use ciqadamq_permissions::privacy_remedy;
+use ciqadamq_resources::files;
+
+use super::Risk;
+use crate::capacity::{most_node_memory, show_bytes};
+use crate::system_limits::file_warning;
+use crate::{Config, SecretsProvider, memory_limit};
+
+/// The risks of running this configuration on this machine.
+pub fn machine_risks(config: &Config) -> Vec<Risk> {
+    let open_files = files::limits().and_then(|limits| file_warning(config, limits.hard));
+    let mut risks = Vec::from_iter(memory(config));
+    risks.extend(open_files.map(|text| Risk::new("mqtt.max_connections", text)));
+    for (key, path) in secret_files(config).into_iter().filter(|(_, path)| is_readable_by_all(path)) {
+        risks.push(Risk::new(key, format!("all users can read `{}`; {}", path.display(), privacy_remedy(&path))));
+    }
+    risks
+}
+
+fn memory(config: &Config) -> Option<Risk> {
+    let limit = memory_limit(config)? as f64;
+    let needed = most_node_memory(config);
+    let text = format!(
+        "the node has {}, but takes up to {} with a full store; add memory, or lower mqtt.msg_max_bytes, \
+         mqtt.msg_max_msgs or mqtt.max_connections",
+        show_bytes(limit),
+        show_bytes(needed)
+    );
+    (needed > limit).then(|| Risk::new("limits.memory_bytes", text))
+}
+
+fn secret_files(config: &Config) -> Vec<(&'static str, PathBuf)> {
+    let dir = config.secrets.dir.as_ref().filter(|_| config.secrets.provider() == SecretsProvider::Files);
+    // The check of the secrets' values reports a directory that cannot be read.
+    let entries = dir.and_then(|dir| fs::read_dir(dir).ok()).into_iter().flatten().flatten();
+    let mut files: Vec<_> = entries.map(|entry| ("secrets.dir", entry.path())).collect();
+    files.extend(config.auth.pepper_file.clone().map(|path| ("auth.pepper_file", path)));
+    files.sort();
+    files
+}
+
+#[cfg(unix)]
+fn is_readable_by_all(path: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt as _;
+
+    const READ: u32 = 0o004;
+    const ENTER: u32 = 0o001;
+    let allows = |path: &Path, right: u32| path.metadata().is_ok_and(|metadata| metadata.mode() & right != 0);
+    let Ok(path) = path.canonicalize() else { return false };
+    path.is_file() && allows(&path, READ) && path.ancestors().skip(1).all(|dir| allows(dir, ENTER))
+}
+
+#[cfg(not(unix))]
+fn is_readable_by_all(_: &Path) -> bool {
+    false
+}

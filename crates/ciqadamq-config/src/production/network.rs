@@ -1,0 +1,104 @@
+//! Traffic that others can read or forge, and certificates that clients or nodes will refuse.
+
+use std::net::SocketAddr;
+use std::time::SystemTime;
+
+use ciqadamq_gate::Chain;
+use reqwest::Url;
+
+use super::{Risk, matching};
+use crate::values::{AUTH_HTTP_PLUGIN, HttpMethod, ROUTING_PLUGIN, is_unencrypted};
+use crate::{CertificateFile, Config, SecretsProvider, official};
+
+/// The listeners without TLS that other machines can reach.
+pub fn plain_ports(config: &Config) -> Vec<Risk> {
+    let Config { mqtt, api, cluster, rabbitmq, plugins, .. } = config;
+    let mut listeners = vec![
+        ("mqtt.tcp_addr", mqtt.tcp_addr, "set it to \"\", and use mqtt.tls_addr"),
+        ("mqtt.ws_addr", mqtt.ws_addr, "set it to \"\", and use mqtt.wss_addr"),
+        ("rabbitmq.amqp_addr", rabbitmq.amqp_addr, "remove it, and use rabbitmq.amqp_tls_addr"),
+        ("rmqtt-http-api", official::http_api_addr(config), "set http_laddr = \"127.0.0.1:6060\" in its file"),
+    ];
+    if api.tls_cert.is_none() {
+        let remedy = "set api.tls_cert and api.tls_key";
+        listeners.push(("api.addr", Some(api.addr), remedy));
+        listeners.push(("api.internal_addr", api.internal_addr, remedy));
+        listeners.push(("cluster.grpc_laddr", cluster.enabled.then_some(cluster.grpc_laddr), remedy));
+    }
+    if cluster.enabled && plugins.starts(ROUTING_PLUGIN, true) {
+        let remedy = "add \"rmqtt-cluster-raft\" to plugins.disable";
+        listeners.push(("cluster.raft_laddr", Some(cluster.raft_laddr), remedy));
+    }
+    if rabbitmq.management_tls_cert.is_none() {
+        let remedy = "set rabbitmq.management_tls_cert and rabbitmq.management_tls_key";
+        listeners.push(("rabbitmq.management_addr", rabbitmq.management_addr, remedy));
+    }
+    let risk = |(key, addr, remedy): (&str, Option<SocketAddr>, &str)| {
+        let addr = addr.filter(is_public)?;
+        Some(Risk::new(key, format!("{addr} is open without TLS; {remedy}")))
+    };
+    listeners.into_iter().filter_map(risk).collect()
+}
+
+pub(super) fn risks(config: &Config) -> Vec<Risk> {
+    let mqtt = &config.mqtt;
+    let has_public_listener = mqtt.listeners().any(|(_, addr)| is_public(&addr));
+    let asks_vault = matches!(config.secrets.provider(), SecretsProvider::HyperionVault | SecretsProvider::Vault);
+    let asks_service = config.plugins.starts_own(AUTH_HTTP_PLUGIN);
+    let mut risks = matching(&[
+        (
+            has_public_listener && mqtt.proxy_protocol && mqtt.proxy_protocol_from.is_empty(),
+            "mqtt.proxy_protocol_from",
+            "is empty, so a client can claim any address; list your proxies",
+        ),
+        (
+            asks_vault && config.secrets.addr.as_deref().is_some_and(is_unencrypted),
+            "secrets.addr",
+            "secrets cross the network unencrypted; use https",
+        ),
+        (
+            asks_service && config.auth_http.user_path.as_deref().is_some_and(is_unencrypted),
+            "auth_http.user_path",
+            "passwords cross the network unencrypted; use https",
+        ),
+        (
+            asks_service && config.auth_http.http_method == HttpMethod::Get,
+            "auth_http.http_method",
+            "the service's access log can record the passwords; set it to \"post\"",
+        ),
+    ]);
+    for (name, _) in config.http_groups.iter().filter(|(_, group)| group.is_unencrypted()) {
+        risks.push(Risk::new(format!("http_groups.{name}.url"), "messages cross the network unencrypted; use https"));
+    }
+    risks.extend(config.certificate_files().iter().filter_map(expiry));
+    risks.extend(refusal_by_nodes(config));
+    risks
+}
+
+fn is_public(addr: &SocketAddr) -> bool {
+    !addr.ip().to_canonical().is_loopback()
+}
+
+fn expiry(file: &CertificateFile) -> Option<Risk> {
+    // A file that cannot be read makes the configuration invalid.
+    let problem = file.validity().ok()?.problem(SystemTime::now())?;
+    Some(Risk::new(file.key, format!("`{}` {problem}", file.path.display())))
+}
+
+/// Judges this node's certificate as the other nodes will on their links to it.
+fn refusal_by_nodes(config: &Config) -> Option<Risk> {
+    let cluster = &config.cluster;
+    let path = config.api.tls_cert.as_deref().filter(|_| cluster.enabled)?;
+    let chain = Chain::read(path).ok()?;
+    if let Err(error) = chain.check_issuer(cluster.peer_ca.as_deref()?) {
+        return Some(Risk::new("cluster.peer_ca", format!("the other nodes will refuse this one, because {error}")));
+    }
+    let prefix = format!("{}@", cluster.node_id);
+    let own_link = cluster.node_grpc_addrs.iter().find_map(|entry| entry.strip_prefix(&prefix))?;
+    let (link_host, _) = own_link.rsplit_once(':')?;
+    let (_, own_api) = cluster.api_urls(&config.api).into_iter().find(|(id, _)| *id == u64::from(cluster.node_id))?;
+    let own_api = Url::parse(&own_api).ok()?;
+    let host = [link_host, own_api.host_str()?].into_iter().find(|host| !chain.covers(host))?;
+    let text = format!("the other nodes call this one {host}; add that to the certificate's subjectAltName");
+    Some(Risk::new("api.tls_cert", text))
+}
