@@ -9,6 +9,8 @@ use ciqadamq_config::Overrides;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 pub use self::files::{UserFormat, UsersExportArgs, UsersImportArgs};
+use crate::check_config::CheckConfigArgs;
+use crate::init::InitArgs;
 use crate::remote::{RemoteCommand, StoreArgs};
 use crate::store::StoreCommand;
 
@@ -62,12 +64,10 @@ pub enum LogFormat {
 pub enum Command {
     /// Run the broker (the default)
     Serve,
+    /// Write the configuration and the secrets of a new site, and print the commands that start it
+    Init(Box<InitArgs>),
     /// Validate the configuration and exit
-    CheckConfig {
-        /// Print the effective configuration as TOML, with secrets redacted and the plugins listed
-        #[arg(long)]
-        print: bool,
-    },
+    CheckConfig(CheckConfigArgs),
     #[command(flatten)]
     Remote(RemoteCommand),
     /// Show the session store, or check and repair that of a stopped node as the node's user, with its configuration

@@ -5,11 +5,26 @@ use std::process::ExitCode;
 use ciqadamq_config::{
     capacity, data_directory, effective, load_strictly, lowered_alarm, plugins, settings, thresholds,
 };
+use clap::Args;
 
 use crate::args::Global;
 use crate::print::{failed, said};
+use crate::production;
 
-pub fn run(global: &Global, print: bool) -> ExitCode {
+#[derive(Debug, Args)]
+pub struct CheckConfigArgs {
+    /// Print the effective configuration as TOML, with secrets redacted and the plugins listed
+    #[arg(long)]
+    print: bool,
+    /// Also fail for each setting that is unsafe in production. This reads the secrets, so run it as the node runs
+    #[arg(long)]
+    production: bool,
+    /// Allow a setting that --production refuses; may be repeated
+    #[arg(long, value_name = "KEY", value_delimiter = ',', requires = "production")]
+    accept: Vec<String>,
+}
+
+pub fn run(global: &Global, args: &CheckConfigArgs) -> ExitCode {
     let loaded = match load_strictly(&global.overrides()) {
         Ok(loaded) => loaded,
         Err(problems) => return failed(&problems),
@@ -18,7 +33,14 @@ pub fn run(global: &Global, print: bool) -> ExitCode {
         Ok(warning) => warning,
         Err(problem) => return failed(&problem),
     };
-    let mut text = format!("configuration OK: {}", loaded.source);
+    let purpose = if args.production { " for production" } else { "" };
+    let mut text = format!("configuration OK{purpose}: {}", loaded.source);
+    if args.production {
+        match production::check(&loaded.config, &args.accept) {
+            Ok(accepted) => text.extend(accepted.iter().map(|risk| format!("\naccepted: {risk}"))),
+            Err(error) => return failed(&format!("{error:#}")),
+        }
+    }
     for warning in loaded.warnings.iter().chain(&of_directory) {
         text += &format!("\nwarning: {warning}");
     }
@@ -31,7 +53,7 @@ pub fn run(global: &Global, print: bool) -> ExitCode {
     if let Some(alarm) = lowered_alarm(&loaded.config) {
         text += &format!("\n{alarm}");
     }
-    if print {
+    if args.print {
         // Standard output must be valid TOML.
         eprintln!("{text}");
         text = format!("# The effective configuration. Secrets are redacted.\n\n{}\n", effective(&loaded.config));

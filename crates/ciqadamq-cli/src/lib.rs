@@ -5,9 +5,11 @@
 
 mod args;
 mod check_config;
+mod init;
 mod journal;
 mod manual;
 mod print;
+mod production;
 #[cfg(test)]
 mod reference;
 mod remote;
@@ -62,7 +64,8 @@ impl Tool {
         let Self { global, command, version } = self;
         match command {
             Command::Serve => unreachable!("`parse` returns this command as `Request::Serve`"),
-            Command::CheckConfig { print } => check_config::run(&global, print),
+            Command::Init(args) => init::run(&args),
+            Command::CheckConfig(args) => check_config::run(&global, &args),
             Command::Remote(command) => command.run(&global),
             Command::Store { command: StoreAction::Status { api, store } } => remote::store(&global, &api, &store),
             Command::Store { command: StoreAction::Offline(command) } => store::run(&global, command),

@@ -1,0 +1,173 @@
+//! Decides the nodes, addresses, directories and limits of a new site.
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use ciqadamq_config::capacity::Fit;
+use ciqadamq_config::{Config, connection_limit, from_text, memory_limit};
+
+use super::InitArgs;
+use super::certificate::{Authority, Certificate, NAME_THE_AUTHORITY};
+use super::files::absolute;
+use super::host::Host;
+
+/// The only source of the chat settings.
+pub const CHAT: &str = include_str!("../../../../configs/chat.toml");
+
+/// The name of the backend's token, and of its section of HTTP groups.
+pub const BACKEND: &str = "backend";
+
+pub const MQTT_PORT: u16 = 1883;
+pub const WS_PORT: u16 = 8083;
+pub const MQTT_TLS_PORT: u16 = 8883;
+pub const WSS_PORT: u16 = 8084;
+pub const API_PORT: u16 = 8090;
+pub const INTERNAL_PORT: u16 = 8091;
+pub const LINK_PORT: u16 = 5363;
+
+const MEMORY_MIN_MB: u64 = 256;
+
+pub struct Site<'a> {
+    pub args: &'a InitArgs,
+    pub dir: PathBuf,
+    pub certificate: Option<Certificate>,
+    /// At least one.
+    pub nodes: Vec<Node>,
+    /// The memory of each node, in bytes.
+    pub memory: u64,
+    pub limits: Fit,
+    pub warnings: Vec<String>,
+}
+
+pub struct Node {
+    pub id: u16,
+    pub host: Host,
+    pub config: PathBuf,
+    pub data_dir: PathBuf,
+}
+
+impl<'a> Site<'a> {
+    pub fn plan(args: &'a InitArgs) -> anyhow::Result<Self> {
+        let dir = absolute(&args.dir)?;
+        let data_dir = absolute(args.data_dir.as_ref().unwrap_or(&dir.join("data")))?;
+        let certificate = match (&args.tls_cert, &args.tls_key) {
+            (Some(cert), Some(key)) => Some(Certificate::read(cert, key, args.tls_ca.as_deref())?),
+            _ => None,
+        };
+        let hosts = hosts(args, certificate.as_ref())?;
+        let memory = memory(args, &hosts)?;
+        let mut limits = Fit::new(&from_text(CHAT)?, memory);
+
+        let mut warnings = Vec::new();
+        if let Some(allowed) = connection_limit().filter(|allowed| *allowed < limits.connections) {
+            warnings.push(format!(
+                "the open file limit allows {allowed} connections, and the memory {}; for more, raise that limit \
+                 (ulimit -Hn, LimitNOFILE) and mqtt.max_connections",
+                limits.connections
+            ));
+            limits.connections = allowed;
+        }
+        if let Some(Certificate { authority: Authority::Unknown, .. }) = certificate {
+            warnings.push(format!(
+                "this machine does not trust the certificate, so browsers may refuse it too; {NAME_THE_AUTHORITY}"
+            ));
+        }
+        let nodes = nodes(hosts, &dir, &data_dir);
+        Ok(Self { args, dir, certificate, nodes, memory, limits, warnings })
+    }
+
+    pub fn is_cluster(&self) -> bool {
+        self.nodes.len() > 1
+    }
+
+    /// Whether all nodes run on this machine, and no other can reach them.
+    pub fn is_local(&self) -> bool {
+        self.nodes.iter().all(|node| node.host.is_loopback())
+    }
+
+    pub fn secrets_dir(&self) -> PathBuf {
+        self.dir.join("secrets")
+    }
+
+    pub fn backend_file(&self) -> PathBuf {
+        self.dir.join("backend.env")
+    }
+
+    /// The address of a node's listeners. A public address may belong to a NAT, so TLS listens on all of them.
+    pub fn listen_ip(&self, node: &Node) -> IpAddr {
+        match node.host {
+            Host::Ip(ip) if self.certificate.is_none() => ip,
+            _ => node.host.loopback().unwrap_or(Ipv6Addr::UNSPECIFIED.into()),
+        }
+    }
+
+    pub fn api_url(&self, node: &Node) -> String {
+        let scheme = if self.certificate.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}:{API_PORT}", node.host)
+    }
+
+    pub fn mqtt_url(&self, node: &Node) -> String {
+        let (scheme, port) = if self.certificate.is_some() { ("mqtts", MQTT_TLS_PORT) } else { ("mqtt", MQTT_PORT) };
+        format!("{scheme}://{}:{port}", node.host)
+    }
+
+    pub fn websocket_url(&self, node: &Node) -> String {
+        let (scheme, port) = if self.certificate.is_some() { ("wss", WSS_PORT) } else { ("ws", WS_PORT) };
+        format!("{scheme}://{}:{port}", node.host)
+    }
+}
+
+fn hosts(args: &InitArgs, certificate: Option<&Certificate>) -> anyhow::Result<Vec<Host>> {
+    let mut hosts = args.node.clone();
+    if hosts.is_empty() {
+        hosts.push(certificate.map_or(Ok(Host::LOOPBACK), Certificate::default_host)?);
+    }
+    let is_local = hosts[0].is_loopback();
+    for (position, host) in hosts.iter().enumerate() {
+        ensure!(host.is_loopback() == is_local, "--node: other machines cannot reach a node on a loopback address");
+        let is_same = |other: &Host| other == host || (is_local && other.loopback() == host.loopback());
+        ensure!(!hosts[..position].iter().any(is_same), "--node: two nodes have {host}; give each its own address");
+        if let Some(certificate) = certificate {
+            certificate.check_host(host)?;
+        }
+    }
+    ensure!(
+        is_local || certificate.is_some() || !args.proxy.is_empty(),
+        "{} would take passwords without TLS; add --tls-cert and --tls-key, or name the proxy that ends TLS with --proxy",
+        hosts[0]
+    );
+    if is_local && let Some(proxy) = args.proxy.iter().find(|proxy| is_remote(proxy)) {
+        bail!("the proxy {proxy} cannot reach {}; give the node's own address with --node", hosts[0]);
+    }
+    Ok(hosts)
+}
+
+/// False for an invalid address, which the check of the configuration reports.
+fn is_remote(network: &str) -> bool {
+    let address = network.split_once('/').map_or(network, |(address, _)| address);
+    address.parse().is_ok_and(|ip: IpAddr| !ip.is_loopback())
+}
+
+fn memory(args: &InitArgs, hosts: &[Host]) -> anyhow::Result<u64> {
+    let nodes_here = hosts.iter().filter(|host| host.is_loopback()).count().max(1) as u64;
+    let share = || Some(memory_limit(&Config::default())? / nodes_here);
+    let memory = args.memory.or_else(share).context("this system does not report its memory; use --memory")?;
+    ensure!(
+        memory >> 20 >= MEMORY_MIN_MB,
+        "a node needs at least {MEMORY_MIN_MB}MB of memory, and would have {}MB; give more, as in --memory 1GB",
+        memory >> 20
+    );
+    Ok(memory)
+}
+
+fn nodes(hosts: Vec<Host>, dir: &Path, data_dir: &Path) -> Vec<Node> {
+    let is_cluster = hosts.len() > 1;
+    let node = |(host, id)| match is_cluster {
+        true => {
+            Node { id, host, config: dir.join(format!("node{id}.toml")), data_dir: data_dir.join(format!("node{id}")) }
+        }
+        false => Node { id, host, config: dir.join("ciqadamq.toml"), data_dir: data_dir.into() },
+    };
+    hosts.into_iter().zip(1..=u16::MAX).map(node).collect()
+}
