@@ -1,4 +1,5 @@
 // Starts examples/chat, chats through its page, and saves screenshots. tests/e2e/backends/chat/example.rs sets the environment.
+// With a shell command as its argument, it starts that backend instead, as tests/e2e/deploying/init/chat.rs does.
 'use strict'
 
 const assert = require('node:assert/strict')
@@ -16,7 +17,11 @@ const QUEUE_LENGTH = 10
 const DESKTOP = { width: 1280, height: 560 }
 const PHONE = { width: 390, height: 640 }
 
-const example = spawn(process.execPath, [path.join(__dirname, '../../examples/chat/start.js')], {
+const otherBackend = process.argv[2]
+const [program, ...words] = otherBackend
+  ? ['sh', '-c', `exec ${otherBackend}`]
+  : [process.execPath, path.join(__dirname, '../../examples/chat/start.js')]
+const example = spawn(program, words, {
   env: { ...process.env, PORT: '0', PUSH_WAIT_SECS: '1' },
   stdio: ['ignore', 'pipe', 'inherit']
 })
@@ -54,6 +59,7 @@ async function send (name, text) {
 }
 
 async function shoot (name) {
+  if (!process.env.SCREENSHOTS) return
   const save = (file) => page.screenshot({ path: `${process.env.SCREENSHOTS}/${file}.png`, fullPage: true })
   await save(name)
   await page.setViewportSize(PHONE)
@@ -106,7 +112,8 @@ async function writeToRoom () {
   await shoot('room')
 }
 
-async function story () {
+/** Leaves u2's laptop disconnected. */
+async function chat () {
   await page.goto(await printed('chat: '))
   await see('u1-phone', 'u2 is online')
   await see('u2-phone', 'u1 is online')
@@ -124,7 +131,6 @@ async function story () {
   await see('u1-phone', 'u2 is offline')
   await send('u1-phone', 'Are you there?')
   assert.equal(await printed('push to u2 (offline): '), 'u1 wrote "Are you there?"')
-  assert.deepEqual(output.filter(isRefusal), ['push refused for u2-old-phone: status 410'])
   await tick('u1-phone', 'One device is enough.').waitFor()
   assert.equal(await tick('u1-phone', 'Are you there?').count(), 0)
   await shoot('offline')
@@ -138,24 +144,36 @@ async function story () {
   await send('u2-phone', MARKUP)
   await see('u1-phone', MARKUP)
   await shoot('returned')
+}
 
+/** Needs the short queue, the short wait and the push service of examples/chat. */
+async function fullStory () {
+  await chat()
   await freezeAndThaw()
   await overflowQueue()
   await writeToRoom()
-  assert.equal(output.filter(isRefusal).length, 1, 'the push worker has repeated a refused call')
+  assert.deepEqual(output.filter(isRefusal), ['push refused for u2-old-phone: status 410'])
+}
+
+async function shortStory () {
+  await chat()
+  await press('u2-laptop', 'Connect')
+  await see('u2-laptop', 'Are you there?')
+  await writeToRoom()
 }
 
 async function main () {
   const problems = []
   let browser
   try {
-    const args = ['--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1', '--no-proxy-server']
+    const args = ['--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*', '--no-proxy-server']
+    if (process.env.TRUSTED_KEY) args.push(`--ignore-certificate-errors-spki-list=${process.env.TRUSTED_KEY}`)
     browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args })
     page = await browser.newPage({ viewport: DESKTOP })
     page.setDefaultTimeout(WAIT_MS)
     page.on('pageerror', (error) => problems.push(error))
     page.on('dialog', (dialog) => problems.push(`alert: ${dialog.message()}`))
-    await story()
+    await (otherBackend ? shortStory() : fullStory())
   } catch (error) {
     problems.push(error)
   }

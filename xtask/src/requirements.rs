@@ -27,6 +27,9 @@ const ZONE_TESTS: &str = "nodes_in_zones_";
 /// The test that builds the manual and searches it.
 const MANUAL_TEST: &str = "chromium_finds_a_key_in_the_manual";
 
+/// The tests that follow the commands of `ciqadamq init` to a chat in a browser.
+const INIT_CHAT_TESTS: &str = "init::chat::chromium_";
+
 /// The long checks that need cgroup v1.
 const CGROUP_TESTS: &[&str] = &["in_a_cgroup"];
 
@@ -57,6 +60,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "nginx::nginx_",
         ],
     ),
+    (Requirement::Tool(tools::CHAT_PYTHON), &["promise::the_http_example_", INIT_CHAT_TESTS]),
     (Requirement::Tool(tools::OIDC_MODULES), &["real_provider::mqtt_js_"]),
     (
         Requirement::Tool(tools::AMQP_PYTHON),
@@ -78,7 +82,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::KUBERNETES), &["deploying::kubernetes::", "deploying::helm::"]),
     (Requirement::Tool(tools::HELM), &["deploying::helm::", "real_brokers::the_chart_", "the_downloads_of_a_release_"]),
     (Requirement::Tool(tools::SYFT), &["the_downloads_of_a_release_"]),
-    (Requirement::Programs(&["ss"]), &["deployment::the_listen_backlog_"]),
+    (Requirement::Programs(&["ss"]), &["deployment::the_listen_backlog_", INIT_CHAT_TESTS]),
     (Requirement::Programs(&["redis-server", "redis-cli"]), &["official_plugins::redis::"]),
     (Requirement::Programs(&["curl"]), &["rabbitmq::listener::the_management_api_serves_https"]),
     (Requirement::Tool(tools::MOSQUITTO_PASSWD), &["other_brokers::mosquitto_passwd_"]),
@@ -120,8 +124,11 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Programs(&["nginx", "openssl"]), &["nginx::nginx_"]),
     (Requirement::Programs(&["promtool"]), &["alerts::promtool_", "dashboard::promtool_"]),
     (Requirement::Programs(&["openssl"]), &["tls_files::", "devices::tls::", "amqp::listener::tls_"]),
-    (Requirement::Programs(&["chromium"]), &["console::chromium_", "example::chromium_", MANUAL_TEST]),
-    (Requirement::Tool(tools::BROWSER_MODULES), &["console::chromium_", "example::chromium_", MANUAL_TEST]),
+    (Requirement::Programs(&["chromium"]), &["console::chromium_", "example::chromium_", INIT_CHAT_TESTS, MANUAL_TEST]),
+    (
+        Requirement::Tool(tools::BROWSER_MODULES),
+        &["console::chromium_", "example::chromium_", INIT_CHAT_TESTS, MANUAL_TEST],
+    ),
     (Requirement::Tool(tools::MDBOOK), &[MANUAL_TEST]),
     (Requirement::Programs(&["git"]), &[MANUAL_TEST]),
     (Requirement::Programs(&["git", "sha256sum"]), &["the_downloads_of_a_release_"]),

@@ -1,9 +1,11 @@
-//! The files in `deploy`, with HAProxy, nginx, Kubernetes and Helm.
+//! `ciqadamq init`, and the files in `deploy`, with HAProxy, nginx, Kubernetes and Helm.
 
 mod deployment;
 mod haproxy;
 #[cfg(unix)]
 mod helm;
+#[cfg(target_os = "linux")]
+mod init;
 #[cfg(unix)]
 mod kubernetes;
 #[cfg(target_os = "linux")]

@@ -1,0 +1,97 @@
+//! `init` and the commands that it prints give a chat in a browser, with the example backend in Python.
+
+use std::os::unix::fs::symlink;
+use std::process::Child;
+use std::{env, thread};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ciqadamq_tests::programs::{chat_python, find, output, script};
+use ciqadamq_tests::{WAIT, free_addresses, happens_within};
+use rcgen::{KeyPair, PublicKeyData as _};
+use sha2::{Digest as _, Sha256};
+
+use super::{Operator, TLS, commands};
+
+#[test]
+fn chromium_chats_on_one_new_node() {
+    follow_the_printed_commands(1);
+}
+
+#[test]
+fn chromium_chats_on_three_new_nodes() {
+    follow_the_printed_commands(3);
+}
+
+fn follow_the_printed_commands(count: usize) {
+    // The nodes' ports are fixed, so the backend's reserved port selects their loopback network.
+    let [backend] = free_addresses();
+    let [high, low] = backend.port().to_be_bytes();
+    let hosts = (1..=count).map(|id| format!("127.{high}.{low}.{id}")).collect::<Vec<_>>().join(",");
+    let operator = Operator::with_certificate(&hosts);
+    let printed = operator.run(&format!("init site {TLS} --node {hosts} --backend http://{backend}/events"));
+    let commands: Vec<_> = commands(&printed).collect();
+    let (checks, rest) = commands.split_at(count);
+    let (starts, [pip, npm, example, status]) = rest.split_at(count) else { panic!("{printed}") };
+
+    for check in checks {
+        let verdict = output(&mut operator.shell(check));
+        assert!(verdict.starts_with("configuration OK for production") && !verdict.contains("warning"), "{verdict}");
+    }
+    let _nodes: Vec<_> = starts.iter().enumerate().map(|(index, line)| Node::start(&operator, index, line)).collect();
+    provide_example(&operator, [pip, npm]);
+    browse(&operator, example);
+
+    let status = || operator.shell(status).output().unwrap();
+    assert!(happens_within(WAIT, || status().status.success()), "{:?}", status());
+    let sockets = output(find("ss").args(["-Hltn", "src", &format!("127.{high}.{low}.1")]));
+    let mut ports: Vec<_> = sockets.lines().filter_map(|line| line.split(':').nth(1)?.split(' ').next()).collect();
+    ports.sort_unstable();
+    assert_eq!(ports.join(" "), if count == 1 { "8084 8090 8883" } else { "5363 8084 8090 8091 8883" });
+}
+
+/// Stands in for the two commands that download packages, which xtask has installed already.
+fn provide_example(operator: &Operator, installs: [&str; 2]) {
+    symlink(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples"), operator.path("examples")).unwrap();
+    let environment = output(chat_python().args(["-c", "import sys; print(sys.prefix, end='')"]));
+    symlink(environment, operator.path("venv")).unwrap();
+    super::assert_has_lines(&operator.read("examples/chat-http/README.md"), &installs);
+}
+
+fn browse(operator: &Operator, example: &str) {
+    let key = KeyPair::from_pem(&operator.read("key.pem")).unwrap();
+    let mut node = find("node");
+    node.arg(script("chat.js"))
+        .arg(example)
+        .current_dir(operator.path(""))
+        .env("NODE_PATH", env::var_os("CIQADAMQ_BROWSER_MODULES").unwrap_or_default())
+        .env("CHROMIUM", find("chromium").get_program())
+        .env("TRUSTED_KEY", STANDARD.encode(Sha256::digest(key.subject_public_key_info())))
+        .env("PYTHONDONTWRITEBYTECODE", "1");
+    assert!(node.status().unwrap().success());
+}
+
+/// Ends with the test, and shows its log if that has failed.
+struct Node<'a> {
+    operator: &'a Operator,
+    log: String,
+    process: Child,
+}
+
+impl<'a> Node<'a> {
+    fn start(operator: &'a Operator, index: usize, line: &str) -> Self {
+        let log = format!("{index}.log");
+        let process = operator.shell(&format!("exec {line} >{log} 2>&1")).spawn().unwrap();
+        Self { operator, log, process }
+    }
+}
+
+impl Drop for Node<'_> {
+    fn drop(&mut self) {
+        self.process.kill().unwrap();
+        self.process.wait().unwrap();
+        if thread::panicking() {
+            eprintln!("{}", self.operator.read(&self.log));
+        }
+    }
+}
