@@ -35,6 +35,8 @@ const DEVICES: f64 = 3.0;
 /// `ciqadamq-session-state` check both.
 const WORK_MEMORY: f64 = 50.0;
 const KEY_MEMORY: f64 = 48.0;
+/// The part of the store that the backend's queues can fill.
+const BACKEND_SHARE: f64 = 0.75;
 
 /// Describes the memory and the disk space of a full store in a few lines. `None` if the node keeps no sessions.
 pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
@@ -95,7 +97,9 @@ pub(crate) fn usual_node_memory(config: &Config) -> f64 {
 
 /// Like [`usual_node_memory`], for a store that is full of rooms.
 pub(crate) fn most_node_memory(config: &Config) -> f64 {
-    memory_beside_store(config) + FullStore::new(&settings::session_log(config)).most_memory()
+    let store = FullStore::new(&settings::session_log(config));
+    let in_work_queues = if config.http_groups.is_empty() { 0.0 } else { store.work_memory() };
+    memory_beside_store(config) + store.most_memory() + in_work_queues
 }
 
 fn memory_beside_store(config: &Config) -> f64 {
@@ -124,6 +128,11 @@ impl FullStore {
 
     fn usual_memory(&self) -> f64 {
         self.content_in_memory + PEAK * (self.messages * MESSAGE_MEMORY + self.usual_entries * ENTRY_MEMORY)
+    }
+
+    /// The further memory if work queues hold all that the backend's queues may.
+    fn work_memory(&self) -> f64 {
+        PEAK * WORK_MEMORY * BACKEND_SHARE * self.most_entries
     }
 
     /// The store holds as many small messages as it may, each with one entry, and further entries in the rest.

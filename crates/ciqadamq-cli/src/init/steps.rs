@@ -74,7 +74,10 @@ fn backend(site: &Site<'_>) -> String {
     let file = site.backend_file();
     let text = format!("Give your backend the settings in {}", file.display());
     match &site.args.backend {
-        None => format!("{text}\nWithout --backend, it must declare a group for chatsync/+ and read that over MQTT."),
+        None => format!(
+            "{text}\nWithout --backend, it reads chatsync/+ over MQTT. Create its superuser and its work queue \
+             with `ciqadamq users` and `ciqadamq groups declare`."
+        ),
         Some(url) if suits_example(url) => format!(
             "{text}\nOr install the example in ciqadamq's source directory:\n    \
              python3 -m venv venv && venv/bin/pip install -r examples/chat-http/requirements.txt\n    \

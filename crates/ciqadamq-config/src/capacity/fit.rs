@@ -1,4 +1,4 @@
-//! Chooses the limits for a node's memory. The Helm chart divides the memory in the same way.
+//! Chooses the limits for a node's memory. They allow for a store that is full of events in work queues.
 
 use ciqadamq_resources::memory::CONNECTION_BYTES;
 
@@ -40,7 +40,8 @@ impl Fit {
     pub fn new(sample: &Config, memory_bytes: u64) -> Self {
         let room = memory_bytes as f64 * USABLE - NODE_MEMORY;
         let for_keys = key_memory(sample.mqtt.idempotency_keys).min(room * STORE_SHARE * KEY_SHARE);
-        let wanted = FullStore::new(&settings::session_log(sample)).most_memory();
+        let store = FullStore::new(&settings::session_log(sample));
+        let wanted = store.most_memory() + store.work_memory();
         let granted = wanted.min(room * STORE_SHARE - for_keys);
         let scale = |amount: u64| (amount as f64 * (granted / wanted)) as u64;
         let store_messages = thousands(scale(sample.mqtt.msg_max_msgs));

@@ -55,7 +55,7 @@ fn the_store_follows_the_memory_up_to_the_chat_settings() {
     let operator = Operator::new();
     let small = operator.check(&operator.run("init small --memory 256MB")).remove(0);
     assert_has_lines(&small, &["memory_bytes = 268435456"]);
-    let limits = [r#"msg_max_bytes = "60MB""#, r#"input_bytes_per_user = "2MB""#, "idempotency_keys = 140000"];
+    let limits = [r#"msg_max_bytes = "27MB""#, r#"input_bytes_per_user = "1MB""#, "idempotency_keys = 140000"];
     assert_has_lines(&operator.read("small/ciqadamq.toml"), &limits);
 
     operator.run("init large --memory 64GB");
