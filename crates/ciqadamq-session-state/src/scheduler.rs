@@ -126,10 +126,11 @@ impl Scheduler {
     pub(crate) fn next(
         &mut self,
         now: Millis,
+        allows_retry: bool,
         has_room: impl Fn(SessionId, usize) -> bool,
     ) -> Option<(SessionId, Place)> {
         let fresh = self.lanes.next_fresh();
-        let older = self.lanes.retries().take_while(|retry| fresh.is_none_or(|fresh| *retry < fresh));
+        let older = self.lanes.retries().take_while(|retry| allows_retry && fresh.is_none_or(|fresh| *retry < fresh));
         let retry = older.take(RETRIES_SEARCHED).find_map(|(_, lane)| {
             Some((lane, self.members.for_retry(self.lanes.failed_by(lane), &self.settings, &has_room)?))
         });
@@ -214,8 +215,10 @@ impl Scheduler {
         self.lanes.is_active(lane)
     }
 
+    /// Without order, the returned messages in a sender's lane are ordinary ones again after its next success.
     pub(crate) fn is_failing(&self, lane: LaneId, place: Place) -> bool {
-        self.lanes.has_failures(lane) || self.failing.get(&place).is_some()
+        let goes_alone = self.settings.is_ordered || lane == place;
+        self.lanes.has_failures(lane) || goes_alone && self.failing.get(&place).is_some()
     }
 
     pub(crate) fn held(&self) -> impl Iterator<Item = (SessionId, Place)> {
@@ -234,11 +237,15 @@ impl Scheduler {
         ready.chain(busy).filter_map(|lane| self.lanes.first_in(lane)).min()
     }
 
-    /// The message to drop for the queue's length: the oldest of the longest lane, where the parked ones count as a lane.
-    /// `None` if no lane stands out.
+    /// The message to drop for the queue's length: the oldest of the longest lane. The failed messages that have left their
+    /// lanes count as one. `None` if no lane stands out.
     pub(crate) fn victim(&self) -> Option<Place> {
-        let longest = self.lanes.longest().filter(|lane| self.lanes.len_of(*lane) > self.parked.len());
-        longest.and_then(|lane| self.lanes.first_in(lane)).or_else(|| Some(*self.parked.iter().next()?.0))
+        let failing = if self.settings.is_ordered { 0 } else { self.failing.len() };
+        if let Some(lane) = self.lanes.longest().filter(|lane| self.lanes.len_of(*lane) > self.parked.len() + failing) {
+            return self.lanes.first_in(lane);
+        }
+        let parked = self.parked.iter().next().map(|(place, _)| *place);
+        parked.or_else(|| self.failing.values().take(failing).find_map(|record| self.lanes.first_in(record.lane)))
     }
 
     fn begin_attempt(&mut self, member: SessionId, lane: LaneId, place: Place, now: Millis) {
@@ -277,10 +284,7 @@ impl Scheduler {
         let failure = WorkFailure { reason, count: failure.count.saturating_add(1), last_at: now, ..failure };
         let record = Record { lane, failure, returns: returns.saturating_add(is_return.into()) };
 
-        // The messages of one lane that were in flight together count as one failure.
-        if held.is_retry || !self.lanes.has_failures(lane) {
-            self.lanes.pause(lane, member, is_return, now);
-        }
+        self.pause(member, Held { lane, ..held }, is_return, now);
         if held.is_retry && is_return {
             self.returned_retries = self.returned_retries.saturating_add(1);
             self.probe = (record.returns >= RETURNS_OF_OUTAGE).then_some(lane).or(self.probe);
@@ -291,7 +295,7 @@ impl Scheduler {
         }
         self.parked.insert(place, record);
         // After a retry of many parked messages, each would otherwise crash a worker without a pause.
-        if !self.has_failing_first(lane) {
+        if self.failing_first(lane).is_none() {
             self.lanes.restart(lane);
         }
     }
@@ -299,26 +303,39 @@ impl Scheduler {
     /// Without order, a failed message moves to a lane of its own, so that the others go on.
     ///
     /// A return is different, because the sender's next messages may crash workers too. It always makes the sender's lane
-    /// wait. It moves only a retry, because all other messages of the member have returned with the cause.
+    /// wait. A first return moves no message, because all messages of the member have returned with the cause.
     fn lane_after_failure(&mut self, member: SessionId, held: Held, is_return: bool, now: Millis) -> LaneId {
         let own = held.place;
-        if self.settings.is_ordered || held.lane == own || is_return && !held.is_retry {
+        let is_suspect = held.is_retry || self.failing.get(&own).is_some();
+        if self.settings.is_ordered || held.lane == own || is_return && !is_suspect {
             return held.lane;
         }
-        if is_return {
+        if is_return && held.is_retry {
             self.lanes.copy_failures(held.lane, own);
-            self.lanes.pause(held.lane, member, is_return, now);
+        }
+        if is_return {
+            self.pause(member, held, is_return, now);
         }
         own
     }
 
+    /// The messages of one lane that were in flight together count as one failure.
+    fn pause(&mut self, member: SessionId, held: Held, is_return: bool, now: Millis) {
+        if held.is_retry || !self.lanes.has_failures(held.lane) {
+            self.lanes.pause(held.lane, member, is_return, now);
+        }
+    }
+
     fn update(&mut self, lane: LaneId) {
-        let is_failing = self.lanes.has_failures(lane) || self.has_failing_first(lane);
+        let is_failing =
+            self.lanes.has_failures(lane) || self.failing_first(lane).is_some_and(|first| self.is_failing(lane, first));
         self.lanes.line_up(lane, is_failing, self.settings.is_ordered);
     }
 
-    fn has_failing_first(&self, lane: LaneId) -> bool {
-        self.failing.len() > 0 && self.lanes.first_in(lane).is_some_and(|first| self.failing.get(&first).is_some())
+    /// The first message of a lane, if that has failed.
+    fn failing_first(&self, lane: LaneId) -> Option<Place> {
+        let first = (self.failing.len() > 0).then(|| self.lanes.first_in(lane))?;
+        first.filter(|first| self.failing.get(first).is_some())
     }
 
     fn records(&self, state: FailedState) -> &PagedMap<Place, Record> {

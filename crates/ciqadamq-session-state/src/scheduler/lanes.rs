@@ -140,11 +140,10 @@ impl Lanes {
         let Some(&lane) = self.active.get(&id) else { return };
         let is_idle = lane.in_flight == 0;
         let is_paused = || self.backoffs.get(&id).is_some_and(|backoff| backoff.phase == Phase::Paused);
-        let may_overlap = || !is_ordered && !self.has_failures(id);
         let line = match is_failing {
             _ if lane.waiting == 0 => Line::NotReady,
             false if is_idle || !is_ordered => Line::Fresh,
-            true if is_idle && !is_paused() || may_overlap() => Line::Retries,
+            true if is_idle && !is_paused() => Line::Retries,
             _ => Line::NotReady,
         };
         if lane.waiting == 0 && is_idle {

@@ -171,6 +171,30 @@ fn bad_messages_of_a_shared_login_delay_its_good_ones_only_briefly() {
 }
 
 #[test]
+fn a_shared_login_has_its_full_rate_soon_after_its_workers_restart() {
+    for mut world in worlds(5) {
+        world.scheduler.settings.is_ordered = false;
+        (0..2000).for_each(|_| _ = world.send(1, Acknowledge));
+        for _ in 0..2 {
+            world.run_well(2, 0.0);
+            (0..5).for_each(|worker| world.stop(worker, Attempt::Returned));
+        }
+        assert_recovers(&mut world, 11);
+    }
+}
+
+#[test]
+fn without_order_the_length_drops_a_refused_flood_first() {
+    for mut world in worlds(3) {
+        world.scheduler.settings.is_ordered = false;
+        let flood = [(); 10].map(|()| world.send(BAD_USER, Refuse));
+        world.run_well(1, 0.0);
+        (0..3).for_each(|_| _ = world.send(1, Acknowledge));
+        assert!(flood.contains(&world.scheduler.victim().unwrap()));
+    }
+}
+
+#[test]
 fn a_message_that_expires_in_an_outage_costs_its_sender_one_return() {
     for mut world in worlds(1) {
         let expiring = world.send(1, Acknowledge);
@@ -190,8 +214,9 @@ fn a_fixed_window_gives_half_to_failing_lanes() {
     let (mut scheduler, reader) = (Scheduler::default(), SessionId(1));
     scheduler.settings.fixed_window = 8.try_into().ok();
     scheduler.join(reader);
-    let take =
-        |scheduler: &mut Scheduler| Vec::from_iter(std::iter::from_fn(|| Some(scheduler.next(0, |_, _| true)?.1)));
+    let take = |scheduler: &mut Scheduler| {
+        Vec::from_iter(std::iter::from_fn(|| Some(scheduler.next(0, true, |_, _| true)?.1)))
+    };
     (1..=8).for_each(|lane| scheduler.add(lane, 100 + lane));
     for place in take(&mut scheduler) {
         scheduler.finish(reader, place, Attempt::Failed(FailureReason::Timeout), 0);

@@ -171,13 +171,24 @@ fn take_next(cx: &mut Apply<'_>, id: ShareId) -> Option<(Recipient, Delivery)> {
             .get(&member)
             .is_some_and(|session| session.has_room_for_shared() || held == 0 && session.window.has_free_id())
     };
-    let (member, place) = scheduler.next(cx.now, has_room)?;
+    let is_for_reader = scheduler.status().settings.fixed_window.is_some();
+    let mut readers = members.keys().filter_map(|member| sessions.get(member));
+    let allows_retry = !is_for_reader || readers.all(|reader| has_bytes_for_retry(reader, scheduler));
+    let (member, place) = scheduler.next(cx.now, allows_retry, has_room)?;
     // A QoS 0 message needs an acknowledgement too. Otherwise the next message would fail for the crash that it causes.
     let delivery = Delivery { qos: QoS::AtLeastOnce, ..backlog.take(order_of(place))? };
     if delivery.expires_at <= cx.now {
         scheduler.finish(member, place, Attempt::Discarded, cx.now);
     }
     Some((Recipient::new(member, members.get(&member)?), delivery))
+}
+
+/// Failing lanes get half of a reader's window, in bytes too.
+fn has_bytes_for_retry(reader: &Session, scheduler: &Scheduler) -> bool {
+    let half = reader.link.as_ref().map_or(u64::MAX, |link| link.window_bytes / 2);
+    let retries =
+        reader.in_flight().filter(|(_, held)| held.job().is_some_and(|job| scheduler.is_failing(job.lane, job.place)));
+    reader.window.load().bytes < half || retries.map(|(_, held)| u64::from(held.size)).sum::<u64>() < half
 }
 
 fn keep(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery) {

@@ -139,7 +139,7 @@ impl World {
             while self.scheduler.end_wait(self.now) {}
             assert!(self.scheduler.deadline() > self.now);
         }
-        while let Some((session, place)) = self.scheduler.next(self.now, |_, _| true) {
+        while let Some((session, place)) = self.scheduler.next(self.now, true, |_, _| true) {
             let mut unparked =
                 self.by_user[&self.open[&place].user].iter().filter(|own| self.scheduler.parked(**own).is_none());
             assert!(!self.scheduler.settings.is_ordered || unparked.next() == Some(&place), "it overtakes another");
@@ -148,7 +148,7 @@ impl World {
             let inbox = &mut self.workers[at].inbox;
             inbox.push_back(place);
             let retries = inbox.iter().filter(|held| self.scheduler.failing.get(*held).is_some()).count();
-            assert!(inbox.len() <= USUAL_MAX && retries <= 1);
+            assert!(inbox.len() <= USUAL_MAX && (retries <= 1 || !self.scheduler.settings.is_ordered));
         }
     }
 

@@ -213,6 +213,23 @@ fn a_length_that_comes_with_the_work_queue_waits_for_the_lanes() {
 }
 
 #[test]
+fn failing_lanes_get_half_of_the_bytes_of_a_readers_window() {
+    let mut rig = rig(Overflow::Refuse, ROOMY);
+    let mut settings = WorkSettings::default();
+    settings.fixed_window = NonZeroU16::new(64);
+    rig.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), Some(settings)));
+    rig.subscriber(Attach { window_bytes: 4000, ..worker("w") }, &[SHARED]);
+    for user in numbers(0..8) {
+        rig.send_as(&user, Message { size: 1000.try_into().unwrap(), ..lasting("in", "picture!") }).unwrap();
+    }
+    rig.work("w");
+    rig.advance(1000);
+    assert_eq!(rig.take_jobs("w").len(), 2);
+    rig.send_texts(&["a1"]);
+    assert_eq!(rig.work("w"), ["a1"]);
+}
+
+#[test]
 fn the_length_drops_from_the_longest_lane() {
     let mut rig = queue(&["b1", "b2", "c1"]);
     let mut declaration = GroupDeclaration::default();
