@@ -4,6 +4,7 @@
 
 pub(crate) mod access;
 pub(crate) mod accounts;
+pub(crate) mod ack_wait;
 pub(crate) mod adoption;
 pub(crate) mod log_watch;
 pub(crate) mod login_pause;

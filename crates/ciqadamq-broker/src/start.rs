@@ -46,6 +46,7 @@ use crate::publish::shortcuts::HookShortcuts;
 use crate::replica::Replica;
 use crate::sessions::Sessions;
 use crate::sessions::access::owners::ChangedUsers;
+use crate::sessions::ack_wait::extend_ack_waits;
 use crate::sessions::adoption::adopt_messages;
 use crate::sessions::log_watch::LogWatch;
 use crate::sessions::retention::{RetainedBy, Retention};
@@ -281,6 +282,7 @@ impl Start {
         tasks.spawn("Wills", broker.wills().clone().publish_due_wills());
         tasks.spawn("the log's messages to clean sessions", dispatcher.clone().deliver_published());
         tasks.spawn("new work queues", adopt_messages(replica.clone(), broker.owners().clone()));
+        tasks.spawn("the deadlines of workers", extend_ack_waits(env.clone(), replica.clone()));
         tasks.spawn("revocation", broker.owners().clone().follow_users());
         tasks.spawn("the order of client events", self.events.clone().sweep());
         tasks.spawn("statistics", responder.timeline().clone().record());
