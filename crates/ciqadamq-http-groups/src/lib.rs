@@ -5,6 +5,7 @@
 
 mod backend;
 mod body;
+mod congestion;
 mod metrics;
 mod outage;
 mod reader;

@@ -40,6 +40,10 @@ impl Outage {
         self.paused_at = Instant::now();
     }
 
+    pub(crate) fn has_failed_since(&self, time: Instant) -> bool {
+        self.latest >= time
+    }
+
     pub(crate) fn is_lasting(&self) -> bool {
         self.duration() >= REPORT_AFTER
     }

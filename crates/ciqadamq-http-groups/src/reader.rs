@@ -14,7 +14,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{debug, warn};
 
-use crate::backend::{Backend, RequestError};
+use crate::backend::{Backend, RequestError, Settings};
+use crate::congestion::Congestion;
 use crate::metrics::{Metrics, QueueMetrics};
 use crate::outage::Outage;
 
@@ -37,6 +38,7 @@ pub(crate) struct Reader {
     keys: Arc<[Secret]>,
     reread_at: Instant,
     outage: Option<Outage>,
+    congestion: Congestion,
     reporter: BridgeReporter,
     metrics: QueueMetrics,
     log: LogBudget,
@@ -53,6 +55,7 @@ struct Requests {
 struct Attempt {
     job: Job,
     result: Result<(), RequestError>,
+    began: Instant,
     time: Duration,
 }
 
@@ -78,6 +81,7 @@ impl Reader {
             keys: Arc::default(),
             reread_at: Instant::now(),
             outage: None,
+            congestion: Congestion::new(Instant::now()),
             log: LogBudget::new(5, Duration::from_secs(60)),
         }
     }
@@ -108,11 +112,13 @@ impl Reader {
             if self.outage.is_none() && !self.keys.is_empty() {
                 worked_at = Instant::now();
             }
-            if worked_at.elapsed() < HAND_OVER_AFTER {
-                self.start_requests(&mut consumer, &mut requests);
-            } else if requests.open.is_empty() {
+            let limit = worked_at + HAND_OVER_AFTER;
+            let lacks_secret = self.keys.is_empty() && Instant::now() >= limit;
+            let lacks_connection = self.outage.as_ref().is_some_and(|outage| outage.has_failed_since(limit));
+            if (lacks_secret || lacks_connection) && self.queue.has_other_nodes() {
                 return Ok(());
             }
+            self.start_requests(&mut consumer, &mut requests);
             tokio::select! {
                 Some(attempt) = requests.next() => self.finish(&mut consumer, attempt),
                 () = consumer.ready() => consumer.load().await?,
@@ -131,7 +137,7 @@ impl Reader {
     }
 
     fn start_requests(&mut self, consumer: &mut WorkConsumer, requests: &mut Requests) {
-        let requests_max = usize::from(self.backend.settings.requests_max);
+        let requests_max = self.congestion.limit(self.backend.settings.requests_max);
         let retries_max = (requests_max / 2).max(1);
         while requests.open.len() < requests_max
             && !self.keys.is_empty()
@@ -145,8 +151,14 @@ impl Reader {
         }
     }
 
-    fn finish(&mut self, consumer: &mut WorkConsumer, Attempt { job, result, time }: Attempt) {
+    fn finish(&mut self, consumer: &mut WorkConsumer, Attempt { job, result, began, time }: Attempt) {
         self.metrics.count(&result, time);
+        let Settings { timeout, requests_max, .. } = self.backend.settings;
+        if matches!(result, Ok(()) | Err(RequestError::Status(_))) {
+            self.congestion.note_response(began, time, timeout);
+        } else if time >= timeout {
+            self.congestion.note_timeout(began, time, requests_max);
+        }
         if let Err(error) = &result {
             self.warn("a request of an HTTP group failed", error);
         }
@@ -229,7 +241,7 @@ impl Requests {
         self.open.spawn(async move {
             let began = Instant::now();
             let result = backend.post(&job, &keys).await;
-            Attempt { job, result, time: began.elapsed() }
+            Attempt { job, result, began, time: began.elapsed() }
         });
     }
 

@@ -29,6 +29,11 @@ impl WorkQueue {
         self.0.is_draining()
     }
 
+    /// Whether another node could consume the queue.
+    pub fn has_other_nodes(&self) -> bool {
+        self.0.restored.get().is_ok_and(|broker| broker.replica().log.members().len() > 1)
+    }
+
     /// The cluster version that a consumer needs, if an older one is in force.
     pub fn missing_version(&self) -> Option<u16> {
         let replica = self.0.restored.get().ok()?.replica();

@@ -110,7 +110,7 @@ pub(super) fn behind(facts: &Facts<'_>) -> Vec<Finding> {
                 duration(queue.oldest_secs),
             );
             let step = if queue.holder.is_http_group() {
-                "Make the backend respond sooner, or raise the group's max_requests."
+                "Make the backend respond sooner. If it has idle workers, raise the group's max_requests."
             } else {
                 "Check that the consumers acknowledge their messages, or add consumers."
             };

@@ -46,14 +46,14 @@ fn describe(facts: &Facts<'_>, queue: &QueueSample, state: FailedState) -> Optio
         FailedState::Failing => {
             let waiting = if work.settings.is_ordered { ", and their senders' later messages wait" } else { "" };
             let fact = format!("The {group} is retrying {}{waiting}. {example}", count_messages(work.failing as u64));
-            let step = "Read the workers' logs, and repair what fails. `ciqadamq groups failing` lists the messages. With \
-                --retry it tries them at once, and with --delete it deletes them.";
+            let step = "Read the workers' logs, and repair what fails. `ciqadamq groups failing GROUP` lists the \
+                messages. With --retry it tries them at once, and with --delete it deletes them.";
             Finding::new(Kind::Failing, &queue.holder, fact, step)
         }
         FailedState::Parked => {
             let fact = format!("The {group} has parked {}. {example}", count_messages(work.parked as u64));
-            let step = "`ciqadamq groups parked` lists the messages. Repair the workers, and run it with --retry. With \
-                --delete it deletes them.";
+            let step = "`ciqadamq groups parked GROUP` lists the messages. Repair the workers, and run it with \
+                --retry. With --delete it deletes them.";
             Finding::new(Kind::Parked, &queue.holder, fact, step).with_own_cause("parked")
         }
     };
@@ -70,7 +70,12 @@ fn http_hint(reason: FailureReason) -> Option<&'static str> {
         FailureReason::HttpStatus(400..=499) => {
             "If all messages fail, check the group's url and secret, the clocks, and that the route needs no CSRF token."
         }
-        FailureReason::NoResponse => "If the backend is only slow, raise the group's timeout_secs.",
+        FailureReason::HttpStatus(502..=504) => {
+            "A proxy responds so while the backend is down. Start the backend, and delete nothing."
+        }
+        FailureReason::NoResponse => {
+            "If the backend is overloaded, lower the group's max_requests. If each request is slow, raise timeout_secs."
+        }
         _ => return None,
     })
 }
