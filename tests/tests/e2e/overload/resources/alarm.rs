@@ -191,3 +191,33 @@ fn in_a_cgroup_another_process_is_named_as_the_cause() {
     assert!(neighbour.wait().unwrap().success());
     assert_eq!(cgroup.kills(), 0);
 }
+
+#[test]
+fn a_work_queue_waits_for_its_worker_until_the_alarm_ends() {
+    const GROUP: &str = "/api/v1/groups/workers%2Fin";
+    let host = Host::build();
+    let node = &Broker::start(options(&host));
+    let declare = |secs| run(node, &["groups", "declare", "workers/in", "--work", "--ack-wait-secs", secs]);
+    declare("600");
+    let root = node.superuser("root");
+    node.client(&root, Version::V5, "publisher").publish_ok("in", "held", 1);
+    let mut worker = node.client(&root, Version::V5, "worker");
+    worker.auto_ack = false;
+    worker.subscribe(&["$share/workers/in"]);
+    worker.expect("in", "held");
+    raise(&host, node);
+
+    // The node extends the time twice a second.
+    let wait_for_commits = |count: f64| {
+        let commits = || node.rest.metric("ciqadamq_session_store_commits_total", &[]);
+        let before = commits();
+        eventually_within(PATIENCE, "the time is extended", || (commits() >= before + count).then_some(()));
+    };
+    wait_for_commits(2.0);
+    declare("4");
+    wait_for_commits(12.0);
+    let failing = || node.rest.get(&format!("{GROUP}/failed?state=failing")).json()["total"].clone();
+    assert_eq!(failing(), 0);
+    host.set_resident_bytes(Some(LIMIT_BYTES / 4));
+    eventually_within(PATIENCE, "the worker is overdue", || (failing() == 1).then_some(()));
+}
