@@ -94,12 +94,18 @@ fn the_backlog_of_a_plain_group_joins_the_lanes_of_its_senders() {
     declare(&broker, &json!(true));
 
     let backend = broker.superuser("backend");
-    let mut slow = join(clean_client(&broker, &backend, "slow"));
-    slow.expect(TOPIC, "old");
+    let mut holders = ["first", "second"].map(|client_id| {
+        let mut holder = join(clean_client(&broker, &backend, client_id));
+        (holder.message().text(), holder)
+    });
+    holders.sort_by_key(|(text, _)| text.clone());
     clean_client(&broker, &ann, "phone").publish_ok(TOPIC, "new", 1);
     other.publish_ok(TOPIC, "other new", 1);
+    clean_client(&broker, &broker.user("eve"), "third").publish_ok(TOPIC, "free", 1);
     let mut worker = join(clean_client(&broker, &backend, "worker"));
-    ["other old", "other new"].iter().for_each(|text| respond(&mut worker, text, 0));
-    slow.disconnect();
-    ["old", "new"].iter().for_each(|text| respond(&mut worker, text, 0));
+    respond(&mut worker, "free", 0);
+    for ((_, holder), texts) in holders.into_iter().zip([["old", "new"], ["other old", "other new"]]) {
+        holder.disconnect();
+        texts.iter().for_each(|text| respond(&mut worker, text, 0));
+    }
 }
