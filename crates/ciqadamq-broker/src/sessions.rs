@@ -4,7 +4,6 @@
 
 pub(crate) mod access;
 pub(crate) mod accounts;
-pub(crate) mod ack_wait;
 pub(crate) mod adoption;
 pub(crate) mod log_watch;
 pub(crate) mod login_pause;

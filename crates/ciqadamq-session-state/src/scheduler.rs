@@ -172,10 +172,6 @@ impl Scheduler {
         self.lanes.end_wait(now).inspect(|lane| self.update(*lane)).is_some()
     }
 
-    pub(crate) fn restart_ack_wait(&mut self, now: Millis) {
-        self.members.restart_ack_wait(now);
-    }
-
     /// The members that must be disconnected.
     pub(crate) fn overdue(&mut self, now: Millis) -> Vec<SessionId> {
         self.members.overdue(&self.settings, now)

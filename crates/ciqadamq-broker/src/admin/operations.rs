@@ -4,7 +4,7 @@ pub(crate) mod commits;
 pub(crate) mod control;
 mod diagnosis;
 pub(crate) mod exchanges;
-mod failed;
+pub(crate) mod failed;
 mod groups;
 pub(crate) mod listing;
 pub(crate) mod named_queues;
@@ -147,7 +147,7 @@ impl Operations for Connections {
         id: Option<u64>,
         action: FailedAction,
     ) -> Result<Option<usize>, OperationError> {
-        failed::handle(self, &groups::key(name, filter), state, id, action).await
+        failed::handle(self.started()?.replica(), &groups::key(name, filter), state, id, action).await
     }
 
     async fn delete_group(&self, name: &str, filter: &str) -> Result<Option<usize>, OperationError> {

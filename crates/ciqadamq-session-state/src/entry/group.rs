@@ -23,6 +23,4 @@ pub enum GroupChange {
     HandleFailed(FailedState, FailedAction, Vec<u64>),
     /// Gives lanes to the messages of a [`crate::Adoption`]. A repeat does no harm.
     Adopt(Vec<crate::Origin>),
-    /// Gives each member of a work queue its full time to acknowledge again.
-    RestartAckWait,
 }

@@ -155,10 +155,6 @@ impl Members {
         overdue.and_then(|member| member.held.front()).is_some_and(|oldest| oldest.place == place)
     }
 
-    pub(super) fn restart_ack_wait(&mut self, now: Millis) {
-        self.all.values_mut().for_each(|member| member.oldest_since = now);
-    }
-
     pub(super) fn overdue(&mut self, settings: &WorkSettings, now: Millis) -> Vec<SessionId> {
         for member in
             self.all.values_mut().filter(|member| member.deadline(settings) < now.saturating_sub(LATENESS_MAX))

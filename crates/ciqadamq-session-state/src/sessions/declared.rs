@@ -33,7 +33,6 @@ pub(crate) fn change_group(cx: &mut Apply<'_>, key: &SubscriptionKey, change: &G
             Ok(id.map_or(Reply::NOT_FOUND, |id| work::handle_failed(cx, id, *state, *action, places)))
         }
         (GroupChange::Adopt(origins), id) => Ok(id.map_or(Reply::NOT_FOUND, |id| work::adopt(cx, id, origins))),
-        (GroupChange::RestartAckWait, id) => Ok(id.map_or(Reply::NOT_FOUND, |id| work::restart_ack_wait(cx, id))),
         (GroupChange::Delete, Some(id)) => Ok(Reply::discarded(delete(cx, id))),
         (GroupChange::Delete, None) if forget_group(cx, key) => Ok(Reply::discarded(0)),
         (GroupChange::Delete, None) => Ok(Reply::NOT_FOUND),

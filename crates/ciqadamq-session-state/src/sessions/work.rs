@@ -27,7 +27,7 @@ use crate::scheduler::{Attempt, LaneId, Place, Scheduler};
 use crate::state::Data;
 use crate::store::user_key;
 use crate::types::UniqueId;
-use crate::{Delivery, PayloadId, QoS, Recipient, Reply, Session, SessionId, ShareId, StreamNotice, store};
+use crate::{Delivery, PayloadId, QoS, Recipient, Session, SessionId, ShareId, StreamNotice, store};
 
 /// The lane of a message that a backup has caught before its adoption.
 const UNKNOWN_LANE: LaneId = 0;
@@ -115,13 +115,6 @@ pub(super) fn dispatch(cx: &mut Apply<'_>, id: ShareId) {
     if !has_ended_waits || !has_assigned_all {
         cx.data.unfinished_work.edit().insert(id);
     }
-}
-
-pub(super) fn restart_ack_wait(cx: &mut Apply<'_>, id: ShareId) -> Reply {
-    let Some(scheduler) = scheduler(cx.data, id) else { return Reply::NOT_FOUND };
-    scheduler.restart_ack_wait(cx.now);
-    cx.changed_shares.insert(id);
-    Reply::Done
 }
 
 /// Disconnects the members that have not acknowledged in time.

@@ -166,7 +166,6 @@ impl Operation {
                 let version = match **change {
                     GroupChange::Declare(_) | GroupChange::Delete => 7,
                     GroupChange::DeclareWork(..) | GroupChange::HandleFailed(..) | GroupChange::Adopt(_) => 8,
-                    GroupChange::RestartAckWait => 8,
                 };
                 (version, Action::ChangeGroup(key, change))
             }

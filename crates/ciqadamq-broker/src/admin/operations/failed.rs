@@ -1,14 +1,22 @@
 //! Lists, retries and deletes the failing and the parked messages of a work queue.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use ciqadamq_core::{FailedAction, FailedMessage, FailedPage, FailedState, OperationError, QueueQuery};
 use ciqadamq_session_state::{GroupChange, Operation, State, SubscriptionKey};
+use ciqadamq_ticks::sleep_to_tick;
+use tracing::warn;
 
 use super::groups::commit;
 use super::queues::{load_page, to_read};
 use crate::admin::connections::Connections;
+use crate::base::env::Env;
+use crate::replica::Replica;
 
 /// The most messages that one entry of the log handles.
 const BATCH: usize = 1000;
+const ALARM_TICK: Duration = Duration::from_millis(100);
 
 pub(super) async fn read(
     connections: &Connections,
@@ -39,13 +47,12 @@ pub(super) async fn read(
 
 /// Handles one message, or all that are in the queue now. Returns their number, or `None` without such a work queue.
 pub(super) async fn handle(
-    connections: &Connections,
+    replica: &Replica,
     key: &SubscriptionKey,
     wanted: FailedState,
     only: Option<u64>,
     action: FailedAction,
 ) -> Result<Option<usize>, OperationError> {
-    let replica = connections.started()?.replica();
     replica.refresh().await?;
     if replica.read(|state| state.work_status(key)).is_none() {
         return Ok(None);
@@ -61,5 +68,27 @@ pub(super) async fn handle(
         after = newest;
         let change = Box::new(GroupChange::HandleFailed(wanted, action, numbers));
         handled += commit(replica, Operation::ChangeGroup(key.clone(), change)).await?.handled_messages().unwrap_or(0);
+    }
+}
+
+/// Retries all failing messages at the end of each memory alarm. Runs until it is cancelled.
+///
+/// An alarm pauses the publishes of workers, so their messages return. The lanes would then wait for up to 15 minutes.
+pub(crate) async fn retry_after_alarms(env: Arc<Env>, replica: Arc<Replica>) {
+    loop {
+        for awaited in [true, false] {
+            while env.memory().has_alarm() != awaited {
+                sleep_to_tick(ALARM_TICK).await;
+            }
+        }
+        let keys: Vec<_> = replica.read(|state| {
+            let failing = state.groups_after(None).filter(|group| group.work.is_some_and(|work| work.failing > 0));
+            failing.map(|group| group.key.clone()).collect()
+        });
+        for key in keys {
+            if let Err(error) = handle(&replica, &key, FailedState::Failing, None, FailedAction::Retry).await {
+                warn!(%error, "a work queue's failing messages keep their waits after the memory alarm");
+            }
+        }
     }
 }

@@ -54,9 +54,9 @@ impl Client {
         self.count_buffers();
         broker.subscriptions().remove_routes(&session).await;
         // A worker may leave by itself when its node stops serving it.
-        let is_unserved =
-            || broker.sessions().is_draining() || broker.replica().is_cut_off() || broker.env().memory().has_alarm();
-        if session.caller.is_trusted() && (close.is_excused() || is_unserved()) {
+        if session.caller.is_trusted()
+            && (close.is_excused() || broker.sessions().is_draining() || broker.replica().is_cut_off())
+        {
             broker.replica().with_node(|node, state| node.excuse(state, session.connection));
         }
         guarded(self.leave(&close)).await;

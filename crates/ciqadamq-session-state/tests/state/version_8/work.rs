@@ -83,17 +83,6 @@ fn a_hung_member_is_disconnected_and_a_deleted_message_does_not_return_from_it()
 }
 
 #[test]
-fn a_restart_of_the_wait_gives_a_member_its_full_time_again() {
-    let mut rig = queue(&["a1"]);
-    rig.advance(1000);
-    rig.change_work(GroupChange::RestartAckWait);
-    rig.advance(59_500);
-    assert!(rig.connections.contains_key("w"));
-    rig.advance(500);
-    assert!(!rig.connections.contains_key("w"));
-}
-
-#[test]
 fn only_the_members_own_end_counts_as_a_failure() {
     let failing_after = |end: fn(&mut Rig)| {
         let mut rig = queue(&["a1"]);

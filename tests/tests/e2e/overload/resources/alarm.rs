@@ -193,31 +193,31 @@ fn in_a_cgroup_another_process_is_named_as_the_cause() {
 }
 
 #[test]
-fn a_work_queue_waits_for_its_worker_until_the_alarm_ends() {
-    const GROUP: &str = "/api/v1/groups/workers%2Fin";
+fn the_end_of_the_alarm_ends_the_waits_of_a_work_queue() {
     let host = Host::build();
     let node = &Broker::start(options(&host));
-    let declare = |secs| run(node, &["groups", "declare", "workers/in", "--work", "--ack-wait-secs", secs]);
-    declare("600");
+    run(node, &["groups", "declare", "workers/in", "--work"]);
     let root = node.superuser("root");
     node.client(&root, Version::V5, "publisher").publish_ok("in", "held", 1);
-    let mut worker = node.client(&root, Version::V5, "worker");
-    worker.auto_ack = false;
-    worker.subscribe(&["$share/workers/in"]);
-    worker.expect("in", "held");
+    let join = || {
+        let mut worker = node.client(&root, Version::V5, "worker");
+        worker.auto_ack = false;
+        worker.subscribe(&["$share/workers/in"]);
+        worker
+    };
     raise(&host, node);
 
-    // The node extends the time twice a second.
-    let wait_for_commits = |count: f64| {
-        let commits = || node.rest.metric("ciqadamq_session_store_commits_total", &[]);
-        let before = commits();
-        eventually_within(PATIENCE, "the time is extended", || (commits() >= before + count).then_some(()));
-    };
-    wait_for_commits(2.0);
-    declare("4");
-    wait_for_commits(12.0);
-    let failing = || node.rest.get(&format!("{GROUP}/failed?state=failing")).json()["total"].clone();
-    assert_eq!(failing(), 0);
+    // Five returns make the lane wait for over four minutes.
+    for failures in 1..=5 {
+        run(node, &["groups", "failing", "workers/in", "--retry"]);
+        join().expect("in", "held");
+        eventually("the message returns", || {
+            let failing = node.rest.get("/api/v1/groups/workers%2Fin/failed?state=failing").json();
+            (failing["messages"][0]["failures"] == failures).then_some(())
+        });
+    }
+    let mut worker = join();
+    assert_eq!(worker.pending(), []);
     host.set_resident_bytes(Some(LIMIT_BYTES / 4));
-    eventually_within(PATIENCE, "the worker is overdue", || (failing() == 1).then_some(()));
+    assert_eq!(worker.message_within(PATIENCE).unwrap().text(), "held");
 }
