@@ -11,6 +11,7 @@ use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, ClientBuilder, Response, Url, redirect};
 use thiserror::Error;
 
+use crate::congestion::Slowness;
 use crate::{body, signature};
 
 pub(crate) const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
@@ -46,6 +47,7 @@ pub struct Settings {
 /// The web application behind one group.
 pub struct Backend {
     pub(crate) settings: Settings,
+    pub(crate) slowness: Slowness,
     url: Url,
     client: Client,
 }
@@ -93,7 +95,7 @@ impl Backend {
             builder = read_authorities(path)?.into_iter().fold(builder, ClientBuilder::add_root_certificate);
         }
         let client = builder.build().map_err(|error| SetupError::Client(with_causes(&error)))?;
-        Ok(Self { settings, url, client })
+        Ok(Self { settings, slowness: Slowness::default(), url, client })
     }
 
     /// The scheme, the host and the port.

@@ -2,48 +2,49 @@
 //!
 //! A server also works on the requests that have timed out. At a fixed number, a slow one would never reach a current one.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-
-use tokio::time::Instant;
 
 /// One of these is for the lanes that do not fail.
 const LIMIT_MIN: usize = 2;
-/// A response within this part of the timeout shows that the backend has room.
-const QUICK_DIVISOR: u32 = 4;
 
+/// Whether a backend's latest response has taken over half of the timeout. All readers of a group share it.
+///
+/// An overloaded server responds more and more slowly before its requests time out. One that hangs on some messages does not.
+#[derive(Default)]
+pub(crate) struct Slowness(AtomicBool);
+
+/// The limit of one reader.
+#[derive(Default)]
 pub(crate) struct Congestion {
-    /// `usize::MAX` until the first timeout.
-    limit: usize,
-    /// The timeout of a request that began before this time says nothing new about the load.
-    judged_until: Instant,
-    /// The responses since the last change of the limit.
+    /// How far the limit is below the configured one.
+    reduction: usize,
+    /// The slow responses since the last change.
     responses: usize,
 }
 
 impl Congestion {
-    pub(crate) fn new(now: Instant) -> Self {
-        Self { limit: usize::MAX, judged_until: now, responses: 0 }
-    }
-
     pub(crate) fn limit(&self, requests_max: u16) -> usize {
-        self.limit.min(requests_max.into())
+        let configured = usize::from(requests_max);
+        configured.saturating_sub(self.reduction).max(LIMIT_MIN).min(configured)
     }
 
-    /// A quick response allows one more request, and so does a whole round of slow ones.
-    pub(crate) fn note_response(&mut self, began: Instant, time: Duration, timeout: Duration) {
-        self.judged_until = self.judged_until.max(began);
+    /// A quick response allows one more request, and so do `requests_max` slow ones.
+    pub(crate) fn note_response(&mut self, slowness: &Slowness, time: Duration, timeout: Duration, requests_max: u16) {
+        let is_slow = time > timeout / 2;
+        slowness.0.store(is_slow, Relaxed);
         self.responses += 1;
-        if time < timeout / QUICK_DIVISOR || self.responses >= self.limit {
-            self.limit = self.limit.saturating_add(1);
+        if !is_slow || self.responses >= requests_max.into() {
+            self.reduction = self.reduction.saturating_sub(1);
             self.responses = 0;
         }
     }
 
-    /// Halves the limit, unless the backend has responded to a later request. The message is then the cause.
-    pub(crate) fn note_timeout(&mut self, began: Instant, time: Duration, requests_max: u16) {
-        if began >= self.judged_until {
-            self.limit = (self.limit(requests_max) / 2).max(LIMIT_MIN);
-            self.judged_until = began + time;
+    /// A slow backend still has the abandoned request, so no new one takes its place.
+    pub(crate) fn note_timeout(&mut self, slowness: &Slowness, requests_max: u16) {
+        if slowness.0.load(Relaxed) && self.limit(requests_max) > LIMIT_MIN {
+            self.reduction += 1;
             self.responses = 0;
         }
     }
@@ -53,28 +54,16 @@ impl Congestion {
 mod tests {
     use super::*;
 
-    const TIMEOUT: Duration = Duration::from_secs(15);
-
     #[test]
-    fn each_round_of_timeouts_halves_the_limit_and_responses_restore_it() {
-        let start = Instant::now();
-        let mut congestion = Congestion::new(start);
-        for (round, limit) in (0..).zip([8, 4, 2, 2]) {
-            (0..16).for_each(|_| congestion.note_timeout(start + TIMEOUT * round, TIMEOUT, 16));
+    fn timeouts_lower_the_limit_only_after_a_slow_response_and_responses_restore_it() {
+        let (mut congestion, slowness) = (Congestion::default(), Slowness::default());
+        for (responses, secs, timeouts, limit) in [(1, 0, 40, 16), (1, 14, 40, 2), (32, 14, 0, 4), (12, 1, 5, 16)] {
+            for _ in 0..responses {
+                congestion.note_response(&slowness, Duration::from_secs(secs), Duration::from_secs(15), 16);
+            }
+            (0..timeouts).for_each(|_| congestion.note_timeout(&slowness, 16));
             assert_eq!(congestion.limit(16), limit);
         }
-        for (time, limit) in [(TIMEOUT / 2, 6), (TIMEOUT / 100, 16)] {
-            (0..14).for_each(|_| congestion.note_response(start + TIMEOUT * 4, time, TIMEOUT));
-            assert_eq!(congestion.limit(16), limit);
-        }
-    }
-
-    #[test]
-    fn a_request_that_a_later_one_overtakes_shows_no_overload() {
-        let start = Instant::now();
-        let mut congestion = Congestion::new(start);
-        congestion.note_response(start + TIMEOUT / 2, Duration::ZERO, TIMEOUT);
-        congestion.note_timeout(start, TIMEOUT, 16);
-        assert_eq!(congestion.limit(16), 16);
+        assert_eq!(congestion.limit(1), 1);
     }
 }

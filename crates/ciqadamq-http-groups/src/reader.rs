@@ -55,7 +55,6 @@ struct Requests {
 struct Attempt {
     job: Job,
     result: Result<(), RequestError>,
-    began: Instant,
     time: Duration,
 }
 
@@ -81,7 +80,7 @@ impl Reader {
             keys: Arc::default(),
             reread_at: Instant::now(),
             outage: None,
-            congestion: Congestion::new(Instant::now()),
+            congestion: Congestion::default(),
             log: LogBudget::new(5, Duration::from_secs(60)),
         }
     }
@@ -151,13 +150,13 @@ impl Reader {
         }
     }
 
-    fn finish(&mut self, consumer: &mut WorkConsumer, Attempt { job, result, began, time }: Attempt) {
+    fn finish(&mut self, consumer: &mut WorkConsumer, Attempt { job, result, time }: Attempt) {
         self.metrics.count(&result, time);
         let Settings { timeout, requests_max, .. } = self.backend.settings;
         if matches!(result, Ok(()) | Err(RequestError::Status(_))) {
-            self.congestion.note_response(began, time, timeout);
+            self.congestion.note_response(&self.backend.slowness, time, timeout, requests_max);
         } else if time >= timeout {
-            self.congestion.note_timeout(began, time, requests_max);
+            self.congestion.note_timeout(&self.backend.slowness, requests_max);
         }
         if let Err(error) = &result {
             self.warn("a request of an HTTP group failed", error);
@@ -241,7 +240,7 @@ impl Requests {
         self.open.spawn(async move {
             let began = Instant::now();
             let result = backend.post(&job, &keys).await;
-            Attempt { job, result, began, time: began.elapsed() }
+            Attempt { job, result, time: began.elapsed() }
         });
     }
 
