@@ -22,6 +22,8 @@ pub(crate) struct Congestion {
     reduction: usize,
     /// The slow responses since the last change.
     responses: usize,
+    /// Whether a request has timed out since the last response.
+    is_silent: bool,
 }
 
 impl Congestion {
@@ -30,10 +32,17 @@ impl Congestion {
         configured.saturating_sub(self.reduction).max(LIMIT_MIN).min(configured)
     }
 
+    /// The part of the limit for failing lanes. A backend that has stalled gives no response until it has worked off the
+    /// abandoned requests, so retries must not add to those.
+    pub(crate) fn retries_max(&self, requests_max: u16) -> usize {
+        if self.is_silent { 1 } else { (self.limit(requests_max) / 2).max(1) }
+    }
+
     /// A quick response allows one more request, and so do `requests_max` slow ones.
     pub(crate) fn note_response(&mut self, slowness: &Slowness, time: Duration, timeout: Duration, requests_max: u16) {
         let is_slow = time > timeout / 2;
         slowness.0.store(is_slow, Relaxed);
+        self.is_silent = false;
         self.responses += 1;
         if !is_slow || self.responses >= requests_max.into() {
             self.reduction = self.reduction.saturating_sub(1);
@@ -43,6 +52,7 @@ impl Congestion {
 
     /// A slow backend still has the abandoned request, so no new one takes its place.
     pub(crate) fn note_timeout(&mut self, slowness: &Slowness, requests_max: u16) {
+        self.is_silent = true;
         if slowness.0.load(Relaxed) && self.limit(requests_max) > LIMIT_MIN {
             self.reduction += 1;
             self.responses = 0;
@@ -63,6 +73,7 @@ mod tests {
             }
             (0..timeouts).for_each(|_| congestion.note_timeout(&slowness, 16));
             assert_eq!(congestion.limit(16), limit);
+            assert_eq!(congestion.retries_max(16), if timeouts > 0 { 1 } else { limit / 2 });
         }
         assert_eq!(congestion.limit(1), 1);
     }

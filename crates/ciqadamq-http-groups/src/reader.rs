@@ -137,7 +137,7 @@ impl Reader {
 
     fn start_requests(&mut self, consumer: &mut WorkConsumer, requests: &mut Requests) {
         let requests_max = self.congestion.limit(self.backend.settings.requests_max);
-        let retries_max = (requests_max / 2).max(1);
+        let retries_max = self.congestion.retries_max(self.backend.settings.requests_max);
         while requests.open.len() < requests_max
             && !self.keys.is_empty()
             && self.outage.as_ref().is_none_or(Outage::is_attempt_due)
@@ -183,6 +183,7 @@ impl Reader {
     fn refresh(&mut self) {
         if self.updates.has_changed().unwrap_or(false) {
             self.backend = self.updates.borrow_and_update().clone();
+            self.congestion = Congestion::default();
             self.queue.configure(self.backend.settings.limits, self.backend.settings.work());
         }
         self.keys = self.secrets.webhook_keys(&self.backend.settings.name).into();
