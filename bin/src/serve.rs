@@ -1,5 +1,7 @@
 //! Starts the broker, runs it, and drains it.
 
+use std::time::Duration;
+
 use ciqadamq_cli::Global;
 use ciqadamq_config::Config;
 use tracing::info;
@@ -18,7 +20,8 @@ pub enum End {
 
 /// Runs the broker until a signal asks for a drain, or the cluster requires a restart.
 pub async fn serve(global: &Global, config: Config) -> anyhow::Result<End> {
-    let mut shutdown = signals::listen()?;
+    let delay = Duration::from_secs(config.shutdown_delay_secs.into());
+    let mut shutdown = signals::listen(delay)?;
     // A node may wait for its cluster for a long time.
     let running = tokio::select! {
         running = start::start(&config) => running,
@@ -32,8 +35,16 @@ pub async fn serve(global: &Global, config: Config) -> anyhow::Result<End> {
         }
     };
     info!("ready");
+    let drain_due = async {
+        shutdown.requested().await;
+        if !delay.is_zero() {
+            running.announce_stop();
+            info!(delay_secs = delay.as_secs(), "serving until the shutdown delay ends");
+            shutdown.due().await;
+        }
+    };
     let end = tokio::select! {
-        () = shutdown.requested() => End::Asked,
+        () = drain_due => End::Asked,
         never = reload::run(&signals::RELOAD, global, &config, &running) => match never {},
         Lost(why) = lost(running.cluster.as_ref()) => End::Restart(why),
     };

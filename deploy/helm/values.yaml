@@ -72,6 +72,9 @@ prometheus:
 # The rollout fails after this time without progress. The check fails after this time too, but has at least 180 seconds.
 rolloutTimeoutSecs: 600
 
+# A stopping node serves for this long, so that the services drop it first. Raise it if your load balancer needs longer.
+shutdownDelaySecs: 5
+
 # Each node needs a machine of its own, and prefers a zone of its own. Turn this off only for a test cluster.
 onePodPerMachine: true
 nodeSelector: {}

@@ -23,8 +23,8 @@ spec:
     metadata:
       labels: *labels
     spec:
-      # Longer than a drain takes.
-      terminationGracePeriodSeconds: 90
+      # SHUTDOWN_DELAY_SECS, and 90 s for the drain.
+      terminationGracePeriodSeconds: 95
       # The component in vault/ mounts a token for Vault's Kubernetes login.
       automountServiceAccountToken: false
       # Service links would add dozens of unused environment variables.
@@ -61,6 +61,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+            # A stopping node serves until the services have dropped it.
+            - {name: SHUTDOWN_DELAY_SECS, value: "5"}
             # The mounted secret. A new token applies within seconds of being mounted, without a restart.
             - {name: SECRETS_PROVIDER, value: files}
             - {name: SECRETS_DIR, value: /run/secrets/ciqadamq}

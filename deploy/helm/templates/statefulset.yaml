@@ -1,5 +1,7 @@
 {{- $name := include "ciqadamq.name" . -}}
 {{- $store := include "ciqadamq.store" . | fromYaml -}}
+{{- /* With --reuse-values, the values of an older chart lack this key. */ -}}
+{{- $delay := hasKey .Values "shutdownDelaySecs" | ternary .Values.shutdownDelaySecs 5 | int -}}
 {{- include "ciqadamq.checkVolumes" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -29,8 +31,8 @@ spec:
       annotations: {{- include "ciqadamq.withConfig" (dict "chart" . "annotations" .Values.podAnnotations) | nindent 8 }}
     spec:
       {{- include "ciqadamq.pod" . | nindent 6 }}
-      # Longer than a drain takes.
-      terminationGracePeriodSeconds: 90
+      # The delay, and 90 s for the drain.
+      terminationGracePeriodSeconds: {{ add $delay 90 }}
       automountServiceAccountToken: false
       {{- if .Values.onePodPerMachine }}
       affinity:
@@ -56,6 +58,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+            # An older image ignores this variable, but would refuse the key in its file.
+            - {name: SHUTDOWN_DELAY_SECS, value: {{ quote $delay }}}
             {{- include "ciqadamq.env" . | nindent 12 }}
           ports:
             {{- range $port, $number := merge (include "ciqadamq.clientPorts" . | fromYaml) (include "ciqadamq.amqpPorts" . | fromYaml) }}

@@ -10,4 +10,6 @@ pub mod official_plugins;
 mod plugins;
 #[cfg(unix)]
 pub mod reload;
+#[cfg(unix)]
+mod shutdown_delay;
 pub mod tls_files;

@@ -82,6 +82,7 @@ fn check_userid_pattern(regex: &str) -> Result<(), ValueError> {
 
 keys! {
     log ("RUST_LOG") = Filter;
+    shutdown_delay_secs ("SHUTDOWN_DELAY_SECS") = Secs::<u16>(0, 600);
     http_groups = HttpGroups;
 
     mqtt.tcp_addr = Opt(Addr);

@@ -50,6 +50,8 @@ pub struct Config {
     pub plugins: Plugins,
     /// The log filter.
     pub log: LogFilter,
+    /// How long the node still serves after a shutdown signal, while `/ready` fails.
+    pub shutdown_delay_secs: u16,
 }
 
 impl Config {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use ciqadamq_core::{AUDIT, Account, LogBudget, Secret, excerpt};
+use ciqadamq_core::{AUDIT, Account, Condition, Health, LogBudget, Secret, excerpt};
 use ciqadamq_http::{Caller, Listener, ListenerConfig, Peer, ProxyHeader};
 use ciqadamq_jwt::redact;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
@@ -107,7 +107,7 @@ impl Server {
             _ => BODY_BYTES_MAX,
         };
         let body = read_body(body, bytes_max).await?;
-        if method != "GET" && !self.app.deps.health.is_ready() {
+        if method != "GET" && !is_serving(&self.app.deps.health) {
             return Err(Reply::unavailable("the node is not ready"));
         }
         if method != "GET" && !is_publish {
@@ -161,4 +161,11 @@ async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes, Reply> {
         Err(error) if error.is::<LengthLimitError>() => Err(too_large()),
         Err(_) => Err(Reply::bad_request("the body is incomplete")),
     }
+}
+
+/// A node is not ready during its shutdown delay, but still serves.
+fn is_serving(health: &Health) -> bool {
+    let mut conditions = health.conditions();
+    conditions.remove("shutdown-delay");
+    !conditions.values().any(|condition| matches!(condition, Condition::Unmet(_)))
 }

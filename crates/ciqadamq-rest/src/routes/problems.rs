@@ -136,6 +136,7 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
              minutes to arrive. The nodes accept an old token while a running member needs it, for up to 10 minutes or \
              api.token_overlap_secs if that is longer."
         }
+        "shutdown-delay" | "running" => "The node is stopping. Wait until it is ready again before you stop another.",
         "tasks" => "Restart the node, and report the panic that its log shows.",
         "reload" => {
             "Correct what `ciqadamq check-config` and the node's log name. Then reload, which ends this warning. \

@@ -146,6 +146,17 @@ fn the_services_and_the_policy_follow_the_configured_listeners() {
 }
 
 #[test]
+fn the_grace_period_covers_the_shutdown_delay() {
+    for (value, delay) in [(Value::Null, 5), (json!(0), 0), (json!(30), 30)] {
+        let objects = render(&json!({"shutdownDelaySecs": value}));
+        let pod = &objects["StatefulSet/ciqadamq"]["spec"]["template"]["spec"];
+        let variable = json!({"name": "SHUTDOWN_DELAY_SECS", "value": delay.to_string()});
+        assert!(pod["containers"][0]["env"].as_array().unwrap().contains(&variable), "{pod}");
+        assert_eq!(pod["terminationGracePeriodSeconds"], delay + 90);
+    }
+}
+
+#[test]
 fn the_jobs_take_little_of_a_quota_and_do_not_stay() {
     let objects = render(&json!({"memory": "12Gi", "cpuLimit": 4}));
     let limits = |owner: &str| {

@@ -23,9 +23,10 @@ const LEADERS: &[&str] = &[
     "rabbitmq.quorum_delivery_limit",
 ];
 
-/// The keys and sections that concern only one node's addresses, files or resources.
+/// The keys and sections that may differ. Most concern only one node's addresses, files or resources.
 const LOCAL: &[&str] = &[
     "log",
+    "shutdown_delay_secs",
     "mqtt.tcp_addr",
     "mqtt.ws_addr",
     "mqtt.tls_addr",
@@ -69,6 +70,7 @@ const LOCAL: &[&str] = &[
     "cluster.raft_laddr",
     "cluster.join_max_retries",
     "cluster.join_retry_secs",
+    "cluster.version_max",
     "cluster.raft_worker_threads",
     "cluster.raft.try_lock_timeout_ms",
     "rabbitmq.amqp_addr",

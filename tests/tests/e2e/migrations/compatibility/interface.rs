@@ -106,6 +106,7 @@ const SECRET: &str = "5f0c9e1b7a3d48c2b6e4";
 /// The variable, the key that it sets, and a value other than the default.
 const ENVIRONMENT: &[(&str, &str, &str)] = &[
     ("RUST_LOG", "log", "warn"),
+    ("SHUTDOWN_DELAY_SECS", "shutdown_delay_secs", "7"),
     ("MSG_FLUSH_SECS", "mqtt.msg_flush_secs", "7"),
     ("MSG_QUEUE_CAP", "mqtt.msg_queue_cap", "7"),
     ("MSG_MAX_BYTES", "mqtt.msg_max_bytes", "7000000"),
