@@ -182,6 +182,8 @@ async fn an_idle_connection_is_closed_and_the_next_call_succeeds() {
         pair(RestConfig { header_timeout: Duration::from_secs(1), ..patient() }).await;
     call(&peers, b"first").await.unwrap();
     assert_eq!(read_to_close(&mut upgraded(api.addr).await).await, CLOSING);
+    // Each connection has its own timer, so the earlier one may close later. The request for the metric counts too.
+    eventually("both are closed", || async { api.metric("ciqadamq_rest_connections").await == Some(1.0) }).await;
     assert_eq!(call(&peers, b"second").await.unwrap(), b"second");
     let callers = script.callers.lock();
     assert_eq!(callers.len(), 3);
