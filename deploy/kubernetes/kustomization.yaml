@@ -5,7 +5,7 @@
 #
 # After a later apply, run `deploy/kubernetes/rollout.sh -n mqtt`. Running pods keep their old image and configuration until then.
 #
-# Create the secret yourself, to keep it out of the repository. docs/operating/deploy.md explains these files.
+# Create the secret yourself, to keep it out of the repository. docs/operating/kubernetes.md explains these files.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -20,9 +20,9 @@ const ELSEWHERE: [&str; 9] = [
     "subscription_withdrawn",
 ];
 
-/// The events of the table in `docs/security.md`, and the fields that each has.
+/// The events of the table in `docs/reference/audit.md`, and the fields that each has.
 pub fn documented() -> Vec<(String, Vec<String>)> {
-    let page = include_str!("../../../../docs/security.md");
+    let page = include_str!("../../../../docs/reference/audit.md");
     let table = page.split("<!-- audit events -->").nth(1).expect("the table is marked");
     let code = |cell: &str| -> Vec<String> { cell.split('`').skip(1).step_by(2).map(str::to_owned).collect() };
     table

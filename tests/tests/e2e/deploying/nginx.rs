@@ -1,4 +1,4 @@
-//! HTTP proxies: the nginx configuration of docs/operating/deploy.md, and `X-Forwarded-For`.
+//! HTTP proxies: the nginx configuration of docs/operating/proxies.md, and `X-Forwarded-For`.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -25,7 +25,7 @@ struct Nginx {
 
 /// The first code block in this language below the page's heading "nginx".
 fn documented(language: &str) -> &'static str {
-    let (_, section) = include_str!("../../../../docs/operating/deploy.md").split_once("\n## nginx\n").unwrap();
+    let (_, section) = include_str!("../../../../docs/operating/proxies.md").split_once("\n## nginx\n").unwrap();
     let (_, rest) = section.split_once(&format!("```{language}\n")).unwrap();
     rest.split_once("```").unwrap().0
 }
