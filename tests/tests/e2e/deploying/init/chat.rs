@@ -55,7 +55,7 @@ fn provide_example(operator: &Operator, installs: [&str; 2]) {
     symlink(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples"), operator.path("examples")).unwrap();
     let environment = output(chat_python().args(["-c", "import sys; print(sys.prefix, end='')"]));
     symlink(environment, operator.path("venv")).unwrap();
-    super::assert_has_lines(&operator.read("examples/chat-http/README.md"), &installs);
+    super::assert_has_lines(include_str!("../../../../../docs/first-chat.md"), &installs);
 }
 
 fn browse(operator: &Operator, example: &str) {
