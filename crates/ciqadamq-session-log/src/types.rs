@@ -50,3 +50,12 @@ pub(crate) fn weight(entry: &Entry) -> usize {
 pub(crate) fn transfer_time(bytes: usize) -> Duration {
     Duration::from_millis((bytes / BYTES_PER_MILLI_MIN) as u64)
 }
+
+/// Stands for an entry that has not been read from the disk. No real entry has empty data.
+pub(crate) fn placeholder(log_id: LogId) -> Entry {
+    Entry { log_id, payload: EntryPayload::Normal(Data { bytes: Blob::default(), needs_sync: false }) }
+}
+
+pub(crate) fn is_placeholder(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(data) if data.bytes.0.is_empty())
+}

@@ -22,7 +22,7 @@ use super::early_commit::{KnownCommit, commit_on_receipt};
 use super::window::Window;
 use crate::pipeline::Pipeline;
 use crate::protocol::{Link, MemberCall, Reply, unexpected_reply};
-use crate::types::{APPEND_BYTES_MAX, LogId, Types};
+use crate::types::{APPEND_BYTES_MAX, LogId, Types, is_placeholder};
 
 /// The time limit of an append. A slower follower still makes progress: it finishes the write, and the repeated call
 /// finds the entries there.
@@ -94,8 +94,13 @@ impl Appends {
                 return refusal_of_earlier_call(refusal);
             }
         }
+        if self.is_search(&request)
+            && let Some(refusal) = self.locate(&request).await?
+        {
+            return Ok(refusal);
+        }
         let previous = request.prev_log_id;
-        let is_ahead = self.confirmed.is_some() && previous <= self.confirmed && previous < self.last_sent();
+        let is_ahead = self.has_confirmed(previous) && previous < self.last_sent();
         if !is_ahead {
             return self.call(request).await;
         }
@@ -110,6 +115,35 @@ impl Appends {
             }
         }
         Ok(if self.confirmed < Some(last) { Response::PartialSuccess(self.confirmed) } else { Response::Success })
+    }
+
+    /// Whether openraft sends these entries without knowing that the follower has the one before them.
+    fn is_search(&self, request: &Request) -> bool {
+        let is_acknowledged = || {
+            let matched = self.with_metrics(request.vote, |metrics| matched_index(metrics, self.link.to.0)).flatten();
+            matched.is_some() && request.prev_log_id.index() <= matched
+        };
+        !request.entries.is_empty() && !self.has_confirmed(request.prev_log_id) && !is_acknowledged()
+    }
+
+    fn has_confirmed(&self, entry: Option<LogId>) -> bool {
+        self.confirmed.is_some() && entry <= self.confirmed
+    }
+
+    /// Confirms, with empty appends, that the follower has the entry before a request or a later one. `None` is a success.
+    async fn locate(&mut self, request: &Request) -> Result<Option<Response>, PeerError> {
+        let Request { vote, prev_log_id: previous, leader_commit, .. } = *request;
+        let guesses = self.group.upgrade().map(|group| group.likely_positions(self.link.to.0, vote.leader_id.into()));
+        let later = guesses.into_iter().flatten().filter(|guess| Some(*guess) > previous);
+        for guess in later.chain(previous) {
+            match self.call(Request { vote, prev_log_id: Some(guess), entries: Vec::new(), leader_commit }).await? {
+                Response::Success => return Ok(None),
+                Response::Conflict => {}
+                refusal => return Ok(Some(refusal)),
+            }
+        }
+        // The first entry of the log continues every follower's.
+        Ok(previous.map(|_| Response::Conflict))
     }
 
     /// Sends the commit of a request whose entries have gone ahead, unless they have carried it. `None` is a success.
@@ -146,10 +180,15 @@ impl Appends {
         if let Some(refusal) = self.finish_single_call().await? {
             return refusal_of_earlier_call(refusal);
         }
-        let is_acknowledged = self.prepare(&mut request) == Some(true);
+        if request.entries.iter().any(is_placeholder) {
+            let unreadable = || PeerError::NoAnswer("the entries could not be read".into());
+            let store = self.group.upgrade().ok_or_else(|| PeerError::Unavailable("closed".into()))?.store();
+            request.entries = store.fill_in(&request.entries).await.ok_or_else(unreadable)?;
+        }
+        let is_acknowledged = self.prepare(&mut request) == Some(true) || self.has_confirmed(request.prev_log_id);
         let (vote, commit) = (request.vote, request.leader_commit);
         // Nothing may follow a call that looks for the end of the follower's log.
-        self.confirmed.take_if(|confirmed| Some(*confirmed) < request.prev_log_id && !is_acknowledged);
+        self.confirmed.take_if(|_| !is_acknowledged);
         let earlier_calls = self.calls.len();
         self.send(request)?;
         for _ in 0..earlier_calls {
@@ -222,18 +261,24 @@ impl Appends {
     /// Raises the commit index of the request if possible. Returns whether this member has acknowledged the entry that
     /// precedes the request's entries, or `None` if the vote or the member has changed.
     fn prepare(&self, request: &mut Request) -> Option<bool> {
+        let node = self.link.to.0;
+        self.with_metrics(request.vote, |metrics| {
+            request.leader_commit = request.leader_commit.max(commit_on_receipt(request, metrics, node));
+            request.prev_log_id.index() <= matched_index(metrics, node)
+        })
+    }
+
+    /// Reads the raft's metrics, unless the vote or the member has changed.
+    fn with_metrics<T>(&self, vote: Vote<NodeId>, read: impl FnOnce(&Metrics) -> T) -> Option<T> {
         let (node, incarnation) = self.link.to;
         let metrics = self.group.upgrade()?.raft()?.metrics();
         let metrics: &Metrics = &metrics.borrow();
         let member = metrics.membership_config.membership().get_node(&node)?;
-        if metrics.vote != request.vote || member.incarnation != incarnation {
-            return None;
-        }
-        request.leader_commit = request.leader_commit.max(commit_on_receipt(request, metrics, node));
-        Some(request.prev_log_id.index() <= matched_index(metrics, node))
+        (metrics.vote == vote && member.incarnation == incarnation).then(|| read(metrics))
     }
 
     fn send(&mut self, request: Request) -> Result<(), PeerError> {
+        debug_assert!(!request.entries.iter().any(is_placeholder));
         self.calls.push_back(Sent {
             at: Instant::now(),
             last: request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id),

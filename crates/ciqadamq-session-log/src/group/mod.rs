@@ -21,6 +21,7 @@ mod membership;
 mod monitor;
 mod network;
 mod pacing;
+mod position;
 mod probes;
 mod proposer;
 mod reclaim;

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 
 use super::frames::Location;
-use crate::types::{Entry, LogId, weight};
+use crate::types::{Entry, LogId, Vote, placeholder, weight};
 
 pub(super) const CACHE_BYTES_MAX: usize = 4 << 20;
 
@@ -35,6 +35,11 @@ impl Slot {
         self.cached.is_some()
     }
 
+    /// The entry if it is cached, and otherwise a placeholder with its identifier.
+    pub(super) fn cached_or_placeholder(self) -> Entry {
+        self.cached.map_or_else(|| placeholder(self.id), |entry| *entry)
+    }
+
     pub(crate) fn read(self) -> io::Result<Entry> {
         match self.cached {
             Some(entry) => Ok(*entry),
@@ -54,6 +59,12 @@ impl Entries {
 
     pub(crate) fn id_at(&self, index: u64) -> Option<LogId> {
         self.slots.get(self.position(index)).map(|slot| slot.id).filter(|id| id.index == index)
+    }
+
+    /// The last entry that an earlier leader than this one has written.
+    pub(crate) fn last_before(&self, leader: Vote) -> Option<LogId> {
+        let count = self.slots.partition_point(|slot| Vote::from(slot.id.leader_id) < leader);
+        self.slots.get(count.checked_sub(1)?).map(|slot| slot.id)
     }
 
     pub(crate) fn committed_bytes_after(&self, applied: Option<LogId>) -> usize {

@@ -71,6 +71,8 @@ pub(crate) struct Store {
     free_bytes: AtomicU64,
     /// Times the writes that openraft waits for.
     pub(crate) appends: Stopwatch,
+    /// Why entries for a follower could not be read, until openraft has been told.
+    read_error: Mutex<Option<io::Error>>,
     identity: Mutex<Identity>,
     changing_identity: Mutex<()>,
     vote: Mutex<Vote>,
@@ -100,6 +102,7 @@ impl Store {
             disk_bytes,
             free_bytes: AtomicU64::new(u64::MAX),
             appends: Stopwatch::default(),
+            read_error: Mutex::default(),
             identity,
             changing_identity,
             vote,

@@ -27,11 +27,17 @@ impl RaftLogReader<Types> for Arc<Store> {
             Bound::Excluded(index) => *index,
             Bound::Unbounded => u64::MAX,
         };
-        read(self, start..end, usize::MAX).await
+        read(self, start..end).await.map_err(read_error)
     }
 
+    /// Only replication calls this. A new leader asks for long ranges that the follower already has, so entries on the
+    /// disk are placeholders until [`Store::fill_in`] reads those that are sent.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>> {
-        let entries = read(self, start..end, APPEND_BYTES_MAX).await?;
+        if let Some(error) = self.read_error.lock().take() {
+            return Err(read_error(error));
+        }
+        let slots = self.entries.lock().slots(start..end, APPEND_BYTES_MAX);
+        let entries: Vec<_> = slots.into_iter().map(Slot::cached_or_placeholder).collect();
         // A replication task that openraft has abandoned may ask for purged entries.
         Ok(if entries.first().is_some_and(|first| first.log_id.index == start) { entries } else { Vec::new() })
     }
@@ -96,12 +102,26 @@ impl RaftLogStorage<Types> for Arc<Store> {
     }
 }
 
-async fn read(store: &Store, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>> {
-    let slots = store.entries.lock().slots(range, bytes_max);
+impl Store {
+    /// Reads consecutive entries that may be placeholders. Returns `None` if the log no longer has them, or after an
+    /// error, which openraft gets with its next request for entries.
+    pub(crate) async fn fill_in(&self, entries: &[Entry]) -> Option<Vec<Entry>> {
+        let range = entries.first()?.log_id.index..entries.last()?.log_id.index + 1;
+        let loaded = read(self, range).await.map_err(|error| *self.read_error.lock() = Some(error)).ok()?;
+        let id = |entry: &Entry| entry.log_id;
+        loaded.iter().map(id).eq(entries.iter().map(id)).then_some(loaded)
+    }
+}
+
+async fn read(store: &Store, range: Range<u64>) -> io::Result<Vec<Entry>> {
+    let slots = store.entries.lock().slots(range, usize::MAX);
     let is_cached = slots.iter().all(Slot::is_cached);
     let read = move || slots.into_iter().map(Slot::read).collect();
-    let entries = if is_cached { read() } else { blocking(read).await };
-    entries.map_err(|error| StorageIOError::read_logs(&error).into())
+    if is_cached { read() } else { blocking(read).await }
+}
+
+fn read_error(error: io::Error) -> StorageError<NodeId> {
+    StorageIOError::read_logs(&error).into()
 }
 
 fn write_error(error: io::Error) -> StorageError<NodeId> {

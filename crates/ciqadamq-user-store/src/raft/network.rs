@@ -5,15 +5,16 @@ use std::time::Duration;
 
 pub(crate) use ciqadamq_consensus::Transport as Network;
 use ciqadamq_consensus::leadership::Leadership;
+use ciqadamq_consensus::wire::Appended;
 use ciqadamq_consensus::{Request, rpc_error};
 use ciqadamq_core::{Lane, NodeId, PeerError};
-use openraft::Vote;
 use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RemoteError, SnapshotMismatch};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
     VoteResponse,
 };
+use openraft::{LogId, Vote};
 use parking_lot::Mutex;
 
 use super::rewound::{Followers, Stream};
@@ -56,7 +57,7 @@ impl RaftNetworkFactory<Types> for Lines {
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> Line {
         self.network.learn(target, member);
-        Line { shared: self.clone(), target, incarnation: member.incarnation }
+        Line { shared: self.clone(), target, incarnation: member.incarnation, confirmed: None }
     }
 }
 
@@ -65,6 +66,8 @@ pub(crate) struct Line {
     shared: Lines,
     target: NodeId,
     incarnation: Incarnation,
+    /// The member has confirmed this entry to [`Self::has_entries`].
+    confirmed: Option<LogId<NodeId>>,
 }
 
 impl Line {
@@ -86,6 +89,31 @@ impl Line {
             return Err(PeerError::Unavailable("its vote may be that of another history".into()));
         }
         Ok(self.disown(theirs, sent))
+    }
+
+    /// The latest committed entry that the member has reported. It has forgotten that entry if it lacks it now.
+    fn reported_position(&self, commit: Option<LogId<NodeId>>) -> Option<LogId<NodeId>> {
+        let leadership = self.shared.leadership.lock();
+        let status = leadership.recent(self.target).filter(|status| status.incarnation == self.incarnation)?;
+        let (last, commit) = (LogId::from(status.last?), commit?);
+        // Of two entries from one leader, the earlier one is in every log that has the later one.
+        (last.leader_id == commit.leader_id).then(|| last.min(commit))
+    }
+
+    /// Whether the member has all entries of a request, as in most steps of a new leader's search for the end of its log.
+    /// One empty append confirms its position for all those steps.
+    async fn has_entries(&mut self, rpc: &AppendEntriesRequest<Types>, option: &RPCOption) -> Result<bool, CallError> {
+        let Some(last) = rpc.entries.last().map(|entry| entry.log_id) else { return Ok(false) };
+        if self.confirmed < Some(last)
+            && let Some(position) = self.reported_position(rpc.leader_commit).filter(|position| last <= *position)
+        {
+            let empty = AppendEntriesRequest { prev_log_id: Some(position), entries: Vec::new(), ..*rpc };
+            // The request itself meets any refusal again.
+            if let Reply::Append(Appended::All) = self.call(Call::Append(empty.into()), option).await? {
+                self.confirmed = Some(position);
+            }
+        }
+        Ok(Some(last) <= self.confirmed)
     }
 
     /// Fails after this leader has resigned, because each request would keep the follower from voting.
@@ -110,10 +138,14 @@ impl RaftNetwork<Types> for Line {
         let stream = self.stream(rpc.vote).map_err(rpc_error)?;
         let previous = rpc.prev_log_id;
         let last = rpc.entries.last().map(|entry| entry.log_id).or(previous);
-        let Reply::Append(appended) = self.call(Call::Append(rpc.into()), &option).await? else {
-            return Err(nonsense());
+        let response = if self.has_entries(&rpc, &option).await? {
+            AppendEntriesResponse::Success
+        } else {
+            let Reply::Append(appended) = self.call(Call::Append(rpc.into()), &option).await? else {
+                return Err(nonsense());
+            };
+            appended.into()
         };
-        let response = appended.into();
         let followers = &self.shared.followers;
         match (&response, previous, last) {
             (AppendEntriesResponse::Success, _, Some(last)) => followers.note_acknowledged(stream, last),
