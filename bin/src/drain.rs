@@ -86,7 +86,7 @@ impl Running {
         }
         // The logs reach the other nodes through the API.
         self.users.hand_over().await;
-        self.log.close().await;
+        self.log.leave().await;
         if let Some(rest) = &self.rest {
             rest.shutdown().await;
         }

@@ -282,11 +282,31 @@ impl SessionLog {
 
     /// Stops the tasks, syncs the log, unlocks the directory and drops the driver. Pending proposals are not waited for.
     pub async fn close(&self) {
-        if !self.group.is_closed.swap(true, SeqCst) {
-            let mut tasks = std::mem::take(&mut *self.tasks.lock());
-            tasks.shutdown().await;
+        if self.stop_tasks().await {
             self.group.close().await;
         }
+    }
+
+    /// Like [`Self::close`], but gives up this node's lease, so that [`Self::applied_everywhere`] on the other nodes does
+    /// not wait for its end. The node must serve no client any more. This takes at most 3 s longer.
+    pub async fn leave(&self) {
+        if !self.stop_tasks().await {
+            return;
+        }
+        if self.config().is_clustered && self.group.mark_self_down().await.is_none() {
+            tracing::info!("no other node has confirmed that this one leaves; its lease ends by itself");
+        }
+        self.group.close().await;
+    }
+
+    /// Returns `false` if the log was closed before.
+    async fn stop_tasks(&self) -> bool {
+        if self.group.is_closed.swap(true, SeqCst) {
+            return false;
+        }
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.shutdown().await;
+        true
     }
 }
 

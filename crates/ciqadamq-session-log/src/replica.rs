@@ -321,9 +321,14 @@ impl Replica {
     }
 
     pub(crate) async fn reach(&self, index: u64) {
+        self.wait_until(|| *self.applied.borrow() >= index).await;
+    }
+
+    /// Waits for a condition that only applied entries change.
+    pub(crate) async fn wait_until(&self, holds: impl Fn() -> bool) {
         loop {
             let progress = self.progress.notified();
-            if *self.applied.borrow() >= index {
+            if holds() {
                 return;
             }
             progress.await;

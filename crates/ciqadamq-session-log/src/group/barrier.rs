@@ -45,10 +45,15 @@ impl Group {
     }
 
     async fn wait_for(&self, transport: &Transport, process: Process, index: u64) {
-        while self.replica.is_live(process)
-            && transport.call(process.node, None, Call::Reach(process, index), LEASE).await.is_err()
-        {
-            sleep(TICK).await;
+        let confirmed = async {
+            while transport.call(process.node, None, Call::Reach(process, index), LEASE).await.is_err() {
+                sleep(TICK).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = confirmed => {}
+            () = self.replica.wait_until(|| !self.replica.is_live(process)) => {}
         }
     }
 }

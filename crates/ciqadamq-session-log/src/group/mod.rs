@@ -5,6 +5,7 @@ mod barrier;
 mod batch;
 mod congestion;
 mod contacts;
+mod departure;
 mod divergence;
 mod duties;
 mod early_commit;
