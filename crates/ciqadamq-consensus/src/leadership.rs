@@ -30,6 +30,9 @@ pub use self::succession::{Handover, SPEED_RATIO, StepDown};
 /// The longest time between two reviews.
 pub const TICK: Duration = Duration::from_millis(100);
 
+/// The time between two reviews, and between two probes of one node, right after the loss of a leader.
+pub(crate) const FAILOVER_TICK: Duration = Duration::from_millis(20);
+
 /// Time during which this process was running. Suspicion uses it, so that a paused node does not blame the others.
 pub type Uptime = Duration;
 
@@ -48,6 +51,11 @@ impl Timing {
     /// A node wants no election for this long after it has accepted an append or granted a vote.
     fn support(self) -> Duration {
         self.silence * 2 / 3
+    }
+
+    /// A running node probes each other one within this time: a probe that is due waits for a tick, and may be delayed.
+    fn probe_overdue(self) -> Duration {
+        self.probe + TICK * 3 / 2
     }
 
     /// The members notice a change of their links within this time of each other.
@@ -81,6 +89,10 @@ pub struct Leadership<D> {
     own_node: Option<NodeId>,
     /// Whether a quorum followed this node at the last review.
     is_leading: bool,
+    /// When this node last lost its leader or its leadership.
+    lost_leader: Option<Uptime>,
+    /// Whether this node led or had a leader at the last review.
+    has_leader: bool,
     rival: Option<Rival>,
     /// The last leader whose request this node has refused, and when.
     refused_leader: Option<(NodeId, Uptime)>,
@@ -99,6 +111,8 @@ impl<D> Leadership<D> {
             is_stopping: false,
             own_node: None,
             is_leading: false,
+            lost_leader: None,
+            has_leader: false,
             rival: None,
             refused_leader: None,
         }
@@ -146,7 +160,7 @@ impl<D> Leadership<D> {
         }
         let lacks_leader = match self.leader(&own.status) {
             Some(leader) => gives_up(leader.vote),
-            None => self.supported.is_none() || self.unsupported_for() > self.timing.support(),
+            None => !self.supports(own.status.vote.node),
         };
         own.status.wants_election = lacks_leader && !self.candidacy.is_running && self.required_log(own).is_some();
         // openraft lets no leader campaign.
@@ -157,8 +171,28 @@ impl<D> Leadership<D> {
     pub fn review(&mut self, own: &Own<D>) -> Option<Action> {
         self.own_node = Some(own.status.node);
         self.is_leading = own.status.is_leading;
+        let has_leader = self.is_leading || self.leader(&own.status).is_some();
+        if std::mem::replace(&mut self.has_leader, has_leader) && !has_leader {
+            self.lost_leader = Some(self.now);
+        }
         let as_leader = self.review_tenure(own);
         let as_candidate = self.review_candidacy(own);
         as_leader.or(as_candidate)
+    }
+
+    /// Whether this node has just lost its leader, and has found no other yet.
+    pub(crate) fn is_failing_over(&self) -> bool {
+        !self.has_leader && self.lost_leader.is_some_and(|at| self.now - at < self.timing.silence)
+    }
+
+    /// Whether this node still waits for the node that has its vote, although no response shows that node as the leader.
+    fn supports(&self, node: NodeId) -> bool {
+        let was_supported_within = |time| self.supported.is_some() && self.unsupported_for() <= time;
+        match self.contacts.get(&node).filter(|contact| contact.is_refusing()) {
+            Some(contact) if contact.has_ended => was_supported_within(TICK),
+            // It still calls, so a firewall rejects this node's calls. It gets the time that a silent leader gets.
+            Some(contact) if self.supported.is_some() && self.is_recent(contact.responded) => true,
+            _ => was_supported_within(self.timing.support()),
+        }
     }
 }

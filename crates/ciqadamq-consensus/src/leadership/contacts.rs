@@ -6,7 +6,7 @@ use std::time::Duration;
 use ciqadamq_core::{NodeId, PeerError};
 use tokio::time::Instant;
 
-use super::{Comparison, Leadership, Own, Status, Uptime, Vote};
+use super::{Comparison, FAILOVER_TICK, Leadership, Own, Status, Uptime, Vote};
 use crate::{Membership, is_quorum};
 
 /// The time between two probes while the node looks for a leader.
@@ -28,7 +28,9 @@ pub struct Contact<D> {
     /// The higher vote with which it has refused this leader, and when it first did.
     pub(super) higher_vote: Option<(Vote, Instant)>,
     /// When it last probed this node.
-    called: Option<Uptime>,
+    called: Option<(Uptime, Instant)>,
+    /// It has refused a probe while its own was overdue, as a node does whose process has ended.
+    pub(super) has_ended: bool,
     /// When the last probe was sent, and when the last one that has ended was sent.
     probed: Option<Instant>,
     completed: Option<Instant>,
@@ -55,9 +57,17 @@ impl<D> Default for Contact<D> {
             later_members: None,
             higher_vote: None,
             called: None,
+            has_ended: false,
             probed: None,
             completed: None,
         }
+    }
+}
+
+impl<D> Contact<D> {
+    /// Whether it has refused a probe, and has not responded since.
+    pub(super) fn is_refusing(&self) -> bool {
+        self.response.is_none() && self.absent_since.is_some()
     }
 }
 
@@ -65,11 +75,16 @@ impl<D> Leadership<D> {
     /// Those of `nodes` to probe at this time. A probe that gets no response does not delay the next one for long, so
     /// that a link that works again is noticed at once.
     pub fn due_probes(&mut self, nodes: impl IntoIterator<Item = NodeId>, is_urgent: bool, at: Instant) -> Vec<NodeId> {
+        let idle_pause = match is_urgent {
+            _ if self.is_failing_over() => FAILOVER_TICK,
+            true => SEARCH_AFTER,
+            false => self.timing.probe,
+        };
         let mut due = Vec::new();
         for node in nodes.into_iter().chain(self.refused_leader()) {
             let contact = self.contacts.entry(node).or_default();
             let is_idle = contact.completed >= contact.probed;
-            let pause = if is_urgent && is_idle { SEARCH_AFTER } else { self.timing.probe };
+            let pause = if is_idle { idle_pause } else { self.timing.probe };
             if contact.probed.is_none_or(|probed| at - probed >= pause) {
                 contact.probed = Some(at);
                 due.push(node);
@@ -104,6 +119,7 @@ impl<D> Leadership<D> {
             }
             Err(PeerError::Unreachable(_) | PeerError::Refused(_)) => {
                 contact.response = None;
+                contact.has_ended = contact.called.is_none_or(|(_, at)| received - at > self.timing.probe_overdue());
                 contact.absent_since = absent_since;
             }
             Err(_) => {}
@@ -111,9 +127,10 @@ impl<D> Leadership<D> {
     }
 
     /// Notes that another node has probed this one.
-    pub fn note_call(&mut self, node: NodeId) {
+    pub fn note_call(&mut self, node: NodeId, at: Instant) {
         if let Some(contact) = self.contacts.get_mut(&node) {
-            contact.called = Some(self.now);
+            contact.called = Some((self.now, at));
+            contact.has_ended = false;
         }
     }
 
@@ -180,13 +197,13 @@ impl<D> Leadership<D> {
 
     /// The nodes that this one can call and that can call it.
     pub(super) fn reached(&self) -> BTreeSet<NodeId> {
-        let has_called = |contact: &Contact<D>| contact.called.is_some_and(|at| self.is_recent(at));
+        let has_called = |contact: &Contact<D>| contact.called.is_some_and(|(at, _)| self.is_recent(at));
         let both_ways =
             self.contacts.iter().filter(|(node, contact)| has_called(contact) && self.recent(**node).is_some());
         both_ways.map(|(node, _)| *node).collect()
     }
 
-    fn is_recent(&self, at: Uptime) -> bool {
+    pub(super) fn is_recent(&self, at: Uptime) -> bool {
         self.now - at < self.timing.silence
     }
 }

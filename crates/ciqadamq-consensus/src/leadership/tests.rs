@@ -1,5 +1,6 @@
 use std::collections::BTreeSet;
 
+use ciqadamq_core::PeerError;
 use openraft::raft::VoteRequest;
 use openraft::{CommittedLeaderId, LogId, StoredMembership};
 use tokio::time::Instant;
@@ -59,7 +60,7 @@ impl Rig {
         for status in &self.others {
             let now = Instant::now();
             self.leadership.record(status.node, now, now, Ok(status.clone()));
-            self.leadership.note_call(status.node);
+            self.leadership.note_call(status.node, now);
         }
     }
 
@@ -94,6 +95,36 @@ impl Rig {
 fn a_node_campaigns_only_if_a_quorum_wants_an_election() {
     assert_eq!(Rig::new().first_action(), None);
     assert_eq!(Rig::leaderless().first_action(), Some((Action::Campaign, 800)), "two higher ids come first");
+}
+
+/// Node 2 leads and then refuses all probes. Returns after how many milliseconds node 1 wants an election.
+fn patience_with_refusing_leader(still_probes: bool, still_appends: bool) -> Option<u32> {
+    let mut rig = Rig::new();
+    rig.own.status.vote.node = 2;
+    rig.leadership.note_support();
+    let start = Instant::now() + Duration::from_millis(1);
+    rig.leadership.note_call(2, start - Duration::from_millis(1));
+    (1..100).find_map(|tick| {
+        let now = start + tick * TICK;
+        rig.leadership.advance(TICK);
+        rig.leadership.record(2, now, now, Err(PeerError::Unreachable("connection refused".into())));
+        let wants_election = rig.observe().status.wants_election;
+        if still_probes && tick % 3 == 0 {
+            rig.leadership.note_call(2, now);
+        }
+        if still_appends {
+            rig.leadership.note_support();
+        }
+        wants_election.then_some(100 * tick)
+    })
+}
+
+#[test]
+fn a_refusing_leader_is_given_up_early_only_if_it_has_stopped_calling() {
+    assert_eq!(patience_with_refusing_leader(false, false), Some(400));
+    assert_eq!(patience_with_refusing_leader(true, false), Some(1200));
+    assert_eq!(patience_with_refusing_leader(false, true), None);
+    assert_eq!(patience_with_refusing_leader(true, true), None);
 }
 
 #[test]

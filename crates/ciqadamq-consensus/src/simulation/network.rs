@@ -33,6 +33,8 @@ struct State {
     listeners: BTreeMap<NodeId, (Arc<InternalServices>, Process)>,
     /// The first node cannot call the second.
     blocked: BTreeSet<(NodeId, NodeId)>,
+    /// A firewall rejects the calls to these nodes.
+    rejecting: BTreeSet<NodeId>,
     /// Only small calls reach these nodes.
     narrowed: BTreeSet<NodeId>,
     /// The time that each way to or from a node takes longer. Only a link with such a node has streams.
@@ -50,6 +52,13 @@ pub struct RecordedCall {
     to: NodeId,
     name: String,
     body: Vec<u8>,
+}
+
+impl RecordedCall {
+    /// The size of the request.
+    pub fn bytes(&self) -> usize {
+        self.body.len()
+    }
 }
 
 /// One process's access to the network.
@@ -136,6 +145,11 @@ impl Network {
         self.state.lock().blocked.insert((from, to));
     }
 
+    /// Rejects the calls to a node at once, as a firewall does. The node's own calls get their responses.
+    pub fn reject(&self, node: NodeId) {
+        self.state.lock().rejecting.insert(node);
+    }
+
     /// Blocks both directions.
     pub fn cut(&self, a: NodeId, b: NodeId) {
         self.block(a, b);
@@ -151,6 +165,7 @@ impl Network {
     pub fn heal(&self) {
         let mut state = self.state.lock();
         state.blocked.clear();
+        state.rejecting.clear();
         state.narrowed.clear();
         state.is_unreliable = false;
     }
@@ -212,7 +227,8 @@ impl Network {
         if let Some(arrival) = self.transmit(to, body.len()) {
             sleep_until(arrival).await;
         }
-        let listener = self.state.lock().listeners.get(&to).cloned();
+        let is_rejected = self.state.lock().rejecting.contains(&to);
+        let listener = self.state.lock().listeners.get(&to).filter(|_| !is_rejected).cloned();
         let (services, process) = listener.ok_or(PeerError::Unreachable("connection refused".into()))?;
         let service = services.get(&name).ok_or(PeerError::Refused("this node has no such service".into()))?;
         // As on a real connection, a caller that gives up cancels the handler.

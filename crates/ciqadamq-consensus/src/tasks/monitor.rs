@@ -1,13 +1,13 @@
 //! Probes the other nodes, and passes their responses and the time to the decisions.
 
 use ciqadamq_core::{NodeId, PeerError};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::time::{Instant, sleep_until};
 
 use super::Host;
-use crate::leadership::{Action, Own, Status, TICK};
+use crate::leadership::{Action, FAILOVER_TICK, Own, Status, TICK};
 use crate::runtime::next_tick;
 
 /// The node, the time of the probe, and the result.
@@ -19,6 +19,8 @@ pub struct Monitor<'a, H: Host> {
     /// Each ends within its time limit, which limits their number.
     probes: FuturesUnordered<BoxFuture<'a, Probed<H::Details>>>,
     tick_at: Instant,
+    /// The time of an additional review during a failover.
+    review_at: Option<Instant>,
     advanced: Instant,
 }
 
@@ -26,7 +28,7 @@ impl<'a, H: Host> Monitor<'a, H> {
     /// Creates a monitor. The first [`Self::review`] starts the probes.
     pub fn new(host: &'a H) -> Self {
         let now = Instant::now();
-        Self { host, probes: FuturesUnordered::new(), tick_at: now, advanced: now }
+        Self { host, probes: FuturesUnordered::new(), tick_at: now, review_at: None, advanced: now }
     }
 
     /// Waits for a response, a tick, a request for a review or `other`. Returns whether it was a tick.
@@ -43,6 +45,7 @@ impl<'a, H: Host> Monitor<'a, H> {
             }
             () = self.host.signals().review.notified() => {}
             () = other => {}
+            Some(()) = OptionFuture::from(self.review_at.map(sleep_until)) => self.review_at = None,
         }
         let earlier = std::mem::replace(&mut self.advanced, Instant::now());
         self.host.leadership().advance(self.advanced - earlier);
@@ -58,12 +61,14 @@ impl<'a, H: Host> Monitor<'a, H> {
     ) -> Option<Action> {
         let host = self.host;
         let mut leadership = host.leadership();
+        let action = leadership.review(own);
         let asked = Instant::now();
+        self.review_at = leadership.is_failing_over().then(|| self.review_at.unwrap_or(asked + FAILOVER_TICK));
         let others = nodes.into_iter().filter(|node| *node != own.status.node);
         for node in leadership.due_probes(others, is_urgent, asked) {
             self.probes.push(async move { (node, asked, host.probe(node).await) }.boxed());
         }
-        let action = leadership.review(own);
+
         match action {
             Some(Action::Campaign) => host.signals().campaign.notify_one(),
             Some(Action::HandOver) => host.signals().handover.notify_one(),

@@ -9,6 +9,7 @@ use ciqadamq_consensus::tasks::Host as _;
 use ciqadamq_core::NodeId;
 use ciqadamq_session_state::Process;
 use openraft::LogIdOptionExt;
+use tokio::time::Instant;
 
 use super::Group;
 use super::contacts::DOWN_AFTER;
@@ -22,7 +23,7 @@ const TERM_STARTS_MAX: usize = 16;
 impl Group {
     /// Responds to the probe of another node.
     pub(super) fn probed_by(&self, (node, incarnation): (NodeId, Incarnation), lease_for: Option<Process>) -> Status {
-        self.leadership().note_call(node);
+        self.leadership().note_call(node, Instant::now());
         self.describe(lease_for.map(|process| (process, incarnation))).status
     }
 

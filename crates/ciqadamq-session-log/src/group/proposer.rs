@@ -1,7 +1,9 @@
 //! A node's side of proposals: it polls the driver for batches, and sends them to the leader.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use ciqadamq_consensus::tasks::Host as _;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -16,6 +18,9 @@ use crate::lease::LEASE;
 use crate::protocol::MemberCall;
 use crate::types::{Vote, transfer_time};
 
+/// The pause after the first failure under one leader. It doubles with each further one, up to a [`TICK`].
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
+
 impl Group {
     /// Sends the driver's records to the leader, and the watchdog's canaries.
     pub(super) async fn propose(self: Arc<Self>, queue: Queue) {
@@ -23,17 +28,28 @@ impl Group {
         loop {
             self.wait_for_leader(|_| true).await;
             let Some(leader) = *self.leader.borrow() else { continue };
-            self.replica.poll.notify_one();
-            let until_failure = async {
-                self.propose_through(leader, &queue, &mut pacing).await;
-                sleep(TICK).await;
-            };
+
             tokio::select! {
                 biased;
                 () = self.wait_for_leader(|current| current != leader) => {}
-                () = until_failure => {}
+                () = self.propose_with_retries(leader, &queue, &mut pacing) => {}
             }
             self.replica.driver().inspect(|driver| driver.retry());
+        }
+    }
+
+    async fn propose_with_retries(&self, leader: Leader, queue: &Queue, pacing: &mut Pacing) {
+        let mut pause = RETRY_PAUSE_MIN;
+        loop {
+            self.replica.poll.notify_one();
+            self.propose_through(leader, queue, pacing).await;
+            // The leader may have stopped or stepped down.
+            self.leadership().hurry_probes();
+            self.signals.request_review();
+            sleep(pause).await;
+            pause = TICK.min(2 * pause);
+            self.replica.driver().inspect(|driver| driver.retry());
+            self.wait_for_leader(|current| current == leader).await;
         }
     }
 

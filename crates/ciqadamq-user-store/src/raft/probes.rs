@@ -208,7 +208,7 @@ pub(crate) fn respond(node: &Node, from: (NodeId, Incarnation), status: &Status)
     let earlier = status.state.and_then(|state| comparison::own_state_at(node, state.entry));
     let knows_caller = node.member(from.0).is_some_and(|member| member.incarnation == from.1);
     if knows_caller {
-        node.leadership().note_call(from.0);
+        node.leadership().note_call(from.0, Instant::now());
         node.note_status(from, status);
     }
     let caller_forgot = knows_caller && node.probes.peer(from).forgetful_boot == Some(status.boot);
@@ -266,7 +266,7 @@ async fn exchange(node: &Node, member: (NodeId, Incarnation)) -> Result<leadersh
     comparison::compare(node, id, own_state, &report);
     if !report.knows_caller {
         // It is not expected to probe, so its response counts for both directions.
-        node.leadership().note_call(id);
+        node.leadership().note_call(id, Instant::now());
     }
     let status = report.status.of(member);
     if has_conflict && status.is_leading {
@@ -294,7 +294,7 @@ async fn probe_old_version(node: &Node, member: (NodeId, Incarnation)) -> Result
     let Reply::Vote(response) = reply else { return Err(unexpected_reply()) };
     let VoteResponse { vote, last_log_id, .. } = response.into();
     let mut leadership = node.leadership();
-    leadership.note_call(id);
+    leadership.note_call(id, Instant::now());
     leadership.forget_comparisons(|node| node == id);
     leadership.note_conflict(id, None);
     Ok(leadership::Status {
