@@ -105,7 +105,6 @@ impl Ledger {
             if time > STALL_MAX {
                 outcome.violations.push(Violation::Stall { node, time });
             }
-            outcome.longest_wait = acks().map(|ack| ack.at - ack.published).fold(outcome.longest_wait, Duration::max);
         }
         let rate = |period: Range<Instant>| {
             let acks = self.acknowledged.iter().filter(|ack| healthy.contains(&ack.node) && period.contains(&ack.at));

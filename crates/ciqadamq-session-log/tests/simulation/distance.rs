@@ -16,8 +16,8 @@ use crate::world::World;
 const ROUND_TRIP: Duration = Duration::from_millis(60);
 
 /// Runs `test` on a ready cluster. It gets the nodes, the leader first.
-fn in_cluster<T>(nodes: u64, test: impl AsyncFnOnce(&Arc<World>, &[NodeId]) -> T) -> T {
-    let run = simulation::run(0, &[], async {
+pub fn in_cluster<T>(seed: u64, nodes: u64, test: impl AsyncFnOnce(&Arc<World>, &[NodeId]) -> T) -> T {
+    let run = simulation::run(seed, &[], async {
         let world = World::new(&Plan { nodes, checkpoint_bytes: NO_CHECKPOINTS, ..Plan::new(0) });
         world.ids().for_each(|id| world.start(id));
         world.all_ready().await;
@@ -31,7 +31,7 @@ fn in_cluster<T>(nodes: u64, test: impl AsyncFnOnce(&Arc<World>, &[NodeId]) -> T
 }
 
 /// Stores small messages that begin `gap` apart, and returns how long each has taken.
-async fn train(world: &World, node: NodeId, messages: u32, gap: Duration) -> Vec<Duration> {
+pub async fn train(world: &World, node: NodeId, messages: u32, gap: Duration) -> Vec<Duration> {
     let broker = &world.broker(node).unwrap();
     let store = |position: u32| async move {
         sleep(position * gap).await;
@@ -60,7 +60,7 @@ fn usual(sorted: &[Duration]) -> Duration {
 
 #[test]
 fn a_message_does_not_wait_for_the_round_trip_of_the_one_before() {
-    in_cluster(3, async |world, roles| {
+    in_cluster(0, 3, async |world, roles| {
         roles.iter().for_each(|node| world.network.separate(*node, ROUND_TRIP));
         for node in &roles[..2] {
             let times = trains(world, *node).await;
@@ -71,7 +71,7 @@ fn a_message_does_not_wait_for_the_round_trip_of_the_one_before() {
 
 #[test]
 fn the_farthest_of_five_nodes_learns_of_the_last_commit_without_a_heartbeat() {
-    in_cluster(5, async |world, roles| {
+    in_cluster(0, 5, async |world, roles| {
         roles.iter().for_each(|node| world.network.separate(*node, ROUND_TRIP));
         world.network.separate(roles[4], ROUND_TRIP * 4 / 3);
         let times = trains(world, roles[4]).await;
@@ -81,7 +81,7 @@ fn the_farthest_of_five_nodes_learns_of_the_last_commit_without_a_heartbeat() {
 
 #[test]
 fn the_batches_of_a_far_node_keep_their_order_among_large_messages() {
-    let times = in_cluster(3, async |world, roles| {
+    let times = in_cluster(0, 3, async |world, roles| {
         world.network.separate(roles[2], ROUND_TRIP / 3);
         // The leader encodes a large entry on another thread.
         simulation::slow_down_work(Duration::from_millis(10));
@@ -102,7 +102,7 @@ fn the_batches_of_a_far_node_keep_their_order_among_large_messages() {
 
 #[test]
 fn a_burst_does_not_outrun_a_node_with_a_thinner_link() {
-    let times = in_cluster(3, async |world, roles| {
+    let times = in_cluster(0, 3, async |world, roles| {
         roles.iter().for_each(|node| world.network.separate(*node, ROUND_TRIP));
         // The link carries two full batches in a round trip.
         world.network.limit_bandwidth(roles[2], 8_000_000);

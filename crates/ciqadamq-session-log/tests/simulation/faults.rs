@@ -33,6 +33,8 @@ pub enum Fault {
     HungDisk,
     Isolated,
     CannotBeCalled,
+    /// A firewall rejects the calls to the node at once.
+    RejectsCalls,
     CannotCall,
     OneLinkCut,
     /// Probes reach the node, and calls with messages do not, as on a link with a wrong MTU.
@@ -76,7 +78,7 @@ pub struct Survivors {
 }
 
 impl Fault {
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 32] = [
         Self::Crash,
         Self::PowerCut,
         Self::PlannedStop,
@@ -89,6 +91,7 @@ impl Fault {
         Self::HungDisk,
         Self::Isolated,
         Self::CannotBeCalled,
+        Self::RejectsCalls,
         Self::CannotCall,
         Self::OneLinkCut,
         Self::LargeCallsLost,
@@ -176,6 +179,7 @@ impl Fault {
             Self::HungDisk => *machine.sync_time.lock() = LASTS + duration(0..12_000),
             Self::Isolated => others.iter().for_each(|other| world.network.cut(node, *other)),
             Self::CannotBeCalled => others.iter().for_each(|other| world.network.block(*other, node)),
+            Self::RejectsCalls => world.network.reject(node),
             Self::CannotCall => others.iter().for_each(|other| world.network.block(node, *other)),
             Self::OneLinkCut => {
                 let other = others[number(0..others.len() as u64) as usize];
@@ -347,8 +351,10 @@ async fn pause(world: &World, node: NodeId, time: Duration) {
     broker.process.resume();
 }
 
-async fn stop(world: &World, node: NodeId) {
-    world.broker(node).unwrap().log.hand_over().await;
+pub async fn stop(world: &World, node: NodeId) {
+    let broker = world.broker(node).unwrap();
+    broker.log.hand_over().await;
+    broker.log.leave().await;
     world.kill(node).await;
 }
 

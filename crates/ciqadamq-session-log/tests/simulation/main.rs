@@ -10,6 +10,7 @@ mod directory;
 mod disk;
 mod distance;
 mod faults;
+mod leader_changes;
 mod run;
 mod workload;
 mod world;
@@ -143,12 +144,4 @@ fn the_clock_losses_are_found_without_log_time() {
         let is_loss = |violation: &Violation| matches!(violation, Violation::Loss { .. });
         assert!(outcomes.any(|outcome| outcome.violations.iter().any(is_loss)), "on the leader: {hits_leader}");
     }
-}
-
-#[test]
-fn a_planned_stop_stalls_the_others_for_less_than_a_quarter_of_a_crash() {
-    let stalls = |fault| outcomes(fault, 10, |plan| plan.hits_leader = true).map(|outcome| outcome.longest_wait);
-    let stop = stalls(Fault::PlannedStop).max().unwrap();
-    let crash = stalls(Fault::Crash).min().unwrap();
-    assert!(4 * stop < crash, "{stop:?} against {crash:?}");
 }

@@ -39,8 +39,6 @@ pub struct Outcome {
     pub divergences: u64,
     pub mismatches: u64,
     pub repairs: u64,
-    /// The longest time that a healthy node took for an acknowledgement.
-    pub longest_wait: Duration,
     /// A hash of all acknowledgements and their times.
     pub trace: u64,
 }

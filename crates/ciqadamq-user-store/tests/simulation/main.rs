@@ -8,12 +8,17 @@ mod run;
 mod workload;
 mod world;
 
+use std::time::Duration;
+
 use ciqadamq_consensus::simulation::{self, Safeguard, try_seeds};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, yield_now};
+use tokio::time::sleep;
 
 use crate::faults::Fault;
 use crate::run::{Plan, Violation};
+use crate::workload::Workload;
+use crate::world::World;
 
 #[test]
 fn faulty_nodes_do_no_harm() {
@@ -64,4 +69,30 @@ fn a_forgotten_change_is_lost_if_the_vote_is_not_withheld() {
         |seed| Plan { fault: Fault::ForgottenEntry, nodes: 3, off: vec![Safeguard::WithheldVote], ..Plan::new(seed) };
     let mut violations = (0..10).flat_map(|seed| plan(seed).run().violations);
     assert!(violations.any(|violation| matches!(violation, Violation::Loss(_))));
+}
+
+#[test]
+fn a_new_leader_finds_the_end_of_a_followers_log_without_sending_it_again() {
+    let run = simulation::run(0, &[], async {
+        let world = World::new(3, 10_000);
+        world.repair().await;
+        world.all_ready().await;
+        let roles = world.roles();
+        let workload = Workload { world: world.clone(), ledger: Default::default(), is_connected: true };
+        for _ in 0..400 {
+            workload.create(roles[0]).await.unwrap();
+        }
+        sleep(Duration::from_secs(1)).await;
+        let handover = async {
+            world.node(roles[0]).unwrap().users.hand_over().await;
+            workload.create(roles[1]).await.unwrap();
+        };
+        let calls = world.network.record(handover).await;
+        for id in world.ids() {
+            world.kill(id).await;
+        }
+        calls.iter().filter(|call| call.bytes() > 400).count()
+    });
+    // Only the search's last step to each follower, which has the new leader's first entry, carries earlier ones.
+    assert!(matches!(run, Ok((0..=2, false))), "{run:?}");
 }
