@@ -84,6 +84,9 @@ impl Running {
         if let Some(gate) = &self.gate {
             gate.shutdown(GATE).await;
         }
+        if let Some(cluster) = &self.cluster {
+            cluster.report_drained().await;
+        }
         // The logs reach the other nodes through the API.
         self.users.hand_over().await;
         self.log.leave().await;

@@ -10,6 +10,7 @@ use ciqadamq_core::{
     Condition, Forwarding, FrameHandler, InternalService, NodeId, ServiceError, SessionQuery, watched,
 };
 use ciqadamq_gate::{ClientTls, ServerTls};
+use futures::future::join_all;
 use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
 use rmqtt::grpc::GrpcClients;
@@ -208,6 +209,15 @@ impl Cluster {
         self.member.liveness.set_phase(Phase::Leaving);
     }
 
+    /// Tells the others that this node has no clients any more, so that they stop forwarding messages to it, and their
+    /// subscriptions stop waiting for it. Takes at most half a second.
+    pub async fn report_drained(&self) {
+        if let Some(forwarder) = self.forwarder.get() {
+            forwarder.give_up_leases().await;
+        }
+        join_all(self.member.others.iter().map(|node| self.member.liveness.report_drained(*node))).await;
+    }
+
     async fn forwarder(&self) -> &Arc<Forwarder> {
         let take = || async {
             let scx = &self.member.scx;
@@ -240,6 +250,12 @@ impl Cluster {
             Ask::Introduce { to } => {
                 introduction::introduce(&self.member, to).await;
                 Answer::Introduced
+            }
+            Ask::Drained { node, boot } => {
+                if liveness.note_drained(node, boot) {
+                    self.filters.end_lease(node);
+                }
+                Answer::Noted
             }
         }
     }

@@ -8,6 +8,8 @@ use async_trait::async_trait;
 use ciqadamq_core::{Forwarding, FrameHandler, NodeId, watched};
 use ciqadamq_ticks::sleep_to_tick;
 use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -30,6 +32,8 @@ pub(crate) struct Forwarder {
     links: Arc<Links>,
     local: Arc<LocalFilters>,
     remote: BTreeMap<NodeId, Arc<RemoteFilters>>,
+    /// The tasks that keep `remote` current.
+    feeds: Mutex<JoinSet<()>>,
     /// `None` without `rmqtt-cluster-raft`. The announcements are then never pruned.
     table: Option<Arc<Table>>,
 }
@@ -37,7 +41,7 @@ pub(crate) struct Forwarder {
 impl Forwarder {
     pub fn new(member: Arc<Member>, links: Arc<Links>, local: Arc<LocalFilters>, table: Option<Table>) -> Self {
         let remote = member.others.iter().map(|node| (*node, Arc::new(RemoteFilters::new(*node)))).collect();
-        Self { member, links, local, remote, table: table.map(Arc::new) }
+        Self { member, links, local, remote, feeds: Mutex::default(), table: table.map(Arc::new) }
     }
 
     pub async fn start(self: &Arc<Self>, handler: Arc<dyn FrameHandler>) {
@@ -46,10 +50,9 @@ impl Forwarder {
         }
         let (liveness, deadline) = (&self.member.liveness, Instant::now() + START_LIMIT);
         for (node, remote) in &self.remote {
-            tokio::spawn(watched(
-                "the routes of another node",
-                feed::follow(self.member.clone(), *node, remote.clone()),
-            ));
+            self.feeds
+                .lock()
+                .spawn(watched("the routes of another node", feed::follow(self.member.clone(), *node, remote.clone())));
         }
         liveness.update(|state| state.serves = true);
         // This makes the node a target of the others, including those that start at the same moment.
@@ -68,6 +71,13 @@ impl Forwarder {
             }
             sleep(START_POLL).await;
         }
+    }
+
+    /// Stops following the other nodes' filters. This node forwards every message to all of them from now on.
+    pub async fn give_up_leases(&self) {
+        let mut feeds = std::mem::take(&mut *self.feeds.lock());
+        feeds.shutdown().await;
+        self.remote.values().for_each(|remote| remote.reset());
     }
 
     /// A live, serving node with which frames or filters do not flow in both directions yet.

@@ -45,6 +45,8 @@ pub struct View {
     calling_boot: Option<u64>,
     /// Set while the node is a target: its boot, and when it last reported that it serves.
     serving: Option<(u64, Instant)>,
+    /// The last boot that has reported the end of its drain. It is never a target again.
+    drained_boot: Option<u64>,
     answered: Instant,
     /// Since when it has reported that it is not a member.
     out_since: Option<Instant>,
@@ -59,6 +61,7 @@ impl View {
             has_called: false,
             calling_boot: None,
             serving: None,
+            drained_boot: None,
             answered: Instant::now(),
             out_since: None,
             misses: 0,
@@ -80,6 +83,9 @@ impl View {
 
     /// Takes a state from a request or a response. These can overtake each other, so only a new boot undoes `serves`.
     fn note_serving(&mut self, state: &NodeState, now: Instant) {
+        if self.drained_boot == Some(state.boot) {
+            return;
+        }
         if state.serves && !state.out {
             self.serving = Some((state.boot, now));
         } else {
@@ -254,6 +260,23 @@ impl Liveness {
                 view.note_serving(state, Instant::now());
             }
         });
+    }
+
+    /// Ends the forwarding to this boot of a node. Returns `false` if another boot has called since.
+    pub fn note_drained(&self, node: NodeId, boot: u64) -> bool {
+        let is_current = self.edit(node, |view| {
+            view.drained_boot = Some(boot);
+            view.serving.take_if(|(serving, _)| *serving == boot);
+            view.calling_boot == Some(boot)
+        });
+        is_current == Some(true)
+    }
+
+    /// Tells another node that this one has drained.
+    pub async fn report_drained(&self, to: NodeId) {
+        let NodeState { node, boot, .. } = *self.own.lock();
+        // A node that misses this, or is too old for it, waits for its time limits.
+        drop(call(&*self.peers, to, &Ask::Drained { node, boot }, ANSWER).await);
     }
 
     /// Probes a node for as long as the process runs.

@@ -25,6 +25,8 @@ pub enum Ask {
     End { client_id: String },
     /// See [`crate::raft_plugin::introduction`]. Since version 2.4.
     Introduce { to: NodeId },
+    /// This boot of the caller has no clients any more, and relies on no list of filters. Since version 2.7.
+    Drained { node: NodeId, boot: u64 },
 }
 
 impl Ask {
@@ -46,6 +48,7 @@ pub enum Answer {
     Sessions(Vec<SessionInfo>),
     Ended(bool),
     Introduced,
+    Noted,
 }
 
 impl Answer {
@@ -154,7 +157,11 @@ pub enum Phase {
 
 /// Sends a request to another node.
 pub async fn call(peers: &dyn Peers, node: NodeId, ask: &Ask, timeout: Duration) -> anyhow::Result<Answer> {
-    let lane = if matches!(ask, Ask::State(_) | Ask::Promise { .. }) { Lane::Vital } else { Lane::Common };
+    let lane = if matches!(ask, Ask::State(_) | Ask::Promise { .. } | Ask::Drained { .. }) {
+        Lane::Vital
+    } else {
+        Lane::Common
+    };
     match peers.call(node, SERVICE, lane, ask.encode()?, timeout).await {
         // Version 1 words its decoding errors this way.
         Err(PeerError::Refused(reason)) if reason.contains("service routes: ") => bail!(VERSION_MISMATCH),

@@ -103,6 +103,11 @@ impl LocalFilters {
         }
     }
 
+    /// Ends the connection and the lease of a node that has given them up. Nothing waits for its confirmation any more.
+    pub fn end_lease(&self, node: NodeId) {
+        self.state.lock().followers.remove(&node);
+    }
+
     /// Whether a node has ever confirmed a complete list.
     pub fn is_known_to(&self, node: NodeId) -> bool {
         self.state.lock().followers.get(&node).is_some_and(|follower| follower.confirmed.borrow().is_some())

@@ -131,7 +131,7 @@ impl RemoteFilters {
     }
 
     /// Forgets the announcements and the lease.
-    pub(super) fn reset(&self) {
+    pub fn reset(&self) {
         // Freed after the lock is released.
         let _old = std::mem::take(&mut *self.state.write());
     }

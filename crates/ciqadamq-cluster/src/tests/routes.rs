@@ -36,6 +36,26 @@ async fn an_announced_filter_takes_effect_without_a_leader() {
 }
 
 #[tokio::test]
+async fn nothing_waits_for_a_drained_node_and_its_last_messages_still_arrive() {
+    let (network, one, two) = Network::pair().await;
+    stops_forwarding(&one, "late").await;
+    network.allowance.send_replace(0);
+    two.forwarding.add_filter("late");
+    assert!(two.forwarding.send(1, vec![7]).await);
+
+    one.cluster.report_drained().await;
+    assert!(two.forwarding.announced().now_or_never().is_some());
+    assert_eq!(one.forwarding.nodes_for("late").await, [2]);
+    one.cluster.member.liveness.probe(2).await;
+    assert!(two.forwarding.live_nodes().is_empty());
+    eventually("the frame is dropped", async || two.cluster.links.waiting()[&1] == 0).await;
+
+    network.allowance.send_replace(OPEN);
+    assert!(one.forwarding.send(2, vec![8]).await);
+    assert_eq!(two.received(1).await, [vec![8]]);
+}
+
+#[tokio::test]
 async fn a_paused_or_disconnected_node_forwards_for_filters_it_has_missed() {
     let (network, one, two) = Network::pair().await;
     let paused = one.pause().await;
