@@ -1,6 +1,6 @@
 //! The rules of `check-config --production`: settings that a node starts with, but that are unsafe for real users.
 //!
-//! `docs/init.md` lists them. The values of the secrets are checked by the command, because that may need a vault.
+//! `docs/reference/site.md` lists them. The values of the secrets are checked by the command, because that may need a vault.
 
 mod access;
 mod machine;

@@ -3,6 +3,7 @@
 //! A broker whose users all log in with tokens has no built-in users either. It differs from an empty one by its messages,
 //! and by the age of its sessions.
 
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -40,6 +41,20 @@ pub(super) async fn end(deps: &BackupDeps, summary: &Summary) -> anyhow::Result<
         deps.commits.end_sessions(&batch).await?;
         ended += batch.len();
     }
+}
+
+/// Ends the sessions of idle bridges. If the broker has nothing else, no bridge attaches until the restore has begun.
+pub(super) async fn end_bridges(deps: &BackupDeps, summary: &Summary) -> anyhow::Result<()> {
+    let has_clients = of_clients(&deps.log.state()).next().is_some();
+    if !has_clients && obstacle(deps, summary).is_none() {
+        match deps.commits.pause_logins().await {
+            // A program that embeds this service need not offer the pause.
+            Err(error) if error.kind() == ErrorKind::Unsupported => {}
+            paused => paused?,
+        }
+        deps.commits.catch_up().await?;
+    }
+    Ok(deps.commits.end_idle_bridges().await?)
 }
 
 /// Describes what shows that the broker has data of its own.

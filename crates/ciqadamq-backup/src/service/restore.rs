@@ -39,7 +39,7 @@ impl Upload {
         let ended_sessions = if options.end_sessions { early_sessions::end(deps, &summary).await? } else { 0 };
         let users = deps.directory.status().users;
         if users == 0 {
-            deps.commits.end_idle_bridges().await?;
+            early_sessions::end_bridges(deps, &summary).await?;
         }
         let restored = {
             let state = deps.log.state();

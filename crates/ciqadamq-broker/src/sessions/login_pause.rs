@@ -1,4 +1,5 @@
-//! Keeps clients away between the end of their sessions and the beginning of a restore, from which on the log refuses them.
+//! Keeps clients and bridges away between the end of their sessions and the beginning of a restore, from which on the log
+//! refuses them.
 
 use std::time::Duration;
 

@@ -15,7 +15,7 @@ use crate::base::close::{Close, SHORT_OF_MEMORY};
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Departure {
     pub(crate) at: i64,
-    /// docs/operating/console.md lists these words. They are part of the API.
+    /// docs/reference/diagnosis.md lists these words. They are part of the API.
     pub(crate) code: Cow<'static, str>,
     pub(crate) text: Cow<'static, str>,
     pub(crate) username: Box<str>,

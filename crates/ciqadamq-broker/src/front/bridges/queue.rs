@@ -59,7 +59,9 @@ impl BridgeQueue {
     /// Returns `None` while another node consumes, or while this one starts or has no quorum. Call it several times a second.
     pub async fn try_consume(&mut self) -> Result<Option<BridgeConsumer>, BridgeError> {
         let Ok(broker) = self.restored.get().cloned() else { return Ok(None) };
-        if broker.replica().log.availability() != Availability::Leased || !self.is_vacant(broker.replica()) {
+        let replica = broker.replica();
+        let is_paused = || broker.sessions().login_pause().is_in_force(replica);
+        if replica.log.availability() != Availability::Leased || !self.is_vacant(replica) || is_paused() {
             return Ok(None);
         }
         match self.attach(broker).await {
