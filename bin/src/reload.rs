@@ -8,6 +8,7 @@ use ciqadamq_cli::Global;
 use ciqadamq_config::reload::applies;
 use ciqadamq_config::{Config, changed_keys, load, quotas, settings};
 use ciqadamq_core::Condition;
+use ciqadamq_metric_table as table;
 use prometheus::{IntGauge, Registry};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -31,9 +32,7 @@ enum Outcome {
 
 /// Registers the gauge that shows whether the last reload failed.
 pub fn failure_gauge(registry: &Registry) -> prometheus::Result<IntGauge> {
-    let gauge = IntGauge::new("ciqadamq_config_reload_failed", "1 if the last reload of the configuration failed")?;
-    registry.register(Box::new(gauge.clone()))?;
-    Ok(gauge)
+    table::CONFIG_RELOAD_FAILED.register(registry)
 }
 
 /// Reloads at each request, until it is cancelled. `started` is the configuration that the process began with.

@@ -1,4 +1,4 @@
-# Alerts that suit every installation. docs/operating/monitor.md lists all metrics.
+# Alerts that suit every installation. docs/reference/metrics.md lists all metrics.
 # Test changes with: promtool test rules *.test.yml
 groups:
   - name: ciqadamq

@@ -1,6 +1,7 @@
 //! The counts and durations of the requests.
 
-use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, Opts, Registry};
+use ciqadamq_metric_table as table;
+use prometheus::{Histogram, IntCounter, IntCounterVec, Registry};
 
 pub(crate) struct Metrics {
     pub(crate) requests: IntCounterVec,
@@ -10,16 +11,10 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> prometheus::Result<Self> {
-        let requests = Opts::new("ciqadamq_auth_http_requests_total", "Requests to the authentication service");
-        let seconds = HistogramOpts::new("ciqadamq_auth_http_request_seconds", "Their time, with the wait for a turn");
-        let metrics = Self {
-            requests: IntCounterVec::new(requests, &["path", "result"])?,
-            seconds: Histogram::with_opts(seconds)?,
-            cache_hits: IntCounter::new("ciqadamq_auth_http_cache_hits_total", "Requests that the cache has saved")?,
-        };
-        registry.register(Box::new(metrics.requests.clone()))?;
-        registry.register(Box::new(metrics.seconds.clone()))?;
-        registry.register(Box::new(metrics.cache_hits.clone()))?;
-        Ok(metrics)
+        Ok(Self {
+            requests: table::AUTH_HTTP_REQUESTS_TOTAL.register(registry)?,
+            seconds: table::AUTH_HTTP_REQUEST_SECONDS.register(registry)?,
+            cache_hits: table::AUTH_HTTP_CACHE_HITS_TOTAL.register(registry)?,
+        })
     }
 }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use ciqadamq_metric_table as table;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge, Registry};
 
 use crate::pool::HashPool;
 
@@ -32,50 +33,17 @@ impl AuthMetrics {
     /// Registers the metrics.
     pub fn new(registry: &Registry) -> prometheus::Result<Self> {
         let metrics = Self {
-            logins: IntCounterVec::new(
-                Opts::new("ciqadamq_auth_logins_total", "Logins by result: ok or the reason for refusal"),
-                &["result"],
-            )?,
-            seconds: Histogram::with_opts(
-                HistogramOpts::new(
-                    "ciqadamq_auth_login_seconds",
-                    "Time from CONNECT until the login is accepted or refused",
-                )
-                .buckets(vec![0.000_05, 0.000_2, 0.001, 0.005, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0]),
-            )?,
-            withdrawn: IntCounter::new(
-                "ciqadamq_auth_sessions_withdrawn_total",
-                "Sessions ended because their user was deleted, disabled or changed",
-            )?,
-            unkept: IntCounter::new(
-                "ciqadamq_auth_subscriptions_withdrawn_total",
-                "Stored subscriptions removed because the ACL no longer allows them",
-            )?,
-            contested: IntCounter::new(
-                "ciqadamq_auth_client_id_contested_total",
-                "Connections refused because another user took the client id during the login",
-            )?,
-            hashed: IntCounter::new(
-                "ciqadamq_auth_logins_hashed_total",
-                "Logins that needed a password hash because no fast verifier or cache entry accepted them",
-            )?,
-            verifiers_received: IntCounter::new(
-                "ciqadamq_auth_verifiers_received_total",
-                "New fast verifiers stored for logins on other nodes",
-            )?,
-            other_peppers: IntGauge::new(
-                "ciqadamq_auth_peers_with_other_pepper",
-                "Other nodes that cannot use this node's fast verifiers because their pepper differs",
-            )?,
+            logins: table::AUTH_LOGINS_TOTAL.register(registry)?,
+            seconds: table::AUTH_LOGIN_SECONDS
+                .with_buckets(vec![0.000_05, 0.000_2, 0.001, 0.005, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0])?,
+            withdrawn: table::AUTH_SESSIONS_WITHDRAWN_TOTAL.register(registry)?,
+            unkept: table::AUTH_SUBSCRIPTIONS_WITHDRAWN_TOTAL.register(registry)?,
+            contested: table::AUTH_CLIENT_ID_CONTESTED_TOTAL.register(registry)?,
+            hashed: table::AUTH_LOGINS_HASHED_TOTAL.register(registry)?,
+            verifiers_received: table::AUTH_VERIFIERS_RECEIVED_TOTAL.register(registry)?,
+            other_peppers: table::AUTH_PEERS_WITH_OTHER_PEPPER.register(registry)?,
         };
-        registry.register(Box::new(metrics.logins.clone()))?;
         registry.register(Box::new(metrics.seconds.clone()))?;
-        registry.register(Box::new(metrics.withdrawn.clone()))?;
-        registry.register(Box::new(metrics.unkept.clone()))?;
-        registry.register(Box::new(metrics.contested.clone()))?;
-        registry.register(Box::new(metrics.hashed.clone()))?;
-        registry.register(Box::new(metrics.verifiers_received.clone()))?;
-        registry.register(Box::new(metrics.other_peppers.clone()))?;
         Ok(metrics)
     }
 }
@@ -88,7 +56,7 @@ pub(crate) struct HashLoad {
 
 impl HashLoad {
     pub(crate) fn new(pool: Arc<HashPool>) -> prometheus::Result<Self> {
-        let gauge = IntGauge::new("ciqadamq_auth_hashing", "Passwords being hashed or waiting to be hashed")?;
+        let gauge = table::AUTH_HASHING.create()?;
         Ok(Self { pool, gauge })
     }
 }

@@ -4,7 +4,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use ciqadamq_config::CertificateFile;
 use ciqadamq_gate::{Standing, Validity};
-use prometheus::{IntGaugeVec, Opts, Registry};
+use ciqadamq_metric_table as table;
+use prometheus::{IntGaugeVec, Registry};
 use tracing::{error, warn};
 
 /// The dates of files that are loaded together.
@@ -78,17 +79,10 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn register(registry: &Registry) -> prometheus::Result<Self> {
-        let gauge = |name: &str, help: &str| {
-            let gauge = IntGaugeVec::new(Opts::new(name, help), &["key"])?;
-            registry.register(Box::new(gauge.clone())).map(|()| gauge)
-        };
         Ok(Self {
-            start: gauge("ciqadamq_certificate_start_timestamp_seconds", "When the certificate in use became valid")?,
-            expiry: gauge("ciqadamq_certificate_expiry_timestamp_seconds", "When the certificate in use expires")?,
-            reload_failed: gauge(
-                "ciqadamq_certificate_reload_failed",
-                "1 if the last change of the files was refused",
-            )?,
+            start: table::CERTIFICATE_START_TIMESTAMP_SECONDS.register(registry)?,
+            expiry: table::CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS.register(registry)?,
+            reload_failed: table::CERTIFICATE_RELOAD_FAILED.register(registry)?,
         })
     }
 

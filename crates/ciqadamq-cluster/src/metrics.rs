@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use ciqadamq_core::NodeId;
-use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
+use ciqadamq_metric_table as table;
+use prometheus::{IntCounter, IntGauge, IntGaugeVec, Registry};
 
 use crate::liveness::View;
 use crate::raft_plugin::watch::RoutingHealth;
@@ -27,46 +28,18 @@ impl ClusterMetrics {
     /// # Errors
     /// If they are registered already.
     pub fn new(registry: &Registry) -> prometheus::Result<Self> {
-        let counter = |name: &str, help: &str| -> prometheus::Result<IntCounter> {
-            let counter = IntCounter::new(name, help)?;
-            registry.register(Box::new(counter.clone()))?;
-            Ok(counter)
-        };
-        let gauge = |name: &str, help: &str| -> prometheus::Result<IntGauge> {
-            let gauge = IntGauge::new(name, help)?;
-            registry.register(Box::new(gauge.clone()))?;
-            Ok(gauge)
-        };
-        let up = IntGaugeVec::new(Opts::new("ciqadamq_cluster_node_up", "1 if the node responds"), &["node"])?;
-        registry.register(Box::new(up.clone()))?;
-        let help = "0 if the node is up but accepts no messages from this one";
-        let reached = IntGaugeVec::new(Opts::new("ciqadamq_cluster_node_reached", help), &["node"])?;
-        registry.register(Box::new(reached.clone()))?;
-        counter("ciqadamq_cluster_sessions_handed_over_total", "Always 0: sessions are replicated, not handed over")?;
-        counter("ciqadamq_cluster_stale_deliveries_total", "Always 0: routes lead to nodes, not to sessions")?;
+        let up = table::CLUSTER_NODE_UP.register(registry)?;
+        let reached = table::CLUSTER_NODE_REACHED.register(registry)?;
+        table::CLUSTER_SESSIONS_HANDED_OVER_TOTAL.register(registry)?;
+        table::CLUSTER_STALE_DELIVERIES_TOTAL.register(registry)?;
         Ok(Self {
-            forwarded: counter("ciqadamq_cluster_forwarded_total", "Messages queued for other nodes")?,
-            dropped: counter(
-                "ciqadamq_cluster_forward_dropped_total",
-                "Messages dropped because their node is down, has restarted or is stalled",
-            )?,
-            routes_removed: counter(
-                "ciqadamq_cluster_dead_routes_removed_total",
-                "Routes removed after their node went down, restarted or left",
-            )?,
-            unrouted: gauge(
-                "ciqadamq_cluster_unrouted",
-                "Topic Filters of this node that are missing from the routing table",
-            )?,
-            leader: gauge("ciqadamq_cluster_routes_leader", "Node that leads the routing cluster; 0 = none")?,
-            works: gauge(
-                "ciqadamq_cluster_routes_works",
-                "1 if a majority follows one leader, or responds while rmqtt-cluster-raft is off",
-            )?,
-            degraded: gauge(
-                "ciqadamq_cluster_routes_degraded",
-                "1 if this node serves from direct announcements because the routing cluster does not work",
-            )?,
+            forwarded: table::CLUSTER_FORWARDED_TOTAL.register(registry)?,
+            dropped: table::CLUSTER_FORWARD_DROPPED_TOTAL.register(registry)?,
+            routes_removed: table::CLUSTER_DEAD_ROUTES_REMOVED_TOTAL.register(registry)?,
+            unrouted: table::CLUSTER_UNROUTED.register(registry)?,
+            leader: table::CLUSTER_ROUTES_LEADER.register(registry)?,
+            works: table::CLUSTER_ROUTES_WORKS.register(registry)?,
+            degraded: table::CLUSTER_ROUTES_DEGRADED.register(registry)?,
             up,
             reached,
         })

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use ciqadamq_core::{ClusterPart, RaftRole};
+use ciqadamq_metric_table as table;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{IntGauge, IntGaugeVec, Opts};
+use prometheus::{IntGauge, IntGaugeVec};
 
 /// Gauges of one node.
 pub struct RaftGauges {
@@ -23,23 +24,16 @@ pub struct RaftGauges {
 impl RaftGauges {
     /// The gauges `ciqadamq_{group}_raft_*`.
     pub fn new(group: &str, part: Arc<dyn ClusterPart>) -> prometheus::Result<Self> {
-        let opts =
-            |name: &str, help: &str| Opts::new(format!("ciqadamq_{group}_raft_{name}"), help.replace("{}", group));
-        let gauge = |name: &str, help: &str| IntGauge::with_opts(opts(name, help));
-        let by = |name: &str, help: &str, label: &str| IntGaugeVec::new(opts(name, help), &[label]);
         Ok(Self {
-            bytes: part
-                .log_bytes()
-                .map(|_| gauge("log_bytes", "Size of the log of {} on disk, with its checkpoint"))
-                .transpose()?,
+            bytes: part.log_bytes().map(|_| table::RAFT_LOG_BYTES.create_for(group)).transpose()?,
             part,
-            role: by("role", "1 for this node's role in the raft of {}", "role")?,
-            term: gauge("term", "Term of the raft of {}")?,
-            last_log: gauge("last_log_index", "Last entry in this node's log of {}")?,
-            applied: gauge("applied_index", "Last entry of the log of {} applied here")?,
-            members: gauge("members", "Members of the raft of {}, this node included")?,
-            reachable: by("peer_reachable", "1 if the member responded to the last call", "peer")?,
-            lag: by("peer_lag", "Entries that the member is behind; on the leader only", "peer")?,
+            role: table::RAFT_ROLE.create_for(group)?,
+            term: table::RAFT_TERM.create_for(group)?,
+            last_log: table::RAFT_LAST_LOG_INDEX.create_for(group)?,
+            applied: table::RAFT_APPLIED_INDEX.create_for(group)?,
+            members: table::RAFT_MEMBERS.create_for(group)?,
+            reachable: table::RAFT_PEER_REACHABLE.create_for(group)?,
+            lag: table::RAFT_PEER_LAG.create_for(group)?,
         })
     }
 }

@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::LogBudget;
+use ciqadamq_metric_table as table;
 use ciqadamq_resources::Shortage;
 use parking_lot::Mutex;
-use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
 use tracing::{info, warn};
 
 /// Why a connection was closed at once.
@@ -151,29 +152,15 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let metrics = Self {
-            connections: IntGaugeVec::new(
-                Opts::new("ciqadamq_gate_connections", "Open connections, including those before CONNECT"),
-                &["listener"],
-            )?,
-            accepted: IntCounterVec::new(Opts::new("ciqadamq_gate_accepted_total", "Accepted sockets"), &["listener"])?,
-            refused: IntCounterVec::new(
-                Opts::new("ciqadamq_gate_refused_total", "Connections closed at a limit before CONNECT"),
-                &["listener", "reason"],
-            )?,
-            failures: IntCounterVec::new(
-                Opts::new("ciqadamq_gate_handshake_failures_total", "Connections that failed before CONNECT"),
-                &["listener", "reason"],
-            )?,
+        Ok(Self {
+            connections: table::GATE_CONNECTIONS.register(registry)?,
+            accepted: table::GATE_ACCEPTED_TOTAL.register(registry)?,
+            refused: table::GATE_REFUSED_TOTAL.register(registry)?,
+            failures: table::GATE_HANDSHAKE_FAILURES_TOTAL.register(registry)?,
             refusal_lines: Default::default(),
             engine_lines: Brake::default(),
             handshake_lines: Failure::ALL.map(|_| LogBudget::new(10, Duration::from_secs(10))),
-        };
-        registry.register(Box::new(metrics.connections.clone()))?;
-        registry.register(Box::new(metrics.accepted.clone()))?;
-        registry.register(Box::new(metrics.refused.clone()))?;
-        registry.register(Box::new(metrics.failures.clone()))?;
-        Ok(metrics)
+        })
     }
 
     /// The series of one listener. They exist with value 0 from then on, so that a rate can be taken from the first event.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry};
+use ciqadamq_metric_table as table;
+use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, Registry};
 
 use crate::backend::RequestError;
 
@@ -22,15 +23,10 @@ pub(crate) struct QueueMetrics {
 
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> prometheus::Result<Self> {
-        let requests = Opts::new("ciqadamq_http_group_requests_total", "Requests of an HTTP group, by outcome");
-        let seconds = HistogramOpts::new("ciqadamq_http_group_request_seconds", "The time of an HTTP group's requests");
-        let metrics = Self {
-            requests: IntCounterVec::new(requests, &["group", "outcome"])?,
-            seconds: HistogramVec::new(seconds, &["group"])?,
-        };
-        registry.register(Box::new(metrics.requests.clone()))?;
-        registry.register(Box::new(metrics.seconds.clone()))?;
-        Ok(metrics)
+        Ok(Self {
+            requests: table::HTTP_GROUP_REQUESTS_TOTAL.register(registry)?,
+            seconds: table::HTTP_GROUP_REQUEST_SECONDS.register(registry)?,
+        })
     }
 
     pub(crate) fn of(&self, group: &str) -> QueueMetrics {

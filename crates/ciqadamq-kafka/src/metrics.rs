@@ -1,6 +1,7 @@
 //! The metrics of both plugins.
 
-use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry};
+use ciqadamq_metric_table as table;
+use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Registry};
 
 pub(crate) struct Metrics {
     records: IntCounterVec,
@@ -21,20 +22,12 @@ pub(crate) struct Counters {
 
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> prometheus::Result<Self> {
-        let counter = |name: &str, help: &str| -> prometheus::Result<IntCounterVec> {
-            let options = Opts::new(name, help);
-            let counter = IntCounterVec::new(options, &["direction", "bridge"])?;
-            registry.register(Box::new(counter.clone()))?;
-            Ok(counter)
-        };
-        let partitions = Opts::new("ciqadamq_kafka_partitions", "Partitions that this node reads for an ingress");
-        let partitions = IntGaugeVec::new(partitions, &["bridge"])?;
-        registry.register(Box::new(partitions.clone()))?;
+        let partitions = table::KAFKA_PARTITIONS.register(registry)?;
         Ok(Self {
             partitions,
-            records: counter("ciqadamq_kafka_records_total", "Records that were written to Kafka, or published")?,
-            skipped: counter("ciqadamq_kafka_skipped_total", "Records that can never be bridged")?,
-            errors: counter("ciqadamq_kafka_errors_total", "Failures after which a Kafka bridge tries again")?,
+            records: table::KAFKA_RECORDS_TOTAL.register(registry)?,
+            skipped: table::KAFKA_SKIPPED_TOTAL.register(registry)?,
+            errors: table::KAFKA_ERRORS_TOTAL.register(registry)?,
         })
     }
 

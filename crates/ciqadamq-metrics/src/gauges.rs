@@ -1,19 +1,20 @@
 //! Gauges that are read from rmqtt at each scrape.
 
+use ciqadamq_metric_table::{self as table, Metric};
+use prometheus::IntGauge;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{IntGauge, Opts};
 use rmqtt::context::ServerContext;
 
 type Read = fn(&ServerContext) -> i64;
 
-const GAUGES: [(&str, &str, Read); 6] = [
-    ("ciqadamq_connections", "Network connections with a session", |scx| scx.connections.count() as i64),
-    ("ciqadamq_handshakes", "Connections between CONNECT and CONNACK", |scx| scx.handshakings.count() as i64),
-    ("ciqadamq_sessions", "Sessions, online and offline", |scx| scx.sessions.count() as i64),
-    ("ciqadamq_subscriptions", "Subscriptions of all sessions", |scx| scx.stats.subscriptions.count() as i64),
-    ("ciqadamq_messages_queued", "Messages waiting for subscribers", |scx| scx.stats.message_queues.count() as i64),
-    ("ciqadamq_messages_inflight", "Messages sent and not acknowledged", |scx| scx.stats.out_inflights.count() as i64),
+const GAUGES: [(Metric<IntGauge>, Read); 6] = [
+    (table::CONNECTIONS, |scx| scx.connections.count() as i64),
+    (table::HANDSHAKES, |scx| scx.handshakings.count() as i64),
+    (table::SESSIONS, |scx| scx.sessions.count() as i64),
+    (table::SUBSCRIPTIONS, |scx| scx.stats.subscriptions.count() as i64),
+    (table::MESSAGES_QUEUED, |scx| scx.stats.message_queues.count() as i64),
+    (table::MESSAGES_INFLIGHT, |scx| scx.stats.out_inflights.count() as i64),
 ];
 
 pub(crate) struct EngineGauges {
@@ -23,7 +24,7 @@ pub(crate) struct EngineGauges {
 
 impl EngineGauges {
     pub(crate) fn new(scx: ServerContext) -> prometheus::Result<Self> {
-        let gauge = |(name, help, read): (&str, &str, Read)| Ok((IntGauge::with_opts(Opts::new(name, help))?, read));
+        let gauge = |(metric, read): (Metric<IntGauge>, Read)| Ok((metric.create()?, read));
         let gauges = GAUGES.into_iter().map(gauge).collect::<prometheus::Result<_>>()?;
         Ok(Self { scx, gauges })
     }

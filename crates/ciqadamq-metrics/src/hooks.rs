@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
+use ciqadamq_metric_table as table;
+use prometheus::{IntCounter, IntCounterVec, Registry};
 use rmqtt::hook::{Handler, HookResult, Parameter, Priority, Register, ReturnType, Type};
 use rmqtt::types::Reason;
 
@@ -18,22 +19,14 @@ pub(crate) struct Counters {
 impl Counters {
     pub(crate) fn new(registry: &Registry) -> prometheus::Result<Self> {
         let counters = Self {
-            dropped: IntCounterVec::new(
-                Opts::new("ciqadamq_messages_dropped_total", "Messages that did not reach a subscriber, by reason"),
-                &["reason"],
-            )?,
-            unrouted: IntCounter::new(
-                "ciqadamq_messages_without_subscriber_total",
-                "Messages that matched no subscription",
-            )?,
+            dropped: table::MESSAGES_DROPPED_TOTAL.register(registry)?,
+            unrouted: table::MESSAGES_WITHOUT_SUBSCRIBER_TOTAL.register(registry)?,
         };
         // Prometheus computes no increase for the first sample of a series, so each must start at 0.
         for reason in ["queue_full", "expired", "inflight_full", "refused", "session_expired", "session_ended", "other"]
         {
             counters.dropped.with_label_values(&[reason]);
         }
-        registry.register(Box::new(counters.dropped.clone()))?;
-        registry.register(Box::new(counters.unrouted.clone()))?;
         Ok(counters)
     }
 }

@@ -1,8 +1,7 @@
 //! The API's own metrics. Their labels have few values: the route's template, a known method and the status.
 
-use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder,
-};
+use ciqadamq_metric_table as table;
+use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, Registry, TextEncoder};
 use salvo::http::{Method, StatusCode};
 
 /// The metrics of one API. They are registered once, however often the listener restarts.
@@ -18,30 +17,14 @@ pub(crate) struct Metrics {
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> prometheus::Result<Self> {
         let metrics = Self {
-            requests: IntCounterVec::new(
-                Opts::new("ciqadamq_rest_requests_total", "REST requests by route, method and status"),
-                &["route", "method", "status"],
-            )?,
-            latency: HistogramVec::new(
-                HistogramOpts::new(
-                    "ciqadamq_rest_request_duration_seconds",
-                    "Time from the request head to the response head",
-                )
-                .buckets(vec![0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0]),
-                &["route"],
-            )?,
-            in_flight: IntGauge::new("ciqadamq_rest_requests_in_flight", "REST requests in progress")?,
-            connections: IntGauge::new("ciqadamq_rest_connections", "open connections to the REST API")?,
-            token_refusals: IntCounterVec::new(
-                Opts::new("ciqadamq_rest_token_refusals_total", "requests refused for their token, by reason"),
-                &["reason"],
-            )?,
+            requests: table::REST_REQUESTS_TOTAL.register(registry)?,
+            latency: table::REST_REQUEST_DURATION_SECONDS
+                .with_buckets(vec![0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0])?,
+            in_flight: table::REST_REQUESTS_IN_FLIGHT.register(registry)?,
+            connections: table::REST_CONNECTIONS.register(registry)?,
+            token_refusals: table::REST_TOKEN_REFUSALS_TOTAL.register(registry)?,
         };
-        registry.register(Box::new(metrics.requests.clone()))?;
         registry.register(Box::new(metrics.latency.clone()))?;
-        registry.register(Box::new(metrics.in_flight.clone()))?;
-        registry.register(Box::new(metrics.connections.clone()))?;
-        registry.register(Box::new(metrics.token_refusals.clone()))?;
         Ok(metrics)
     }
 

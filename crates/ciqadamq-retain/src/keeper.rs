@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use async_trait::async_trait;
 use ciqadamq_core::{AUDIT, Principal, Principals, RetainedQuota, UserChange, UserDirectory, UserObserver};
+use ciqadamq_metric_table as table;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntGauge, Registry};
 use rmqtt::Result;
@@ -78,13 +79,8 @@ impl Keeper {
         principals: Arc<Principals>,
         registry: &Registry,
     ) -> prometheus::Result<Arc<Self>> {
-        let owned = IntGauge::new("ciqadamq_retain_owned", "Retained messages of users other than superusers")?;
-        let cleared = IntCounter::new(
-            "ciqadamq_retain_cleared_total",
-            "Retained messages cleared because their user was deleted",
-        )?;
-        registry.register(Box::new(owned.clone()))?;
-        registry.register(Box::new(cleared.clone()))?;
+        let owned = table::RETAIN_OWNED.register(registry)?;
+        let cleared = table::RETAIN_CLEARED_TOTAL.register(registry)?;
         Ok(Arc::new(Self {
             max_per_user,
             directory,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ciqadamq_metric_table as table;
 use prometheus::IntCounter;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
@@ -15,11 +16,10 @@ pub(crate) struct RouterMetrics {
 
 impl RouterMetrics {
     pub(crate) fn new(memo: Arc<Memo>) -> prometheus::Result<Self> {
-        let counter = |name: &str, help: &str| IntCounter::new(format!("ciqadamq_router_{name}_total"), help);
         let counters = [
-            counter("hits", "Messages routed from the topic cache")?,
-            counter("misses", "Messages that needed a search of the filter tree")?,
-            counter("evictions", "Topic Names evicted from the topic cache")?,
+            table::ROUTER_HITS_TOTAL.create()?,
+            table::ROUTER_MISSES_TOTAL.create()?,
+            table::ROUTER_EVICTIONS_TOTAL.create()?,
         ];
         Ok(Self { memo, counters })
     }

@@ -1,6 +1,7 @@
 //! The metrics of reading secrets. Their labels have few values, which the configuration fixes.
 
-use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use ciqadamq_metric_table as table;
+use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Registry};
 
 use crate::id::SecretId;
 
@@ -15,31 +16,12 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> prometheus::Result<Self> {
-        let metrics = Self {
-            reads: IntCounterVec::new(
-                Opts::new("ciqadamq_secrets_reads_total", "reads of a secret from its source, by outcome"),
-                &["secret", "outcome"],
-            )?,
-            changes: IntCounterVec::new(
-                Opts::new("ciqadamq_secrets_changes_total", "changes of a secret since the start"),
-                &["secret"],
-            )?,
-            stale: IntGaugeVec::new(
-                Opts::new(
-                    "ciqadamq_secrets_stale",
-                    "1 while the last read of a secret failed and an earlier value is in force",
-                ),
-                &["secret"],
-            )?,
-            renewal_failed: IntGauge::new(
-                "ciqadamq_secrets_renewal_failed",
-                "1 while this node's vault token cannot be renewed",
-            )?,
-        };
-        registry.register(Box::new(metrics.reads.clone()))?;
-        registry.register(Box::new(metrics.changes.clone()))?;
-        registry.register(Box::new(metrics.stale.clone()))?;
-        Ok(metrics)
+        Ok(Self {
+            reads: table::SECRETS_READS_TOTAL.register(registry)?,
+            changes: table::SECRETS_CHANGES_TOTAL.register(registry)?,
+            stale: table::SECRETS_STALE.register(registry)?,
+            renewal_failed: table::SECRETS_RENEWAL_FAILED.create()?,
+        })
     }
 
     /// Shows the series of a source at 0, because `increase()` misses the first sample of a series.

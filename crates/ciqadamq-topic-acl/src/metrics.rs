@@ -1,7 +1,8 @@
 //! Counters of refusals, and their log lines.
 
 use ciqadamq_core::{AUDIT, LineBudgets, excerpt};
-use prometheus::{IntCounterVec, Opts, Registry};
+use ciqadamq_metric_table as table;
+use prometheus::{IntCounterVec, Registry};
 use rmqtt::types::Id;
 use tracing::warn;
 
@@ -14,18 +15,10 @@ pub(crate) struct AclMetrics {
 
 impl AclMetrics {
     pub(crate) fn new(registry: &Registry) -> prometheus::Result<Self> {
-        let counter = |name: &str, help: &str| -> prometheus::Result<IntCounterVec> {
-            let counter = IntCounterVec::new(Opts::new(name, help), &["reason"])?;
-            registry.register(Box::new(counter.clone()))?;
-            Ok(counter)
-        };
         Ok(Self {
-            publish: counter("ciqadamq_acl_publish_refused_total", "Publishes refused, by reason")?,
-            subscribe: counter("ciqadamq_acl_subscribe_refused_total", "Topic filters refused, by reason")?,
-            will: counter(
-                "ciqadamq_acl_will_refused_total",
-                "Will Messages not published because the ACL no longer allowed them",
-            )?,
+            publish: table::ACL_PUBLISH_REFUSED_TOTAL.register(registry)?,
+            subscribe: table::ACL_SUBSCRIBE_REFUSED_TOTAL.register(registry)?,
+            will: table::ACL_WILL_REFUSED_TOTAL.register(registry)?,
             log: LineBudgets::default(),
         })
     }

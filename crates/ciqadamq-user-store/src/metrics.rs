@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use ciqadamq_core::UserDirectory;
+use ciqadamq_metric_table as table;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{IntCounterVec, IntGauge, Registry};
 
 use crate::raft::RaftGauges;
 use crate::{Counters, ReplicatedUsers};
@@ -32,17 +33,13 @@ struct StoreMetrics {
 
 impl StoreMetrics {
     fn new(directory: Arc<ReplicatedUsers>) -> prometheus::Result<Self> {
-        let gauge = |name: &str, help: &str| IntGauge::with_opts(Opts::new(name, help));
         Ok(Self {
             directory,
-            users: gauge("ciqadamq_users", "Users in the directory")?,
-            revision: gauge("ciqadamq_users_revision", "Revision of the last applied user change")?,
-            bytes: gauge("ciqadamq_users_bytes", "Size of the user store on disk, in bytes")?,
-            writable: gauge("ciqadamq_users_writable", "1 if the user store accepts changes, 0 if it refuses them")?,
-            changes: IntCounterVec::new(
-                Opts::new("ciqadamq_users_changes_total", "Requested user changes, by result"),
-                &["result"],
-            )?,
+            users: table::USERS.create()?,
+            revision: table::USERS_REVISION.create()?,
+            bytes: table::USERS_BYTES.create()?,
+            writable: table::USERS_WRITABLE.create()?,
+            changes: table::USERS_CHANGES_TOTAL.create()?,
         })
     }
 

@@ -2,8 +2,9 @@
 
 use std::sync::OnceLock;
 
+use ciqadamq_metric_table as table;
 use ciqadamq_session_state::Limits;
-use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, Registry};
 
 use crate::base::limits::discards::Discards;
 
@@ -40,56 +41,35 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn new(registry: &Registry, limits: Limits) -> prometheus::Result<Self> {
-        let counter = |name: &str, help: &str| -> prometheus::Result<IntCounter> {
-            let counter = IntCounter::new(format!("ciqadamq_{name}_total"), help)?;
-            registry.register(Box::new(counter.clone()))?;
-            Ok(counter)
-        };
-        let gauge = |name: &str, help: &str| -> prometheus::Result<IntGauge> {
-            let gauge = IntGauge::new(name, help)?;
-            registry.register(Box::new(gauge.clone()))?;
-            Ok(gauge)
-        };
-        let help = "TCP connections closed because they sent no CONNECT in time, or were too many";
-        let closed_before_connect =
-            IntCounterVec::new(Opts::new("ciqadamq_auth_silent_closed_total", help), &["reason"])?;
+        let closed_before_connect = table::AUTH_SILENT_CLOSED_TOTAL.register(registry)?;
         closed_before_connect.with_label_values(&["timeout"]);
-        registry.register(Box::new(closed_before_connect.clone()))?;
-        let help = "CONNECT packets refused for another reason than the credentials or a user's limit";
-        let connect_refused = IntCounterVec::new(Opts::new("ciqadamq_connect_refused_total", help), &["reason"])?;
+        let connect_refused = table::CONNECT_REFUSED_TOTAL.register(registry)?;
         connect_refused.with_label_values(&["invalid_packet"]);
-        registry.register(Box::new(connect_refused.clone()))?;
         Ok(Self {
-            received: counter("messages_received", "Messages from clients, Wills and plugins that passed the ACL")?,
-            delivered: counter("messages_delivered", "Messages handed to subscribers' sessions, one for each")?,
-            sent: counter("delivery_direct", "Messages written to clients")?,
-            deferred: counter("delivery_returned", "Messages queued because a client's socket or window was full")?,
-            too_large: counter("delivery_too_large", "Messages over their client's Maximum Packet Size")?,
-            repeated: counter("idempotency_duplicates", "Messages that did nothing because of their idempotency key")?,
-            redelivered: counter(
-                "delivery_inherited",
-                "Shared messages returned to their group when a connection ended",
-            )?,
-            undeliverable: counter("delivery_left_behind", "Shared messages dropped because no member was left")?,
-            expired: counter("expired_offline_messages", "Messages that expired in the queues of offline sessions")?,
-            throttled: counter("auth_throttled", "Pauses in reading from clients that exceed their publish rate")?,
-            stalled: counter("auth_laggards_closed", "Connections closed because the client stopped reading")?,
-            too_many_sessions: counter("auth_too_many_sessions", "Connections refused at the user's session limit")?,
-            evicted: counter("sessions_evicted", "Empty offline sessions ended at their user's session limit")?,
-            lost_before_connack: counter("auth_sessions_revived", "Connections lost before CONNACK was written")?,
-            violations: counter("protocol_violations", "Malformed or forbidden packets")?,
+            received: table::MESSAGES_RECEIVED_TOTAL.register(registry)?,
+            delivered: table::MESSAGES_DELIVERED_TOTAL.register(registry)?,
+            sent: table::DELIVERY_DIRECT_TOTAL.register(registry)?,
+            deferred: table::DELIVERY_RETURNED_TOTAL.register(registry)?,
+            too_large: table::DELIVERY_TOO_LARGE_TOTAL.register(registry)?,
+            repeated: table::IDEMPOTENCY_DUPLICATES_TOTAL.register(registry)?,
+            redelivered: table::DELIVERY_INHERITED_TOTAL.register(registry)?,
+            undeliverable: table::DELIVERY_LEFT_BEHIND_TOTAL.register(registry)?,
+            expired: table::EXPIRED_OFFLINE_MESSAGES_TOTAL.register(registry)?,
+            throttled: table::AUTH_THROTTLED_TOTAL.register(registry)?,
+            stalled: table::AUTH_LAGGARDS_CLOSED_TOTAL.register(registry)?,
+            too_many_sessions: table::AUTH_TOO_MANY_SESSIONS_TOTAL.register(registry)?,
+            evicted: table::SESSIONS_EVICTED_TOTAL.register(registry)?,
+            lost_before_connack: table::AUTH_SESSIONS_REVIVED_TOTAL.register(registry)?,
+            violations: table::PROTOCOL_VIOLATIONS_TOTAL.register(registry)?,
             closed_before_connect,
             connect_refused,
-            buffered_bytes: gauge("ciqadamq_buffered_bytes", "Memory in the buffers of connections")?,
-            memory_bytes: gauge("ciqadamq_memory_bytes", "Resident memory of the process")?,
-            disk_free_bytes: gauge("ciqadamq_disk_free_bytes", "Free space on the session store's file system")?,
-            stored: IntCounter::new("ciqadamq_session_store_stored_total", "Messages that this node has committed")?,
-            refused: IntCounter::new("ciqadamq_session_store_refused_total", "Messages that could not be stored")?,
-            expired_in_store: IntCounter::new(
-                "ciqadamq_session_store_expired_total",
-                "Messages that expired in a queue",
-            )?,
-            retained_cleared: IntCounter::new("ciqadamq_retain_cleared_total", "Retained messages of deleted users")?,
+            buffered_bytes: table::BUFFERED_BYTES.register(registry)?,
+            memory_bytes: table::MEMORY_BYTES.register(registry)?,
+            disk_free_bytes: table::DISK_FREE_BYTES.register(registry)?,
+            stored: table::SESSION_STORE_STORED_TOTAL.create()?,
+            refused: table::SESSION_STORE_REFUSED_TOTAL.create()?,
+            expired_in_store: table::SESSION_STORE_EXPIRED_TOTAL.create()?,
+            retained_cleared: table::RETAIN_CLEARED_TOTAL.create()?,
             discards: Discards::new(limits)?,
             dropped: OnceLock::new(),
         })

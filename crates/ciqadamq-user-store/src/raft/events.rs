@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ciqadamq_metric_table as table;
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge, Opts};
+use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge};
 
 use super::node::Node;
 
@@ -63,27 +64,14 @@ pub(crate) struct FaultMetrics {
 
 impl FaultMetrics {
     pub(crate) fn new(node: Arc<Node>) -> prometheus::Result<Self> {
-        let resignations = Opts::new("ciqadamq_users_resignations_total", "Times this node gave up leading the users");
         Ok(Self {
             node,
-            divergences: IntCounter::new(
-                "ciqadamq_users_divergences_total",
-                "Times this node had to discard its users",
-            )?,
-            rewound_followers: IntCounter::new(
-                "ciqadamq_users_rewound_followers_total",
-                "Times this leader restored entries that a member had forgotten",
-            )?,
-            resignations: IntCounterVec::new(resignations, &["cause"])?,
-            differing_peers: IntGauge::new(
-                "ciqadamq_users_differing_peers",
-                "Members with other users at the same entry",
-            )?,
-            abstains: IntGauge::new(
-                "ciqadamq_users_abstains",
-                "1 while this node may have forgotten and does not vote",
-            )?,
-            disk_delay: Gauge::new("ciqadamq_users_disk_delay_seconds", "Duration of the latest write of users")?,
+            divergences: table::USERS_DIVERGENCES_TOTAL.create()?,
+            rewound_followers: table::USERS_REWOUND_FOLLOWERS_TOTAL.create()?,
+            resignations: table::USERS_RESIGNATIONS_TOTAL.create()?,
+            differing_peers: table::USERS_DIFFERING_PEERS.create()?,
+            abstains: table::USERS_ABSTAINS.create()?,
+            disk_delay: table::USERS_DISK_DELAY_SECONDS.create()?,
             scraping: Mutex::default(),
         })
     }

@@ -15,7 +15,7 @@ fn promtool_passes_the_rule_tests() {
 #[test]
 fn rules_use_only_documented_metrics() {
     let rules = include_str!("../../../../deploy/prometheus/alerts.yml");
-    let manual = include_str!("../../../../docs/operating/monitor.md");
+    let manual = include_str!("../../../../docs/reference/metrics.md");
     for name in rules.split(|c: char| c != '_' && !c.is_alphanumeric()).filter(|word| word.starts_with("ciqadamq_")) {
         assert!(['`', '{'].iter().any(|end| manual.contains(&format!("| `{name}{end}"))), "{name}");
     }

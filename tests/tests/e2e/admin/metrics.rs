@@ -1,6 +1,5 @@
 //! What the broker counts.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -60,28 +59,8 @@ fn the_exposition_is_well_formed() {
     }
 }
 
-/// The names in the tables of `docs/operating/monitor.md`.
-fn listed() -> BTreeSet<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operating/monitor.md");
-    let text = fs::read_to_string(path).unwrap();
-    let tables = text.split("<!-- metrics -->").nth(1).unwrap();
-    let rows = tables.lines().filter_map(|line| line.strip_prefix("| `ciqadamq_"));
-    rows.map(|row| format!("ciqadamq_{}", row.split(['`', '{']).next().unwrap())).collect()
-}
-
-/// Whether the source code names this metric. A metric with labels is exported only after its first event.
-fn in_the_sources(name: &str, dir: &Path) -> bool {
-    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).any(|path| match path.is_dir() {
-        true => in_the_sources(name, &path),
-        false => {
-            let is_source = path.extension().is_some_and(|extension| extension == "rs");
-            is_source && fs::read_to_string(&path).unwrap().contains(&format!("\"{name}\""))
-        }
-    })
-}
-
 #[test]
-fn the_documented_metrics_match_the_exported_ones() {
+fn the_reference_has_each_exported_metric_with_its_type_and_help_text() {
     let secrets = tempfile::TempDir::new().unwrap();
     let cluster = Cluster::start(2, |_| {
         BrokerOptions::new()
@@ -101,13 +80,13 @@ fn the_documented_metrics_match_the_exported_ones() {
     // A single node and a cluster node each have metrics that the other lacks.
     let alone = Broker::start_default();
     let shown = node.rest.get("/metrics").text() + &alone.rest.get("/metrics").text();
-    let types = shown.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let shown: BTreeSet<String> = types.map(|line| line.split(' ').next().unwrap().to_owned()).collect();
-    let listed = listed();
-    let missing: Vec<_> = shown.difference(&listed).collect();
-    assert!(missing.is_empty(), "not in docs/operating/monitor.md: {missing:?}");
-    let sources = ["../crates", "../bin"].map(|dir| Path::new(env!("CARGO_MANIFEST_DIR")).join(dir));
-    let is_in_sources = |name: &str| sources.iter().any(|dir| in_the_sources(name, dir));
-    let gone: Vec<_> = listed.difference(&shown).filter(|name| !is_in_sources(name)).collect();
-    assert!(gone.is_empty(), "no metrics: {gone:?}");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
+    let reference = fs::read_to_string(path).unwrap();
+    let comments: Vec<_> = shown.lines().filter(|line| line.starts_with('#')).collect();
+    assert!(!comments.is_empty(), "{shown}");
+    for comment in comments {
+        let [_, _, name, text] = comment.splitn(4, ' ').collect::<Vec<_>>()[..] else { panic!("{comment}") };
+        let row = reference.lines().find(|row| row.starts_with('|') && row.split(['`', '{']).nth(1) == Some(name));
+        assert!(row.is_some_and(|row| row.contains(&format!("| {text} |"))), "{comment}: {row:?}");
+    }
 }

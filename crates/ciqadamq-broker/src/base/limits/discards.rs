@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciqadamq_core::{LineBudgets, LogBudget, excerpt};
+use ciqadamq_metric_table::{self as table, Metric};
 use ciqadamq_session_state::{Discard, DiscardCause, Limits, State};
-use prometheus::{IntCounterVec, Opts};
+use prometheus::IntCounterVec;
 use tracing::{info, warn};
 
 use crate::base::limits::Limit;
@@ -36,21 +37,20 @@ pub(crate) struct Discards {
 
 impl Discards {
     pub(crate) fn new(limits: Limits) -> prometheus::Result<Self> {
-        let counters = |name: &str, help: &str| {
-            let counters = IntCounterVec::new(Opts::new(name, help), &["holder", "reason"])?;
+        let counters = |metric: Metric<IntCounterVec>| {
+            let counters = metric.create()?;
             // Create these series at 0, because an alert needs a value to compare the first increase with.
             counters.with_label_values(&["group", DiscardCause::BackendFull.as_str()]);
             counters.with_label_values(&["queue", DiscardCause::BackendFull.as_str()]);
             prometheus::Result::Ok(counters)
         };
-        let lost = Opts::new("ciqadamq_backend_lost_total", "Messages that the backend has lost");
-        let lost = IntCounterVec::new(lost, &["reason"])?;
+        let lost = table::BACKEND_LOST_TOTAL.create()?;
         lost.with_label_values(&[NO_BACKEND]);
         Ok(Self {
             incidents: Arc::default(),
             limits,
-            discarded: counters("ciqadamq_session_store_discarded_total", "Messages that queues have discarded")?,
-            refused: counters("ciqadamq_session_store_limit_reached_total", "Requests that a limit has refused")?,
+            discarded: counters(table::SESSION_STORE_DISCARDED_TOTAL)?,
+            refused: counters(table::SESSION_STORE_LIMIT_REACHED_TOTAL)?,
             refusals: AtomicU64::new(0),
             lost,
             routine_lines: LogBudget::new(10, Duration::from_secs(10)),

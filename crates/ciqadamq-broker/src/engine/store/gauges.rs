@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ciqadamq_metric_table::{self as table, Metric};
 use ciqadamq_session_state::Usage;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
@@ -10,28 +11,25 @@ use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge};
 use crate::base::metrics::Metrics;
 use crate::sessions::Sessions;
 
-const GAUGES: [(&str, &str); 9] = [
-    ("sessions", "Persistent sessions that were last connected to this node"),
-    ("owed", "Messages queued for those sessions"),
-    ("messages", "Queued messages in the replica, each counted once"),
-    ("retained", "Retained messages"),
-    ("bytes", "Bytes of queued and retained messages"),
-    ("disk_bytes", "Bytes on disk"),
-    ("writable", "1 while the disk takes messages"),
-    ("delayed", "Delayed messages"),
-    ("away", "Deprecated; always 0"),
+const GAUGES: [Metric<IntGauge>; 9] = [
+    table::SESSION_STORE_SESSIONS,
+    table::SESSION_STORE_OWED,
+    table::SESSION_STORE_MESSAGES,
+    table::SESSION_STORE_RETAINED,
+    table::SESSION_STORE_BYTES,
+    table::SESSION_STORE_DISK_BYTES,
+    table::SESSION_STORE_WRITABLE,
+    table::SESSION_STORE_DELAYED,
+    table::SESSION_STORE_AWAY,
 ];
-const RATIOS: [(&str, &str); 3] = [
-    ("usage_ratio", "The part of mqtt.msg_max_bytes or mqtt.msg_max_msgs that is used, whichever is larger"),
-    ("largest_queue_ratio", "The same for the largest queue"),
-    ("backend_ratio", "The same for the backend's queues together. They may refuse messages from 0.5 on"),
-];
-const COUNTERS: [(&str, &str); 5] = [
-    ("commits_total", "Commits"),
-    ("checkpoints_total", "Snapshots written"),
-    ("evicted_total", "Messages that the full store has dropped in the whole cluster"),
-    ("unkept_total", "Deprecated; always 0"),
-    ("away_dropped_total", "Deprecated; always 0"),
+const RATIOS: [Metric<Gauge>; 3] =
+    [table::SESSION_STORE_USAGE_RATIO, table::SESSION_STORE_LARGEST_QUEUE_RATIO, table::SESSION_STORE_BACKEND_RATIO];
+const COUNTERS: [Metric<IntCounter>; 5] = [
+    table::SESSION_STORE_COMMITS_TOTAL,
+    table::SESSION_STORE_CHECKPOINTS_TOTAL,
+    table::SESSION_STORE_EVICTED_TOTAL,
+    table::SESSION_STORE_UNKEPT_TOTAL,
+    table::SESSION_STORE_AWAY_DROPPED_TOTAL,
 ];
 
 #[derive(Default)]
@@ -70,17 +68,14 @@ impl Totals {
 
 impl StoreGauges {
     pub(super) fn new(sessions: Arc<Sessions>, metrics: &Metrics, tracks_retained: bool) -> prometheus::Result<Self> {
-        let name = |name: &str| format!("ciqadamq_session_store_{name}");
-        let mut gauges =
-            GAUGES.iter().map(|(key, help)| IntGauge::new(name(key), *help)).collect::<Result<Vec<_>, _>>()?;
-        let mut counters =
-            COUNTERS.iter().map(|(key, help)| IntCounter::new(name(key), *help)).collect::<Result<Vec<_>, _>>()?;
+        let mut gauges = GAUGES.iter().map(Metric::create).collect::<Result<Vec<_>, _>>()?;
+        let mut counters = COUNTERS.iter().map(Metric::create).collect::<Result<Vec<_>, _>>()?;
         counters.extend([&metrics.stored, &metrics.refused, &metrics.expired_in_store].map(IntCounter::clone));
         if tracks_retained {
-            gauges.push(IntGauge::new("ciqadamq_retain_owned", "Retained messages of users other than superusers")?);
+            gauges.push(table::RETAIN_OWNED.create()?);
             counters.push(metrics.retained_cleared.clone());
         }
-        let ratios = RATIOS.iter().map(|(key, help)| Gauge::new(name(key), *help)).collect::<Result<_, _>>()?;
+        let ratios = RATIOS.iter().map(Metric::create).collect::<Result<_, _>>()?;
         Ok(Self { sessions, gauges, ratios, counters, by_reason: metrics.discards.counters() })
     }
 
