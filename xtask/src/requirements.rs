@@ -30,6 +30,9 @@ const MANUAL_TEST: &str = "chromium_finds_a_key_in_the_manual";
 /// The tests that follow the commands of `ciqadamq init` to a chat in a browser.
 const INIT_CHAT_TESTS: &str = "init::chat::chromium_";
 
+/// The test that runs the code of the manual's recipes.
+const RECIPES_TEST: &str = "recipes::documented_recipes_";
+
 /// The long checks that need cgroup v1.
 const CGROUP_TESTS: &[&str] = &["in_a_cgroup"];
 
@@ -56,11 +59,12 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "workers::mqtt_js_",
             EXAMPLE_WEEK_TEST,
             "real_provider::mqtt_js_",
+            RECIPES_TEST,
             "::documented_examples_",
             "nginx::nginx_",
         ],
     ),
-    (Requirement::Tool(tools::CHAT_PYTHON), &["promise::the_http_example_", INIT_CHAT_TESTS]),
+    (Requirement::Tool(tools::CHAT_PYTHON), &["promise::the_http_example_", INIT_CHAT_TESTS, RECIPES_TEST]),
     (Requirement::Tool(tools::OIDC_MODULES), &["real_provider::mqtt_js_"]),
     (
         Requirement::Tool(tools::AMQP_PYTHON),

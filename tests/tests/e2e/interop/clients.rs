@@ -1,6 +1,7 @@
 //! Third-party clients exchange messages between a backend and a device.
 
 mod forbidden;
+mod recipes;
 mod reconnects;
 mod workers;
 
@@ -197,12 +198,12 @@ fn type_the_next_lines(options: BrokerOptions) {
     }
 }
 
-/// The first code block in this language on a page of the manual.
+/// The code blocks in this language on a page of the manual, joined.
 fn printed(page: &str, language: &str) -> String {
     let page = std::fs::read_to_string(format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    let (_, rest) = page.split_once(&format!("```{language}\n")).expect("the code block");
-    let (code, _) = rest.split_once("```").expect("the end of the block");
-    code.into()
+    let fence = format!("```{language}\n");
+    assert!(page.contains(&fence), "the page has no code in {language}");
+    page.split(&fence).skip(1).map(|rest| rest.split_once("```").expect("the end of the block").0).collect()
 }
 
 /// The code block of `docs/examples.md` in this language, with the broker's ports.

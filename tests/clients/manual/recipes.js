@@ -1,0 +1,211 @@
+// Runs the code of docs/chat-backend.md, clients.md and recipes.md.
+// Usage: node recipes.js JAVASCRIPT PYTHON_CODE PYTHON
+// The environment has the variables of a site's backend.env. The broker's offline queues hold fewer than UPDATES messages.
+
+const assert = require("node:assert/strict");
+const { spawn } = require("node:child_process");
+const { EventEmitter, once } = require("node:events");
+const { createInterface } = require("node:readline");
+const { compileFunction } = require("node:vm");
+
+/** @typedef {Record<string, any>} Json */
+/** @typedef {{ login: Json, client: import('mqtt').MqttClient, messages: Json[], texts: Map<string, string>, epoch?: string }} Device */
+
+const UPDATES = 12;
+const WAIT_MS = 30000;
+const room = "lobby";
+const [javascript, pythonCode, python] = process.argv.slice(2);
+const backendUrl = new URL(process.env.CIQADAMQ_BACKEND_URL);
+const names = "{ connect, send, sendTyping, applyMessage, connectTab }";
+const guide = compileFunction(`${javascript}\nreturn ${names}`, ["require"])(require);
+
+// Stands in for the application's own routes, which would call these functions.
+const SERVER = `
+from werkzeug.serving import make_server
+
+@app.post("/call/<name>")
+def call(name):
+    return {"result": {"register_device": register_device, "ban": ban}[name](*request.json)}
+
+server = make_server("127.0.0.1", ${backendUrl.port}, app, threaded=True)
+print("listening", flush=True)
+server.serve_forever()
+`;
+
+const changes = new EventEmitter();
+/** @type {string[]} The output of the current backend. */
+let printed = [];
+/** @type {import('node:child_process').ChildProcess} */
+let backend;
+process.on("exit", () => backend.kill());
+
+/** @param {() => unknown} condition */
+async function until(condition) {
+  const signal = AbortSignal.timeout(WAIT_MS);
+  while (!condition()) {
+    await once(changes, "change", { signal }).catch(() => assert.fail(`timed out: ${condition}`));
+  }
+}
+
+async function startBackend() {
+  printed = [];
+  backend = spawn(python, ["-c", pythonCode + SERVER], { stdio: ["ignore", "pipe", "inherit"] });
+  createInterface(backend.stdout).on("line", (line) => {
+    printed.push(line);
+    changes.emit("change");
+  });
+  await until(() => printed.includes("listening"));
+}
+
+/** @type {(method: string, url: string, body?: unknown) => Promise<Response>} */
+function request(method, url, body) {
+  const headers = { Authorization: `Bearer ${process.env.CIQADAMQ_API_TOKEN}`, "Content-Type": "application/json" };
+  return fetch(url, { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(WAIT_MS) });
+}
+
+/** @type {(method: string, path: string, body?: Json) => Promise<Response>} */
+const api = (method, path, body) => request(method, `${process.env.CIQADAMQ_API_URLS}/api/v1/${path}`, body);
+
+/** @type {(name: string, ...values: unknown[]) => Promise<Json>} */
+async function call(name, ...values) {
+  const response = await request("POST", `${backendUrl.origin}/call/${name}`, values);
+  assert.equal(response.status, 200);
+  return (await response.json()).result;
+}
+
+/** @type {(login: Json, connect?: Function) => Promise<Device>} */
+async function open(login, connect = guide.connect) {
+  const device = { login, messages: [], texts: new Map() };
+  const app = {
+    onEpoch(epoch) {
+      device.epoch = epoch;
+      changes.emit("change");
+    },
+    onMessage(message) {
+      device.messages.push(message);
+      guide.applyMessage(device.texts, message);
+      changes.emit("change");
+    },
+  };
+  device.client = connect({ ...login, url: process.env.CIQADAMQ_WS_URLS, clientId: login.username }, app);
+  await until(() => device.epoch);
+  return device;
+}
+
+/** @type {(userid: string, previous?: string) => Promise<Device>} */
+const install = async (userid, previous) => open(await call("register_device", userid, previous));
+/** @type {(device: Device, body: Json) => Promise<string>} */
+const send = (device, body) => guide.send(device.client, device.login.userid, { room, ...body });
+/** @type {(device: Device, text: string) => Promise<string>} */
+const say = (device, text) => send(device, { kind: "text", text });
+/** @type {(device: Device, text: string) => Promise<void>} */
+const see = (device, text) => until(() => device.messages.some((message) => message.text === text));
+/** @type {(device: Device, kind: string) => Json[]} */
+const received = (device, kind) => device.messages.filter((message) => message.kind === kind);
+
+/** @type {Record<string, (first: Device, second: Device) => Promise<void>>} Each gets new devices of u1 and u2. */
+const STORIES = {
+  // This story is the first, so that no earlier message has caused a push event.
+  async "a banned member causes push events until it leaves the room"(first) {
+    assert.ok((await api("PATCH", "userids/u3", { disabled: true })).ok);
+    await say(first, "before");
+    await until(() => printed.includes("push to u3 (no_session)"));
+    assert.ok((await api("PATCH", "userids/u3", { disabled: false })).ok);
+
+    await call("ban", "u3");
+    assert.equal((await (await api("GET", "userids/u3")).json()).disabled, true);
+    await say(first, "after");
+    await see(first, "after");
+
+    // One user's events are in order, so this event with another reason follows any for that text.
+    assert.ok((await api("PATCH", "userids/u3", { disabled: false })).ok);
+    await (await install("u3")).client.endAsync();
+    assert.ok((await api("POST", "publish", { topic: "chat/u3/text", payload: "{}", qos: 1 })).ok);
+    await until(() => printed.some((line) => /u3 \((offline|disconnected)/.test(line)));
+    assert.equal(printed.filter((line) => line === "push to u3 (no_session)").length, 1);
+  },
+
+  async "an outage, invalid messages and a repeat change nothing"(first, second) {
+    backend.kill();
+    await once(backend, "exit");
+    const id = await say(first, "one");
+    for (const payload of ["{", "[]", '{"kind": []}', JSON.stringify({ kind: "text", room, id, text: "one" })]) {
+      await first.client.publishAsync("chatsync/u1", payload, { qos: 1 });
+    }
+    await say(first, "two");
+    await startBackend();
+    await see(second, "two");
+    const texts = second.messages.map((message) => message.text);
+    assert.deepEqual(texts, ["one", "two"]);
+  },
+
+  async "typing displaces no text"(first, second) {
+    await second.client.endAsync();
+    await say(first, "kept");
+    await see(first, "kept");
+    const typing = setInterval(guide.sendTyping, 50, first.client, "u1", room);
+    await until(() => received(first, "typing").length >= UPDATES);
+    clearInterval(typing);
+    const returned = await open(second.login);
+    await see(returned, "kept");
+    assert.equal(returned.epoch, second.epoch);
+  },
+
+  async "only the author edits and unsends"(first, second) {
+    const target = await say(first, "helo");
+    const shown = () => second.texts.get(`${room}/u1/${target}`);
+    await send(first, { kind: "edit", target, text: "hello" });
+    await see(second, "hello");
+    await send(second, { kind: "edit", target, from: "u1", text: "changed" });
+    await see(second, "changed");
+    assert.equal(shown(), "hello");
+    await send(first, { kind: "edit", target, text: "" });
+    await until(() => shown() === "");
+  },
+
+  async "each tab gets a question and then its reply"(first, second) {
+    const tabs = [await open(first.login, guide.connectTab), await open(first.login, guide.connectTab)];
+    await Promise.all([say(first, "question"), see(second, "question").then(() => say(second, "reply"))]);
+    for (const tab of tabs) {
+      await see(tab, "reply");
+      assert.deepEqual([...tab.texts.values()], ["question", "reply"]);
+    }
+  },
+
+  async "a reinstall ends the old session"(first, second) {
+    const session = `sessions/${second.login.username}/messages`;
+    await second.client.endAsync();
+    assert.equal((await api("GET", session)).status, 200);
+    const reinstalled = await install("u2", second.login.username);
+    assert.equal((await api("GET", session)).status, 404);
+    assert.notEqual(reinstalled.epoch, second.epoch);
+    await say(first, "welcome");
+    await see(reinstalled, "welcome");
+  },
+
+  async "a response goes only to the sender"(first, second) {
+    for (const responseTopic of ["chat/u2/response/r1", "chat/u1/response/r2"]) {
+      await first.client.publishAsync("chatsync/u1", '{"kind": "list-rooms"}', {
+        qos: 1,
+        properties: { responseTopic },
+      });
+    }
+    await until(() => first.messages.length > 0);
+    assert.deepEqual(first.messages, [{ kind: "rooms", rooms: [room] }]);
+    await say(first, "last");
+    await see(second, "last");
+    assert.deepEqual(received(second, "rooms"), []);
+  },
+};
+
+async function main() {
+  await startBackend();
+  for (const [name, story] of Object.entries(STORIES)) {
+    console.error(name);
+    await story(await install("u1"), await install("u2"));
+  }
+  console.log("passed");
+  process.exit(0);
+}
+
+main();
