@@ -74,7 +74,8 @@ fn a_restore_keeps_the_ids_of_its_messages_and_reuses_no_later_one() {
     let ann = old.user("ann");
     send(&mut clean_client(&old, &ann, "ann"), 0..2);
     before.held(1);
-    run(&old, "backup saved", 0);
+    let said = run(&old, "backup saved", 0);
+    assert!(said.contains(" 2 queued messages"), "{said}");
     before.respond(|_| Some(200));
     send(&mut clean_client(&old, &ann, "ann"), 2..40);
 
