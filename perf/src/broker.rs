@@ -279,6 +279,11 @@ impl Broker {
         self.places[node].amqp
     }
 
+    /// The program of a node.
+    pub fn process(&mut self, node: usize) -> &mut Started {
+        &mut self.running[node]
+    }
+
     /// Kills a node without warning, and waits until it is gone.
     pub fn kill(&mut self, node: usize) -> anyhow::Result<()> {
         self.running[node].kill()?;

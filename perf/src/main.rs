@@ -11,6 +11,7 @@ mod connects;
 mod external;
 mod flame;
 mod load;
+mod metrics;
 mod mqtt;
 mod process;
 mod rabbitmq;

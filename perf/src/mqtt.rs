@@ -18,6 +18,7 @@ pub const PUBREL: u8 = 6;
 pub const PUBCOMP: u8 = 7;
 pub const CONNACK: u8 = 2;
 pub const SUBACK: u8 = 9;
+const UNSUBACK: u8 = 11;
 
 /// User name and password.
 #[derive(Clone)]
@@ -138,6 +139,18 @@ impl Connection {
         match (answer.kind(), answer.body) {
             (SUBACK, [_, _, granted]) if *granted == qos => Ok(()),
             (kind, body) => Err(io::Error::other(format!("SUBSCRIBE was answered with type {kind}, {body:?}"))),
+        }
+    }
+
+    /// Ends one subscription.
+    pub async fn unsubscribe(&mut self, filter: &str) -> io::Result<()> {
+        let mut body = vec![0, 1];
+        put(&mut body, filter.as_bytes());
+        let mut packet = Vec::new();
+        frame(0xA2, &body, &mut packet);
+        match within(ANSWER, self.ask(&packet)).await?.kind() {
+            UNSUBACK => Ok(()),
+            kind => Err(io::Error::other(format!("UNSUBSCRIBE was answered with type {kind}"))),
         }
     }
 

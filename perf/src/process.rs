@@ -32,6 +32,14 @@ impl Started {
         signal(self.id(), nix::sys::signal::Signal::SIGTERM);
     }
 
+    /// Waits for its end without blocking the thread. The caller limits the time.
+    pub async fn exited(&mut self) -> io::Result<()> {
+        while self.try_wait()?.is_none() {
+            tokio::time::sleep(LOOK).await;
+        }
+        Ok(())
+    }
+
     /// Its processes.
     pub fn pids(&self) -> Vec<u32> {
         descendants(self.id())

@@ -10,7 +10,11 @@ use common::{cell, measure, rows};
 fn nodes_in_zones_are_measured_with_the_round_trip_and_the_sync_time() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().to_str().unwrap();
-    measure("perf-zones", &["--round-trip-ms", "4", "--secs", "1", "--failovers", "1", "--data", data], dir.path());
+    let rows_args = ["--rows", "idle,quiet,resume,steady,burst,failover", "--secs", "1", "--failovers", "1"];
+    let event_args = ["--events", "stop-leader", "--log-mb", "2", "--rate", "200", "--runs", "1"];
+    let args = [&["--round-trip-ms", "4", "--data", data][..], &rows_args, &event_args].concat();
+    measure("perf-zones", &args, dir.path());
+    let runs = rows(&dir.path().join("perf-zones-runs.csv"));
     let rows = rows(&dir.path().join("perf-zones.csv"));
     let value = |figure: &str| {
         let row = rows.iter().find(|row| cell(row, "figure") == figure).unwrap_or_else(|| panic!("no `{figure}`"));
@@ -24,5 +28,13 @@ fn nodes_in_zones_are_measured_with_the_round_trip_and_the_sync_time() {
     }
     for figure in ["quiet_delivery_ms", "burst_per_s", "burst_login_ms", "resume_suback_ms", "idle_cpu_percent"] {
         assert!(value(figure) > 0.0, "{figure}");
+    }
+    assert!(rows.iter().any(|row| cell(row, "figure") == "elections"));
+    assert_eq!(value("stop-leader_2mb_runs"), 1.0);
+    for figure in ["publish_ms", "login_ms", "moved_login_ms", "late_resume_ms", "subscription_ms", "return_ms"] {
+        let run = runs.iter().find(|run| cell(run, "figure") == figure).unwrap();
+        let wait: f64 = cell(run, "value").parse().unwrap();
+        assert!(wait >= 6.0, "{figure}");
+        assert_eq!(value(&format!("stop-leader_2mb_{figure}")), wait);
     }
 }

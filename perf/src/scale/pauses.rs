@@ -14,7 +14,6 @@ use super::site::{MB, PATIENCE, Site};
 const QUIET: Duration = Duration::from_secs(2);
 const SCRAPES: u32 = 10;
 const SCRAPE_GAP: Duration = Duration::from_millis(50);
-const SNAPSHOTS: &str = "ciqadamq_session_store_checkpoints_total";
 /// With [`FILLER_GAP`], at most 16 MB a second. More would itself delay the chat, and pile up during the snapshot.
 const FILLER_BYTES: usize = 64 * 1024;
 const FILLER_GAP: Duration = Duration::from_millis(4);
@@ -62,7 +61,7 @@ pub async fn snapshot(site: &Site, results: &mut Results) -> anyhow::Result<()> 
 /// No command takes a snapshot, so this replaces one retained message until the log has grown enough on the first
 /// `nodes`. Returns the megabytes written.
 pub async fn write_until_snapshot(site: &Site, nodes: usize, results: &Results) -> anyhow::Result<f64> {
-    let snapshots = async || site.metrics_of_first(nodes).await?.values(SNAPSHOTS);
+    let snapshots = async || site.metrics_of_first(nodes).await?.checkpoints();
     let before = snapshots().await?;
     let mut backend = Backend::connect(site.addr(0), &site.backend).await?;
     let filler = vec![b'f'; FILLER_BYTES];

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 use super::results::Results;
 use crate::broker::{Broker, Kind, Setup};
+use crate::metrics::Metrics;
 use crate::mqtt::Login;
 use crate::process::{self, Started};
 
@@ -35,9 +36,6 @@ pub struct Site {
     pub backend: Login,
     pub binary: PathBuf,
 }
-
-/// One scrape of every node.
-pub struct Metrics(Vec<String>);
 
 impl Site {
     /// Starts the nodes and imports the users for `sessions` devices.
@@ -181,13 +179,7 @@ impl Site {
     }
 
     pub async fn metrics_of_first(&self, nodes: usize) -> anyhow::Result<Metrics> {
-        let mut pages = Vec::new();
-        for api in &self.broker.apis[..nodes] {
-            let response = api.request("GET /metrics", "").await?;
-            ensure!(response.status == 200, "/metrics on {} returned status {}", api.addr, response.status);
-            pages.push(response.body);
-        }
-        Ok(Metrics(pages))
+        Metrics::scrape(&self.broker.apis[..nodes]).await
     }
 
     /// The bytes that count against the store's limit.
@@ -195,28 +187,6 @@ impl Site {
         let response = self.broker.apis[0].request("GET /api/v1/store", "").await?;
         let status: serde_json::Value = serde_json::from_str(&response.body)?;
         status["bytes"].as_f64().with_context(|| format!("/api/v1/store returned status {}", response.status))
-    }
-}
-
-impl Metrics {
-    /// Each node's value of a series. The name includes the labels.
-    pub fn values(&self, series: &str) -> anyhow::Result<Vec<f64>> {
-        let value = |line: &str| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok();
-        let values: Option<_> = self.0.iter().map(|page| page.lines().find_map(value)).collect();
-        values.with_context(|| format!("a node does not export `{series}`"))
-    }
-
-    pub fn sum(&self, series: &str) -> anyhow::Result<f64> {
-        Ok(self.values(series)?.into_iter().sum())
-    }
-
-    pub fn max(&self, series: &str) -> anyhow::Result<f64> {
-        Ok(self.values(series)?.into_iter().fold(0.0, f64::max))
-    }
-
-    /// A number that rises with each election in the session log or the user log.
-    pub fn terms(&self) -> anyhow::Result<f64> {
-        Ok(self.max("ciqadamq_sessions_raft_term")? + self.max("ciqadamq_users_raft_term")?)
     }
 }
 
@@ -239,18 +209,4 @@ fn file_bytes(path: &Path) -> io::Result<u64> {
         return Ok(metadata.len());
     }
     fs::read_dir(path)?.map(|entry| file_bytes(&entry?.path())).sum()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_series_is_found_by_its_whole_name_on_every_node() {
-        let metrics = Metrics(vec!["# HELP a x\nab 9\na 1\nr{role=\"leader\"} 1\n".into(), "a 2\n".into()]);
-        assert_eq!(metrics.values("a").unwrap(), [1.0, 2.0]);
-        assert_eq!(metrics.sum("a").unwrap(), 3.0);
-        assert_eq!(metrics.max("a").unwrap(), 2.0);
-        assert!(metrics.values("ab").is_err());
-    }
 }

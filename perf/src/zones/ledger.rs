@@ -23,9 +23,15 @@ impl Ledger {
     pub fn send(&self, device: usize, payload: &mut [u8]) -> usize {
         let mut messages = self.0.borrow_mut();
         let index = messages.len();
-        payload[..size_of::<usize>()].copy_from_slice(&index.to_be_bytes());
+        stamp(index, payload);
         messages.push(Message { device, sent: Instant::now(), acknowledged: None, delivered: None });
         index
+    }
+
+    /// Writes the index of an earlier message into the payload, and returns its device.
+    pub fn repeat(&self, index: usize, payload: &mut [u8]) -> usize {
+        stamp(index, payload);
+        self.0.borrow()[index].device
     }
 
     pub fn acknowledge(&self, index: usize) {
@@ -61,6 +67,10 @@ impl Message {
     pub fn delivery_time(&self) -> Option<Duration> {
         Some(self.delivered? - self.sent)
     }
+}
+
+fn stamp(index: usize, payload: &mut [u8]) {
+    payload[..size_of::<usize>()].copy_from_slice(&index.to_be_bytes());
 }
 
 #[cfg(test)]

@@ -12,6 +12,10 @@ use super::ledger::Ledger;
 use crate::mqtt::{self, ANSWER, Connection, within};
 use crate::users::{self, Users};
 
+/// The payload of an ordinary message.
+pub const CHAT_BYTES: usize = 256;
+/// The payload of a message in a burst.
+pub const BURST_BYTES: usize = 4096;
 /// The limit on unacknowledged messages.
 const WINDOW: usize = 1000;
 /// Other clients get their turn on the thread after a write of this size.
@@ -36,6 +40,8 @@ pub struct Publisher {
     packet_id: u16,
     /// The ledger's index for each Packet Identifier in use.
     unacknowledged: HashMap<u16, usize>,
+    /// The ledger's indexes of the current run.
+    indexes: Vec<usize>,
 }
 
 impl Publisher {
@@ -51,18 +57,39 @@ impl Publisher {
             unsent: Vec::new(),
             packet_id: 0,
             unacknowledged: HashMap::new(),
+            indexes: Vec::new(),
         })
+    }
+
+    /// Replaces a lost connection. The next run first repeats the unacknowledged messages.
+    pub async fn reconnect(&mut self, audience: &Audience, node: usize) -> anyhow::Result<()> {
+        self.connection = Self::connect(audience, node, 0).await?.connection;
+        self.unsent.clear();
+        for (packet_id, index) in &self.unacknowledged {
+            let device = self.ledger.repeat(*index, &mut self.payload);
+            mqtt::publish(&self.users.topic(device), 1, *packet_id, &self.payload, &mut self.unsent);
+        }
+        Ok(())
     }
 
     /// Sends on schedule while the window has room, and at least once. Returns the ledger's indexes when all
     /// messages are acknowledged.
     pub async fn run(&mut self, schedule: Schedule) -> anyhow::Result<Vec<usize>> {
-        let mut indexes = Vec::new();
-        let mut due = schedule.first;
-        while indexes.is_empty() || Instant::now() < schedule.end {
+        self.run_while(schedule.first, schedule.interval, |_| Instant::now() < schedule.end).await
+    }
+
+    /// Like [`Self::run`], with a condition on the number of sent messages. After an error, another call continues the run.
+    pub async fn run_while(
+        &mut self,
+        mut due: Instant,
+        interval: Duration,
+        continues: impl Fn(usize) -> bool,
+    ) -> anyhow::Result<Vec<usize>> {
+        while self.indexes.is_empty() || continues(self.indexes.len()) {
             while due <= Instant::now() && self.has_room() && self.unsent.len() < WRITE_BYTES {
-                indexes.push(self.queue(indexes.len() % SUBSCRIBERS));
-                due += schedule.interval;
+                let index = self.queue(self.indexes.len() % SUBSCRIBERS);
+                self.indexes.push(index);
+                due += interval;
             }
             self.write().await?;
             if !self.has_room() {
@@ -74,7 +101,7 @@ impl Publisher {
             }
         }
         self.flush().await?;
-        Ok(indexes)
+        Ok(std::mem::take(&mut self.indexes))
     }
 
     /// Sends one message, and waits for its acknowledgement. Returns the ledger's index.

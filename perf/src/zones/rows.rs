@@ -9,13 +9,12 @@ use tokio::time::{sleep, sleep_until};
 
 use super::audience::{Audience, SUBSCRIBERS, VISITORS};
 use super::ledger::Message;
-use super::publisher::{Publisher, Schedule};
+use super::publisher::{BURST_BYTES, CHAT_BYTES, Publisher, Schedule};
 use super::report::{Figure, Line};
 use crate::broker::Broker;
+use crate::metrics::Metrics;
 use crate::process;
 
-const CHAT_BYTES: usize = 256;
-const BURST_BYTES: usize = 4096;
 /// 2,000 messages a second.
 const STEADY_INTERVAL: Duration = Duration::from_micros(500);
 /// The pace of the connection beside a burst.
@@ -61,8 +60,16 @@ pub struct Bench {
 }
 
 impl Bench {
-    pub async fn prepare(broker: Broker, duration: Duration, calm: Duration, failovers: u8) -> anyhow::Result<Self> {
-        Ok(Self { audience: Audience::gather(&broker).await?, broker, duration, calm, failovers })
+    pub fn new(broker: Broker, audience: Audience, duration: Duration, calm: Duration, failovers: u8) -> Self {
+        Self { audience, broker, duration, calm, failovers }
+    }
+
+    /// A number that rises with each election. RabbitMQ has none.
+    pub async fn terms(&self) -> anyhow::Result<Option<f64>> {
+        if !self.broker.kind.is_own() {
+            return Ok(None);
+        }
+        Metrics::scrape(&self.broker.apis).await?.terms().map(Some)
     }
 
     pub async fn run(&mut self, row: Row) -> anyhow::Result<Figures> {
@@ -171,7 +178,7 @@ impl Bench {
         let mut times = Vec::new();
         for round in 1..=self.failovers {
             let victim = self.leader().await?;
-            let moved: Vec<_> = (0..SUBSCRIBERS).filter(|device| self.audience.home(*device) == victim).collect();
+            let moved = self.audience.residents(victim);
             times.push(self.lose(victim, &moved).await?);
             if round < self.failovers {
                 self.broker.restart(victim).await?;
