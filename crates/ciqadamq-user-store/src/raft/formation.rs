@@ -32,6 +32,8 @@ const READ_INDEX: Duration = Duration::from_secs(2);
 const APPLY: Duration = Duration::from_secs(5);
 /// How long [`up_to_date`] waits for a leader with a quorum. It is longer than an election.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
+/// Its first pause, which doubles up to [`TRY_EVERY`]. A handover takes only a few round trips.
+const LEADER_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// The intervals between attempts to catch up, and between checks of a running cluster.
 const TRY_EVERY: Duration = Duration::from_millis(200);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -126,11 +128,13 @@ pub(crate) async fn up_to_date(node: &Node) -> Result<(), NotReady> {
         return Ok(());
     }
     let until = Instant::now() + LEADER_WAIT;
+    let mut pause = LEADER_PAUSE_MIN;
     loop {
         match node.read_rounds.join(apply_all(node)).await {
-            Err(_) if Instant::now() < until => sleep(TRY_EVERY).await,
+            Err(_) if Instant::now() < until => sleep(pause).await,
             outcome => return outcome,
         }
+        pause = TRY_EVERY.min(2 * pause);
     }
 }
 
