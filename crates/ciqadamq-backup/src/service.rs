@@ -27,6 +27,8 @@ use crate::protocol::{Call, RestoreOptions, Transfer};
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The operator asks for the status as soon as a restore has ended.
+const CHECK_RESTORE_EVERY: Duration = Duration::from_millis(20);
 const CONDITION: &str = "restore";
 const UNFINISHED: &str = "clients are refused until the restore is complete; if it was interrupted, run `ciqadamq restore` again with the same file";
 
@@ -170,8 +172,9 @@ impl<T> Slot<T> {
 }
 
 async fn maintain(service: Weak<BackupService>) {
+    let mut pause = CHECK_EVERY;
     loop {
-        tokio::time::sleep(CHECK_EVERY).await;
+        tokio::time::sleep(pause).await;
         let Some(service) = service.upgrade() else { return };
         service.backup.expire().await;
         if let Some((.., backup)) = service.backup.0.lock().await.as_mut() {
@@ -180,8 +183,10 @@ async fn maintain(service: Weak<BackupService>) {
         service.restore.expire().await;
         if service.deps.log.state().is_restoring() {
             service.deps.health.set(CONDITION, Condition::Degraded(UNFINISHED.into()));
+            pause = CHECK_RESTORE_EVERY;
         } else {
             service.deps.health.remove(CONDITION);
+            pause = CHECK_EVERY;
         }
     }
 }

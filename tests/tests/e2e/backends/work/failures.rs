@@ -18,6 +18,7 @@ fn a_failing_message_holds_its_lane_until_an_operator_deletes_it() {
     wait_for_problem(&broker, "failing_messages", GROUP);
     wait_for_gauge(&broker, "failing", 1.0);
     expect_output(&broker, "status", 1, &["failing_messages", "from ann has failed 2 times", "0x97"]);
+    expect_output(&broker, "status", 1, &[&format!("`ciqadamq groups failing {GROUP}`")]);
     expect_output(&broker, &format!("groups failing {GROUP}"), 0, &["ann", "0x97"]);
     let list = broker.rest.get(&format!("{PATH}/failed?state=failing")).json();
     let failing = &list["messages"][0];

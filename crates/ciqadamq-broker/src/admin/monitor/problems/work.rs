@@ -4,7 +4,7 @@ use ciqadamq_core::{FailedState, FailureReason, excerpt};
 
 use super::Facts;
 use super::findings::{Finding, Kind};
-use super::words::{duration, label};
+use super::words::{duration, label, shell_word};
 use crate::admin::monitor::backlogs::QueueSample;
 use crate::base::limits::count_messages;
 use crate::base::limits::holder::Holder;
@@ -42,19 +42,24 @@ fn describe(facts: &Facts<'_>, queue: &QueueSample, state: FailedState) -> Optio
     let example =
         format!("Message {number}{sender} has failed {} times, last because {}.", failure.count, failure.reason);
     let group = label(&queue.holder);
+    let name = shell_word(&queue.holder.name);
     let finding = match state {
         FailedState::Failing => {
             let waiting = if work.settings.is_ordered { ", and their senders' later messages wait" } else { "" };
             let fact = format!("The {group} is retrying {}{waiting}. {example}", count_messages(work.failing as u64));
-            let step = "Read the workers' logs, and repair what fails. `ciqadamq groups failing GROUP` lists the \
-                messages. With --retry it tries them at once, and with --delete it deletes them.";
-            Finding::new(Kind::Failing, &queue.holder, fact, step)
+            let step = format!(
+                "Read the workers' logs, and repair what fails. `ciqadamq groups failing {name}` lists the \
+                messages. With --retry it tries them at once, and with --delete it deletes them."
+            );
+            Finding::new(Kind::Failing, &queue.holder, fact, &step)
         }
         FailedState::Parked => {
             let fact = format!("The {group} has parked {}. {example}", count_messages(work.parked as u64));
-            let step = "`ciqadamq groups parked GROUP` lists the messages. Repair the workers, and run it with \
-                --retry. With --delete it deletes them.";
-            Finding::new(Kind::Parked, &queue.holder, fact, step).with_own_cause("parked")
+            let step = format!(
+                "`ciqadamq groups parked {name}` lists the messages. Repair the workers, and run it with \
+                --retry. With --delete it deletes them."
+            );
+            Finding::new(Kind::Parked, &queue.holder, fact, &step).with_own_cause("parked")
         }
     };
     Some(finding.advising(http_hint(failure.reason)))
