@@ -73,6 +73,7 @@ prometheus:
 rolloutTimeoutSecs: 600
 
 # A stopping node serves for this long, so that the services drop it first. Raise it if your load balancer needs longer.
+# The chart adds it to the pods' grace period and to the rollout's timeout.
 shutdownDelaySecs: 5
 
 # Each node needs a machine of its own, and prefers a zone of its own. Turn this off only for a test cluster.

@@ -100,3 +100,8 @@ securityContext:
 requests: {cpu: 10m, memory: 32Mi}
 limits: {cpu: 250m, memory: 128Mi}
 {{- end }}
+
+{{/* With --reuse-values, the values of an older chart lack this key. */}}
+{{- define "ciqadamq.shutdownDelay" -}}
+{{ hasKey .Values "shutdownDelaySecs" | ternary .Values.shutdownDelaySecs 5 | int }}
+{{- end }}

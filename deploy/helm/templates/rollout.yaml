@@ -56,7 +56,7 @@ spec:
             - kubernetes
             - rollout
             - {{ $name }}
-            - --timeout-secs={{ int .Values.rolloutTimeoutSecs }}
+            - --timeout-secs={{ add .Values.rolloutTimeoutSecs (include "ciqadamq.shutdownDelay" .) }}
             {{- include "ciqadamq.apiArgs" . | nindent 12 }}
           resources: {{- include "ciqadamq.jobResources" . | nindent 12 }}
           volumeMounts:

@@ -1,7 +1,6 @@
 {{- $name := include "ciqadamq.name" . -}}
 {{- $store := include "ciqadamq.store" . | fromYaml -}}
-{{- /* With --reuse-values, the values of an older chart lack this key. */ -}}
-{{- $delay := hasKey .Values "shutdownDelaySecs" | ternary .Values.shutdownDelaySecs 5 | int -}}
+{{- $delay := include "ciqadamq.shutdownDelay" . -}}
 {{- include "ciqadamq.checkVolumes" . -}}
 apiVersion: apps/v1
 kind: StatefulSet

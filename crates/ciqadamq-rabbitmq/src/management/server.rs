@@ -14,7 +14,7 @@ use ciqadamq_http::{Caller, Listener, ListenerConfig, Peer, ProxyHeader};
 use ciqadamq_jwt::redact;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{AUTHORIZATION, ORIGIN};
+use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, ORIGIN};
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, StatusCode};
 use percent_encoding::percent_decode_str;
@@ -33,6 +33,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// A connection takes no new request after this long, and is cut after twice as long. That limits a slow reader.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
+/// The condition that is unmet while a node serves after its shutdown signal.
+const SHUTDOWN_DELAY: &str = "shutdown-delay";
 
 struct Server {
     app: Arc<App>,
@@ -76,7 +78,12 @@ impl Server {
     ) -> Result<hyper::Response<Full<Bytes>>, Infallible> {
         let late = |_| Err(Reply::unavailable("the request took too long and may be partly applied; repeat it"));
         let (Ok(reply) | Err(reply)) = timeout(REQUEST_TIMEOUT, self.handle(request, peer)).await.unwrap_or_else(late);
-        Ok(reply.into_http())
+        let mut response = reply.into_http();
+        if self.app.deps.health.conditions().contains_key(SHUTDOWN_DELAY) {
+            // A load balancer moves only new connections to another node.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(response)
     }
 
     async fn handle(&self, request: Request<Incoming>, peer: SocketAddr) -> Response {
@@ -166,6 +173,6 @@ async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes, Reply> {
 /// A node is not ready during its shutdown delay, but still serves.
 fn is_serving(health: &Health) -> bool {
     let mut conditions = health.conditions();
-    conditions.remove("shutdown-delay");
+    conditions.remove(SHUTDOWN_DELAY);
     !conditions.values().any(|condition| matches!(condition, Condition::Unmet(_)))
 }

@@ -9,6 +9,7 @@ use salvo::oapi::endpoint;
 use super::cluster;
 use crate::app::Call;
 use crate::reply::{Answer, Reply};
+use crate::service::STOPPING;
 
 /// Every node reports this condition for the same cause, which the store's own problem names.
 const STORE_FULL: &str = "the session store is full";
@@ -83,7 +84,8 @@ fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
         }
         refuses |= REFUSING.contains(&name.as_str());
     }
-    let severity = if refuses { ProblemSeverity::Critical } else { ProblemSeverity::Warning };
+    let only_awaits_stop = facts.len() == 1 && state.conditions.contains_key("shutdown-delay");
+    let severity = if refuses && !only_awaits_stop { ProblemSeverity::Critical } else { ProblemSeverity::Warning };
     (!facts.is_empty()).then(|| problem(severity, facts.join(" "), remedies.join(" ")))
 }
 
@@ -136,7 +138,9 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
              minutes to arrive. The nodes accept an old token while a running member needs it, for up to 10 minutes or \
              api.token_overlap_secs if that is longer."
         }
-        "shutdown-delay" | "running" => "The node is stopping. Wait until it is ready again before you stop another.",
+        _ if STOPPING.contains(&condition) => {
+            "The node is stopping. Wait until it is ready again before you stop another."
+        }
         "tasks" => "Restart the node, and report the panic that its log shows.",
         "reload" => {
             "Correct what `ciqadamq check-config` and the node's log name. Then reload, which ends this warning. \

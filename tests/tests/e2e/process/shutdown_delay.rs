@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::reason;
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Signal, Version, eventually, free_addresses};
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Signal, Version, eventually, exchange, free_addresses};
 use serde_json::json;
 
 use crate::migrations::rabbitmq::support::{Management, import_admin};
@@ -37,18 +37,24 @@ fn a_stopping_node_is_unready_but_serves_clients_and_peers() {
 
     assert_eq!(stopping.rest.get("/health").status, 200);
     assert!(other.is_ready());
-    let status = text(&other.run(&["status"]));
+    let status = text(&other.run(&["status", "--config", other.config().to_str().unwrap()]));
     assert!(status.contains("still serving") && status.contains("The node is stopping"), "{status}");
+    assert!(!status.contains("critical"), "{status}");
 }
 
 #[test]
-fn the_management_api_accepts_changes_during_the_delay() {
+fn the_apis_serve_but_keep_no_connection_open() {
     let [management] = free_addresses();
     let broker = Broker::start(long_delay().set("rabbitmq.management_addr", management.to_string()));
     import_admin(&broker);
     request_stop(&broker);
     let user = json!({"password": "a long password", "tags": ""});
     assert_eq!(Management(management).call("PUT", "users/late", &user).status, 201);
+    for (api, path) in [(broker.rest.addr, "/health"), (management, "/api/overview")] {
+        let keep_alive_request = format!("GET {path} HTTP/1.1\r\nHost: {api}\r\n\r\n");
+        let response = exchange(api, &[keep_alive_request.as_bytes()]).unwrap();
+        assert_eq!(response.header("connection"), Some("close"), "{path}");
+    }
 }
 
 #[test]
