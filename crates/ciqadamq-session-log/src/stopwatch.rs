@@ -10,6 +10,8 @@ use crate::types::transfer_time;
 
 /// The number of recent operations from which the typical duration is taken.
 const SAMPLES: usize = 4;
+/// Fewer operations suffice if they were so slow that waiting for all samples would stall the cluster for seconds.
+const SAMPLING_TIME_MAX: Duration = Duration::from_millis(1500);
 
 /// Times operations. Large operations take longer, so each duration excludes an allowance for the size of the operation
 /// and of those that it waits behind.
@@ -59,7 +61,11 @@ impl Stopwatch {
     /// The shortest of the last few operations, so that a single slow one does not count.
     pub(crate) fn typical(&self) -> Duration {
         let recent = &self.0.lock().recent;
-        recent.iter().min().copied().filter(|_| recent.len() == SAMPLES).unwrap_or_default()
+        let shortest_of = |count: usize| {
+            let shortest = *recent.iter().take(count).min()?;
+            (count == SAMPLES || shortest * count as u32 >= SAMPLING_TIME_MAX).then_some(shortest)
+        };
+        (2..=recent.len()).find_map(shortest_of).unwrap_or_default()
     }
 }
 
@@ -78,6 +84,19 @@ impl Drop for Lap<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn very_slow_operations_are_typical_sooner_but_a_single_one_is_not() {
+        let typical = |newest_first: [u64; SAMPLES]| {
+            let stopwatch = Stopwatch::default();
+            stopwatch.0.lock().recent = newest_first.map(Duration::from_millis).into();
+            stopwatch.typical().as_millis()
+        };
+        assert_eq!(typical([5000, 1, 1, 1]), 1);
+        assert_eq!(typical([400, 400, 400, 1]), 1);
+        assert_eq!(typical([400, 400, 400, 200]), 200);
+        assert_eq!(typical([742, 742, 742, 1]), 742);
+    }
 
     #[test]
     fn a_small_operation_is_not_late_while_it_waits_behind_a_large_one() {
