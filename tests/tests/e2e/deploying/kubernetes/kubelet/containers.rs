@@ -99,6 +99,10 @@ impl Drop for Containers {
             process.kill().ok();
             process.wait().ok();
         }
+        // Closing sockets keep the namespace alive, which would take the packets of a successor with the same hardware
+        // address. Without such sockets the link is gone already.
+        let link = format!("pod{}", self.address.octets()[3]);
+        programs::find("ip").args(["link", "delete", &link]).output().ok();
     }
 }
 
