@@ -31,8 +31,6 @@ const BRIDGES: Duration = Duration::from_secs(5);
 const GATE: Duration = Duration::from_secs(2);
 /// rmqtt-retainer writes to disk every half a second and cannot be asked to do it now.
 const RETAINER_FLUSH: Duration = Duration::from_millis(600);
-/// The condition that is unmet during `shutdown_delay_secs`.
-const SHUTDOWN_DELAY: &str = "shutdown-delay";
 
 /// The parts of a running node, which must be stopped in a certain order.
 pub struct Running {
@@ -59,14 +57,14 @@ pub struct Running {
 impl Running {
     /// Makes `/ready` fail while the node still serves everything, so that load balancers drop it before the drain.
     pub fn announce_stop(&self) {
-        self.health.set(SHUTDOWN_DELAY, Condition::Unmet("about to shut down, but still serving".into()));
+        self.health.set(Health::SHUTDOWN_DELAY, Condition::Unmet("about to shut down, but still serving".into()));
     }
 
     /// Stops all parts. The constants above limit the waits.
     pub async fn drain(self) -> anyhow::Result<()> {
         // `/ready` fails from now on, so that a load balancer sends no more clients.
-        self.health.set("running", Condition::Unmet("shutting down".into()));
-        self.health.remove(SHUTDOWN_DELAY);
+        self.health.set(Health::RUNNING, Condition::Unmet("shutting down".into()));
+        self.health.remove(Health::SHUTDOWN_DELAY);
         if !self.bridges.drain(BRIDGES).await {
             warn!("a bridge did not stop in time, and may repeat messages");
         }

@@ -25,6 +25,11 @@ pub struct Health {
 }
 
 impl Health {
+    /// The condition that is unmet while a node still serves after its shutdown signal.
+    pub const SHUTDOWN_DELAY: &str = "shutdown-delay";
+    /// The condition that is unmet once a node drains.
+    pub const RUNNING: &str = "running";
+
     /// Starts without conditions, and is therefore ready.
     pub fn new() -> Self {
         Self::default()
@@ -48,6 +53,12 @@ impl Health {
     /// Whether no condition is unmet.
     pub fn is_ready(&self) -> bool {
         !self.conditions.read().values().any(|c| matches!(c, Condition::Unmet(_)))
+    }
+
+    /// Whether this node has had its shutdown signal.
+    pub fn is_stopping(&self) -> bool {
+        let conditions = self.conditions.read();
+        conditions.contains_key(Self::SHUTDOWN_DELAY) || conditions.contains_key(Self::RUNNING)
     }
 }
 

@@ -90,7 +90,7 @@ mod userids;
 mod work;
 
 /// The log target of audit events, which record who did what, or was refused. The values of their field `event` are
-/// stable; see `docs/security.md`.
+/// stable; see `docs/reference/audit.md`.
 pub const AUDIT: &str = "audit";
 
 /// The text of the refusal of a malformed packet. The code that responds to the client maps it to the MQTT 5.0 Reason

@@ -31,9 +31,6 @@ use crate::tokens::{Credential, check_token};
 /// Route label of requests to no known path.
 const UNMATCHED: &str = "unmatched";
 
-/// The conditions that a node has only while it stops.
-pub(crate) const STOPPING: [&str; 2] = ["shutdown-delay", "running"];
-
 /// Which routes a listener answers; the others do not exist there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
@@ -88,7 +85,7 @@ impl Handler for Pipeline {
         }
         self.finish(req, res, &method);
         let is_from_peer = found.is_some_and(|(route, _)| route.guard == Guard::Replication);
-        if !is_from_peer && self.is_stopping() {
+        if !is_from_peer && self.app.deps.health.is_stopping() {
             // A load balancer moves only new connections to another node.
             res.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -144,11 +141,6 @@ impl Pipeline {
             .map_err(|_| ApiError::bad_request("the path is not UTF-8"))?
             .into_owned();
         Ok(call)
-    }
-
-    fn is_stopping(&self) -> bool {
-        let health = &self.app.deps.health;
-        !health.is_ready() && health.conditions().keys().any(|name| STOPPING.contains(name))
     }
 
     fn credential(&self, guard: Guard) -> Option<Credential> {

@@ -33,8 +33,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// A connection takes no new request after this long, and is cut after twice as long. That limits a slow reader.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
-/// The condition that is unmet while a node serves after its shutdown signal.
-const SHUTDOWN_DELAY: &str = "shutdown-delay";
 
 struct Server {
     app: Arc<App>,
@@ -79,7 +77,7 @@ impl Server {
         let late = |_| Err(Reply::unavailable("the request took too long and may be partly applied; repeat it"));
         let (Ok(reply) | Err(reply)) = timeout(REQUEST_TIMEOUT, self.handle(request, peer)).await.unwrap_or_else(late);
         let mut response = reply.into_http();
-        if self.app.deps.health.conditions().contains_key(SHUTDOWN_DELAY) {
+        if self.app.deps.health.is_stopping() {
             // A load balancer moves only new connections to another node.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -173,6 +171,6 @@ async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes, Reply> {
 /// A node is not ready during its shutdown delay, but still serves.
 fn is_serving(health: &Health) -> bool {
     let mut conditions = health.conditions();
-    conditions.remove(SHUTDOWN_DELAY);
+    conditions.remove(Health::SHUTDOWN_DELAY);
     !conditions.values().any(|condition| matches!(condition, Condition::Unmet(_)))
 }

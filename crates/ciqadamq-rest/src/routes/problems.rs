@@ -1,7 +1,7 @@
 //! `GET /api/v1/problems`: what an operator should look at now.
 
 use ciqadamq_api as api;
-use ciqadamq_core::{Misdirected, ProblemSeverity, Problems};
+use ciqadamq_core::{Health, Misdirected, ProblemSeverity, Problems};
 use futures::future::join;
 use salvo::Depot;
 use salvo::oapi::endpoint;
@@ -9,7 +9,6 @@ use salvo::oapi::endpoint;
 use super::cluster;
 use crate::app::Call;
 use crate::reply::{Answer, Reply};
-use crate::service::STOPPING;
 
 /// Every node reports this condition for the same cause, which the store's own problem names.
 const STORE_FULL: &str = "the session store is full";
@@ -84,7 +83,7 @@ fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
         }
         refuses |= REFUSING.contains(&name.as_str());
     }
-    let only_awaits_stop = facts.len() == 1 && state.conditions.contains_key("shutdown-delay");
+    let only_awaits_stop = facts.len() == 1 && state.conditions.contains_key(Health::SHUTDOWN_DELAY);
     let severity = if refuses && !only_awaits_stop { ProblemSeverity::Critical } else { ProblemSeverity::Warning };
     (!facts.is_empty()).then(|| problem(severity, facts.join(" "), remedies.join(" ")))
 }
@@ -138,7 +137,7 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
              minutes to arrive. The nodes accept an old token while a running member needs it, for up to 10 minutes or \
              api.token_overlap_secs if that is longer."
         }
-        _ if STOPPING.contains(&condition) => {
+        Health::SHUTDOWN_DELAY | Health::RUNNING => {
             "The node is stopping. Wait until it is ready again before you stop another."
         }
         "tasks" => "Restart the node, and report the panic that its log shows.",
