@@ -19,6 +19,7 @@ use ciqadamq_session_state::Blob;
 use postcard::to_stdvec;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 use tracing::info;
 
 use self::backup::Backup;
@@ -27,8 +28,6 @@ use crate::protocol::{Call, RestoreOptions, Transfer};
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The operator asks for the status as soon as a restore has ended.
-const CHECK_RESTORE_EVERY: Duration = Duration::from_millis(20);
 const CONDITION: &str = "restore";
 const UNFINISHED: &str = "clients are refused until the restore is complete; if it was interrupted, run `ciqadamq restore` again with the same file";
 
@@ -172,21 +171,25 @@ impl<T> Slot<T> {
 }
 
 async fn maintain(service: Weak<BackupService>) {
-    let mut pause = CHECK_EVERY;
-    loop {
-        tokio::time::sleep(pause).await;
-        let Some(service) = service.upgrade() else { return };
+    sleep(CHECK_EVERY).await;
+    while let Some(service) = service.upgrade() {
         service.backup.expire().await;
         if let Some((.., backup)) = service.backup.0.lock().await.as_mut() {
             backup.end_if_short_of_memory();
         }
         service.restore.expire().await;
-        if service.deps.log.state().is_restoring() {
+        let mut applied = service.deps.log.applied();
+        let is_restoring = service.deps.log.state().is_restoring();
+        if is_restoring {
             service.deps.health.set(CONDITION, Condition::Degraded(UNFINISHED.into()));
-            pause = CHECK_RESTORE_EVERY;
         } else {
             service.deps.health.remove(CONDITION);
-            pause = CHECK_EVERY;
+        }
+        drop(service);
+        tokio::select! {
+            () = sleep(CHECK_EVERY) => {}
+            // The operator asks for the status as soon as a restore has ended.
+            Ok(()) = applied.changed(), if is_restoring => {}
         }
     }
 }
