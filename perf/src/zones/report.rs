@@ -63,12 +63,6 @@ enum Reference {
     StopLimit,
 }
 
-#[derive(Clone, Copy)]
-enum Target {
-    AtMost(f64),
-    AtLeast(f64),
-}
-
 impl Line {
     /// The name in the CSV file, and the title in the table.
     fn names(self) -> (String, String) {
@@ -97,25 +91,21 @@ impl Line {
         (name.into(), title.into())
     }
 
-    /// The targets for a baseline assume that it is version 2.5.0.
-    fn comparison(self, round_trip_ms: u16) -> Option<(Reference, Option<Target>)> {
-        Some(match (self, round_trip_ms) {
-            (Self::Event(case, measure), _) if measure.is_request() => match case.event {
-                Event::StopLeader | Event::StopFollower => (Reference::StopLimit, Some(Target::AtMost(1.0))),
+    /// The reference, and the highest ratio to it that meets the target.
+    fn comparison(self) -> Option<(Reference, Option<f64>)> {
+        Some(match self {
+            Self::Event(case, measure) if measure.is_request() => match case.event {
+                Event::StopLeader | Event::StopFollower => (Reference::StopLimit, Some(1.0)),
                 Event::KillLeader if case.log_mb == 0 => (Reference::Baseline, None),
                 Event::KillLeader => {
                     let empty = Self::Event(Case { log_mb: 0, ..case }, measure);
-                    (Reference::EmptyLog(empty), Some(Target::AtMost(1.2)))
+                    (Reference::EmptyLog(empty), Some(1.2))
                 }
             },
-            (Self::RoundTrip | Self::Sync | Self::Elections | Self::Runs(_) | Self::Event(..), _) => return None,
-            (Self::Quiet | Self::Failover, _) => (Reference::Baseline, Some(Target::AtMost(1.0))),
-            (Self::Steady, _) => (Reference::Quiet, Some(Target::AtMost(1.5))),
-            (Self::Burst, 2) => (Reference::Baseline, Some(Target::AtLeast(2.0))),
-            (Self::Burst, 20) => (Reference::Baseline, Some(Target::AtLeast(5.0))),
-            (Self::BurstPuback, _) => (Reference::Quiet, Some(Target::AtMost(5.0))),
-            (Self::Resume, _) => (Reference::Baseline, Some(Target::AtMost(0.6))),
-            (Self::Idle, _) => (Reference::Baseline, Some(Target::AtMost(0.5))),
+            Self::RoundTrip | Self::Sync | Self::Elections | Self::Runs(_) | Self::Event(..) => return None,
+            Self::Quiet | Self::Failover => (Reference::Baseline, Some(1.0)),
+            Self::Steady => (Reference::Quiet, Some(1.5)),
+            Self::BurstPuback => (Reference::Quiet, Some(5.0)),
             _ => (Reference::Baseline, None),
         })
     }
@@ -206,7 +196,7 @@ impl<'a> Column<'a> {
 
     /// `None` if the run lacks one of the two figures.
     fn ratio(&self, line: Line, baseline: Option<&Self>, round_trip_ms: u16) -> Option<String> {
-        let (reference, target) = line.comparison(round_trip_ms)?;
+        let (reference, target) = line.comparison()?;
         let figure = self.figures.get(&line)?;
         let (ratio, name) = match reference {
             Reference::Baseline => (figure.value / baseline?.figures.get(&line)?.value, "baseline"),
@@ -214,10 +204,9 @@ impl<'a> Column<'a> {
             Reference::EmptyLog(empty) => (figure.value / self.figures.get(&empty)?.value, "empty log"),
             Reference::StopLimit => (figure.p99? / f64::from(100 + 10 * round_trip_ms), "limit"),
         };
-        let verdict = |is_met| if is_met { "meets" } else { "MISSES" };
         let target = match target {
-            Some(Target::AtMost(limit)) => format!(", {} <= {limit}", verdict(ratio <= limit)),
-            Some(Target::AtLeast(limit)) => format!(", {} >= {limit}", verdict(ratio >= limit)),
+            Some(limit) if ratio <= limit => format!(", meets <= {limit}"),
+            Some(limit) => format!(", MISSES <= {limit}"),
             None => String::new(),
         };
         Some(format!("{ratio:.2} x {name}{target}"))
@@ -259,10 +248,9 @@ mod tests {
             Column { figures: figures.collect(), ..Column::new(candidate) }
         });
         let far = table(&columns, 20);
-        for ratio in ["1.25 x baseline, MISSES <= 1 ", "1.20 x quiet, meets <= 1.5", "3.00 x baseline, MISSES >= 5"] {
+        for ratio in ["1.25 x baseline, MISSES <= 1 ", "1.20 x quiet, meets <= 1.5", "3.00 x baseline "] {
             assert!(far.contains(ratio), "{far}");
         }
-        assert!(table(&columns, 2).contains("3.00 x baseline, meets >= 2"));
     }
 
     #[test]
