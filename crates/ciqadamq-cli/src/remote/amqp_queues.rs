@@ -157,7 +157,10 @@ fn use_rows(details: &QueueUse, role: &'static str) -> Vec<Row> {
     rows.extend(details.losses.iter().map(|loss| ("can_drop", cell(loss))));
     rows.extend(details.consumers.iter().map(|consumer| {
         let place = consumer.node.map_or_else(|| "offline".into(), |node| format!("on node {node}"));
-        (role, format!("{} of {}, {place}", cell(&consumer.clientid), cell(&consumer.username)))
+        // A bridge and an anonymous client have no username.
+        let owner =
+            if consumer.username.is_empty() { String::new() } else { format!(" of {}", cell(&consumer.username)) };
+        (role, format!("{}{owner}, {place}", cell(&consumer.clientid)))
     }));
     rows
 }
