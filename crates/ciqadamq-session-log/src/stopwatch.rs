@@ -58,6 +58,11 @@ impl Stopwatch {
         self.0.lock().running.iter().min().map_or(Duration::ZERO, Instant::elapsed)
     }
 
+    /// How long the last finished operation took.
+    pub(crate) fn latest(&self) -> Duration {
+        self.0.lock().recent.front().copied().unwrap_or_default()
+    }
+
     /// The shortest of the last few operations, so that a single slow one does not count.
     pub(crate) fn typical(&self) -> Duration {
         let recent = &self.0.lock().recent;

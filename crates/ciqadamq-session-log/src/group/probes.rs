@@ -19,6 +19,8 @@ use crate::store::Store;
 
 /// The maximum number of terms in the response to a probe.
 const TERM_STARTS_MAX: usize = 16;
+/// The last append counts with at most this time, so that a past hang does not protect a faulty leader for long.
+const LATEST_APPEND_MAX: Duration = Duration::from_secs(1);
 
 impl Group {
     /// Responds to the probe of another node.
@@ -74,6 +76,12 @@ impl Group {
         appends.typical().max(appends.running()).max(self.replica.applies.running())
     }
 
+    /// The delay that a leader's is compared with. It includes a single slow append, because a follower's appends trail
+    /// the leader's: if all disks become slow together, the follower must not look faster.
+    pub(super) fn compared_delay(&self) -> Duration {
+        self.delay().max(self.store().appends.latest().min(LATEST_APPEND_MAX))
+    }
+
     /// Selects the processes to mark down. None of them has a lease, from this leader or from an earlier one.
     pub(super) fn select_silent(&self, mut live: Vec<Process>) -> Vec<Process> {
         let mut contacts = self.contacts.lock();
@@ -116,7 +124,7 @@ impl Group {
             is_active: self.is_active(),
             may_have_forgotten: store.may_have_forgotten(),
             is_unable_to_lead: is_damaged || !self.has_room(),
-            delay: self.delay(),
+            delay: self.compared_delay(),
             details: Details {
                 is_suspect: identity.is_suspect,
                 leading: None,

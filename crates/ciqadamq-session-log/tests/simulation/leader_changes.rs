@@ -1,4 +1,4 @@
-//! What the other nodes notice when one stops or dies. The times are simulated.
+//! What the other nodes notice when one stops or dies, and what must not change the leader. The times are simulated.
 
 use std::time::Duration;
 
@@ -99,4 +99,29 @@ fn a_firewall_that_rejects_for_a_moment_does_not_depose_a_leader_that_still_call
             assert_eq!(term(), before, "seed {seed}");
         });
     }
+}
+
+#[test]
+fn disks_that_become_slow_together_cause_no_election() {
+    let has_election = |&(sync_ms, pause_ms, position): &(u64, u64, usize)| {
+        in_cluster(sync_ms, 3, async |world, roles| {
+            let broker = world.broker(roles[position]).unwrap();
+            train(world, roles[position], 10, GAP).await;
+            let term = broker.log.raft().term;
+            world.machines.values().for_each(|machine| *machine.sync_time.lock() = Duration::from_millis(sync_ms));
+            for _ in 0..8 {
+                broker.store(sized(100)).await.unwrap();
+                sleep(Duration::from_millis(pause_ms)).await;
+            }
+            broker.log.raft().term != term
+        })
+    };
+    let mut cases = Vec::new();
+    for sync_ms in [120, 250, 400, 550, 700] {
+        for pause_ms in [0, 100, 3000] {
+            cases.extend([0, 1].map(|position| (sync_ms, pause_ms, position)));
+        }
+    }
+    cases.retain(has_election);
+    assert_eq!(cases, []);
 }
