@@ -18,8 +18,16 @@ const ALARM_BY_MEMORY_STORE: &str = "all messages in memory";
 /// The part of a call's error that says that the other node runs, but has another replication token.
 const TOKEN_REJECTED: &str = "rejected this node's credential";
 /// The conditions with which a node stays ready, but refuses clients or messages, or misses those of other nodes.
-const REFUSING: [&str; 7] =
-    ["connections", "memory", "memory-alarm", "oidc-keys", "open-files", "session-conflict", "session-store"];
+const REFUSING: [&str; 8] = [
+    "connections",
+    "memory",
+    "memory-alarm",
+    "oidc-keys",
+    "open-files",
+    "restore",
+    "session-conflict",
+    "session-store",
+];
 
 /// List the cluster's current problems
 ///
@@ -140,6 +148,7 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
         Health::SHUTDOWN_DELAY | Health::RUNNING => {
             "The node is stopping. Wait until it is ready again before you stop another."
         }
+        "restore" => "Wait for the restore. If it was interrupted, run `ciqadamq restore` again with the same file.",
         "tasks" => "Restart the node, and report the panic that its log shows.",
         "reload" => {
             "Correct what `ciqadamq check-config` and the node's log name. Then reload, which ends this warning. \

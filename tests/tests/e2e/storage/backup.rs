@@ -8,6 +8,7 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Traffic, Version, eventually, free_addresses, random_token};
 use serde_json::json;
 
+use super::store::wait_for_problem;
 use crate::vaults::secrets::text;
 
 /// Runs a command with the node's configuration. `line` is split at spaces.
@@ -113,7 +114,11 @@ fn a_restore_needs_an_intact_file_an_empty_broker_and_the_replication_token() {
     new.start_again();
     eventually("the restore is reported", || new.rest.get("/ready").text().contains("ciqadamq restore").then_some(()));
     assert_eq!(new.connect(&new.user("early").connect(Version::V5, "early")).refused(), 0x88);
+    let problem = wait_for_problem(&new, "node", "1");
+    assert_eq!(problem["severity"], "critical");
+    assert!(problem["remedy"].as_str().unwrap().contains("ciqadamq restore"), "{problem}");
     run(&new, "restore saved", 0);
+    eventually("the report ends", || (!new.rest.get("/ready").text().contains("restore")).then_some(()));
     new.kill9();
     new.start_again();
 
