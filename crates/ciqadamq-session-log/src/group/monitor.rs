@@ -167,7 +167,7 @@ impl Monitor {
             leader: leader.filter(|_| group.config.is_clustered),
             can_elect: can_elect && own.is_voter() && Safeguard::Watchdog.is_on(),
             is_lease_current: group.replica.lease.is_current(),
-            delay: group.compared_delay(),
+            delay: group.delay(),
             leader_allowance: leader_status.details.load.allowance,
         });
         self.has_doubt = verdict.raises_doubt;

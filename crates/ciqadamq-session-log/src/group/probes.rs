@@ -19,8 +19,9 @@ use crate::store::Store;
 
 /// The maximum number of terms in the response to a probe.
 const TERM_STARTS_MAX: usize = 16;
-/// The last append counts with at most this time, so that a past hang does not protect a faulty leader for long.
-const LATEST_APPEND_MAX: Duration = Duration::from_secs(1);
+/// The last append counts with at most this time. A leader whose append hangs for a second must find this node four
+/// times faster, because that entry never arrives here, and an earlier one says nothing about it.
+const LATEST_APPEND_MAX: Duration = Duration::from_millis(250);
 
 impl Group {
     /// Responds to the probe of another node.
@@ -78,7 +79,7 @@ impl Group {
 
     /// The delay that a leader's is compared with. It includes a single slow append, because a follower's appends trail
     /// the leader's: if all disks become slow together, the follower must not look faster.
-    pub(super) fn compared_delay(&self) -> Duration {
+    fn compared_delay(&self) -> Duration {
         self.delay().max(self.store().appends.latest().min(LATEST_APPEND_MAX))
     }
 

@@ -117,11 +117,29 @@ fn disks_that_become_slow_together_cause_no_election() {
         })
     };
     let mut cases = Vec::new();
-    for sync_ms in [120, 250, 400, 550, 700] {
+    // With slower syncs, an entry takes so long that the leader counts as stalled.
+    for sync_ms in [120, 250, 400, 550] {
         for pause_ms in [0, 100, 3000] {
             cases.extend([0, 1].map(|position| (sync_ms, pause_ms, position)));
         }
     }
     cases.retain(has_election);
     assert_eq!(cases, []);
+}
+
+#[test]
+fn one_slow_append_of_a_follower_does_not_protect_a_hung_leader() {
+    let wait = in_cluster(0, 3, async |world, roles| {
+        let set_sync_ms = |node: NodeId, ms| *world.machines[&node].sync_time.lock() = Duration::from_millis(ms);
+        train(world, roles[1], 10, GAP).await;
+        sleep(Duration::from_secs(2)).await;
+        set_sync_ms(roles[2], 900);
+        train(world, roles[1], 1, GAP).await;
+        sleep(Duration::from_millis(100)).await;
+        set_sync_ms(roles[2], 0);
+        sleep(Duration::from_millis(1200)).await;
+        set_sync_ms(roles[0], 10_000);
+        train(world, roles[1], 1, GAP).await[0]
+    });
+    assert!(wait < Duration::from_millis(1500), "{wait:?}");
 }
