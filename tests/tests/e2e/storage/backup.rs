@@ -114,7 +114,7 @@ fn a_restore_needs_an_intact_file_an_empty_broker_and_the_replication_token() {
     new.start_again();
     eventually("the restore is reported", || new.rest.get("/ready").text().contains("ciqadamq restore").then_some(()));
     assert_eq!(new.connect(&new.user("early").connect(Version::V5, "early")).refused(), 0x88);
-    let problem = wait_for_problem(&new, "node", "1");
+    let problem = wait_for_problem(&new, "node", "0");
     assert_eq!(problem["severity"], "critical");
     assert!(problem["remedy"].as_str().unwrap().contains("ciqadamq restore"), "{problem}");
     run(&new, "restore saved", 0);

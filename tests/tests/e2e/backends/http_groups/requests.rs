@@ -43,7 +43,7 @@ fn a_signed_request_has_the_whole_payload_the_properties_and_the_sender() {
     check_schemas(&broker, &requests);
     eventually("the metric counts them", || (count_requests(&broker, "ok") == 3).then_some(()));
     let shown = run(&broker, &format!("queues show --group {GROUP}"), 0);
-    assert!(shown.contains(&format!("$bridge/{GROUP}, on node 1")), "{shown}");
+    assert!(shown.contains(&format!("$bridge/{GROUP}, on node 0")), "{shown}");
 }
 
 #[test]
