@@ -1,6 +1,7 @@
 //! Runs the broker as a child process on free ports, and kills it when the test ends.
 
 use std::fs::{self, File};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -10,13 +11,14 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::http::request;
-use crate::mqtt::{Answer, Client, Connack, Connect, Link, Version};
+use crate::mqtt::{Answer, Client, Connack, Connect, Link, Stream, Version};
 use crate::options::{BrokerOptions, Toml};
 use crate::ports::free_addresses;
 use crate::rest::Rest;
+use crate::socket::Security;
 use crate::wait::eventually_within;
 use crate::watcher::Watcher;
+use crate::zones::bind_mounts;
 
 /// How long a start may take. A development build on a busy machine is slow.
 const START: Duration = Duration::from_secs(60);
@@ -57,6 +59,8 @@ pub struct Broker {
     pub tcp: SocketAddr,
     /// MQTT over WebSocket
     pub ws: SocketAddr,
+    /// whether these two listeners speak TLS
+    pub security: Security,
     /// the API
     pub rest: Rest,
     /// the binary for the next start, in place of the one under test
@@ -93,8 +97,8 @@ impl Broker {
         prepare(dir.path());
         let [tcp, ws, api] = free_addresses();
         let token = options.outside_token.clone().unwrap_or_else(random_token);
-        let rest = Rest { addr: api, token };
-        let mut broker = Self { tcp, ws, rest, binary: None, options, dir, child: None };
+        let rest = Rest::new(api, token);
+        let mut broker = Self { tcp, ws, security: Security::Plain, rest, binary: None, options, dir, child: None };
         broker.write_config();
         broker.launch().unwrap_or_else(|error| panic!("{error}"));
         broker
@@ -103,8 +107,8 @@ impl Broker {
     /// Configures a broker with these addresses, and does not start it.
     pub(crate) fn at([tcp, ws, api]: [SocketAddr; 3], token: &str, options: BrokerOptions) -> Self {
         let dir = tempfile::Builder::new().prefix("ciqadamq-").tempdir().unwrap();
-        let rest = Rest { addr: api, token: token.into() };
-        let broker = Self { tcp, ws, rest, binary: None, options, dir, child: None };
+        let rest = Rest::new(api, token.into());
+        let broker = Self { tcp, ws, security: Security::Plain, rest, binary: None, options, dir, child: None };
         broker.write_config();
         broker
     }
@@ -134,7 +138,7 @@ impl Broker {
 
     /// Whether `/ready` responds with 200.
     pub fn is_ready(&self) -> bool {
-        request(self.rest.addr, "GET", "/ready", &[], None).is_ok_and(|response| response.status == 200)
+        self.rest.ready().is_ok_and(|response| response.status == 200)
     }
 
     /// Whether the broker's process is running.
@@ -192,16 +196,15 @@ impl Broker {
     /// Sends a CONNECT and returns the broker's response.
     #[track_caller]
     pub fn connect(&self, connect: &Connect) -> Answer {
-        Client::connect(connect, self.addr(&connect.link))
+        let addr = self.addr(&connect.link);
+        self.send_connect(connect).unwrap_or_else(|e| panic!("{addr} cannot be reached: {e}")).connack()
     }
 
     /// Connects, and waits while the node is unavailable. Any other refusal fails the test.
     #[track_caller]
     pub fn connect_when_available(&self, connect: &Connect) -> (Client, Connack) {
         let answer = eventually_within(START, "the node is available", || {
-            let mut client = Client::open(connect, self.addr(&connect.link)).ok()?;
-            client.send(&connect.encode());
-            match client.connack_within(START) {
+            match self.send_connect(connect).ok()?.connack_within(START) {
                 Answer::Closed => None,
                 Answer::Refused(code) if code == connect.version.pick(0x88, 3) => None,
                 answer => Some(answer),
@@ -317,14 +320,36 @@ impl Broker {
         self.start_again();
     }
 
-    /// Runs the binary with other arguments, in the same directory and environment, until it ends.
+    /// Runs the binary with other arguments, in the same directory, environment and namespaces, until it ends.
     ///
     /// # Panics
     /// If it cannot be started.
     #[track_caller]
     pub fn run(&self, args: &[&str]) -> std::process::Output {
-        let env = self.options.env.iter().map(|(name, value)| (name, value));
-        command(self.dir.path()).args(args).envs(env).stdin(Stdio::null()).output().unwrap()
+        self.in_zone(|| self.command(binary()).args(args).output()).unwrap()
+    }
+
+    fn send_connect(&self, connect: &Connect) -> io::Result<Client> {
+        let stream = Stream::open_with(self.security, &connect.link, self.addr(&connect.link))?;
+        let mut client = Client::over(connect.version, stream);
+        client.send(&connect.encode());
+        Ok(client)
+    }
+
+    fn command(&self, binary: PathBuf) -> Command {
+        let mut command = command_for(binary, self.dir.path());
+        command.envs(self.options.env.clone()).stdin(Stdio::null());
+        if !self.options.mounts.is_empty() {
+            bind_mounts(&mut command, &self.options.mounts);
+        }
+        command
+    }
+
+    fn in_zone<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        match &self.options.zone {
+            Some((zones, node)) => zones.inside(*node, work),
+            None => work(),
+        }
     }
 
     fn status_kb(&self, label: &str) -> Option<u64> {
@@ -359,10 +384,9 @@ impl Broker {
     fn begin(&mut self) -> Result<usize, String> {
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let from = log.metadata().unwrap().len() as usize;
-        let mut command = command_for(self.binary.clone().unwrap_or_else(binary), self.dir.path());
+        let mut command = self.command(self.binary.clone().unwrap_or_else(binary));
         command.arg("--config").arg(self.config()).args(&self.options.args);
-        command.envs(self.options.env.iter().map(|(name, value)| (name, value)));
-        command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        command.stdout(log.try_clone().unwrap()).stderr(log);
         if let Some(uid) = self.options.uid {
             become_user(&mut command, uid, self.dir.path());
         }
@@ -374,10 +398,7 @@ impl Broker {
         if let Some(members) = &self.options.cgroup_members {
             join_cgroup(&mut command, members);
         }
-        let child = match &self.options.zone {
-            Some((zones, node)) => zones.inside(*node, || command.spawn()),
-            None => command.spawn(),
-        };
+        let child = self.in_zone(|| command.spawn());
         self.child = Some(child.map_err(|e| format!("the broker cannot be started: {e}"))?);
         Ok(from)
     }
@@ -385,7 +406,7 @@ impl Broker {
     fn ready_since(&mut self, from: usize) -> Result<(), String> {
         let started = Instant::now();
         loop {
-            if let Ok(response) = request(self.rest.addr, "GET", "/ready", &[], None)
+            if let Ok(response) = self.rest.ready()
                 && response.status == 200
                 && self.is_ours()
             {

@@ -13,6 +13,7 @@ use crate::detour::Detour;
 use crate::free_addresses;
 use crate::http::HttpError;
 use crate::options::{BrokerOptions, Toml};
+use crate::site::{Site, SiteOptions};
 use crate::wait::{eventually, pause_since};
 use crate::zones::Zones;
 
@@ -32,6 +33,7 @@ pub struct Cluster {
     cuts: Option<Cuts>,
     /// In zones, the relay partitions a node instead.
     zones: Option<Arc<Zones>>,
+    site: Option<Site>,
 }
 
 impl Cluster {
@@ -112,7 +114,37 @@ impl Cluster {
                 .set("cluster.node_api_addrs", list(ports[2], "http://"));
             Broker::at([at[0], at[1], at[2]], &token, options)
         };
-        Self { nodes: (1..=nodes).map(node).collect(), grpc: ports[3], cuts, zones }
+        Self { nodes: (1..=nodes).map(node).collect(), grpc: ports[3], cuts, zones, site: None }
+    }
+
+    /// Starts the three nodes of a [`Site`] without a backend, and waits until they are ready.
+    #[track_caller]
+    pub fn start_site() -> Self {
+        let mut cluster = Self::prepare_site(&SiteOptions::default(), |_| BrokerOptions::new());
+        cluster.launch();
+        cluster
+    }
+
+    /// Configures the three nodes of a [`Site`]. The keys of `options` are edits of the files that `init` has written.
+    /// The nodes are in zones, with the limits that [`Self::prepare_with`] names.
+    ///
+    /// # Panics
+    /// If a requirement of [`Zones`] is missing, or `init` fails.
+    #[track_caller]
+    pub fn prepare_site(plan: &SiteOptions, options: impl Fn(u8) -> BrokerOptions) -> Self {
+        let zones =
+            Arc::new(Zones::create(Site::HOSTS.len() as u8, Duration::ZERO).expect("a site needs root on Linux"));
+        let (site, nodes) = Site::create(&zones, plan, options);
+        Self { nodes, grpc: Site::LINK_PORT, cuts: None, zones: Some(zones), site: Some(site) }
+    }
+
+    /// The name servers and the shared files.
+    ///
+    /// # Panics
+    /// If the cluster is not from [`Self::prepare_site`].
+    #[track_caller]
+    pub fn site(&self) -> &Site {
+        self.site.as_ref().expect("the cluster is a site")
     }
 
     /// The network of nodes that have a round trip between them.
@@ -210,10 +242,7 @@ impl Cluster {
 
     /// The node that leads the routing cluster, as node `n` sees it.
     pub fn routes_leader(&self, n: u8) -> Option<u8> {
-        let rest = &self[n].rest;
-        let bearer = format!("Bearer {}", rest.token);
-        let headers = [("Authorization", bearer.as_str())];
-        let metrics = crate::http::request(rest.addr, "GET", "/metrics", &headers, None).ok()?.text();
+        let metrics = self[n].rest.try_call("GET", "/metrics", None).ok()?.text();
         let line = metrics.lines().find_map(|line| line.strip_prefix("ciqadamq_cluster_routes_leader "))?;
         line.trim().parse::<u8>().ok().filter(|node| *node > 0)
     }
@@ -254,6 +283,13 @@ impl Cluster {
         }
     }
 
+    /// Partitions each of these nodes from all others, and returns when it has ended that after `time`.
+    pub fn cut_off_for(&mut self, nodes: &[u8], time: Duration) {
+        nodes.iter().for_each(|n| self.cut_off(*n));
+        std::thread::sleep(time);
+        nodes.iter().for_each(|n| self.mend(*n));
+    }
+
     /// Ends the partition of a node.
     pub fn mend(&mut self, n: u8) {
         match &self.zones {
@@ -270,7 +306,7 @@ impl Cluster {
 }
 
 fn ready_text(node: &Broker) -> Result<String, HttpError> {
-    crate::http::request(node.rest.addr, "GET", "/ready", &[], None).map(|response| response.text())
+    node.rest.ready().map(|response| response.text())
 }
 
 /// Explains why a node is not ready, and falls back to its log if the API does not respond. Use this only in failure

@@ -1,10 +1,12 @@
 //! A minimal HTTP client. It can also send bodies that a library would refuse to send.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::Value;
+
+use crate::socket::{Security, Socket};
 
 /// A socket error, or a response that is not HTTP.
 pub type HttpError = io::Error;
@@ -52,6 +54,17 @@ pub fn request(
     headers: &[(&str, &str)],
     body: Option<&[u8]>,
 ) -> Result<Response, HttpError> {
+    request_with(Security::Plain, addr, method, path, headers, body)
+}
+
+pub(crate) fn request_with(
+    security: Security,
+    addr: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: Option<&[u8]>,
+) -> Result<Response, HttpError> {
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n");
     for (name, value) in headers {
         head += &format!("{name}: {value}\r\n");
@@ -60,7 +73,7 @@ pub fn request(
         head += &format!("Content-Length: {}\r\n", body.len());
     }
     head += "\r\n";
-    exchange(addr, &[head.as_bytes(), body.unwrap_or_default()])
+    exchange_over(Socket::connect(addr, security)?, &[head.as_bytes(), body.unwrap_or_default()])
 }
 
 /// Sends bytes and reads the response. The server may respond before it has read everything.
@@ -68,9 +81,12 @@ pub fn request(
 /// # Errors
 /// A socket error, or a response that is not HTTP.
 pub fn exchange(addr: SocketAddr, parts: &[&[u8]]) -> Result<Response, HttpError> {
-    let mut socket = TcpStream::connect_timeout(&addr, Duration::from_secs(10))?;
-    socket.set_read_timeout(Some(Duration::from_secs(30)))?;
-    socket.set_write_timeout(Some(Duration::from_secs(30)))?;
+    exchange_over(Socket::connect(addr, Security::Plain)?, parts)
+}
+
+fn exchange_over(mut socket: Socket, parts: &[&[u8]]) -> Result<Response, HttpError> {
+    socket.tcp.set_read_timeout(Some(Duration::from_secs(30)))?;
+    socket.tcp.set_write_timeout(Some(Duration::from_secs(30)))?;
     for part in parts {
         // The server may already have responded and closed the connection, so read the response anyway.
         if socket.write_all(part).is_err() {

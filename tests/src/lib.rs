@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`Broker`] | a broker process with its own directory and ports; ends with the test, shows its log if that failed |
 //! | [`Cluster`] | several brokers as one cluster, each on its own loopback address |
+//! | [`Site`] | the cluster that the manual recommends: from `init`, with TLS, host names and name servers |
 //! | [`Client`] | MQTT 3.1, 3.1.1 and 5 over TCP or WebSocket, packet by packet, malformed ones included |
 //! | [`amqp`] | AMQP 0-9-1, frame by frame |
 //! | [`Watcher`] | a superuser subscribed to `#`, which shows what the broker has really delivered |
@@ -47,8 +48,10 @@ mod ports;
 pub mod programs;
 mod random;
 mod rest;
+mod site;
 #[cfg(unix)]
 pub mod slow_link;
+mod socket;
 mod traffic;
 pub mod vault;
 mod wait;
@@ -68,6 +71,8 @@ pub use options::{BrokerOptions, Toml};
 pub use ports::free_addresses;
 pub use random::{Random, env_number};
 pub use rest::Rest;
+pub use site::{NameServer, Site, SiteOptions, TlsFiles};
+pub use socket::Security;
 pub use traffic::Traffic;
 pub use wait::{WAIT, eventually, eventually_within, happens_within};
 pub use watcher::Watcher;

@@ -57,6 +57,10 @@ pub struct BrokerOptions {
     pub(crate) uid: Option<u32>,
     /// The zones, and the number of the node whose namespace the process starts in.
     pub(crate) zone: Option<(Arc<Zones>, u8)>,
+    /// The process sees the first path of each pair in place of the second.
+    pub(crate) mounts: Vec<(PathBuf, PathBuf)>,
+    /// The text of a configuration file that replaces the harness's defaults.
+    pub(crate) base_file: Option<String>,
     pub(crate) cgroup_members: Option<PathBuf>,
     #[cfg(unix)]
     pub(crate) open_files: Option<u64>,
@@ -156,6 +160,9 @@ impl BrokerOptions {
 
     /// Renders the configuration file. The keys in `own` apply unless the test has set them.
     pub(crate) fn render(&self, own: &[(&str, Toml)]) -> String {
+        if let Some(file) = &self.base_file {
+            return self.keys.iter().fold(file.clone(), |file, (key, value)| edit(&file, key, value));
+        }
         let mut keys = self.keys.clone();
         for (key, value) in own {
             keys.entry((*key).into()).or_insert_with(|| value.clone());
@@ -187,4 +194,15 @@ impl BrokerOptions {
         }
         text
     }
+}
+
+/// Sets a key in a file that has one key per line, and leaves the other lines as they are.
+fn edit(file: &str, key: &str, value: &Toml) -> String {
+    let (section, name) = key.rsplit_once('.').expect("the key has a section");
+    let header = format!("\n[{section}]\n");
+    let (before, rest) = file.split_once(&header).unwrap_or((file, ""));
+    let (body, after) = rest.split_at(rest.find("\n[").unwrap_or(rest.len()));
+    let assignment = format!("{name} = ");
+    let others: String = body.split_inclusive('\n').filter(|line| !line.starts_with(&assignment)).collect();
+    format!("{before}{header}{assignment}{}\n{others}{after}", value.0)
 }

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use crate::http::{Response, request};
+use crate::http::{HttpError, Response, request_with};
 use crate::wait::eventually;
-use crate::{BrokerOptions, free_addresses, random_token};
+use crate::{BrokerOptions, Security, free_addresses, random_token};
 
 /// One node's API with a token.
 #[derive(Debug, Clone)]
@@ -15,9 +15,16 @@ pub struct Rest {
     pub addr: SocketAddr,
     /// management token
     pub token: String,
+    /// HTTP or HTTPS
+    pub security: Security,
 }
 
 impl Rest {
+    /// An API without TLS.
+    pub fn new(addr: SocketAddr, token: String) -> Self {
+        Self { addr, token, security: Security::Plain }
+    }
+
     /// Enables rmqtt-http-api on a free loopback port. Returns the changed options and a client for that API.
     pub fn http_api(options: BrokerOptions) -> (BrokerOptions, Self) {
         let ([addr], token) = (free_addresses(), random_token());
@@ -25,7 +32,7 @@ impl Rest {
             .args(&["--enable", "rmqtt-http-api"])
             .env("RMQTT_PLUGIN_RMQTT_HTTP_API_HTTP_LADDR", &addr.to_string())
             .env("RMQTT_PLUGIN_RMQTT_HTTP_API_HTTP_BEARER_TOKEN", &token);
-        (options, Self { addr, token })
+        (options, Self::new(addr, token))
     }
 
     /// Waits until the API accepts connections.
@@ -40,13 +47,26 @@ impl Rest {
     /// If the API does not respond.
     #[track_caller]
     pub fn call(&self, method: &str, path: &str, body: Option<&Value>) -> Response {
+        self.try_call(method, path, body).unwrap_or_else(|e| panic!("{method} {path}: {e}"))
+    }
+
+    /// Like [`Self::call`], for a node that may be down.
+    ///
+    /// # Errors
+    /// If the API does not respond.
+    pub fn try_call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Response, HttpError> {
         let bearer = format!("Bearer {}", self.token);
         let body = body.map(|body| body.to_string().into_bytes());
         let mut headers = vec![("Authorization", bearer.as_str())];
         if body.is_some() {
             headers.push(("Content-Type", "application/json"));
         }
-        request(self.addr, method, path, &headers, body.as_deref()).unwrap_or_else(|e| panic!("{method} {path}: {e}"))
+        request_with(self.security, self.addr, method, path, &headers, body.as_deref())
+    }
+
+    /// Asks `/ready` without the token, as a load balancer does.
+    pub(crate) fn ready(&self) -> Result<Response, HttpError> {
+        request_with(self.security, self.addr, "GET", "/ready", &[], None)
     }
 
     /// GET

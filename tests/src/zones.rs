@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use crate::{WAIT, programs};
 use relay::Relay;
+pub(crate) use system::bind_mounts;
 
-const CLIENTS: Ipv4Addr = Zones::address(100);
 /// Large packets keep the relay cheap.
 const MTU: usize = 65_000;
 const PINGS: usize = 11;
@@ -29,6 +29,9 @@ pub struct Zones {
 }
 
 impl Zones {
+    /// The address at which the nodes reach the namespace of the clients.
+    pub const CLIENTS: Ipv4Addr = Self::address(100);
+
     /// Creates the namespaces. The calling thread is in that of the clients until the drop, and so are the threads and
     /// processes that it starts.
     ///
@@ -47,10 +50,10 @@ impl Zones {
             ip(&format!("address add {address}/24 dev nodes"))?;
             ip(&format!("link set nodes mtu {MTU} txqueuelen 10000 up"))?;
             ip(&format!("link add clients type veth peer name node{node} netns {}", system::path(&clients)))?;
-            ip(&format!("address add {address} peer {CLIENTS} dev clients"))?;
+            ip(&format!("address add {address} peer {} dev clients", Self::CLIENTS))?;
             ip("link set clients up")?;
             drop(visit);
-            ip(&format!("address add {CLIENTS} peer {address} dev node{node}"))?;
+            ip(&format!("address add {} peer {address} dev node{node}", Self::CLIENTS))?;
             ip(&format!("link set node{node} up"))?;
         }
         Ok(Self { namespaces, relay: Relay::start(devices, round_trip / 2)?, _among_clients: among_clients })
@@ -59,6 +62,10 @@ impl Zones {
     /// The address of a node, for the clients and for the other nodes.
     pub const fn address(node: u8) -> Ipv4Addr {
         Ipv4Addr::new(10, 83, 0, node)
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = u8> + use<> {
+        1..=self.namespaces.len() as u8
     }
 
     /// Runs `work` in the namespace of a node. The sockets and processes that it creates stay there.

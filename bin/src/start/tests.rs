@@ -56,7 +56,7 @@ fn on_stock_rmqtt(story: impl FnOnce(&Stock)) {
         tokio::spawn(MqttServer::new(node.scx.clone()).listener(listener.tcp().unwrap()).build().run());
         (node, rest)
     });
-    let rest = Rest { addr: api, token };
+    let rest = Rest::new(api, token);
     for name in ["ua", "ub"] {
         let response = rest.post("/api/v1/users", &json!({"username": name, "userid": name, "password": "secret"}));
         assert_eq!(response.status, 201, "{}", response.text());

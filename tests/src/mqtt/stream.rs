@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 
+use crate::socket::{CONNECT_TIMEOUT, Security, Socket};
+
 /// How to reach the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Link {
@@ -72,7 +74,7 @@ pub enum Fill {
 /// An open connection.
 #[derive(Debug)]
 pub struct Stream {
-    socket: TcpStream,
+    socket: Socket,
     ws: Option<WebSocket>,
     /// The rate at which a slow link reads.
     bytes_per_sec: Option<u32>,
@@ -85,15 +87,21 @@ struct WebSocket {
     subprotocol: Option<String>,
 }
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-
 impl Stream {
     /// Connects, and performs the upgrade if the transport is WebSocket.
     ///
     /// # Errors
     /// A socket error. A refused upgrade is [`ErrorKind::ConnectionRefused`] around a [`WebSocketError`].
     pub fn open(link: &Link, addr: SocketAddr) -> io::Result<Self> {
-        let socket = TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT)?;
+        Self::open_with(Security::Plain, link, addr)
+    }
+
+    /// Like [`Self::open`], for a listener that may speak TLS.
+    ///
+    /// # Errors
+    /// Also a failed handshake.
+    pub fn open_with(security: Security, link: &Link, addr: SocketAddr) -> io::Result<Self> {
+        let socket = Socket::connect(addr, security)?;
         let mut stream = Self::over(socket, None)?;
         if let Link::Ws { path, protocol } = link {
             stream.upgrade(addr, path, protocol.as_deref())?;
@@ -102,9 +110,10 @@ impl Stream {
     }
 
     /// Uses a connected socket, and reads it at this rate at most.
-    pub(crate) fn over(socket: TcpStream, bytes_per_sec: Option<u32>) -> io::Result<Self> {
-        socket.set_nodelay(true)?;
-        socket.set_write_timeout(Some(Duration::from_secs(30)))?;
+    pub(crate) fn over(socket: impl Into<Socket>, bytes_per_sec: Option<u32>) -> io::Result<Self> {
+        let socket = socket.into();
+        socket.tcp.set_nodelay(true)?;
+        socket.tcp.set_write_timeout(Some(Duration::from_secs(30)))?;
         Ok(Self { socket, ws: None, bytes_per_sec })
     }
 
@@ -157,30 +166,30 @@ impl Stream {
         self.ws.as_mut()?.control.pop_front()
     }
 
-    /// Another handle of the socket, to send from another thread.
+    /// Another handle of the socket, to send from another thread. It bypasses TLS.
     ///
     /// # Errors
     /// A socket error.
     pub fn socket(&self) -> io::Result<TcpStream> {
-        self.socket.try_clone()
+        self.socket.tcp.try_clone()
     }
 
     /// Closes the socket without a reset, a DISCONNECT or a close frame.
     pub fn cut(&self) {
         // The socket may already be closed.
-        self.socket.shutdown(Shutdown::Both).ok();
+        self.socket.tcp.shutdown(Shutdown::Both).ok();
     }
 
     /// Ends the connection with a TCP reset, so that the broker's later writes fail.
     #[cfg(unix)]
     pub fn reset(self) {
-        rustix::net::sockopt::set_socket_linger(&self.socket, Some(Duration::ZERO)).ok();
+        rustix::net::sockopt::set_socket_linger(&self.socket.tcp, Some(Duration::ZERO)).ok();
     }
 
     /// Ends the sending direction.
     pub fn cut_write(&self) {
         // The socket may already be closed.
-        self.socket.shutdown(Shutdown::Write).ok();
+        self.socket.tcp.shutdown(Shutdown::Write).ok();
     }
 
     /// Waits for more bytes of MQTT and adds them to `buffer`.
@@ -196,7 +205,7 @@ impl Stream {
             if left.is_zero() {
                 return Ok(Fill::Timeout);
             }
-            self.socket.set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
+            self.socket.tcp.set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
             let mut chunk = [0; 16 * 1024];
             let read = match self.socket.read(&mut chunk) {
                 Ok(0) => return Ok(Fill::Closed),
@@ -258,7 +267,7 @@ impl Stream {
              Sec-WebSocket-Key: {key}\r\nSec-WebSocket-Version: 13\r\n{protocol}\r\n"
         );
         self.socket.write_all(request.as_bytes())?;
-        self.socket.set_read_timeout(Some(CONNECT_TIMEOUT))?;
+        self.socket.tcp.set_read_timeout(Some(CONNECT_TIMEOUT))?;
         let mut raw = Vec::new();
         let end = loop {
             if let Some(at) = raw.windows(4).position(|w| w == b"\r\n\r\n") {

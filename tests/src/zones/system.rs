@@ -1,7 +1,12 @@
-//! Linux's calls for network namespaces, tun devices and precise waits.
+//! Linux's calls for namespaces, tun devices and precise waits.
 
+use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 use std::{io, mem, process, ptr};
 
@@ -25,6 +30,22 @@ pub fn enter_new() -> io::Result<()> {
 pub fn enter(namespace: &File) -> io::Result<()> {
     // SAFETY: the call takes no pointer, and affects only this thread.
     check(unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) })
+}
+
+/// Gives the process a mount namespace in which the first path of each pair covers the second. A relative path begins
+/// at the working directory of the process.
+pub fn bind_mounts(command: &mut Command, mounts: &[(PathBuf, PathBuf)]) {
+    let text = |path: &Path| CString::new(path.as_os_str().as_bytes()).unwrap();
+    let mounts: Vec<_> = mounts.iter().map(|(source, target)| (text(source), text(target))).collect();
+    let enter = move || {
+        // SAFETY: the call takes no pointer, and affects only the new process.
+        check(unsafe { libc::unshare(libc::CLONE_NEWNS) })?;
+        // Otherwise the mounts could propagate to the machine's own namespace.
+        mount(c"none", c"/", libc::MS_REC | libc::MS_PRIVATE)?;
+        mounts.iter().try_for_each(|(source, target)| mount(source, target, libc::MS_BIND))
+    };
+    // SAFETY: the closure makes only system calls, and neither allocates nor locks.
+    unsafe { command.pre_exec(enter) };
 }
 
 /// Creates a device in the thread's namespace. Each read or write of the file is one IP packet.
@@ -62,6 +83,11 @@ pub fn make_punctual() {
         priority.sched_priority = 1;
         libc::pthread_setschedparam(libc::pthread_self(), libc::SCHED_FIFO, &priority);
     }
+}
+
+fn mount(source: &CStr, target: &CStr, flags: libc::c_ulong) -> io::Result<()> {
+    // SAFETY: both strings outlive the call, which allows a null type and null data.
+    check(unsafe { libc::mount(source.as_ptr(), target.as_ptr(), ptr::null(), flags, ptr::null()) })
 }
 
 fn check(result: libc::c_int) -> io::Result<()> {

@@ -2,6 +2,8 @@
 
 use std::fs::File;
 use std::io;
+use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 pub fn namespace() -> io::Result<File> {
@@ -18,6 +20,10 @@ pub fn enter_new() -> io::Result<()> {
 
 pub fn enter(_: &File) -> io::Result<()> {
     unsupported()
+}
+
+pub fn bind_mounts(_: &mut Command, _: &[(PathBuf, PathBuf)]) {
+    panic!("mount namespaces need Linux");
 }
 
 pub fn open_tun(_: &str) -> io::Result<File> {

@@ -120,7 +120,7 @@ impl Site {
         let token = variable("CIQADAMQ_TOKEN").expect("CIQADAMQ_TOKEN");
         let node = |text: &str| {
             let [tcp, ws, api] = addresses(text);
-            Node { door: Door { tcp, ws }, rest: Rest { addr: api, token: token.clone() } }
+            Node { door: Door { tcp, ws }, rest: Rest::new(api, token.clone()) }
         };
         let nodes: Vec<Node> = nodes.split_whitespace().map(node).collect();
         assert!(nodes.len() >= 3, "these stories need three nodes");

@@ -26,7 +26,7 @@ fn token(scope: &str) -> String {
 }
 
 fn api(broker: &Broker, scope: &str) -> Rest {
-    Rest { addr: broker.rest.addr, token: token(scope) }
+    Rest::new(broker.rest.addr, token(scope))
 }
 
 #[track_caller]

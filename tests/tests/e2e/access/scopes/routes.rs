@@ -108,7 +108,7 @@ fn every_route_allows_exactly_its_scopes() {
     let cluster =
         Cluster::start_lean(3, |_| options().env("REPL_TOKEN", &replication).env("API_READ_TOKEN", &read_only));
     let node = &cluster[2];
-    let read_only = Rest { addr: node.rest.addr, token: read_only };
+    let read_only = Rest::new(node.rest.addr, read_only);
     let document = node.rest.get("/api/v1/openapi.json").json();
     let mut untried: BTreeSet<_> = OPERATIONS.iter().map(|(name, _)| *name).collect();
     for (path, item) in document["paths"].as_object().unwrap() {

@@ -12,7 +12,7 @@ fn options() -> BrokerOptions {
 
 /// The name that the node has for a token, if it accepts it.
 fn name_of(broker: &Broker, token: &str) -> Option<String> {
-    let response = Rest { addr: broker.rest.addr, token: token.into() }.get("/api/v1/token");
+    let response = Rest::new(broker.rest.addr, token.into()).get("/api/v1/token");
     (response.status != 401).then(|| response.json()["access"].as_str().unwrap().to_owned())
 }
 
@@ -38,7 +38,7 @@ fn a_token_in_a_file_replaces_its_fallback_and_rotates() {
     assert_eq!([&second, &first, &fallback].map(|token| name_of(&broker, token)), [push.clone(), push.clone(), None]);
 
     store(&broker, "late", &late);
-    let shown = Rest { addr: broker.rest.addr, token: late.clone() }.get("/api/v1/token").json();
+    let shown = Rest::new(broker.rest.addr, late.clone()).get("/api/v1/token").json();
     assert_eq!(shown, json!({"access": "token:late", "scopes": ["read", "users"]}));
     assert_eq!(run(&broker, &["secrets", "check"]).0, Some(0));
 

@@ -41,7 +41,7 @@ fn an_operator_lists_purges_and_deletes_queues() {
     const PATH: &str = "/api/v1/queues/in%2Fbox";
     let token = random_token();
     let broker = Broker::start(BrokerOptions::new().args(&["--log-format", "json"]).env("API_READ_TOKEN", &token));
-    let reader = Rest { addr: broker.rest.addr, token };
+    let reader = Rest::new(broker.rest.addr, token);
     let config = broker.config().display().to_string();
     let run = |args: &[&str]| text(&broker.run(&[&["--config", &config, "queues"], args].concat()));
     let send = || publish(&broker, json!({"topic": "chat/u1", "payload": "private", "qos": 1}));

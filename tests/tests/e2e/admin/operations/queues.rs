@@ -14,7 +14,7 @@ fn any_node_reads_and_purges_a_queue() {
     let read_token = random_token();
     let cluster = Cluster::start_lean(3, |_| BrokerOptions::new().env("API_READ_TOKEN", &read_token));
     cluster.wait_session_voters(&[1, 2, 3]);
-    offline_queue(&cluster, &Rest { addr: cluster[1].rest.addr, token: read_token });
+    offline_queue(&cluster, &Rest::new(cluster[1].rest.addr, read_token));
     connected_queue(&cluster);
     shared_groups(&cluster);
 }

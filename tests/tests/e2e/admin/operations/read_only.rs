@@ -9,7 +9,7 @@ use super::publish;
 fn the_read_only_token_changes_nothing_and_sees_no_payload_or_hash() {
     let token = random_token();
     let broker = Broker::start(BrokerOptions::new().env("API_READ_TOKEN", &token));
-    let (reader, user) = (Rest { addr: broker.rest.addr, token }, broker.user("ua"));
+    let (reader, user) = (Rest::new(broker.rest.addr, token), broker.user("ua"));
     publish(&broker, json!({"topic": "state", "payload": "private-payload", "retain": true}));
     assert_eq!(reader.get("/api/v1/token").json()["access"], "read_only");
 

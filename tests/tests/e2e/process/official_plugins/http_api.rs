@@ -121,7 +121,7 @@ fn every_node_shows_all_nodes_clients_and_messages_without_the_routing_plugin() 
 }
 
 fn check_sample_cluster(options: &BrokerOptions) {
-    let apis = free_addresses::<3>().map(|addr| Rest { addr, token: random_token() });
+    let apis = free_addresses::<3>().map(|addr| Rest::new(addr, random_token()));
     let cluster = Cluster::start(3, |n| {
         let (sample, api) = (shipped(&format!("cluster/node{n}.toml")), &apis[usize::from(n) - 1]);
         let plugins = sample.lines().find_map(|line| line.strip_prefix("enable = ")).unwrap();
