@@ -8,11 +8,11 @@
 //! A sender adds only its own responses. Wills and delayed messages end at [`Publisher::prepare`], because the log
 //! publishes them to all subscribers.
 
+mod api_requests;
 mod complete;
 pub(crate) mod delays;
 pub(crate) mod idempotency;
 mod list;
-mod lockstep;
 mod missed;
 mod origin;
 mod pipeline;
@@ -24,10 +24,8 @@ pub(crate) mod wills;
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
+use self::api_requests::ApiRequests;
 pub(crate) use self::complete::{Order, Outcome, Staged};
-use self::lockstep::Lockstep;
 use self::missed::Declarations;
 pub(crate) use self::origin::{Envelope, Origin};
 pub(crate) use self::pipeline::{Entry, Pipeline};
@@ -51,8 +49,7 @@ pub(crate) struct Publisher {
     surveys: Arc<Surveys>,
     shortcuts: HookShortcuts,
     declarations: Declarations,
-    /// Each request of the REST API has a pipeline of its own, and passes this on to the next.
-    pub(crate) api_lockstep: Mutex<Lockstep>,
+    pub(crate) api_requests: ApiRequests,
 }
 
 impl Publisher {
@@ -77,7 +74,7 @@ impl Publisher {
             surveys,
             shortcuts,
             declarations,
-            api_lockstep: Mutex::default(),
+            api_requests: ApiRequests::default(),
         }
     }
 

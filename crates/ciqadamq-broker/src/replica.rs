@@ -54,8 +54,6 @@ pub(crate) const SKEW_TOLERATED: state::Millis = 1000;
 
 /// How long a change that nobody waits for may wait to share a commit with others.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
-/// After this time without pauses, the next ones show whether they still hold a sender back.
-const WITHOUT_PAUSES: Duration = Duration::from_secs(1);
 
 pub(crate) struct Replica {
     pub(crate) log: Arc<SessionLog>,
@@ -98,8 +96,6 @@ struct Inner {
     limits_reached: HashMap<u64, state::DiscardCause>,
     /// The ticket of the last proposal that a single node must sync.
     sync_until: u64,
-    /// No batch waits for more changes before this time since `started`.
-    urgent_until: Duration,
 }
 
 /// A message that the log publishes to this node's clean sessions.
@@ -138,16 +134,7 @@ impl Replica {
         let pending_bytes_max = PENDING_BYTES_MAX.min(log.options().memory_bytes / PENDING_MEMORY_DIVISOR) as usize;
         let mut node = Node::new(log.process(), NodeConfig { pending_bytes_max, retry_millis: RETRY_MILLIS });
         node.take_turns(TURNS_FROM_BYTES);
-        let inner = Inner {
-            node,
-            mailboxes,
-            logins,
-            waiters,
-            unawaited,
-            limits_reached,
-            sync_until: 0,
-            urgent_until: Duration::ZERO,
-        };
+        let inner = Inner { node, mailboxes, logins, waiters, unawaited, limits_reached, sync_until: 0 };
         let (reports, published, will_due, progress, deferred, applied, last_id) = Default::default();
         let (inner, started) = (Mutex::new(inner), Instant::now());
         Self {
@@ -210,6 +197,9 @@ impl Replica {
             let result = f(&mut inner.node, state);
             let is_urgent = inner.node.pending() > before || inner.node.has_urgent_acks();
             self.schedule(is_urgent);
+            if inner.node.has_urgent_acks() {
+                self.log.skip_pause();
+            }
             result
         })
     }
@@ -221,20 +211,18 @@ impl Replica {
             let mut outbox = mailbox.outbox.get().and_then(|outbox| outbox.lock(state));
             (f(outbox.as_mut()), outbox.and_then(|outbox| outbox.urgency()))
         });
-        if let Some(urgency) = urgency {
-            self.schedule(urgency == Urgency::Now);
+        if urgency == Some(Urgency::Now) {
+            self.hurry();
+        } else if urgency.is_some() {
+            self.schedule(false);
         }
         result
     }
 
     /// Sends the acknowledgements at once, because a client waits for their commit.
     pub(crate) fn hurry(&self) {
+        self.schedule.count_awaited();
         self.schedule(true);
-    }
-
-    /// Keeps the log from pausing before its commits for a while, because a sender waits for each.
-    pub(crate) fn avoid_pauses(&self) {
-        self.inner.lock().urgent_until = self.started.elapsed() + WITHOUT_PAUSES;
     }
 
     /// Sends the deferred changes after [`BATCH_DELAY`]. Runs until it is cancelled.
@@ -242,7 +230,7 @@ impl Replica {
         loop {
             self.deferred.notified().await;
             sleep(BATCH_DELAY).await;
-            self.hurry();
+            self.schedule(true);
         }
     }
 

@@ -21,16 +21,15 @@ pub struct Changes {
     pub needs_sync: bool,
     /// Whether a client cannot go on before the commit, so that the batch must not wait for further changes.
     pub is_urgent: bool,
+    /// How many of its acknowledgements may hold further messages back. The log stops waiting for further changes while
+    /// that raises their rate.
+    pub awaited_acks: usize,
 }
 
 impl Changes {
     /// Wraps the result of [`ciqadamq_session_state::Node::poll_changes`].
     pub fn new(changes: Vec<Change>, needs_sync: bool) -> Self {
-        Self { changes, needs_sync, is_urgent: false }
-    }
-
-    pub(crate) fn may_wait(&self) -> bool {
-        !self.is_urgent && self.changes.iter().all(|change| change.class().may_wait)
+        Self { changes, needs_sync, is_urgent: false, awaited_acks: 0 }
     }
 }
 

@@ -14,6 +14,7 @@ pub mod inspect;
 mod lease;
 mod log;
 mod metrics;
+mod pacing;
 mod pipeline;
 mod protocol;
 mod replica;
@@ -34,4 +35,6 @@ pub use driver::{Batch, Changes, Driver};
 pub use error::{Fault, OpenError};
 pub use lease::Availability;
 pub use log::{LogStatus, SessionLog};
+#[doc(hidden)]
+pub use pacing::Lockstep;
 pub use store::Payload;

@@ -211,6 +211,11 @@ impl SessionLog {
         self.group.replica.poll.notify_one();
     }
 
+    /// Keeps the driver's present changes from waiting for more to share their commit. Call it after [`Self::wake`].
+    pub fn skip_pause(&self) {
+        self.group.replica.skip_pause.notify_one();
+    }
+
     /// [`State::applied`], updated after the driver was told.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.group.replica.applied.subscribe()

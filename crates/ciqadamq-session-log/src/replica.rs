@@ -46,6 +46,8 @@ pub(crate) struct Replica {
     pub(crate) applied: watch::Sender<u64>,
     /// Wakes the task that polls the driver.
     pub(crate) poll: Notify,
+    /// See [`crate::SessionLog::skip_pause`].
+    pub(crate) skip_pause: Notify,
     /// Set while a replaced store catches up, because the driver has seen some of those entries before.
     pub(crate) is_muted: AtomicBool,
     /// The bytes that a checkpoint would free, with the compaction that follows it.
@@ -91,6 +93,7 @@ impl Replica {
             lease: Lease::new(),
             applied: watch::Sender::default(),
             poll: Notify::new(),
+            skip_pause: Notify::new(),
             is_muted: AtomicBool::new(false),
             garbage_bytes: AtomicU64::new(0),
             uncovered_bytes: AtomicU64::new(0),

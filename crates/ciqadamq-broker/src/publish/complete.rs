@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ciqadamq_session_state::{Feature, Refusal, Reply, State};
 use rmqtt::types::{Publish, QoS};
 
-use super::{Lockstep, Origin, Pipeline, Publisher};
+use super::{Origin, Pipeline, Publisher};
 use crate::base::failure::Failure;
 use crate::base::message::Message;
 use crate::delivery::routing::Routed;
@@ -32,7 +32,6 @@ pub(crate) struct Order {
     pub(super) has_forwarded: bool,
     /// Whether some of those messages are for persistent sessions or members of groups.
     pub(super) has_forwarded_to_targets: bool,
-    pub(crate) lockstep: Lockstep,
 }
 
 /// What became of a message. A failure has already been logged.
@@ -140,9 +139,6 @@ impl Publisher {
         order: &mut Order,
     ) -> Result<Outcome, Failure> {
         let committed = result?.durable()?;
-        if order.lockstep.is_held_back() {
-            self.replica.avoid_pauses();
-        }
         let recipients = match committed.reply {
             Reply::Duplicate => {
                 self.env.metrics().repeated.inc_by(routed.message.idempotency_key.is_some().into());

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
+use ciqadamq_session_log::{Lockstep, SessionLog};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Order, Staged};
@@ -22,6 +23,7 @@ pub(crate) struct Pipeline<R> {
     waiting: VecDeque<Waiting<R>>,
     totals: Weight,
     pub(crate) order: Order,
+    pub(crate) lockstep: Lockstep,
 }
 
 /// What a response waits for.
@@ -84,7 +86,8 @@ impl Entry {
 impl<R> Pipeline<R> {
     /// `barrier` is the log entry that the sender's first message must follow.
     pub(crate) fn new(barrier: u64) -> Self {
-        Self { waiting: VecDeque::new(), totals: Weight::default(), order: Order { barrier, ..Order::default() } }
+        let order = Order { barrier, ..Order::default() };
+        Self { waiting: VecDeque::new(), totals: Weight::default(), order, lockstep: Lockstep::default() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -122,17 +125,22 @@ impl<R> Pipeline<R> {
         self.waiting.front().map(|first| first.deadline)
     }
 
-    pub(crate) fn push(&mut self, entry: Entry, response: R) {
+    /// Adds an entry. If the sender waits for each confirmation, the log does not pause before the commit.
+    pub(crate) fn push(&mut self, entry: Entry, response: R, log: &SessionLog) {
         let weight = entry.weight();
         self.totals.bytes += weight.bytes;
         self.totals.uncommitted += weight.uncommitted;
         self.totals.overtakable += weight.overtakable;
         self.totals.targeted += weight.targeted;
         let now = Instant::now();
-        if self.waiting.is_empty() {
-            self.order.lockstep.begin_round(now);
-        }
         self.waiting.push_back(Waiting { entry, response, weight, deadline: now + COMMIT_WAIT });
+        if self.lockstep.sent(now) && self.awaits_commit() {
+            log.skip_pause();
+        }
+    }
+
+    pub(crate) fn awaits_commit(&mut self) -> bool {
+        self.waiting.iter_mut().any(|waiting| waiting.entry.commit().is_some())
     }
 
     /// Ready when the first entry waits for nothing more.
@@ -151,14 +159,15 @@ impl<R> Pipeline<R> {
             let overdue = self.waiting.front_mut().filter(|first| first.deadline <= Instant::now())?;
             overdue.entry.finish(Err(Failure::TimedOut));
         }
-        let Waiting { entry, response, weight, deadline } = self.waiting.pop_front()?;
+        let Waiting { entry, response, weight, .. } = self.waiting.pop_front()?;
         self.totals.bytes -= weight.bytes;
         self.totals.uncommitted -= weight.uncommitted;
         self.totals.overtakable -= weight.overtakable;
         self.totals.targeted -= weight.targeted;
         if self.waiting.is_empty() {
-            self.order.lockstep.end_round(deadline - COMMIT_WAIT, Instant::now());
             self.clear();
+        } else {
+            self.lockstep.confirmed_some();
         }
         Some((entry, response))
     }
@@ -175,5 +184,6 @@ impl<R> Pipeline<R> {
     pub(crate) fn clear(&mut self) {
         self.waiting = VecDeque::new();
         self.totals = Weight::default();
+        self.lockstep.confirmed_all(Instant::now());
     }
 }

@@ -29,7 +29,7 @@ impl Driver for Replica {
             return Changes::default();
         }
         let now = self.started.elapsed();
-        let is_urgent = inner.node.has_urgent_acks() || now < inner.urgent_until;
+        let is_urgent = inner.node.has_urgent_acks();
         let changes = inner.node.poll_changes(state, now.as_millis() as u64, bytes_max);
         if inner.node.has_unsent() {
             self.schedule.hurry();
@@ -39,6 +39,7 @@ impl Driver for Replica {
             changes.iter().any(|change| change.sequence().is_none_or(is_flushed) || must_be_synced(state, change));
         let mut batch = Changes::new(changes, needs_sync);
         batch.is_urgent = is_urgent;
+        batch.awaited_acks = self.schedule.take_awaited();
         batch
     }
 

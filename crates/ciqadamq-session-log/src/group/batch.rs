@@ -22,10 +22,6 @@ impl SizedChanges {
         self.bytes += other.bytes;
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.content.changes.len()
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.content.changes.is_empty()
     }

@@ -21,7 +21,6 @@ mod maintenance;
 mod membership;
 mod monitor;
 mod network;
-mod pacing;
 mod position;
 mod probes;
 mod proposer;

@@ -4,17 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_consensus::tasks::Host as _;
+use futures::FutureExt as _;
 use futures::future::join_all;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::batch::SizedChanges;
 use super::flight::{Flight, Progress};
-use super::pacing::{self, Pacing, STEP};
 use super::sequencer::Queue;
 use super::window::BATCH_BYTES_MAX;
 use super::{Group, Leader, TICK};
 use crate::Driver;
 use crate::lease::LEASE;
+use crate::pacing::{Load, Pacing, STEP};
 use crate::protocol::MemberCall;
 use crate::types::{Vote, transfer_time};
 
@@ -24,7 +25,7 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
 impl Group {
     /// Sends the driver's records to the leader, and the watchdog's canaries.
     pub(super) async fn propose(self: Arc<Self>, queue: Queue) {
-        let mut pacing = Pacing::default();
+        let mut pacing = Pacing::new(Instant::now(), self.config.is_clustered);
         loop {
             self.wait_for_leader(|_| true).await;
             let Some(leader) = *self.leader.borrow() else { continue };
@@ -101,16 +102,15 @@ impl Group {
         let Some(driver) = self.replica.driver().filter(|_| self.current_leader() == Some(leader)) else {
             return SizedChanges::default();
         };
-        let changes = driver.poll_changes(&self.replica.state.read(), bytes_max);
+        // This poll gets the changes that have asked to skip the pause so far.
+        let is_urgent = self.replica.skip_pause.notified().now_or_never().is_some();
+        let mut changes = driver.poll_changes(&self.replica.state.read(), bytes_max);
+        changes.is_urgent |= is_urgent;
         let mut batch = SizedChanges::new(changes);
         if let Some(pacing) = pacing
             && !batch.is_empty()
-            && pacing.should_pause(Instant::now(), batch.len())
-            && batch.content.may_wait()
-            && batch.bytes < BATCH_BYTES_MAX / 2
         {
-            let was_useful = self.gather(&*driver, &mut batch).await;
-            pacing.paused(Instant::now(), was_useful);
+            self.gather(&*driver, &mut batch, pacing).await;
         }
         batch
     }
@@ -137,23 +137,19 @@ impl Group {
         }
     }
 
-    /// Pauses, and adds the proposals that arrive meanwhile. Returns whether that was useful.
-    async fn gather(&self, driver: &dyn Driver, batch: &mut SizedChanges) -> bool {
-        let steps_max = pacing::steps_max(self.config.is_clustered);
-        for step in 1..=steps_max {
-            sleep(STEP).await;
+    /// Pauses for as long as `pacing` says, and adds the proposals that arrive meanwhile.
+    async fn gather(&self, driver: &dyn Driver, batch: &mut SizedChanges, pacing: &mut Pacing) {
+        let mut load = Load { is_urgent: batch.bytes >= BATCH_BYTES_MAX / 2, ..Load::default() };
+        load.add_changes(&batch.content);
+        let mut next = pacing.begin(Instant::now(), load);
+        while let Some(pause) = next {
+            let is_cut_short = timeout(STEP, self.replica.skip_pause.notified()).await.is_ok();
             let more = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX / 2);
-            let arrived = more.changes.len();
-            let can_wait = more.may_wait();
+            load.add_changes(&more);
             batch.append(SizedChanges::new(more));
-            if let Some(was_useful) = pacing::verdict(step, steps_max, arrived, batch.len()) {
-                return was_useful;
-            }
-            if !can_wait || batch.bytes >= BATCH_BYTES_MAX / 2 {
-                return step > 1;
-            }
+            load.is_urgent |= is_cut_short || batch.bytes >= BATCH_BYTES_MAX / 2;
+            next = pacing.after_step(Instant::now(), pause, load);
         }
-        true
     }
 
     /// The leader, once this node has applied an entry of its term. Until then the replica may be from another history,

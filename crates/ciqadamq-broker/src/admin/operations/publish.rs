@@ -84,7 +84,6 @@ async fn send(broker: &Broker, packets: Vec<Packet>, results: &mut Vec<PublishRe
     let view = View { client_id: PUBLISHER.into(), node: broker.scx().node.id(), ..View::default() };
     let engine = broker.sessions().engine_of(&view).ok_or_else(|| Failure::other("the node is starting"))?;
     let mut pipeline = Pipeline::new(0);
-    pipeline.order.lockstep = std::mem::take(&mut *broker.publisher().api_lockstep.lock());
     for packet in packets {
         let has_list = broker.publisher().read_list(&packet.publish, None).is_ok_and(|list| list.is_some());
         if packet.key.is_some() || broker.publisher().could_overtake(&packet.publish, has_list, &pipeline) {
@@ -97,9 +96,7 @@ async fn send(broker: &Broker, packets: Vec<Packet>, results: &mut Vec<PublishRe
             return complete(broker, &mut pipeline, results).await.and(Err(failure));
         }
     }
-    complete(broker, &mut pipeline, results).await?;
-    *broker.publisher().api_lockstep.lock() = pipeline.order.lockstep;
-    Ok(())
+    complete(broker, &mut pipeline, results).await
 }
 
 async fn stage(
@@ -120,7 +117,7 @@ async fn stage(
     let follows_commit = pipeline.has_uncommitted_messages();
     match broker.publisher().stage(&message, list.as_ref(), Origin::Api(engine), follows_commit).await {
         Ok(staged) => {
-            pipeline.push(Entry::Message(staged), ());
+            pipeline.push(Entry::Message(staged), (), &broker.replica().log);
             Ok(())
         }
         Err(failure) => Err(refuse(broker, &message, failure).await),
@@ -133,6 +130,7 @@ async fn complete(
     pipeline: &mut Pipeline<()>,
     results: &mut Vec<PublishResult>,
 ) -> Result<(), Failure> {
+    let _open = pipeline.awaits_commit().then(|| broker.publisher().api_requests.open(&broker.replica().log));
     while pipeline.wait().await {
         let Some((Entry::Message(mut staged), ())) = pipeline.pop().await else { continue };
         let message = staged.routed.message.clone();

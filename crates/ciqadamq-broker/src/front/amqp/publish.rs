@@ -109,7 +109,7 @@ impl QueueClient {
                 Entry::Done(Some(Err(failure)))
             }
         };
-        self.pipeline.push(entry, ());
+        self.pipeline.push(entry, (), &broker.replica().log);
     }
 
     /// Hands the messages whose commits are done to their direct recipients.

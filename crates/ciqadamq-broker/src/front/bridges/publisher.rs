@@ -189,7 +189,7 @@ impl BridgePublisher {
         }
         let follows_commit = self.pipeline.has_uncommitted_messages();
         let staged = broker.publisher().stage(message, list, Origin::Api(session), follows_commit).await?;
-        self.pipeline.push(Entry::Message(staged), ());
+        self.pipeline.push(Entry::Message(staged), (), &broker.replica().log);
         Ok(())
     }
 

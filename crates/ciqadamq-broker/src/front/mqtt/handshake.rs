@@ -81,7 +81,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
     socket.mqtt.send_topic_aliases(broker.settings().server_topic_aliases);
     broker.scx().connections.inc();
     let mut pipeline = Pipeline::new(attached.barrier);
-    pipeline.order.lockstep.has_nagle = !listener.nodelay;
+    pipeline.lockstep.has_nagle = !listener.nodelay;
     Some(Box::new(Client {
         engine: session.engine.clone(),
         hooks: broker.scx().extends.hook_mgr().hook(session.engine.clone()),

@@ -38,9 +38,9 @@ impl Client {
     /// Sends a response after `commit` and after all earlier responses.
     pub(super) fn respond(&mut self, commit: Option<Commit>, response: Response) {
         match commit {
-            Some(commit) => self.pipeline.push(Entry::Commit(commit), response),
+            Some(commit) => self.pipeline.push(Entry::Commit(commit), response, &self.broker.replica().log),
             None if self.pipeline.is_empty() => self.write(response),
-            None => self.pipeline.push(Entry::Done(None), response),
+            None => self.pipeline.push(Entry::Done(None), response, &self.broker.replica().log),
         }
     }
 
@@ -49,7 +49,7 @@ impl Client {
         self.work += staged.routed.count / FAN_OUT_DISCOUNT;
         let response = ack.map_or(Response::None, Response::Acknowledge);
         if staged.is_waiting() || !self.pipeline.is_empty() {
-            self.pipeline.push(Entry::Message(staged), response);
+            self.pipeline.push(Entry::Message(staged), response, &self.broker.replica().log);
         } else {
             let response = self.complete_message(staged, response).await?;
             self.write(response);

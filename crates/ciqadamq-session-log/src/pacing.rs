@@ -1,0 +1,185 @@
+//! Lets more proposals share a commit, when that costs no throughput. No I/O and no clock.
+//!
+//! A commit costs several task wake-ups however little it carries, so a node pauses before each of many small batches.
+//! That slows down a client that waits for one commit before it causes the next. Such a client is found in two ways:
+//!
+//! - [`Lockstep`] recognises a single sender. Only the batches with its messages skip their pause.
+//! - Other loops, such as a worker with a backlog or a request and its response, show only in the node's totals. Uneven
+//!   traffic can look the same, so suspect pauses begin a *trial* without pauses. It ends when it only adds commits.
+
+mod lockstep;
+#[cfg(test)]
+mod model;
+mod tally;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use ciqadamq_session_state::Change;
+use tokio::time::Instant;
+
+pub use self::lockstep::Lockstep;
+use self::tally::{Recent, Tally};
+use crate::Changes;
+
+/// A pause has a few steps of this length, which tokio's timer rounds up to about twice as much.
+pub(crate) const STEP: Duration = Duration::from_millis(1);
+const STEPS_MAX: u32 = 3;
+/// A cluster's commits take longer, so it leaves out the last step for a batch with this many messages.
+const CLUSTER_ENOUGH: usize = 4;
+/// A batch of this many changes is sent at once.
+const BATCH_ENOUGH: usize = 32;
+/// A pause ends when the batch has this many changes. Each message brings a second change, its acknowledgement.
+const PAUSE_ENOUGH: usize = 128;
+/// Commits count as frequent while the average gap between them is below this.
+const FREQUENT: Duration = Duration::from_millis(2);
+/// Pauses begin when the gaps have been shorter than that by this much in all, which takes at least eight commits.
+const LEAD_MIN: Duration = Duration::from_millis(16);
+const LEAD_MAX: Duration = Duration::from_millis(48);
+/// A suspect pause adds this to the suspicion, and any other subtracts one. A loop may show in only every other pause.
+const SUSPECT: u32 = 2;
+const SUSPICION_MAX: u32 = 3 * SUSPECT;
+/// The longest trial, and the longest wait for the next one. Each step that the confidence lacks halves them.
+const PERIOD_MAX: Duration = Duration::from_secs(1);
+const CONFIDENCE_MAX: i32 = 4;
+/// From this confidence on, a pause outlasts a step in which nothing arrives.
+const PATIENT_FROM: i32 = 2;
+
+/// What a batch holds so far.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Load {
+    pub(crate) changes: usize,
+    pub(crate) messages: usize,
+    /// The acknowledgements and other requests whose clients may be unable to go on before the commit.
+    pub(crate) awaited: usize,
+    pub(crate) is_urgent: bool,
+}
+
+impl Load {
+    pub(crate) fn add_changes(&mut self, more: &Changes) {
+        self.changes += more.changes.len();
+        self.awaited += more.awaited_acks;
+        self.is_urgent |= more.is_urgent;
+        for class in more.changes.iter().map(Change::class) {
+            self.messages += usize::from(class.is_message);
+            self.awaited += usize::from(!class.may_wait);
+            self.is_urgent |= !class.may_wait;
+        }
+    }
+}
+
+/// A pause that needs a further [`STEP`].
+#[derive(Clone, Copy)]
+pub(crate) struct Pause {
+    steps: u32,
+    changes: usize,
+    is_suspect: bool,
+}
+
+pub(crate) struct Pacing {
+    is_clustered: bool,
+    last_commit: Instant,
+    last_batch: Instant,
+    /// See [`LEAD_MIN`].
+    lead: Duration,
+    recent: Recent,
+    suspicion: u32,
+    /// Rises with each trial that has only added commits, and falls with each other one.
+    confidence: i32,
+    trial: Option<Trial>,
+    next_trial: Instant,
+}
+
+struct Trial {
+    ends: Instant,
+    with_pauses: Tally,
+    without_pauses: Tally,
+}
+
+impl Pacing {
+    pub(crate) fn new(now: Instant, is_clustered: bool) -> Self {
+        Self {
+            is_clustered,
+            last_commit: now,
+            last_batch: now,
+            lead: Duration::ZERO,
+            recent: Recent::default(),
+            suspicion: 0,
+            confidence: 0,
+            trial: None,
+            next_trial: now,
+        }
+    }
+
+    /// Judges a new batch. `None` means that it goes now.
+    pub(crate) fn begin(&mut self, now: Instant, load: Load) -> Option<Pause> {
+        self.lead = (self.lead + FREQUENT).saturating_sub(now - self.last_commit).min(LEAD_MAX);
+        if self.lead >= LEAD_MIN && self.trial.is_none() && load.changes < BATCH_ENOUGH && !load.is_urgent {
+            return Some(Pause { steps: 0, changes: load.changes, is_suspect: false });
+        }
+        self.note_batch(now, load);
+        None
+    }
+
+    /// Judges the batch again after a step, which an urgent change may have cut short. `None` means that it goes now.
+    pub(crate) fn after_step(&mut self, now: Instant, pause: Pause, load: Load) -> Option<Pause> {
+        let steps = pause.steps + 1;
+        let is_silent = load.changes == pause.changes;
+        let must_go = load.is_urgent || load.changes >= PAUSE_ENOUGH;
+        // Clients that wait for each commit act in the first step, and are silent afterwards.
+        let is_suspect = pause.is_suspect || is_silent || (must_go && steps == 1) || load.awaited > 0;
+        let steps_max = STEPS_MAX - u32::from(self.is_clustered && load.messages >= CLUSTER_ENOUGH);
+        if !must_go && steps < steps_max && (!is_silent || self.confidence >= PATIENT_FROM) {
+            return Some(Pause { steps, changes: load.changes, is_suspect });
+        }
+        self.note_batch(now, load);
+        self.note_pause(now, is_suspect);
+        None
+    }
+
+    pub(crate) fn committed(&mut self, now: Instant) {
+        self.last_commit = now;
+    }
+
+    fn note_batch(&mut self, now: Instant, load: Load) {
+        let batch = Tally::of(load, now - self.last_batch);
+        self.last_batch = now;
+        let Some(trial) = &mut self.trial else {
+            if self.lead >= LEAD_MIN {
+                self.recent.push(now, batch);
+            }
+            return;
+        };
+        trial.without_pauses += batch;
+        if !trial.without_pauses.allows_verdict() {
+            return;
+        }
+        if trial.without_pauses.only_adds_commits_to(trial.with_pauses) {
+            self.trial = None;
+            self.confidence = (self.confidence + 1).min(CONFIDENCE_MAX);
+            self.next_trial = now + period(self.confidence);
+        } else if now >= trial.ends {
+            // Holding a client back is the worse error, so one such trial ends all confidence.
+            self.trial = None;
+            self.confidence = (self.confidence - 1).clamp(-CONFIDENCE_MAX, 0);
+        }
+    }
+
+    fn note_pause(&mut self, now: Instant, is_suspect: bool) {
+        self.suspicion =
+            if is_suspect { SUSPICION_MAX.min(self.suspicion + SUSPECT) } else { self.suspicion.saturating_sub(1) };
+        if self.suspicion == SUSPICION_MAX && now >= self.next_trial {
+            self.suspicion = 0;
+            self.trial = Some(Trial {
+                ends: now + period((-self.confidence).max(1)),
+                with_pauses: self.recent.total(now),
+                without_pauses: Tally::default(),
+            });
+        }
+    }
+}
+
+fn period(confidence: i32) -> Duration {
+    PERIOD_MAX / (1 << (CONFIDENCE_MAX - confidence))
+}
