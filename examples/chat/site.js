@@ -8,6 +8,8 @@ const path = require("node:path");
 const FILES = new Map([
   ["/", ["text/html", path.join(__dirname, "web/index.html")]],
   ["/page.js", ["text/javascript", path.join(__dirname, "web/page.js")]],
+  ["/history.js", ["text/javascript", path.join(__dirname, "web/history.js")]],
+  ["/receive.js", ["text/javascript", path.join(__dirname, "web/receive.js")]],
   ["/style.css", ["text/css", path.join(__dirname, "web/style.css")]],
   ["/mqtt.js", ["text/javascript", require.resolve("mqtt/dist/mqtt.min")]],
 ]);

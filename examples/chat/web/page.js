@@ -1,13 +1,16 @@
 // Runs each device in a card of its own. A real app runs one.
 
+import { History } from "./history.js";
+import { EPOCH, receive } from "./receive.js";
+
 /** @typedef {{ username: string, userid: string, password: string, contacts: string[] }} Login */
-/** @typedef {{ id: string, from: string, room?: string, text: string }} Message */
 
 /** @type {typeof import("mqtt")} */
 const mqtt = Reflect.get(globalThis, "mqtt");
 const SESSION_SECS = 30 * 24 * 3600;
 const ROOM = "lobby";
-const EPOCH = "$session/epoch";
+/** Confirmations and ping responses wait behind the messages in flight. */
+const RECEIVE_MAXIMUM = 20;
 /** The Reason Codes of a node without a quorum, and of a full store. */
 const TEMPORARY_CODES = [0x80, 0x97];
 const RETRY_MS = 1000;
@@ -20,20 +23,21 @@ class Device {
   /** The time of the contact's latest presence event. An older one can arrive after it. */
   presenceAt = 0;
   isFrozen = false;
-  /** @type {Map<string, HTMLElement>} By message id, for the ticks. */
+  /** @type {Map<string, HTMLElement>} The user's own messages by id, for the ticks. */
   items = new Map();
-  /** @type {string | undefined} A real app stores this with its history. */
-  epoch;
-  /** MQTT.js keeps a QoS 2 message here between PUBREC and PUBREL, when it has the only copy. A real app uses the disk. */
-  incomingStore = new mqtt.Store({ clean: false });
+  /** @type {Set<string>} QoS 1 can repeat a message, and each connection repeats the epoch. */
+  shownKeys = new Set();
+  hasEpoch = false;
 
   /**
    * @param {string[]} brokerUrls One for each node.
    * @param {Login} login
+   * @param {History} history
    */
-  constructor(brokerUrls, login) {
+  constructor(brokerUrls, login, history) {
     this.brokerUrls = brokerUrls;
     this.login = login;
+    this.history = history;
     this.contact = login.contacts[0];
     this.card = /** @type {HTMLElement} */ (find(document, "template").content.children[0].cloneNode(true));
     this.card.ariaLabel = login.username;
@@ -60,17 +64,17 @@ class Device {
       password,
       protocolVersion: 5,
       clean: false,
-      incomingStore: this.incomingStore,
       keepalive: 45,
       // Without this, MQTT.js stops for good if a busy or restarting broker refuses it.
       reconnectOnConnackError: true,
-      properties: { sessionExpiryInterval: SESSION_SECS },
+      properties: { sessionExpiryInterval: SESSION_SECS, receiveMaximum: RECEIVE_MAXIMUM },
     });
     client.on("connect", () => this.subscribe(client).catch((error) => this.render(error.message)));
-    client.on("message", (topic, payload) => {
-      if (topic === EPOCH) this.followEpoch(payload.toString());
-      else this.receive(topic, JSON.parse(payload.toString()));
-    });
+    receive(
+      client,
+      (message) => this.store(message),
+      (error) => this.render(`not stored: ${error}`),
+    );
     client.on("offline", () => this.render());
     client.on("error", (error) => this.render(error.message));
     // A long freeze outlasts the Keep Alive, and a suspended app cannot reconnect.
@@ -107,7 +111,8 @@ class Device {
   async subscribe(client) {
     this.isContactOnline = undefined;
     const { userid } = this.login;
-    await client.subscribeAsync([`chat/${userid}/#`, `presence/${userid}/#`, EPOCH], { qos: 2 });
+    // At QoS 2, MQTT.js would confirm a message while it has the only copy in memory.
+    await client.subscribeAsync([`chat/${userid}/#`, `presence/${userid}/#`, EPOCH], { qos: 1 });
     const { presence } = await (await fetch(`presence?userid=${this.contact}`)).json();
     // An event that arrived meanwhile is followed by all later ones.
     this.isContactOnline ??= presence[this.contact].online;
@@ -134,41 +139,51 @@ class Device {
     });
   }
 
-  /**
-   * @param {string} topic
-   * @param {Message & { online: boolean, at: number }} body
-   */
-  receive(topic, body) {
-    const [root, , kind] = topic.split("/");
-    if (root === "presence") {
-      if (body.at <= this.presenceAt) return;
-      this.presenceAt = body.at;
-      this.isContactOnline = body.online;
-      this.render();
-    } else if (kind === "delivered") {
-      this.showTick(body.id);
+  /** @param {import("./receive.js").Message} message */
+  async store(message) {
+    if (message.kind === "unreadable") {
+      this.append("An unreadable message was skipped.", "gap");
+    } else if (message.kind === "presence") {
+      if (message.at <= this.presenceAt) return;
+      this.presenceAt = message.at;
+      this.isContactOnline = message.online;
     } else {
-      const text = body.room ? `${body.from} in ${body.room}: ${body.text}` : body.text;
-      this.items.set(body.id, this.append(text, body.from === this.login.userid ? "own" : ""));
+      await this.history.add(message);
+      this.show(message);
+    }
+    if (this.client) this.render();
+  }
+
+  /** @param {import("./receive.js").Entry} entry */
+  show(entry) {
+    if (this.shownKeys.has(entry.key)) return;
+    this.shownKeys.add(entry.key);
+    if (entry.kind === "epoch") {
+      this.showNewEpoch();
+    } else if (entry.kind === "tick") {
+      this.showTick(entry.id);
+    } else {
+      const text = entry.room ? `${entry.from} in ${entry.room}: ${entry.text}` : entry.text;
+      if (entry.from === this.login.userid) this.items.set(entry.id, this.append(text, "own"));
+      else this.append(text, "");
     }
   }
 
   /** @param {string} id */
   showTick(id) {
     const item = this.items.get(id);
-    if (!item || item.querySelector(".tick")) return;
+    if (!item) return;
     const tick = document.createElement("span");
     item.append(Object.assign(tick, { className: "tick", role: "img", ariaLabel: "delivered", title: "delivered" }));
   }
 
   /**
-   * A new value means that the session has lost messages, or is new. A real app reloads its history from the backend here,
-   * and stores the value afterwards.
-   * @param {string} epoch
+   * A new value means that the session has lost messages, or is new. A real app reloads its history from the backend,
+   * outside `store`, and stores the value afterwards.
    */
-  followEpoch(epoch) {
-    if (this.epoch && epoch !== this.epoch) this.append("Some messages are missing.", "gap");
-    this.epoch = epoch;
+  showNewEpoch() {
+    if (this.hasEpoch) this.append("Some messages are missing.", "gap");
+    this.hasEpoch = true;
   }
 
   /**
@@ -209,9 +224,8 @@ const find = (parent, tag) => /** @type {HTMLElementTagNameMap[Tag]} */ (parent.
 
 const { brokerUrls, devices } = await (await fetch("devices")).json();
 for (const login of devices) {
-  const device = new Device(brokerUrls, login);
+  const device = new Device(brokerUrls, login, await History.open(login.username));
   find(document, "main").append(device.card);
+  for (const entry of await device.history.read()) device.show(entry);
   device.connect();
 }
-
-export {};

@@ -37,7 +37,7 @@ async function refusal () {
 
 const commands = {
   connect (url, sub, token) {
-    client = connect(url, { clientId: 'phone', sub, token, filters: [`chat/${sub}/#`], onMessage: console.warn })
+    client = connect(url, { clientId: 'phone', sub, token, filters: [`chat/${sub}/#`], decode: String }, { onMessage: console.warn })
   },
   send (count) {
     for (let sent = 0; sent < Number(count); sent++) {

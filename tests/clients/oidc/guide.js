@@ -4,7 +4,9 @@
 const { readFileSync } = require('node:fs')
 const { join } = require('node:path')
 
-const guide = readFileSync(join(__dirname, '../../../docs/oidc.md'), 'utf8')
-const program = guide.match(/```js\n(.*?)```/s)[1]
+const printed = (page) => readFileSync(join(__dirname, '../../../docs', page), 'utf8').match(/```js\n(.*?)```/s)[1]
+// The guide tells its reader to copy this function.
+const [receive] = printed('clients.md').match(/^function receive .*?^}/ms)
+const program = printed('oidc.md') + receive
 
 module.exports = new Function('require', `${program}; return { connect, useToken, send }`)(require)

@@ -60,8 +60,8 @@ async function connect (url) {
     Object.assign(client.options, { hostname, host: hostname, port: Number(port), reconnectPeriod: 100 })
     client.stream.destroy()
   } else {
-    const onMessage = (_topic, payload) => guide.send(client, 'chatsync', payload).catch(console.warn)
-    client = guide.connect(url, { clientId: 'phone', sub: decode(1).sub, token: tokens.access_token, filters: ['chat/alice/#'], onMessage })
+    const onMessage = (text) => { guide.send(client, 'chatsync', text).catch(console.warn) }
+    client = guide.connect(url, { clientId: 'phone', sub: decode(1).sub, token: tokens.access_token, filters: ['chat/alice/#'], decode: String }, { onMessage })
   }
   const { sessionPresent } = await new Promise((resolve) => client.once('connect', resolve))
   await new Promise((resolve) => client.on('packetreceive', ({ cmd }) => cmd === 'suback' && resolve()))

@@ -1,6 +1,7 @@
 //! Third-party clients exchange messages between a backend and a device.
 
 mod forbidden;
+mod receiving;
 mod recipes;
 mod reconnects;
 mod workers;
