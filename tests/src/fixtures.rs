@@ -7,7 +7,7 @@ use std::process::Command;
 
 use crate::kafka::Kafka;
 use crate::mqtt::{Properties, Publish, Value, id};
-use crate::{Account, Broker, BrokerOptions, Connect, Version, amqp};
+use crate::{Account, Broker, BrokerOptions, Connect, Version, amqp, eventually};
 
 /// The file in an archive that maps a Client Identifier to the Packet Identifiers of its open exchanges.
 pub const PACKET_IDS: &str = "packet-ids.json";
@@ -57,6 +57,21 @@ pub const ENDED_GROUP: &str = "/api/v1/groups/ended%2Funread";
 /// The payloads of the messages for both declared groups.
 pub const DECLARED_MESSAGES: [&str; 3] = ["first", "second", "third"];
 
+/// The file in an archive with the values that differ at each run of the generator, and the names of optional metrics.
+pub const NOTES: &str = "notes.json";
+
+/// The file with the identity provider's keys.
+pub const OIDC_KEYS: &str = "data/oidc-keys";
+
+/// The API's path of the work queue with [`work_settings`].
+pub const WORK_QUEUE: &str = "/api/v1/groups/workers%2Fchatsync";
+
+/// The API's path of the HTTP group's queue.
+pub const HTTP_GROUP: &str = "/api/v1/groups/http%2Bapp%2Fwebhook";
+
+/// The topic of a session's epoch.
+pub const EPOCH_TOPIC: &str = "$session/epoch";
+
 /// A released version that has fixtures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Release {
@@ -74,11 +89,14 @@ pub enum Release {
     V2_5,
     /// 2.6.0
     V2_6,
+    /// 2.7.0
+    V2_7,
 }
 
 impl Release {
     /// All releases, oldest first.
-    pub const ALL: [Self; 7] = [Self::V2_0, Self::V2_1, Self::V2_2, Self::V2_3, Self::V2_4, Self::V2_5, Self::V2_6];
+    pub const ALL: [Self; 8] =
+        [Self::V2_0, Self::V2_1, Self::V2_2, Self::V2_3, Self::V2_4, Self::V2_5, Self::V2_6, Self::V2_7];
 
     /// This release and the later ones.
     pub fn and_later(self) -> impl Iterator<Item = Self> {
@@ -95,6 +113,7 @@ impl Release {
             Self::V2_4 => "60cb284",
             Self::V2_5 => "2dc3f84",
             Self::V2_6 => "7f7d73a",
+            Self::V2_7 => "91ca569",
         };
         Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(commit).join(name)
     }
@@ -153,6 +172,46 @@ pub fn write_kafka_egress(dir: &Path, kafka: &Kafka) {
          local.topic_filter = 'records/#'\nremote = {{topic = '{topic}', partition = 0, key = '${{client_id}}'}}\n"
     );
     fs::write(dir.join("rmqtt-bridge-egress-kafka.toml"), text).unwrap();
+}
+
+/// The settings of the archive `oidc-keys`.
+pub fn oidc_options(jwks_url: &str) -> BrokerOptions {
+    options().set("auth.oidc.issuer", "fixtures").set("auth.oidc.audience", "chat").set("auth.oidc.jwks_url", jwks_url)
+}
+
+/// The settings of the archives `work-*`, with an HTTP group for the application at `url`.
+pub fn work_options(url: &str) -> BrokerOptions {
+    options()
+        .set("mqtt.idempotency_keys", 1000)
+        .set("acl.publish_topics", ["chatsync", "webhook"])
+        .set("http_groups.app.url", url)
+        .set("http_groups.app.filters", ["webhook"])
+        .set("http_groups.app.secret", "whsec_dGhlIHNlY3JldCBvZiB0aGUgZml4dHVyZXM=")
+}
+
+/// The settings of the work queue. Its times are not the defaults.
+pub fn work_settings() -> serde_json::Value {
+    serde_json::json!({"ordered": true, "ack_wait_secs": 300, "park_after_secs": 7200})
+}
+
+/// A private message and one for a list of users, with the same idempotency key.
+pub fn keyed_messages() -> [Publish; 2] {
+    [Publish::new("chat/ua/m", "private", 1), with_userids(Publish::new(ROOM_TOPIC, "room", 1), "ua,ub")]
+        .map(|message| message.with(id::USER_PROPERTY, Value::Pair("x-idempotency-key".into(), "ub:1".into())))
+}
+
+/// Waits until exactly one message of a work queue is `failing` or `parked`, and returns it.
+#[track_caller]
+pub fn wait_for_failed(broker: &Broker, group: &str, state: &str) -> serde_json::Value {
+    eventually(&format!("one message of {group} is {state}"), || {
+        let mut list = broker.rest.get(&format!("{group}/failed?state={state}")).json();
+        (list["total"] == 1).then(|| list["messages"][0].take())
+    })
+}
+
+/// The file [`NOTES`] of an unpacked archive.
+pub fn notes(dir: &Path) -> serde_json::Value {
+    serde_json::from_slice(&fs::read(dir.join(NOTES)).unwrap()).unwrap()
 }
 
 /// The declaration of a group that keeps two messages for 63 years.
@@ -257,7 +316,7 @@ pub fn properties() -> Properties {
 
 /// Archives `contents`, such as `data`, from a broker's working directory.
 pub fn pack(dir: &Path, contents: &str, archive: &Path) {
-    let files = [contents, PACKET_IDS].into_iter().filter(|name| dir.join(name).exists());
+    let files = [contents, PACKET_IDS, NOTES].into_iter().filter(|name| dir.join(name).exists());
     let flags = ["--owner=0", "--group=0", "-czf"];
     run(Command::new("tar").args(flags).arg(archive).arg("-C").arg(dir).args(files));
 }

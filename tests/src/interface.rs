@@ -139,6 +139,11 @@ pub fn kafka_bridges() -> Names {
     plugins(&broker, &http_api).into_iter().chain(metrics).filter(|name| name.contains("kafka")).collect()
 }
 
+/// The metrics of a running broker whose names contain one of these texts.
+pub fn metrics_with(broker: &Broker, parts: &[&str]) -> Names {
+    metrics(broker).into_iter().filter(|name| parts.iter().any(|part| name.contains(part))).collect()
+}
+
 fn plugins(broker: &Broker, http_api: &Rest) -> Names {
     http_api.wait_listening();
     let list = |api: &str, node: &Value| -> Names {
@@ -149,7 +154,8 @@ fn plugins(broker: &Broker, http_api: &Rest) -> Names {
     &list("ciqadamq-rest", node) | &list("rmqtt-http-api", &http_api.get("/api/v1/plugins").json()[0])
 }
 
-fn metrics(broker: &Broker) -> Names {
+/// The names, types and labels of a running broker's metrics.
+pub fn metrics(broker: &Broker) -> Names {
     let mut names = Names::new();
     for line in broker.rest.get("/metrics").text().lines() {
         if let Some(name_and_type) = line.strip_prefix("# TYPE ") {

@@ -14,8 +14,8 @@ use crate::cargo::{execute, output, root, target_directory};
 use crate::workspace::END_TO_END;
 use crate::{rustdoc, tools};
 
-/// The commit of the last release, 2.6.0.
-pub const RELEASE: &str = "7f7d73a";
+/// The commit of the last release, 2.7.0.
+pub const RELEASE: &str = "91ca569";
 
 /// The version of a crate whose API is internal.
 pub const INTERNAL: &str = "0.0.0";

@@ -3,6 +3,6 @@
 pub mod amqp;
 pub mod chat;
 pub mod declared;
-mod http_groups;
+pub mod http_groups;
 mod rooms;
 mod work;

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::{fs, thread};
 
 use ciqadamq_tests::command;
-use ciqadamq_tests::fixtures::Release::{V2_0, V2_1, V2_2, V2_3, V2_4, V2_5, V2_6};
+use ciqadamq_tests::fixtures::Release::{V2_0, V2_1, V2_2, V2_3, V2_4, V2_5, V2_6, V2_7};
 use ciqadamq_tests::fixtures::{RESPONSES, Release};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -40,6 +40,11 @@ const COMMANDS: &[(Release, &str, i32, &str)] = &[
     (V2_6, "groups list", 0, "workers"),
     (V2_6, "groups declare workers/chatsync --max-messages 100", 0, "at most 100 messages"),
     (V2_6, "groups delete workers/chatsync", 0, "discarded 1 message"),
+    (V2_7, "groups declare jobs/tasks --work", 0, "work queue"),
+    (V2_7, "groups failing jobs/tasks --payloads", 0, "hello"),
+    (V2_7, "groups failing jobs/tasks --retry", 0, "retrying 1 message"),
+    (V2_7, "groups failing jobs/tasks --delete --id 1", 0, "deleted 1 message"),
+    (V2_7, "userids clear-logout ua", 0, "ua is not logged out now"),
 ];
 
 const LOGOUT_REMARK: &str =

@@ -1,6 +1,6 @@
 //! Groups that deliver over HTTP. The tests of work queues have the rules of lanes and parking.
 
-mod application;
+pub mod application;
 mod cluster;
 mod configuration;
 mod edits;
@@ -24,7 +24,7 @@ const GROUP: &str = "http+app/chatsync";
 const TITLE: &str = "HTTP group app";
 const FILTERS: &str = "http_groups.app.filters";
 
-fn options(app: &Application) -> BrokerOptions {
+pub fn options(app: &Application) -> BrokerOptions {
     BrokerOptions::new()
         .set("http_groups.app.url", app.url())
         .set(FILTERS, [TOPIC])

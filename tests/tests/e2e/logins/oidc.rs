@@ -4,7 +4,7 @@
 mod benchmark;
 mod hidden_tokens;
 mod keys;
-mod mock;
+pub mod mock;
 mod providers;
 mod real_provider;
 mod reconnects;

@@ -11,6 +11,7 @@ mod events;
 mod exchanges;
 mod interface;
 mod kafka;
+mod oidc;
 #[cfg(unix)]
 mod policies;
 #[cfg(unix)]
@@ -18,3 +19,5 @@ mod queues;
 #[cfg(unix)]
 mod rooms;
 mod vault_refusal;
+#[cfg(unix)]
+mod work;

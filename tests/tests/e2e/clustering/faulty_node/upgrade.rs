@@ -125,6 +125,13 @@ fn binary_of_2_6_is_upgraded_node_by_node_and_rolled_back() {
     upgrade_with_a_backend(&old, 7);
 }
 
+#[test]
+#[ignore = "needs the binary of 2.7.0 in CIQADAMQ_2_7_BIN"]
+fn binary_of_2_7_is_upgraded_node_by_node_and_rolled_back() {
+    let old = PathBuf::from(env::var_os("CIQADAMQ_2_7_BIN").expect("set CIQADAMQ_2_7_BIN to the binary of 2.7.0"));
+    upgrade_with_a_backend(&old, 8);
+}
+
 /// `released` is the highest cluster version of the old binary.
 fn upgrade_with_a_backend(old: &Path, released: i64) {
     let mut backend = Backend::new(released >= 6);
@@ -134,7 +141,7 @@ fn upgrade_with_a_backend(old: &Path, released: i64) {
     });
     wait_for_version(&upgrade.cluster, released);
     backend.declare(&upgrade.cluster[1]);
-    let mut backlog = (released >= 7).then(|| Backlog::declare(&upgrade.cluster[1]));
+    let mut backlog = (released >= 7).then(|| Backlog::declare(&upgrade.cluster[1], released >= 8));
     for (node, is_old) in [(1, false), (2, false), (2, true), (3, false)] {
         upgrade.replace(node, &|node| node.binary = is_old.then(|| old.into()));
         upgrade.cluster.nodes().iter().for_each(|node| backend.work(node));

@@ -2,11 +2,19 @@
 
 use std::fs;
 
-use ciqadamq_tests::fixtures::Release;
+use ciqadamq_tests::fixtures::{Release, notes};
 use ciqadamq_tests::interface::{self, Names};
-use ciqadamq_tests::{Broker, Version, command};
+use ciqadamq_tests::{Broker, Version, command, eventually};
 use serde_json::json;
 use tempfile::TempDir;
+
+/// Waits for the metrics that the release had when it wrote the broker's archive.
+#[track_caller]
+pub(super) fn wait_for_noted_metrics(broker: &Broker) {
+    let noted = serde_json::from_value::<Names>(notes(broker.dir())["metrics"].take()).unwrap();
+    assert!(!noted.is_empty());
+    eventually(&format!("the broker has {noted:#?}"), || noted.is_subset(&interface::metrics(broker)).then_some(()));
+}
 
 fn released(release: Release, file: &str) -> Names {
     let names: Names = fs::read_to_string(release.path(file)).unwrap().lines().map(String::from).collect();

@@ -1,4 +1,4 @@
-//! A declared group collects a backlog during an upgrade, and then becomes a work queue.
+//! A declared group collects a backlog during an upgrade, and is a work queue as soon as all nodes allow that.
 
 use ciqadamq_tests::mqtt::kind;
 use ciqadamq_tests::{Account, Broker, Cluster, eventually};
@@ -11,22 +11,25 @@ pub struct Backlog {
     senders: [Account; 2],
     /// The number of each sender's messages.
     rounds: usize,
+    starts_as_work_queue: bool,
 }
 
 impl Backlog {
-    pub fn declare(node: &Broker) -> Self {
-        assert_eq!(put(node, PATH, &json!({})).status, 201);
+    pub fn declare(node: &Broker, starts_as_work_queue: bool) -> Self {
+        let declaration = if starts_as_work_queue { json!({"work": {}}) } else { json!({}) };
+        assert_eq!(put(node, PATH, &declaration).status, 201);
         let senders = ["first-sender", "second-sender"].map(|userid| node.user(userid));
-        let mut backlog = Self { worker: node.superuser("queue-worker"), senders, rounds: 0 };
+        let mut backlog = Self { worker: node.superuser("queue-worker"), senders, rounds: 0, starts_as_work_queue };
         backlog.send(node);
         backlog
     }
 
-    /// Adds messages through each node. None may accept a work queue yet.
+    /// Adds messages through each node. None may accept a work queue, unless the old release does.
     pub fn grow_while_mixed(&mut self, cluster: &Cluster) {
         for node in cluster.nodes() {
             let response = put(node, PATH, &json!({"work": {}}));
-            assert_eq!(response.status, if node.binary.is_some() { 400 } else { 503 }, "{}", response.text());
+            let refusal = if node.binary.is_some() { 400 } else { 503 };
+            assert_eq!(response.status, if self.starts_as_work_queue { 200 } else { refusal }, "{}", response.text());
             self.send(node);
         }
     }
