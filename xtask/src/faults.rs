@@ -21,7 +21,7 @@ pub struct Args {
     /// Run only the week from person to person, with the backend.js of this directory, such as examples/chat
     #[arg(long, value_name = "DIR", requires = "week")]
     example: Option<PathBuf>,
-    /// Fail the nodes with MQTT workers and then with examples/chat-http, and check that each message arrives once and in order
+    /// Fail the nodes with MQTT workers, and then the recommended site with examples/chat-http, and check that each message arrives once and in order. The site needs nginx, and root on Linux
     #[arg(long, conflicts_with_all = ["week", "round_trip_ms", "mixed_with"])]
     promise: bool,
     /// Leave out a part of the promise, so that the run must fail
@@ -30,7 +30,7 @@ pub struct Args {
     /// How long each run lasts. A week or a promise run finishes its round. A week then waits up to five minutes for an empty list of problems
     #[arg(long, default_value_t = 5)]
     minutes: u64,
-    /// The first seed, which decides the order of faults or steps; each run prints its seed [default: any]
+    /// The first seed, which decides the routing mode and the order of faults or steps; each run prints its seed [default: any]
     #[arg(long)]
     seed: Option<u64>,
     /// The number of runs, with consecutive seeds

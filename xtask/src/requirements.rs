@@ -24,6 +24,12 @@ pub const EXAMPLE_WEEK_TEST: &str = "week::an_ordinary_week_from_person_to_perso
 /// The tests with a round trip between the nodes, among them one of the load generator.
 const ZONE_TESTS: &str = "nodes_in_zones_";
 
+/// The promise run with `examples/chat-http` behind nginx.
+const HTTP_PROMISE_TEST: &str = "promise::the_http_example_";
+
+/// The tests on the recommended site, whose nodes have network and mount namespaces.
+const SITE_TESTS: &[&str] = &["clustering::dialling::", "overload::handshakes::", HTTP_PROMISE_TEST];
+
 /// The test that builds the manual and searches it.
 const MANUAL_TEST: &str = "chromium_finds_a_key_in_the_manual";
 
@@ -54,6 +60,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "clients::mqtt_js_",
             "libraries::mqtt_js_",
             "slow_links::mqtt_js_",
+            "receiving::mqtt_js_",
             "reconnects::mqtt_js_",
             "forbidden::mqtt_js_",
             "workers::mqtt_js_",
@@ -64,7 +71,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "nginx::nginx_",
         ],
     ),
-    (Requirement::Tool(tools::CHAT_PYTHON), &["promise::the_http_example_", INIT_CHAT_TESTS, RECIPES_TEST]),
+    (Requirement::Tool(tools::CHAT_PYTHON), &[HTTP_PROMISE_TEST, INIT_CHAT_TESTS, RECIPES_TEST]),
     (Requirement::Tool(tools::OIDC_MODULES), &["real_provider::mqtt_js_"]),
     (
         Requirement::Tool(tools::AMQP_PYTHON),
@@ -120,6 +127,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "haproxy::clients_",
             "haproxy::haproxy_",
             "haproxy::pika_",
+            "proxies::haproxy_",
             "deployment::haproxy_",
             "deployment::update::haproxy_",
             CROSS_NODE_HAPROXY_TEST,
@@ -127,7 +135,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     ),
     (Requirement::Programs(&["nginx", "openssl"]), &["nginx::nginx_"]),
     (Requirement::Programs(&["promtool"]), &["alerts::promtool_", "dashboard::promtool_"]),
-    (Requirement::Programs(&["openssl"]), &["tls_files::", "devices::tls::", "amqp::listener::tls_"]),
+    (Requirement::Programs(&["openssl"]), &["tls_files::", "dialling::slow_node::", "devices::tls::", "amqp::listener::tls_"]),
     (Requirement::Programs(&["chromium"]), &["console::chromium_", "example::chromium_", INIT_CHAT_TESTS, MANUAL_TEST]),
     (
         Requirement::Tool(tools::BROWSER_MODULES),
@@ -140,7 +148,10 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::GENERATOR_PYTHON), &["a_generated_client_"]),
     (Requirement::Tool(tools::SCHEMATHESIS), &["console::schemathesis_"]),
     (Requirement::Programs(&["dpkg-deb", "dpkg-shlibdeps", "git"]), &["both_packages_"]),
-    (Requirement::Programs(&["cc"]), &["faulty_node::", "compatibility::queues::", "tls_files::expiry::an_early_"]),
+    (
+        Requirement::Programs(&["cc"]),
+        &["faulty_node::", "compatibility::queues::", "compatibility::work::", "tls_files::expiry::an_early_"],
+    ),
     (
         Requirement::Programs(&["cc"]),
         &["nothing_that_was_acknowledged_is_lost_whatever_node_fails", "overload::bursts::"],
@@ -184,6 +195,9 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Programs(&["unshare", "perl"]), &["deployment::update::"]),
     (Requirement::Probe(change_owner), &["file_permissions::"]),
     (Requirement::Programs(&["ip"]), &["middleboxes::", "helm::addresses::"]),
+    (Requirement::Probe(tun_device), SITE_TESTS),
+    (Requirement::Probe(mount), SITE_TESTS),
+    (Requirement::Programs(&["nginx"]), &[HTTP_PROMISE_TEST]),
     (Requirement::Probe(tun_device), &[ZONE_TESTS]),
     (Requirement::Programs(&["cc"]), &[ZONE_TESTS]),
     (
@@ -207,6 +221,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
 /// The same as [`REQUIREMENTS`], for the long checks only.
 const LONG_REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Probe(procfs), &["listings::page_cost_", "oidc::benchmark::"]),
+    (Requirement::Programs(&["openssl"]), &["overload::handshakes::"]),
     (Requirement::Probe(memory_cgroup), CGROUP_TESTS),
     (Requirement::Probe(mount), &["real_brokers::"]),
     (Requirement::Programs(&["ip", "unshare", "nsenter", "chroot", "setpriv"]), &["real_brokers::"]),

@@ -6,6 +6,7 @@
 //!
 //! `CIQADAMQ_FAULTS_SEED` sets the seed, which is printed. The same seed repeats a run as far as threads and timing
 //! allow. `CIQADAMQ_FAULTS_SECS` sets the duration. `cargo xtask faults --minutes N --seed S` sets both.
+//! The seed also chooses the [`routing`] mode.
 //!
 //! `CIQADAMQ_FAULTS_ROUND_TRIP_MS` puts that round trip between the nodes. `CIQADAMQ_FAULTS_MIXED_BIN` names another
 //! binary, which one or two nodes run. The flags are `--round-trip-ms` and `--mixed-with`.
@@ -21,6 +22,7 @@ mod faults;
 mod ledger;
 mod link;
 mod promise;
+mod routing;
 mod violations;
 mod week;
 mod workload;
@@ -33,6 +35,7 @@ use ciqadamq_tests::{Cluster, Host, Random, Traffic, env_number};
 
 use backlog::Backlog;
 use ledger::Ledger;
+use routing::Routing;
 use workload::Workload;
 
 /// The default duration, which every test run uses. It is long enough for a few faults.
@@ -45,10 +48,11 @@ fn nothing_that_was_acknowledged_is_lost_whatever_node_fails() {
         since.as_nanos() as u64 % 1_000_000
     });
     let secs = env_number("CIQADAMQ_FAULTS_SECS").unwrap_or(SHORT_SECS);
-    println!("seed {seed}, {secs} s");
+    let routing = Routing::of_seed(seed);
+    println!("seed {seed}, {secs} s, routing {routing:?}");
     let mut random = Random::new(seed);
     let hosts = [(); 3].map(|()| Host::build());
-    let options = Traffic::options().set("mqtt.checkpoint_bytes", backlog::CHECKPOINT_BYTES);
+    let options = routing.apply(Traffic::options()).set("mqtt.checkpoint_bytes", backlog::CHECKPOINT_BYTES);
     let round_trip = env_number("CIQADAMQ_FAULTS_ROUND_TRIP_MS").map(Duration::from_millis);
     let mut cluster = Cluster::prepare_with(3, round_trip, |node| hosts[usize::from(node) - 1].run(options.clone()));
     if let Some(zones) = cluster.zones() {
@@ -75,10 +79,10 @@ fn nothing_that_was_acknowledged_is_lost_whatever_node_fails() {
     ledger.check(&cluster);
 }
 
-/// Gives the binary to one node or two. Six consecutive seeds cover every choice.
+/// Gives the binary to one node or two. Twelve consecutive seeds cover every choice in both routing modes.
 fn mix(cluster: &mut Cluster, binary: &Path, seed: u64) {
     let choices = [&[1][..], &[2, 3], &[2], &[1, 3], &[3], &[1, 2]];
-    let nodes = choices[seed as usize % choices.len()];
+    let nodes = choices[seed as usize / 2 % choices.len()];
     println!("{nodes:?} run {}", binary.display());
     for node in nodes {
         cluster[*node].binary = Some(binary.into());

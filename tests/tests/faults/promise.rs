@@ -2,7 +2,8 @@
 //!
 //! Each [`phone`] sends [`letter`]s to the work [`queue`] of three nodes, and the [`workers`] [`forward`] them with
 //! idempotency keys. The seed chooses the order of the [`steps`], in which workers and nodes fail. The [`ledger`] knows
-//! only what the phones have sent and got, so it can judge any backend. A second run has the [`example`] in plain HTTP.
+//! only what the phones have sent and got, so it can judge any backend. A second run has the HTTP [`example`], on
+//! the site that the manual recommends.
 //!
 //! A run has one round, and further ones until `CIQADAMQ_FAULTS_SECS` are over. `CIQADAMQ_FAULTS_WITHOUT` checks the
 //! ledger itself: with the value `keys` or `work-queue`, the run lacks that part and must fail.
@@ -19,9 +20,9 @@ mod workers;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::{BrokerOptions, Cluster, Random, Version, env_number, free_addresses};
+use ciqadamq_tests::{BrokerOptions, Cluster, Random, Version, env_number};
 
-use self::example::{Endpoint, Example};
+use self::example::Example;
 use self::forward::Forwarder;
 use self::ledger::Ledger;
 use self::phone::Phone;
@@ -29,9 +30,11 @@ use self::queue::Queue;
 use self::steps::Step;
 use self::workers::Workers;
 use crate::actor::Node;
+use crate::routing::Routing;
 use crate::violations::Kind;
 
 const CHAT_CONFIG: &str = include_str!("../../../configs/chat.toml");
+/// With this seed, the MQTT workers have the routing plugin, which the recommended site lacks.
 const DEFAULT_SEED: u64 = 1;
 /// Each has a phone that writes. The first has a second device, which only reads.
 const PEOPLE: usize = 8;
@@ -40,32 +43,32 @@ const QUEUE_MESSAGES: usize = 100;
 
 #[test]
 fn each_message_arrives_once_and_in_order_while_workers_and_nodes_fail() {
-    let mut order = seeded();
+    let seed = seed();
+    let routing = Routing::of_seed(seed);
+    println!("seed {seed}, routing {routing:?}");
+    let mut order = Random::new(seed);
     let options = BrokerOptions::new().set_all(CHAT_CONFIG).set("mqtt.max_mqueue_len", QUEUE_MESSAGES as i64);
-    let run = Run::start(&options, order.fork(), |cluster, ledger, random| {
+    let run = Run::start(order.fork(), |ledger, random| {
+        let cluster = Cluster::start(3, |_| routing.apply(options.clone()));
         let queue = Queue::declare(&cluster[1].rest, !runs_without("work-queue"));
         let forwarder = Forwarder { token: cluster[1].rest.token.clone(), has_keys: !runs_without("keys") };
-        let workers = Workers::start(cluster[1].superuser("router"), forwarder, nodes(cluster), ledger, random);
-        Mqtt { workers, queue }
+        let workers = Workers::start(cluster[1].superuser("router"), forwarder, nodes(&cluster), ledger, random);
+        (cluster, Mqtt { workers, queue })
     });
     run.take_rounds(|| steps::round(&mut order));
 }
 
 #[test]
-fn the_http_example_delivers_once_and_in_order_while_it_and_the_nodes_fail() {
-    let mut order = seeded();
-    let [addr] = free_addresses();
-    let endpoint = Endpoint::at(addr);
-    let options =
-        endpoint.options().set_all(CHAT_CONFIG).set("http_groups.backend.ordered", !runs_without("work-queue"));
-    let run = Run::start(&options, order.fork(), |cluster, _, _| Example::start(&endpoint, cluster));
-    run.take_rounds(|| example::round(&mut order));
+fn the_http_example_delivers_once_and_in_order_while_the_recommended_site_fails() {
+    let seed = seed();
+    println!("seed {seed}");
+    let mut order = Random::new(seed);
+    let run = Run::start(order.fork(), |_, _| Example::start_with_site());
+    run.take_rounds(|| example::faults::round(&mut order));
 }
 
-fn seeded() -> Random {
-    let seed = env_number("CIQADAMQ_FAULTS_SEED").unwrap_or(DEFAULT_SEED);
-    println!("seed {seed}");
-    Random::new(seed)
+fn seed() -> u64 {
+    env_number("CIQADAMQ_FAULTS_SEED").unwrap_or(DEFAULT_SEED)
 }
 
 fn userids() -> Vec<String> {
@@ -73,7 +76,7 @@ fn userids() -> Vec<String> {
 }
 
 fn nodes(cluster: &Cluster) -> Vec<Node> {
-    cluster.ids().map(|id| Node { id, mqtt: cluster[id].tcp, amqp: None, api: cluster[id].rest.addr }).collect()
+    cluster.ids().map(|id| Node::of(id, &cluster[id])).collect()
 }
 
 fn runs_without(part: &str) -> bool {
@@ -98,16 +101,11 @@ struct Mqtt {
 }
 
 impl<B> Run<B> {
-    fn start(
-        options: &BrokerOptions,
-        mut random: Random,
-        start_backend: impl FnOnce(&Cluster, &Arc<Ledger>, Random) -> B,
-    ) -> Self {
+    fn start(mut random: Random, start_servers: impl FnOnce(&Arc<Ledger>, Random) -> (Cluster, B)) -> Self {
         let ledger = Arc::new(Ledger::new());
         ledger.violations.begin_step("the site starts");
-        let cluster = Cluster::start(3, |_| options.clone());
+        let (cluster, backend) = start_servers(&ledger, random.fork());
         let nodes = nodes(&cluster);
-        let backend = start_backend(&cluster, &ledger, random.fork());
 
         let accounts: Vec<_> = userids().iter().map(|userid| cluster[1].user(userid)).collect();
         let mut device = |account, name| {

@@ -35,6 +35,7 @@ use self::site::Site;
 use self::status::Status;
 use self::steps::Step;
 use self::workers::Workers;
+use crate::routing::Routing;
 use crate::violations::{Kind, PATIENCE};
 
 /// This seed fills the store before the outages, and lets phones sleep through a restart and new passwords. A new step
@@ -43,17 +44,18 @@ const SHORT_SEED: u64 = 5;
 
 #[test]
 fn an_ordinary_week_on_one_node() {
-    run(1, &steps::PLAN);
+    run(1, &steps::PLAN, Routing::of_seed);
 }
 
 #[test]
 fn an_ordinary_week_on_three_nodes() {
-    run(3, &steps::PLAN);
+    run(3, &steps::PLAN, Routing::of_seed);
 }
 
 #[test]
 fn an_ordinary_week_from_person_to_person_on_three_nodes() {
-    run(3, &steps::people::PLAN);
+    // One seed thus gives the two weeks on three nodes both routing modes.
+    run(3, &steps::people::PLAN, Routing::against_seed);
 }
 
 /// The settings, the phones and the steps of one kind of week.
@@ -66,11 +68,12 @@ struct Plan {
     last: Step,
 }
 
-fn run(nodes: u8, plan: &Plan) {
+fn run(nodes: u8, plan: &Plan, choose_routing: fn(u64) -> Routing) {
     let seed = env_number("CIQADAMQ_FAULTS_SEED").unwrap_or(SHORT_SEED);
     let length = env_number("CIQADAMQ_FAULTS_SECS").map(Duration::from_secs);
-    println!("seed {seed}, nodes {nodes}");
-    let mut week = Week::start(nodes, plan, Random::new(seed));
+    let routing = choose_routing(seed);
+    println!("seed {seed}, nodes {nodes}, routing {routing:?}");
+    let mut week = Week::start(nodes, routing, plan, Random::new(seed));
     let end = Instant::now() + length.unwrap_or_default();
     week.take(&plan.first);
     loop {
@@ -104,10 +107,10 @@ struct Week {
 }
 
 impl Week {
-    fn start(nodes: u8, plan: &Plan, mut order: Random) -> Self {
+    fn start(nodes: u8, routing: Routing, plan: &Plan, mut order: Random) -> Self {
         let mut random = order.fork();
         let ledger = Arc::new(Ledger::new());
-        let site = Site::start(nodes, plan.adjust);
+        let site = Site::start(nodes, routing, plan.adjust);
         ledger.violations.say("the nodes are ready");
         let phones = Arc::new((plan.enrol)(&site, &ledger, &mut random));
         let workers = Workers::enrol(&site, &ledger, &mut random);

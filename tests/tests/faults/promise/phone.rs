@@ -83,7 +83,8 @@ impl Role for App {
     fn connect(&mut self, node: &Node, _: &str) -> Result<Link, Ended> {
         self.awaits_puback = false;
         self.has_epoch = false;
-        let (mut link, is_present) = Link::log_in(Stream::open(&self.connect.link, node.mqtt), &self.connect)?;
+        let stream = Stream::open_with(node.security, &self.connect.link, node.mqtt);
+        let (mut link, is_present) = Link::log_in(stream, &self.connect)?;
         if !self.has_subscribed {
             link.subscribe(&format!("chat/{}/#", self.userid), 2)?;
             link.subscribe(EPOCH, 0)?;
@@ -139,8 +140,9 @@ impl App {
             return self.ledger.received_epoch(&self.client_id, message.text());
         }
         let packet_id = message.packet_id.filter(|_| message.qos == 2).expect("a letter arrives at QoS 2");
-        let is_own_copy = message.topic.ends_with("/sent");
-        if self.unreleased.insert(packet_id) && !is_own_copy {
+        // The example gives a sender a copy of its letter, and a tick.
+        let is_for_sender = message.topic.ends_with("/sent") || message.topic.ends_with("/delivered");
+        if self.unreleased.insert(packet_id) && !is_for_sender {
             self.ledger.received(&self.client_id, message);
         }
         link.continue_exchange(kind::PUBREC, packet_id);

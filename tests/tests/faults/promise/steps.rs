@@ -168,7 +168,7 @@ fn put_to_sleep(run: &Run<Mqtt>, phone: &Phone) {
     run.cluster[1].rest.wait_offline(phone.actor.name());
 }
 
-fn choose_node<B>(run: &mut Run<B>) -> u8 {
+pub fn choose_node<B>(run: &mut Run<B>) -> u8 {
     let role = *run.random.pick(&Role::BOTH);
     run.cluster.by_role::<3>(role)[0]
 }

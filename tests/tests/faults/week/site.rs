@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use super::ledger::Ledger;
 use crate::actor::Node;
+use crate::routing::Routing;
 use crate::violations::Kind;
 
 /// The store is full at this many messages. The other sizes leave room for a picture in a queue that is not large.
@@ -44,7 +45,7 @@ enum Brokers {
 }
 
 impl Site {
-    pub fn start(nodes: u8, adjust: fn(BrokerOptions) -> BrokerOptions) -> Self {
+    pub fn start(nodes: u8, routing: Routing, adjust: fn(BrokerOptions) -> BrokerOptions) -> Self {
         let kafka = Kafka::start_mock();
         let files = tempfile::Builder::new().prefix("ciqadamq-week-").tempdir().unwrap();
         // The nodes of a cluster may run as other Unix users.
@@ -68,13 +69,13 @@ impl Site {
         };
         let brokers = match nodes {
             1 => Brokers::Single(Box::new(Broker::start(options_of(1)))),
-            _ => Brokers::Cluster(Cluster::start(nodes, options_of)),
+            _ => Brokers::Cluster(Cluster::start(nodes, |node| routing.apply(options_of(node)))),
         };
         let mut site = Self { nodes: Vec::new(), brokers, kafka, is_old_release, disconnects_without_quorum, files };
         for id in 1..=nodes {
             let broker = site.node_mut(id);
             broker.rest.token.clone_from(&token);
-            let node = Node { id, mqtt: broker.tcp, amqp: Some(amqp_of(id)), api: broker.rest.addr };
+            let node = Node { amqp: Some(amqp_of(id)), ..Node::of(id, broker) };
             site.nodes.push(node);
         }
         site
