@@ -18,6 +18,8 @@ pub const HTTP_GROUP_TOPIC: &str = "hooks";
 const OFFLINE_TOPIC: &str = "chat/offline/m";
 /// The time in which the pauses adjust to a new flow.
 const WARM_UP: Duration = Duration::from_millis(200);
+/// The flow reads each PUBACK this many messages later, so only an overloaded node makes it wait.
+const OPEN_MAX: usize = 200;
 
 /// So many messages at each tick.
 #[derive(Clone, Copy)]
@@ -74,10 +76,9 @@ impl Site<'_> {
                 let mut open = Vec::new();
                 for () in ticks(tick).take_while(|()| ended.try_recv() == Err(mpsc::TryRecvError::Empty)) {
                     open.extend((0..burst).map(|_| publisher.send_publish(&message)));
+                    confirm(&mut publisher, &mut open, OPEN_MAX);
                 }
-                for packet_id in open {
-                    assert_eq!(publisher.finish_publish(1, packet_id), Outcome::Acked(0));
-                }
+                confirm(&mut publisher, &mut open, 0);
                 publisher.publish_ok(topic, "end", 1);
             });
             thread::sleep(WARM_UP);
@@ -145,4 +146,12 @@ pub fn rate_of(calls: usize, mut call: impl FnMut()) -> f64 {
     let began = Instant::now();
     (0..calls).for_each(|_| call());
     calls as f64 / began.elapsed().as_secs_f64()
+}
+
+/// Reads the oldest PUBACKs, until at most `open_max` are left.
+fn confirm(publisher: &mut Client, open: &mut Vec<u16>, open_max: usize) {
+    let excess = open.len().saturating_sub(open_max);
+    for packet_id in open.drain(..excess) {
+        assert_eq!(publisher.finish_publish(1, packet_id), Outcome::Acked(0));
+    }
 }
