@@ -44,7 +44,7 @@ impl History {
         Token { issued_secs: self.maybe(0.9, &[now_secs + 1, now_secs, now_secs, now_secs - 60]) }
     }
 
-    fn group_declaration(&mut self) -> GroupDeclaration {
+    pub fn group_declaration(&mut self) -> GroupDeclaration {
         let mut declaration = GroupDeclaration::default();
         declaration.messages_max = self.maybe(0.3, &[1, 4]).and_then(NonZeroU64::new);
         declaration.age_max_secs = self.maybe(0.3, &[1, 20]).and_then(NonZeroU32::new);

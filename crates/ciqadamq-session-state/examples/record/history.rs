@@ -34,6 +34,8 @@ pub struct History {
     processes: BTreeMap<NodeId, (u64, u64)>,
     /// The changes of the next entry.
     pub changes: Vec<Change>,
+    /// The payloads that random steps have declared unreadable.
+    pub damaged: u64,
 }
 
 impl History {
@@ -52,6 +54,7 @@ impl History {
             rng,
             processes: BTreeMap::new(),
             changes: Vec::new(),
+            damaged: 0,
         };
         history.commit();
         (1..=NODES).for_each(|node| history.restart(node));
@@ -157,11 +160,13 @@ impl History {
             32..36 => self.configure(),
             36..39 if self.version >= 2 => {
                 let damaged = self.pick_any(self.state.payloads().collect());
+                self.damaged += u64::from(damaged.is_some());
                 self.changes.push(Change::DropUnreadable(damaged.into_iter().collect()));
             }
             39..43 => self.changes.extend(self.changes.last().cloned()),
             43..65 if self.version >= 7 => self.change_group(),
             65..75 if self.version >= 7 => self.change_userid(),
+            75..200 if self.version >= 8 => self.use_work_queue(),
             _ if self.version >= 3 && self.rng.random_bool(self.amqp_share) => self.use_amqp(),
             _ => self.use_mqtt(),
         }
@@ -205,6 +210,10 @@ impl History {
             let mut policy = BackendPolicy::default();
             policy.abandoned_after_secs = self.pick(&[0, 1, 1, 5, 3600]);
             self.changes.push(Change::ConfigureBackend(policy));
+        }
+        if self.version >= 8 {
+            let keys = self.pick(&[0, 3, 100, 100]);
+            self.changes.push(Change::ConfigureKeys(keys));
         }
     }
 

@@ -85,7 +85,7 @@ pub fn restore_of_waiting_letters(log: &mut History) {
 
     log.restore(source, log.version);
     log.wait(1000);
-    assert_eq!(log.status("parked").ready, LETTERS);
+    assert_eq!(log.status("parked").ready, LETTERS - log.damaged);
 }
 
 /// Requeued messages make a queue longer than its limit. The end of its policy then shortens it over several entries.

@@ -19,6 +19,8 @@ mod room_scripts;
 mod script;
 mod session_scripts;
 mod transfers;
+mod work;
+mod work_scripts;
 
 use std::error::Error;
 use std::fs;
@@ -37,7 +39,7 @@ const UPGRADE_LOGS: u64 = 8;
 /// A name, the first version, and a function that panics unless its log crosses the limit that it is written for.
 type Script = (&'static str, u16, fn(&mut History));
 
-const SCRIPTS: [Script; 28] = [
+const SCRIPTS: [Script; 34] = [
     ("affinity", 4, session_scripts::many_affinity_keys),
     ("crowd", 3, session_scripts::crowd_of_readers),
     ("drops", 3, session_scripts::many_drops),
@@ -66,6 +68,12 @@ const SCRIPTS: [Script; 28] = [
     ("list-order", 7, room_scripts::list_with_a_priority),
     ("old-rooms", 7, room_scripts::rooms_behind_private_messages),
     ("typing", 7, room_scripts::qos_0_list_in_a_full_store),
+    ("adoption", 8, work_scripts::long_adoption),
+    ("failing-lanes", 8, work_scripts::many_failing_lanes),
+    ("gaps", 8, work_scripts::gaps),
+    ("keys", 8, work_scripts::many_keys),
+    ("waits", 8, work_scripts::longest_waits),
+    ("window", 8, work_scripts::growing_window),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

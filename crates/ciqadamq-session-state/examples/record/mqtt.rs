@@ -4,9 +4,9 @@ use std::num::{NonZeroU16, NonZeroU32};
 
 use ciqadamq_core::Revision;
 use ciqadamq_session_state::{
-    Ack, Attach, Audience, Blob, Claim, Client, Command, Decline, Delay, Detach, Handle, Identities, Inbound,
-    LossReason, Message, Operation, Options, Owner, QoS, Request, Retain, RetainHandling, Session, SessionIdentity,
-    Subscription, SubscriptionKey, Will,
+    Ack, Attach, Audience, Blob, Claim, Client, Command, Decline, Delay, Detach, EPOCH_TOPIC, Handle, Identities,
+    Inbound, LossReason, Message, Operation, Options, Owner, QoS, Request, Retain, RetainHandling, Session,
+    SessionIdentity, Subscription, SubscriptionKey, Will,
 };
 use rand::Rng as _;
 
@@ -182,7 +182,19 @@ impl History {
 
     fn subscribe(&mut self, session: &Session) {
         let subscription = self.subscription(&session.client_id);
+        if self.version >= 8 && self.rng.random_bool(0.4) {
+            self.change_epoch_subscription(session, subscription.options);
+        }
         self.request(session, Request::Subscribe(subscription));
+    }
+
+    fn change_epoch_subscription(&mut self, session: &Session, options: Options) {
+        let key = SubscriptionKey { filter: EPOCH_TOPIC.into(), share: None };
+        if self.rng.random_bool(0.8) {
+            self.request(session, Request::Subscribe(Subscription { key, options }));
+        } else {
+            self.request(session, Request::Unsubscribe(key));
+        }
     }
 
     fn publish(&mut self, session: &Session) {

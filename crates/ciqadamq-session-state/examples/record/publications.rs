@@ -2,8 +2,8 @@
 
 use ciqadamq_core::topic_of_user;
 use ciqadamq_session_state::{
-    Audience, Author, FromAmqp, Handle, Inbound, ListedUser, Management, Message, Operation, Publication, Retain,
-    RoutedMessage, TopologyChange,
+    Audience, Author, FromAmqp, Handle, Idempotency, IdempotencyKey, Inbound, ListedUser, Management, Message,
+    Operation, Publication, Retain, RoutedMessage, TopologyChange,
 };
 use rand::Rng as _;
 
@@ -51,6 +51,12 @@ impl History {
         let is_backend = handle.is_none() || publisher.starts_with(crate::mqtt::SUPERUSER);
         if is_backend && self.rng.random_bool(0.7) {
             self.add_list(&mut publication);
+        }
+        if self.version >= 8 && is_backend && self.rng.random_bool(0.4) {
+            let key = IdempotencyKey::new([self.rng.random_range(0..40).to_string().as_str()]);
+            let idempotency = Idempotency { key, has_clean_subscribers: self.rng.random() };
+            let skips_sessions = publication.from_amqp.is_some() && self.rng.random_bool(0.2);
+            return self.operate(Operation::PublishOnce(handle, Box::new((publication, idempotency, skips_sessions))));
         }
         self.operate(Operation::Publish(handle, Box::new(publication)));
     }
