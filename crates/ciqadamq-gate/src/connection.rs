@@ -10,7 +10,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::ServerTls;
 use crate::config::{GateConfig, ProxyProtocol, Transport};
 use crate::eviction::Eviction;
 use crate::gate::Stage;
@@ -19,6 +18,7 @@ use crate::metrics::{Failure, ListenerMetrics, Metrics, Refusal};
 use crate::pending::{Pending, Permit};
 use crate::proxy::canonical;
 use crate::stream::Handler;
+use crate::{HandshakePool, ServerTls};
 
 /// See [`Gate::on_tcp_closed`](crate::Gate::on_tcp_closed).
 pub(crate) type TcpClosed = Arc<dyn Fn(&'static str) + Send + Sync>;
@@ -46,8 +46,14 @@ pub(crate) struct Door {
     pub(crate) name: &'static str,
     pub(crate) transport: Transport,
     pub(crate) proxy_protocol: ProxyProtocol,
-    pub(crate) tls: Option<ServerTls>,
+    pub(crate) tls: Option<DoorTls>,
     pub(crate) metrics: ListenerMetrics,
+}
+
+/// The TLS of one listener. Each has its own pool, so that a backend's listener does not wait behind the devices'.
+pub(crate) struct DoorTls {
+    pub(crate) acceptor: ServerTls,
+    pub(crate) pool: HandshakePool,
 }
 
 /// A socket that has just been accepted.

@@ -16,9 +16,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
-use crate::ServerTls;
 use crate::config::{GateConfig, GateListener};
-use crate::connection::{Door, NewConnection, Shared, TcpClosed, serve};
+use crate::connection::{Door, DoorTls, NewConnection, Shared, TcpClosed, serve};
 #[cfg(feature = "compat")]
 use crate::loopback::Loopback;
 use crate::metrics::Metrics;
@@ -26,6 +25,7 @@ use crate::metrics::Metrics;
 use crate::peers::EnginePeers;
 use crate::socket::bind_socket;
 use crate::stream::Handler;
+use crate::{HandshakePool, ServerTls};
 
 /// The pause after `accept` fails for lack of files or memory. An immediate retry would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -136,11 +136,15 @@ impl Gate {
         let listeners = listeners
             .into_iter()
             .map(|(bound, wanted)| {
+                let tls = wanted.tls.filter(|_| wanted.transport.is_tls()).map(|settings| DoorTls {
+                    acceptor: ServerTls::new(settings),
+                    pool: HandshakePool::start(wanted.name, Some(metrics.tls_waiting(wanted.name))),
+                });
                 let door = Door {
                     name: wanted.name,
                     transport: wanted.transport,
                     proxy_protocol: wanted.proxy_protocol,
-                    tls: wanted.tls.filter(|_| wanted.transport.is_tls()).map(ServerTls::new),
+                    tls,
                     metrics: metrics.listener(wanted.name),
                 };
                 (bound, Arc::new(door))
@@ -196,7 +200,7 @@ impl Gate {
 
     /// The settings of the TLS listeners, through which their certificates can be replaced.
     pub fn tls(&self) -> Vec<ServerTls> {
-        self.listeners.iter().filter_map(|(_, door)| door.tls.clone()).collect()
+        self.listeners.iter().filter_map(|(_, door)| door.tls.as_ref()).map(|tls| tls.acceptor.clone()).collect()
     }
 
     /// The table behind [`GateHandle::engine_peer`], for code that is set up before the gate serves.

@@ -1,7 +1,7 @@
 //! The steps from an accepted socket to an MQTT byte stream: PROXY header, TLS, WebSocket upgrade and CONNECT.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -9,8 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
-use crate::ServerTls;
-use crate::connection::{Door, NewConnection, Shared};
+use crate::connection::{Door, DoorTls, NewConnection, Shared};
 use crate::first_packet;
 use crate::gate::{Stage, reached};
 use crate::io::{ClientIo, finish};
@@ -73,8 +72,8 @@ pub(crate) async fn handshake(
 
     let mut io = match &door.tls {
         // Boxed so that connections without TLS do not pay for its state.
-        Some(acceptor) => {
-            let securing = secure(acceptor, socket, shared.tls_record_bytes_max, !is_diverted);
+        Some(tls) => {
+            let securing = secure(tls, client.ip(), socket, shared.tls_record_bytes_max, !is_diverted);
             limits.keep(Box::pin(securing)).await?.map_err(|cause| {
                 if let Some(cause) = cause {
                     shared.metrics.log_handshake(door.name, *client, Failure::Tls, &explain(&cause));
@@ -148,17 +147,19 @@ async fn proxy_header(
 
 /// Runs the TLS handshake. The error is `None` if the client has left without sending anything.
 async fn secure(
-    acceptor: &ServerTls,
+    tls: &DoorTls,
+    client: IpAddr,
     socket: TcpStream,
     configured_record_bytes: Option<usize>,
     is_mqtt: bool,
 ) -> Result<ClientIo, Option<io::Error>> {
     let Ok(Greeting::Bytes { record_bytes_max: requested }) = hello::peek(&socket).await else { return Err(None) };
     let limit = requested.into_iter().chain(configured_record_bytes).min();
-    let accepting = match limit {
+    let acceptor = tls.acceptor.clone();
+    let accepting = tls.pool.run(client, socket, move |socket| match limit {
         Some(bytes) => acceptor.accept_limited(socket, bytes),
         None => acceptor.accept(socket),
-    };
+    });
     Ok(ClientIo::Tls(Box::new(TlsIo::new(accepting.await?, is_mqtt && limit.is_none()))))
 }
 

@@ -10,7 +10,7 @@
 //! | `handshake`, `first_packet` | the steps up to the CONNECT |
 //! | `proxy`, `tls`, `ws` | the transport protocols |
 //! | `stream`, `io` | the byte stream and the socket under it |
-//! | `pending`, `eviction`, `metrics` | limits and counters |
+//! | `pending`, `eviction`, `tls::pool`, `metrics` | limits and counters |
 //! | `loopback`, `peers` | the deprecated `Gate::serve`, behind the default feature `compat` |
 
 mod config;
@@ -41,6 +41,7 @@ pub use socket::bind_socket;
 pub use stream::{Accepted, CloseReason, Handler, Stream};
 pub use tls::chain::Chain;
 pub use tls::pinned::pinned_tls_config;
+pub use tls::pool::HandshakePool;
 pub use tls::shared::{ClientTls, Duplex, ServerTls};
 pub use tls::validity::{Standing, Validity};
 pub use tls::{TlsError, tls_config};

@@ -141,6 +141,7 @@ impl fmt::Display for Failure {
 #[derive(Debug)]
 pub(crate) struct Metrics {
     connections: IntGaugeVec,
+    tls_waiting: IntGaugeVec,
     accepted: IntCounterVec,
     refused: IntCounterVec,
     failures: IntCounterVec,
@@ -154,6 +155,7 @@ impl Metrics {
     pub(crate) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
         Ok(Self {
             connections: table::GATE_CONNECTIONS.register(registry)?,
+            tls_waiting: table::GATE_TLS_WAITING.register(registry)?,
             accepted: table::GATE_ACCEPTED_TOTAL.register(registry)?,
             refused: table::GATE_REFUSED_TOTAL.register(registry)?,
             failures: table::GATE_HANDSHAKE_FAILURES_TOTAL.register(registry)?,
@@ -175,6 +177,11 @@ impl Metrics {
             connections: self.connections.with_label_values(&[name]),
             accepted: self.accepted.with_label_values(&[name]),
         }
+    }
+
+    /// The gauge of a listener's TLS handshakes that wait for CPU time.
+    pub(crate) fn tls_waiting(&self, listener: &'static str) -> IntGauge {
+        self.tls_waiting.with_label_values(&[listener])
     }
 
     /// Counts and logs a refusal.

@@ -6,6 +6,7 @@ pub(crate) mod hello;
 #[cfg(feature = "openssl")]
 mod legacy_clients;
 pub(crate) mod pinned;
+pub(crate) mod pool;
 pub(crate) mod records;
 pub(crate) mod shared;
 pub(crate) mod validity;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ciqadamq_gate::{Duplex, read_proxy_source, skip_proxy_header};
+use ciqadamq_gate::{Duplex, HandshakePool, read_proxy_source, skip_proxy_header};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper::body::{Body, Incoming};
@@ -63,6 +63,7 @@ struct Opened {
 pub(crate) async fn serve<F, S, B>(
     accepted: Accepted,
     config: Arc<ListenerConfig>,
+    pool: Arc<HandshakePool>,
     service_for: Arc<F>,
     mut stopping: watch::Receiver<bool>,
 ) where
@@ -73,7 +74,7 @@ pub(crate) async fn serve<F, S, B>(
     B: Body<Error: Into<Box<dyn Error + Send + Sync>>> + 'static,
 {
     let opened = tokio::select! {
-        opened = open(accepted, &config) => opened,
+        opened = open(accepted, &config, &pool) => opened,
         () = stopped(&mut stopping) => return,
     };
     let Opened { stream, peer, linger, queue } = match opened {
@@ -119,7 +120,7 @@ pub(crate) async fn serve<F, S, B>(
     }
 }
 
-async fn open(accepted: Accepted, config: &ListenerConfig) -> io::Result<Opened> {
+async fn open(accepted: Accepted, config: &ListenerConfig, pool: &HandshakePool) -> io::Result<Opened> {
     let Accepted { mut tcp, mut peer, mut slot } = accepted;
     let header = config.proxy_protocol.expects(peer.addr.ip()).then_some(config.proxy_header);
     if header == Some(ProxyHeader::Required) {
@@ -135,13 +136,19 @@ async fn open(accepted: Accepted, config: &ListenerConfig) -> io::Result<Opened>
     if let Err(error) = tcp.set_nodelay(true) {
         debug!(listener = config.name, %error, "TCP_NODELAY could not be set");
     }
-    let wire = Wire::new(tcp, read_ahead, config.write_timeout, slot);
-    let linger = wire.linger_flag();
-    let stream: Box<dyn Duplex> = match &config.tls {
-        Some(tls) => Box::new(timeout(config.header_timeout, tls.accept(wire)).await??),
-        None => Box::new(wire),
+    let write_timeout = config.write_timeout;
+    let Some(tls) = config.tls.clone() else {
+        let wire = Wire::new(tcp, read_ahead, write_timeout, slot);
+        return Ok(Opened { linger: wire.linger_flag(), stream: Box::new(wire), peer, queue });
     };
-    Ok(Opened { stream, peer, linger, queue })
+    let securing = async {
+        if read_ahead.is_empty() {
+            tcp.readable().await?;
+        }
+        pool.run(peer.addr.ip(), tcp, move |tcp| tls.accept(Wire::new(tcp, read_ahead, write_timeout, slot))).await
+    };
+    let stream = timeout(config.header_timeout, securing).await??;
+    Ok(Opened { linger: stream.get_ref().0.linger_flag(), stream: Box::new(stream), peer, queue })
 }
 
 /// Completes when a connection that has had a request gets no further one, while others of its host wait.

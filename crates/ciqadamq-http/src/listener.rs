@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::LogBudget;
-use ciqadamq_gate::bind_socket;
+use ciqadamq_gate::{HandshakePool, bind_socket};
 use hyper::body::{Body, Incoming};
 use hyper::service::Service;
 use hyper::{Request, Response};
@@ -63,6 +63,7 @@ impl Listener {
         B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
     {
         let service_for = Arc::new(service_for);
+        let pool = Arc::new(HandshakePool::start(self.config.name, None));
         let stopping = watch::Sender::new(false);
         let mut stop = pin!(stop);
         let mut connections = JoinSet::new();
@@ -73,7 +74,8 @@ impl Listener {
                 Some(_) = connections.join_next(), if !connections.is_empty() => {}
                 accepted = self.accept() => {
                     let config = self.config.clone();
-                    connections.spawn(connection::serve(accepted, config, service_for.clone(), stopping.subscribe()));
+                    let serving = connection::serve(accepted, config, pool.clone(), service_for.clone(), stopping.subscribe());
+                    connections.spawn(serving);
                 }
             }
         }

@@ -12,4 +12,5 @@ mod shutdown;
 mod stream;
 mod support;
 mod tls;
+mod tls_queue;
 mod websocket;
