@@ -2,6 +2,8 @@
 
 #[cfg(target_os = "linux")]
 mod bursts;
+#[cfg(target_os = "linux")]
+mod handshakes;
 mod hostile;
 mod limits;
 mod malformed;
