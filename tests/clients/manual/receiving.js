@@ -28,7 +28,7 @@ async function until(condition) {
   const deadline = Date.now() + WAIT_MS;
   while (!condition()) {
     assert.ok(Date.now() < deadline, `timed out: ${condition}`);
-    await sleep(20);
+    await sleep(100);
   }
 }
 
@@ -77,7 +77,12 @@ const STORIES = {
 
     await publisher.publishAsync(`chat/${phone.userid}/text`, text("last"), { qos: 1 });
     runApp();
-    await until(() => storedIds().includes("last"));
+    // Each deadline covers a part of the backlog, because a busy machine can need minutes for all of it.
+    const isComplete = () => storedIds().includes("last");
+    while (!isComplete()) {
+      const wanted = storedIds().length + 100;
+      await until(() => isComplete() || storedIds().length >= wanted);
+    }
     const stored = [...new Set(storedIds())].slice(0, -1);
     assert.equal(stored.length, BACKLOG);
     assert.deepEqual(stored, ids(BACKLOG));
