@@ -10,7 +10,7 @@ const mqtt = Reflect.get(globalThis, "mqtt");
 const SESSION_SECS = 30 * 24 * 3600;
 const ROOM = "lobby";
 /** Confirmations and ping responses wait behind the messages in flight. */
-const RECEIVE_MAXIMUM = 20;
+const RECEIVE_MAXIMUM = 100;
 /** The Reason Codes of a node without a quorum, and of a full store. */
 const TEMPORARY_CODES = [0x80, 0x97];
 const RETRY_MS = 1000;
