@@ -15,6 +15,8 @@ metrics! {
     PROTOCOL_VIOLATIONS_TOTAL: IntCounter = "ciqadamq_protocol_violations_total";
     /// Open connections, including those before CONNECT.
     GATE_CONNECTIONS: IntGaugeVec = "ciqadamq_gate_connections" by "listener";
+    /// TLS handshakes that wait for CPU time; normally 0.
+    GATE_TLS_WAITING: IntGaugeVec = "ciqadamq_gate_tls_waiting" by "listener";
     /// Accepted sockets.
     GATE_ACCEPTED_TOTAL: IntCounterVec = "ciqadamq_gate_accepted_total" by "listener";
     /// Connections closed at a limit before CONNECT: `max_pending`, `max_pending_per_ip`, `max_pending_bytes`,
