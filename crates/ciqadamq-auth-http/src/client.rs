@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{LogBudget, ServiceRefusal, file_text, with_causes};
+use ciqadamq_dns::Resolver;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Certificate, RequestBuilder, Response, StatusCode, Url, redirect};
 use thiserror::Error;
@@ -211,6 +212,7 @@ fn http_client(config: &AuthHttpConfig) -> Result<reqwest::Client, SetupError> {
         headers.insert(AUTHORIZATION, value);
     }
     let mut builder = reqwest::Client::builder()
+        .dns_resolver(Resolver::shared())
         // Passwords go to the configured servers and nowhere else.
         .no_proxy()
         .redirect(redirect::Policy::custom(follow_on_same_server))

@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use ciqadamq_broker::{Job, QueueLimits};
 use ciqadamq_core::{Secret, WorkSettings, with_causes};
+use ciqadamq_dns::Resolver;
 use ciqadamq_secrets::{SetupError, read_authorities};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, ClientBuilder, Response, Url, redirect};
@@ -81,6 +82,7 @@ impl Backend {
     pub fn new(settings: Settings) -> Result<Self, SetupError> {
         let url = Url::parse(&settings.url).map_err(|error| SetupError::Address(error.to_string()))?;
         let mut builder = Client::builder()
+            .dns_resolver(Resolver::for_url(&url))
             // Messages go to the configured server and nowhere else.
             .no_proxy()
             .redirect(redirect::Policy::none())

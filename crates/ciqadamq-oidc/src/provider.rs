@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ciqadamq_core::{file_text, with_causes};
+use ciqadamq_dns::Resolver;
 use ciqadamq_permissions::explain_read;
 use reqwest::{Certificate, Client, ClientBuilder, StatusCode, Url, redirect};
 use serde_json::Value;
@@ -91,6 +92,7 @@ impl Provider {
         let discovery = format!("{}{DISCOVERY_PATH}", config.issuer.trim_end_matches('/'));
         let url = parse_url(config.jwks_url.as_ref().unwrap_or(&discovery)).ok_or(SetupError::Url)?;
         let mut builder = Client::builder()
+            .dns_resolver(Resolver::shared())
             .timeout(REQUEST_TIMEOUT)
             .redirect(redirect::Policy::custom(follow_on_same_server))
             .user_agent("ciqadamq")

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ciqadamq_core::{file_text, with_causes};
+use ciqadamq_dns::Resolver;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::redirect::{Attempt, Policy};
@@ -67,6 +68,7 @@ pub(crate) struct Http {
 impl Http {
     pub(crate) fn new(timeout: Duration, ca_file: Option<&Path>) -> Result<Self, SetupError> {
         let mut builder = Client::builder()
+            .dns_resolver(Resolver::shared())
             .no_proxy()
             .connect_timeout(timeout)
             .pool_max_idle_per_host(4)

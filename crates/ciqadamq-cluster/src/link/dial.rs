@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_core::{LogBudget, NodeId};
+use ciqadamq_dns::Endpoint;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -58,7 +59,7 @@ pub(crate) async fn authenticated(
     // During a rotation the other node may know only one of them.
     let credential = credentials.get(failures % credentials.len().max(1));
     let credential = credential.context("the cluster credential is not available yet")?;
-    let socket = plain(member, node).await?;
+    let socket = open(Endpoint::parse(addr)?.with_tls(member.tls.is_some())).await?;
     let mut socket: Socket = match &member.tls {
         Some((_, tls)) => {
             let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
@@ -73,8 +74,11 @@ pub(crate) async fn authenticated(
 
 /// Connects once, without TLS or a handshake.
 pub(crate) async fn plain(member: &Member, node: NodeId) -> anyhow::Result<TcpStream> {
-    let socket = TcpStream::connect(address(member, node)?).await?;
-    socket.set_nodelay(true)?;
+    open(Endpoint::parse(address(member, node)?)?).await
+}
+
+async fn open(endpoint: Endpoint) -> anyhow::Result<TcpStream> {
+    let socket = endpoint.connect().await?;
     #[cfg(target_os = "linux")]
     limit_silence(&socket, SILENCE_MAX);
     Ok(socket)

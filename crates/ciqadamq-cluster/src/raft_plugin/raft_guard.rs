@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{LogBudget, NodeId, watched};
+use ciqadamq_dns::Endpoint;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -140,8 +141,9 @@ impl RaftGuard {
 
 /// Returns nothing on failure: the name of a node that is down may not exist.
 async fn resolve(addr: &str) -> Vec<SocketAddr> {
-    match timeout(LOOKUP, lookup_host(addr)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-        Ok(found) => found.collect(),
+    let lookup = async { Endpoint::parse(addr)?.addresses().await };
+    match timeout(LOOKUP, lookup).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(found) => found,
         Err(error) => {
             debug!(addr, %error, "cannot resolve a node's raft address");
             Vec::new()
