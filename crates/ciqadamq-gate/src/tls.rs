@@ -1,8 +1,11 @@
 //! Certificate, key and client CA from PEM files, with errors that say what to do.
 
+mod api_trust;
 mod causes;
 pub(crate) mod chain;
 pub(crate) mod hello;
+#[cfg(feature = "openssl")]
+mod legacy;
 #[cfg(feature = "openssl")]
 mod legacy_clients;
 pub(crate) mod pinned;
@@ -216,8 +219,12 @@ fn read(what: &'static str, path: &Path, file: &File) -> Result<Vec<u8>, TlsErro
     if content.len() as u64 > PEM_BYTES_MAX {
         return Err(TlsError::TooLarge { what, path: path.into() });
     }
-    // Concatenated files can have a byte order mark before each section, and the parser would skip such a section.
-    Ok(String::from_utf8_lossy(file_text(&content).expose()).replace('\u{feff}', "").into_bytes())
+    Ok(without_byte_order_marks(&content))
+}
+
+/// Concatenated files can have a byte order mark before each section, and the parser would skip such a section.
+fn without_byte_order_marks(pem: &[u8]) -> Vec<u8> {
+    String::from_utf8_lossy(file_text(pem).expose()).replace('\u{feff}', "").into_bytes()
 }
 
 fn invalid(what: &'static str, path: &Path, reason: impl std::fmt::Display) -> TlsError {

@@ -7,7 +7,7 @@ use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, ve
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{CertificateError, Error};
+use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
 use x509_cert::certificate::{CertificateInner, Raw};
 use x509_cert::der::Decode as _;
 use x509_cert::ext::pkix::name::GeneralName;
@@ -24,6 +24,23 @@ pub struct Chain {
     intermediates: Vec<CertificateDer<'static>>,
 }
 
+/// The authorities of a PEM file, as they were when it was read.
+#[derive(Debug)]
+pub struct Issuers {
+    path: PathBuf,
+    roots: RootCertStore,
+}
+
+impl Issuers {
+    /// Reads the file.
+    ///
+    /// # Errors
+    /// If a [`crate::ClientTls`] could not use the file.
+    pub fn read(path: &Path) -> Result<Self, TlsError> {
+        Ok(Self { path: path.into(), roots: read_authorities(path)? })
+    }
+}
+
 impl Chain {
     /// Reads a PEM file that starts with the server's own certificate.
     ///
@@ -33,6 +50,12 @@ impl Chain {
         let mut intermediates = read_certs("certificate", path)?;
         let own = intermediates.remove(0);
         Ok(Self { path: path.into(), own, intermediates })
+    }
+
+    /// The chain that a server has sent in a handshake.
+    pub(super) fn presented(own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Self {
+        let intermediates = intermediates.iter().cloned().map(CertificateDer::into_owned).collect();
+        Self { path: PathBuf::new(), own: own.clone().into_owned(), intermediates }
     }
 
     /// The DNS names and IP addresses in the subjectAltName extension. A name may start with a wildcard.
@@ -59,10 +82,15 @@ impl Chain {
     /// # Errors
     /// If that file is unusable, or a [`crate::ClientTls`] with it would refuse the chain now for any host.
     pub fn check_issuer(&self, ca: &Path) -> Result<(), TlsError> {
-        let roots = read_authorities(ca)?;
+        self.check_against(&Issuers::read(ca)?)
+    }
+
+    /// Like [`Self::check_issuer`], with a file that has been read.
+    pub fn check_against(&self, issuers: &Issuers) -> Result<(), TlsError> {
+        let Issuers { path: ca, roots } = issuers;
         let algorithms = ring::default_provider().signature_verification_algorithms.all;
         let verified = ParsedCertificate::try_from(&self.own).and_then(|own| {
-            verify_server_cert_signed_by_trust_anchor(&own, &roots, &self.intermediates, UnixTime::now(), algorithms)
+            verify_server_cert_signed_by_trust_anchor(&own, roots, &self.intermediates, UnixTime::now(), algorithms)
         });
         let reason = match verified {
             Ok(()) => return Ok(()),

@@ -11,7 +11,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector};
 
-use super::{TlsError, invalid, read_certs};
+use super::{TlsError, api_trust, invalid, read_certs};
 
 /// A connection with or without TLS. Flush it after writing.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -55,6 +55,17 @@ impl ClientTls {
     /// Trusts only the authorities in this PEM file.
     pub fn new(ca: &Path) -> Result<Self, TlsError> {
         Ok(Self(Arc::new(RwLock::new(trusting(ca)?))))
+    }
+
+    /// For calls to a node's API: accepts all that [`Self::new`] does with these PEM authorities, and trusts the
+    /// system's roots too. With the feature `openssl`, it also accepts the older kinds of certificate that a proxy may have.
+    /// Blocks while it reads those roots.
+    ///
+    /// # Errors
+    /// If the text has no usable certificate.
+    pub fn with_system_roots(authorities: Option<&[u8]>) -> io::Result<Self> {
+        let config = api_trust::client_config(authorities).map_err(io::Error::other)?;
+        Ok(Self(Arc::new(RwLock::new(Arc::new(config)))))
     }
 
     /// Replaces the authorities. An error leaves them as they are.

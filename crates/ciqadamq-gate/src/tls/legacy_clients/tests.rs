@@ -3,7 +3,7 @@
 use openssl::asn1::Asn1Time;
 use openssl::hash::MessageDigest;
 use openssl::pkey::PKey;
-use openssl::x509::X509Name;
+use openssl::x509::{X509, X509Name};
 use rcgen::KeyPair;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;

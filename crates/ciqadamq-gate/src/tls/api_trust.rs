@@ -1,0 +1,134 @@
+//! Verifies the certificate of another node's API, or of a proxy in front of it.
+//!
+//! The first rule is that of the links and of [`crate::Chain`], so a certificate that passes a check passes here. If it
+//! fails, OpenSSL judges, because a proxy may have a certificate that rustls accepts from no server: a self-signed
+//! authority, X.509 v1, or one that has its host only as the common name.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls_native_certs::{load_certs_from_paths, load_native_certs};
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+#[cfg(not(feature = "openssl"))]
+use tokio_rustls::rustls::crypto::{ring as signatures, verify_tls12_signature, verify_tls13_signature};
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+// Unlike ring, aws-lc verifies the signatures of a proxy that has a P-521 key.
+#[cfg(feature = "openssl")]
+use {
+    super::legacy::{Authorities, Role, verify_tls12_signature, verify_tls13_signature},
+    tokio_rustls::rustls::crypto::aws_lc_rs as signatures,
+};
+
+use super::without_byte_order_marks;
+
+/// Client settings that trust the authorities in this PEM text, and the system's roots.
+pub(super) fn client_config(pem: Option<&[u8]>) -> Result<ClientConfig, String> {
+    let listed = pem.map(parse).transpose()?.unwrap_or_default();
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(listed.iter().cloned());
+    if pem.is_some() && roots.is_empty() {
+        return Err("holds no certificate".into());
+    }
+    let system = system_roots();
+    roots.add_parsable_certificates(system.iter().cloned());
+    let verifier = ApiTrust {
+        roots,
+        #[cfg(feature = "openssl")]
+        legacy: Authorities::new([listed, system].concat()),
+        algorithms: signatures::default_provider().signature_verification_algorithms,
+    };
+    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
+}
+
+struct ApiTrust {
+    roots: RootCertStore,
+    #[cfg(feature = "openssl")]
+    legacy: Authorities,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for ApiTrust {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let verdict = ParsedCertificate::try_from(certificate).and_then(|parsed| {
+            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)?;
+            verify_server_name(&parsed, name)
+        });
+        #[cfg(feature = "openssl")]
+        let verdict = verdict.or_else(|error| {
+            let fault = self.legacy.fault_of_chain(Role::Server(name), certificate, intermediates);
+            if matches!(fault, Ok(None)) { Ok(()) } else { Err(error) }
+        });
+        verdict.map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl fmt::Debug for ApiTrust {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ApiTrust").field("roots", &self.roots).finish_non_exhaustive()
+    }
+}
+
+fn parse(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let pem = without_byte_order_marks(pem);
+    CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(|error| error.to_string())
+}
+
+/// The roots that OpenSSL trusts: its bundle, and the hashed names in its directories. People keep other certificates
+/// there too. A file that cannot be read only leaves its roots untrusted.
+fn system_roots() -> Vec<CertificateDer<'static>> {
+    if cfg!(any(windows, target_os = "macos")) {
+        return load_native_certs().certs;
+    }
+    let places = openssl_probe::probe();
+    let entries = places.cert_dir.iter().flat_map(|dir| dir.read_dir()).flatten().flatten();
+    let files = entries.map(|entry| entry.path()).filter(|path| has_hashed_name(path)).chain(places.cert_file);
+    let mut roots: Vec<_> = files.flat_map(|file| load_certs_from_paths(Some(&file), None).certs).collect();
+    roots.sort_by(|a, b| a.as_ref().cmp(b.as_ref()));
+    roots.dedup();
+    roots
+}
+
+/// `openssl rehash` makes names such as `4042bcee.0`.
+fn has_hashed_name(path: &Path) -> bool {
+    let parts = path.file_name().and_then(|name| name.to_str()?.split_once('.'));
+    parts.is_some_and(|(hash, number)| {
+        hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok() && number.parse::<u32>().is_ok()
+    })
+}
