@@ -5,11 +5,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ciqadamq_core::{Lane, NodeId, Reachability};
+use ciqadamq_dns::Endpoint;
+use ciqadamq_gate::ClientTls;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 
 use crate::credentials::Preference;
-use crate::pool::Pool;
+use crate::dialler::Dialler;
+use crate::linger::LINGERING_MAX;
+use crate::offer::Offer;
 use crate::round_trip::RoundTrip;
 
 /// The most concurrent calls to one node in each lane. A further call waits, within its own timeout.
@@ -29,7 +33,9 @@ struct Entry {
 /// The URL, connections and lanes for one node. Replacing it closes its connections once their calls have ended.
 pub(crate) struct Way {
     pub(crate) url: String,
-    pub(crate) pool: Pool,
+    pub(crate) dialler: Arc<Dialler>,
+    pub(crate) offer: Mutex<Offer>,
+    pub(crate) lingering: Arc<Semaphore>,
     pub(crate) preference: Arc<Preference>,
     pub(crate) round_trip: Mutex<RoundTrip>,
     lanes: Arc<Lanes>,
@@ -47,8 +53,8 @@ enum State {
 }
 
 impl Book {
-    pub(crate) fn configured(addresses: impl IntoIterator<Item = (NodeId, String)>) -> Self {
-        let entries = addresses.into_iter().map(|(node, url)| (node, Entry::new(url, true)));
+    pub(crate) fn configured(addresses: impl IntoIterator<Item = (NodeId, String)>, tls: &ClientTls) -> Self {
+        let entries = addresses.into_iter().map(|(node, url)| (node, Entry::new(Way::new(&url, tls), true)));
         Self(RwLock::new(entries.collect()))
     }
 
@@ -64,19 +70,29 @@ impl Book {
         self.0.read().get(&node).map(|entry| entry.way.clone())
     }
 
+    /// The endpoints of the nodes that have responded to their last call, and have done so lately.
+    pub(crate) fn responding(&self) -> Vec<(NodeId, Endpoint)> {
+        let now = Instant::now().into();
+        let responds =
+            |entry: &Entry| matches!(entry.state, State::Reachable) && entry.way.round_trip.lock().get(now).is_some();
+        let book = self.0.read();
+        let entries = book.iter().filter(|(_, entry)| responds(entry));
+        entries.filter_map(|(node, entry)| Some((*node, entry.way.dialler.base().ok()?.endpoint.clone()))).collect()
+    }
+
     /// Makes later calls open new connections.
-    pub(crate) fn reconnect(&self) {
+    pub(crate) fn reconnect(&self, tls: &ClientTls) {
         for entry in self.0.write().values_mut() {
-            entry.way = entry.way.renewed(&entry.way.url);
+            entry.way = entry.way.renewed(&entry.way.url, tls);
         }
     }
 
-    pub(crate) fn learn(&self, node: NodeId, url: &str) {
+    pub(crate) fn learn(&self, node: NodeId, url: &str, tls: &ClientTls) {
         let mut book = self.0.write();
         match book.get_mut(&node) {
             Some(entry) if entry.configured || entry.way.url == url => {}
-            Some(entry) => entry.way = entry.way.renewed(url),
-            None => drop(book.insert(node, Entry::new(url.to_owned(), false))),
+            Some(entry) => entry.way = entry.way.renewed(url, tls),
+            None => drop(book.insert(node, Entry::new(Way::new(url, tls), false))),
         }
     }
 
@@ -119,15 +135,24 @@ impl Book {
 }
 
 impl Entry {
-    fn new(url: String, configured: bool) -> Self {
-        let lanes = Lanes { vital: Semaphore::new(VITAL_AT_ONCE), common: Semaphore::new(COMMON_AT_ONCE) };
-        let (pool, preference, round_trip) = Default::default();
-        let way = Way { url, pool, preference, round_trip, lanes: Arc::new(lanes) };
+    fn new(way: Way, configured: bool) -> Self {
         Self { way: Arc::new(way), configured, state: State::Unknown }
     }
 }
 
 impl Way {
+    pub(crate) fn new(url: &str, tls: &ClientTls) -> Self {
+        Self {
+            url: url.to_owned(),
+            dialler: Dialler::new(url, tls.clone()),
+            offer: Mutex::default(),
+            lingering: Arc::new(Semaphore::new(LINGERING_MAX)),
+            preference: Arc::default(),
+            round_trip: Mutex::default(),
+            lanes: Arc::new(Lanes { vital: Semaphore::new(VITAL_AT_ONCE), common: Semaphore::new(COMMON_AT_ONCE) }),
+        }
+    }
+
     /// The semaphore that limits a lane's calls.
     pub(crate) fn slots(&self, lane: Lane) -> &Semaphore {
         match lane {
@@ -137,9 +162,8 @@ impl Way {
     }
 
     /// The same lanes and preference with an empty pool.
-    fn renewed(&self, url: &str) -> Arc<Self> {
-        let (preference, lanes) = (self.preference.clone(), self.lanes.clone());
-        Arc::new(Self { url: url.to_owned(), pool: Pool::default(), preference, round_trip: Mutex::default(), lanes })
+    fn renewed(&self, url: &str, tls: &ClientTls) -> Arc<Self> {
+        Arc::new(Self { preference: self.preference.clone(), lanes: self.lanes.clone(), ..Self::new(url, tls) })
     }
 }
 
@@ -147,12 +171,16 @@ impl Way {
 mod tests {
     use super::*;
 
+    fn tls() -> ClientTls {
+        ClientTls::with_system_roots(None).unwrap()
+    }
+
     #[test]
     fn a_learned_address_can_be_replaced_but_a_configured_one_cannot() {
-        let book = Book::configured([(2, "http://a:1".to_owned())]);
-        book.learn(2, "http://b:1");
-        book.learn(3, "http://c:1");
-        book.learn(3, "http://d:1");
+        let book = Book::configured([(2, "http://a:1".to_owned())], &tls());
+        book.learn(2, "http://b:1", &tls());
+        book.learn(3, "http://c:1", &tls());
+        book.learn(3, "http://d:1", &tls());
         assert_eq!(book.url(2).as_deref(), Some("http://a:1"));
         assert_eq!(book.url(3).as_deref(), Some("http://d:1"));
         assert_eq!(book.nodes(), [2, 3]);
@@ -160,9 +188,9 @@ mod tests {
 
     #[test]
     fn a_reconnect_replaces_the_pool_and_keeps_the_lanes() {
-        let book = Book::configured([(2, "http://a:1".to_owned())]);
+        let book = Book::configured([(2, "http://a:1".to_owned())], &tls());
         let before = book.way(2).expect("it is configured");
-        book.reconnect();
+        book.reconnect(&tls());
         let after = book.way(2).expect("it is configured");
         assert!(!Arc::ptr_eq(&before, &after) && Arc::ptr_eq(&before.lanes, &after.lanes));
         assert_eq!(before.url, after.url);
@@ -170,7 +198,7 @@ mod tests {
 
     #[test]
     fn reachability_follows_the_last_call() {
-        let book = Book::configured([(2, "http://a:1".to_owned())]);
+        let book = Book::configured([(2, "http://a:1".to_owned())], &tls());
         assert_eq!(book.reachability(2), Reachability::Unknown);
         book.failed(2, "refused");
         book.failed(2, "timeout");

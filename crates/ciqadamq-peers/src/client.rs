@@ -1,31 +1,24 @@
-//! Sends a call over an idle standing connection, a new one, or as an HTTP request.
+//! The client for all other nodes: it limits the calls and their time, and records each node's reachability.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    CallStream, ClusterIdentity, INTERNAL_BODY_BYTES_MAX, Lane, NodeId, PeerError, Peers, Reachability, Secret,
-    with_causes,
+    CallStream, ClusterIdentity, Health, Lane, NodeId, PeerError, Peers, Reachability, Secret, watched,
 };
+use ciqadamq_gate::ClientTls;
 use parking_lot::RwLock;
-use reqwest::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, UPGRADE};
-use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode};
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
 use crate::book::{Book, Way};
-use crate::credentials::{Credential, Preference};
-use crate::frame::{self, Framed, OFFER_HEADER, PIPELINING_HEADER, PROTOCOL, UPGRADE_SERVICE};
-use crate::members::{MEMBERS_HEADER, format_members};
-use crate::pool::IDLE;
-use crate::standing::{Exchange, exchange, too_large};
+use crate::call::Call;
+use crate::credentials::Credential;
+use crate::names;
+use crate::offer::Offer;
 use crate::stream::StandingStream;
 
-/// The timeout for opening a connection. On a local network, a slower node is effectively down.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most bytes to read from an error response.
-const ERROR_BYTES_MAX: usize = 4096;
 /// A name that no service has. A call to it only tests a credential.
 const NO_SERVICE: &str = "credential-probe";
 
@@ -38,7 +31,7 @@ pub struct PeersConfig {
     /// Returns the nodes' current credential, and then earlier ones that a node may still have. It is called for
     /// each HTTP request. Calls fail while it returns none.
     pub credentials: Arc<dyn Fn() -> Vec<Secret> + Send + Sync>,
-    /// PEM certificates of the authorities that sign the nodes' certificates, in addition to the public ones.
+    /// PEM certificates of the authorities that sign the nodes' certificates, in addition to the system's roots.
     pub authorities: Option<Vec<u8>>,
 }
 
@@ -48,29 +41,16 @@ pub enum PeersError {
     /// The PEM text is invalid.
     #[error("cluster.peer_ca: {0}")]
     Authorities(String),
-    /// reqwest rejected the settings.
+    /// The TLS library rejected the settings.
     #[error("the HTTP client for other nodes cannot be set up: {0}")]
     Client(String),
-}
-
-/// Why a node that offered an upgrade has no new standing connection.
-#[derive(Debug, Error)]
-enum UpgradeError {
-    #[error(transparent)]
-    Request(#[from] PeerError),
-    #[error("the response has status {0}")]
-    Refused(StatusCode),
-    #[error("the connection was not handed over")]
-    Handover(#[from] reqwest::Error),
-    #[error("no response in time")]
-    Late,
 }
 
 /// The other nodes over HTTP.
 pub struct HttpPeers {
     this: NodeId,
-    book: Book,
-    client: RwLock<Client>,
+    book: Arc<Book>,
+    tls: RwLock<ClientTls>,
     credentials: Arc<dyn Fn() -> Vec<Secret> + Send + Sync>,
     identity: OnceLock<Arc<ClusterIdentity>>,
 }
@@ -78,217 +58,43 @@ pub struct HttpPeers {
 impl HttpPeers {
     /// Creates the client without connecting.
     pub fn new(config: PeersConfig) -> Result<Self, PeersError> {
-        let client = RwLock::new(client(config.authorities.as_deref())?);
-        let book = Book::configured(config.addresses.into_iter().filter(|(node, _)| *node != config.this));
-        Ok(Self { this: config.this, book, client, credentials: config.credentials, identity: OnceLock::new() })
+        let PeersConfig { this, addresses, credentials, authorities } = config;
+        let tls = trusting(authorities.as_deref())?;
+        let book = Arc::new(Book::configured(addresses.into_iter().filter(|(node, _)| *node != this), &tls));
+        Ok(Self { this, book, tls: RwLock::new(tls), credentials, identity: OnceLock::new() })
     }
 
     /// Replaces [`PeersConfig::authorities`] for the following calls. An error leaves them as they are.
     pub fn set_authorities(&self, pem: &[u8]) -> Result<(), PeersError> {
-        let client = client(Some(pem))?;
-        *self.client.write() = client;
-        self.book.reconnect();
+        let renewed = trusting(Some(pem))?;
+        let mut tls = self.tls.write();
+        *tls = renewed;
+        self.book.reconnect(&tls);
         Ok(())
+    }
+
+    /// Starts a task that sets the condition `dns` while the name of a responding node resolves slowly or not at all.
+    /// The task ends when this client is dropped.
+    pub fn watch_names(&self, health: Arc<Health>) {
+        tokio::spawn(watched("the names of the nodes", names::watch(Arc::downgrade(&self.book), health)));
     }
 
     /// Asks whether a node accepts `credential`. If it does, the following calls to it begin with that one.
     pub async fn accepts(&self, node: NodeId, credential: &Secret, timeout: Duration) -> Result<bool, PeerError> {
         let way = self.book.way(node).ok_or(PeerError::NoAddress(node))?;
         let shown = vec![Credential::new(credential.clone())?];
-        let request = self.post_to_member(&way, NO_SERVICE).timeout(timeout);
-        let response = send(request, shown, &way.preference).await?;
-        match response {
-            response if is_credential_accepted(&response) => Ok(true),
-            response if is_credential_refused(&response) => Ok(false),
-            response => Err(PeerError::Unavailable(format!("the response has status {}", response.status()))),
+        let call = self.call_on(&way, Lane::Common);
+        let response = tokio::time::timeout(timeout, call.request(None, NO_SERVICE, shown, Vec::new())).await;
+        match response.map_err(|_| timed_out(&way, timeout))?? {
+            response if response.is_credential_accepted() => Ok(true),
+            response if response.is_credential_refused() => Ok(false),
+            response => Err(PeerError::Unavailable(format!("the response has status {}", response.status))),
         }
     }
 
-    /// The credentials to try on a node, in order.
-    fn authorizations(&self, way: &Way) -> Result<Vec<Credential>, PeerError> {
-        way.preference.order((self.credentials)())
+    fn call_on<'a>(&'a self, way: &'a Arc<Way>, lane: Lane) -> Call<'a> {
+        Call { way, lane, credentials: &*self.credentials, identity: self.identity.get().map(Arc::as_ref) }
     }
-
-    /// Sends a call as `start` says, and by HTTP if no standing connection takes it.
-    async fn deliver(&self, way: &Way, start: Start, service: &str, body: Vec<u8>) -> Result<Vec<u8>, PeerError> {
-        // The HTTP futures are large. Boxed, they cost a call on an idle connection nothing.
-        let connection = match start {
-            Start::Idle(connection) => Some(connection),
-            Start::Upgrade { shown, deadline } => Box::pin(self.connect(way, shown, deadline)).await?,
-            Start::Http { shown } => return Box::pin(self.request(way, service, shown, body)).await,
-        };
-        if let Some(connection) = connection
-            && let Exchange::Finished(outcome) = exchange(&way.pool, connection, service, &body).await
-        {
-            return outcome;
-        }
-        Box::pin(self.request(way, service, self.authorizations(way)?, body)).await
-    }
-
-    /// Fails only if there is no usable credential.
-    fn start(&self, way: &Way, service: &str, body: &[u8], deadline: Instant) -> Result<Start, PeerError> {
-        let now = Instant::now();
-        let fits = frame::fits(service, body);
-        if fits && let Some(connection) = way.pool.take(now) {
-            return Ok(Start::Idle(connection));
-        }
-        let shown = self.authorizations(way)?;
-        if fits && way.pool.is_upgrade_offered() && !self.is_outside() {
-            // A proxy may swallow the upgrade. The call keeps half of its time for an HTTP request.
-            return Ok(Start::Upgrade { shown, deadline: now + deadline.saturating_duration_since(now) / 2 });
-        }
-        Ok(Start::Http { shown })
-    }
-
-    /// Opens a standing connection. `None` means that the node may still take an HTTP request.
-    async fn connect(&self, way: &Way, shown: Vec<Credential>, deadline: Instant) -> Result<Option<Framed>, PeerError> {
-        match timeout_at(deadline, self.upgrade(way, shown)).await.unwrap_or(Err(UpgradeError::Late)) {
-            Ok(connection) => Ok(Some(connection)),
-            Err(UpgradeError::Request(error @ PeerError::Unreachable(_))) => {
-                way.pool.forget_offer();
-                Err(error)
-            }
-            Err(error) => {
-                tracing::debug!(url = way.url, error = with_causes(&error), "upgrade failed; calling the node by HTTP");
-                way.pool.upgrade_failed(Instant::now());
-                Ok(None)
-            }
-        }
-    }
-
-    async fn upgrade(&self, way: &Way, shown: Vec<Credential>) -> Result<Framed, UpgradeError> {
-        let request = self.post_to_member(way, UPGRADE_SERVICE).header(CONNECTION, "upgrade").header(UPGRADE, PROTOCOL);
-        let response = send(request, shown, &way.preference).await?;
-        let is_ours = response.headers().get(UPGRADE).is_some_and(|protocol| protocol == PROTOCOL);
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS || !is_ours {
-            return Err(UpgradeError::Refused(response.status()));
-        }
-        let is_pipelining = response.headers().contains_key(PIPELINING_HEADER);
-        let mut connection = Framed::new(Box::new(response.upgrade().await?));
-        connection.is_pipelining = is_pipelining;
-        Ok(connection)
-    }
-
-    /// Makes a call by HTTP, and notes whether the node offers an upgrade.
-    async fn request(
-        &self,
-        way: &Way,
-        service: &str,
-        shown: Vec<Credential>,
-        body: Vec<u8>,
-    ) -> Result<Vec<u8>, PeerError> {
-        let response = send(self.post_to_member(way, service).body(body), shown, &way.preference).await?;
-        if response.headers().get_all(OFFER_HEADER).iter().any(|protocol| protocol == PROTOCOL) {
-            way.pool.upgrade_offered(Instant::now());
-        }
-        answer(response).await
-    }
-
-    /// Whether this node has yet to join a cluster. It then keeps no connection, which might lead to the wrong one.
-    fn is_outside(&self) -> bool {
-        self.identity.get().is_some_and(|identity| !identity.has_joined())
-    }
-
-    /// A request that a node of another cluster refuses.
-    fn post_to_member(&self, way: &Way, service: &str) -> RequestBuilder {
-        let request = self.post(&way.url, service);
-        match self.identity.get().map(|identity| identity.members()) {
-            Some(members) if members.is_empty() => request.header(CONNECTION, "close"),
-            Some(members) => request.header(MEMBERS_HEADER, format_members(&members)),
-            None => request,
-        }
-    }
-
-    fn post(&self, url: &str, service: &str) -> RequestBuilder {
-        let url = format!("{}/internal/v1/{service}", url.trim_end_matches('/'));
-        self.client.read().post(url).header(CONTENT_TYPE, "application/octet-stream")
-    }
-}
-
-/// How a call tries to reach its node first.
-enum Start {
-    Idle(Framed),
-    Upgrade { shown: Vec<Credential>, deadline: Instant },
-    Http { shown: Vec<Credential> },
-}
-
-fn client(authorities: Option<&[u8]>) -> Result<Client, PeersError> {
-    let mut builder = Client::builder()
-        // The credential goes to the node that was named and nowhere else.
-        .no_proxy()
-        .redirect(reqwest::redirect::Policy::none())
-        .http1_only()
-        .tcp_nodelay(true)
-        .connect_timeout(CONNECT_TIMEOUT)
-        .pool_idle_timeout(IDLE);
-    if let Some(pem) = authorities {
-        let certificates = Certificate::from_pem_bundle(pem).map_err(|e| PeersError::Authorities(with_causes(&e)))?;
-        if certificates.is_empty() {
-            return Err(PeersError::Authorities("holds no certificate".into()));
-        }
-        for certificate in certificates {
-            builder = builder.add_root_certificate(certificate);
-        }
-    }
-    builder.build().map_err(|e| PeersError::Client(with_causes(&e)))
-}
-
-/// Sends the request with one credential after the other, until the node does not refuse one.
-async fn send(request: RequestBuilder, shown: Vec<Credential>, preference: &Preference) -> Result<Response, PeerError> {
-    let mut refusal = Err(PeerError::Unavailable("there is no credential".into()));
-    for credential in shown {
-        // Only a request that could not be built has no copy. Sending it reports the reason.
-        let Some(copy) = request.try_clone() else { return request.send().await.map_err(|e| classify(&e)) };
-        let response = copy.header(AUTHORIZATION, credential.header.clone()).send().await.map_err(|e| classify(&e))?;
-        if response.status() == StatusCode::MISDIRECTED_REQUEST {
-            // That node closes the connection, so the next call resolves the name again.
-            return Err(PeerError::Unreachable(error_text(response).await));
-        }
-        if is_credential_accepted(&response) {
-            preference.accepted(credential);
-        }
-        if !is_credential_refused(&response) {
-            return Ok(response);
-        }
-        refusal = Ok(response);
-    }
-    refusal
-}
-
-/// A node throttles only wrong credentials, so the next one may still be right after a 429.
-fn is_credential_refused(response: &Response) -> bool {
-    matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::TOO_MANY_REQUESTS)
-}
-
-/// A node checks the credential before it looks for the service.
-fn is_credential_accepted(response: &Response) -> bool {
-    matches!(response.status(), StatusCode::OK | StatusCode::SWITCHING_PROTOCOLS | StatusCode::NOT_FOUND)
-}
-
-/// Converts an HTTP response into the call's result.
-async fn answer(response: Response) -> Result<Vec<u8>, PeerError> {
-    let status = response.status();
-    if status == StatusCode::OK {
-        return read(response, INTERNAL_BODY_BYTES_MAX).await;
-    }
-    let said = error_text(response).await;
-    Err(match status {
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => PeerError::Refused(
-            format!("it rejected this node's credential ({status}); api.repl_token must be the same on all nodes"),
-        ),
-        StatusCode::SERVICE_UNAVAILABLE => PeerError::Unavailable(said),
-        // This comes from the node's own timeout or from a proxy, so the call may have run.
-        status if status.is_server_error() => PeerError::NoAnswer(said),
-        _ => PeerError::Refused(said),
-    })
-}
-
-/// The text of an error response, or else its status.
-async fn error_text(response: Response) -> String {
-    let status = response.status();
-    let text = read(response, ERROR_BYTES_MAX).await.unwrap_or_default();
-    let said = serde_json::from_slice::<serde_json::Value>(&text).unwrap_or_default();
-    said["error"].as_str().map_or_else(|| status.to_string(), str::to_owned)
 }
 
 #[async_trait]
@@ -303,7 +109,7 @@ impl Peers for HttpPeers {
 
     fn learn(&self, node: NodeId, url: &str) {
         if node != self.this {
-            self.book.learn(node, url);
+            self.book.learn(node, url, &self.tls.read());
         }
     }
 
@@ -331,13 +137,15 @@ impl Peers for HttpPeers {
             _ => return Err(PeerError::Unavailable("too many calls to this node are in progress".into())),
         };
         // A missing credential says nothing about the node's reachability, so return without recording it.
-        let start = self.start(&way, service, &body, deadline)?;
-        let outcome = timeout_at(deadline, self.deliver(&way, start, service, body)).await;
+        let call = self.call_on(&way, lane);
+        let idle = call.prepare(service, &body)?;
+        let outcome = timeout_at(deadline, call.deliver(idle, service, body, deadline)).await;
         drop(slot);
-        let outcome = outcome.unwrap_or_else(|_| Err(PeerError::NoAnswer(format!("timed out after {timeout:?}"))));
+        let outcome = outcome.unwrap_or_else(|_| Err(timed_out(&way, timeout)));
         if matches!(outcome, Err(PeerError::Unreachable(_))) {
-            // A node that starts again reads the newest credential.
+            // A node that starts again reads the newest credential, and may have another version.
             way.preference.forget();
+            *way.offer.lock() = Offer::Unknown;
         }
         match &outcome {
             Err(PeerError::Unreachable(reason) | PeerError::NoAnswer(reason)) => self.book.failed(node, reason),
@@ -351,13 +159,7 @@ impl Peers for HttpPeers {
     }
 
     fn stream(&self, node: NodeId, service: &'static str) -> Option<Box<dyn CallStream>> {
-        let way = self.book.way(node)?;
-        let connection = way.pool.take(Instant::now())?;
-        if !connection.is_pipelining {
-            way.pool.put(connection);
-            return None;
-        }
-        Some(Box::new(StandingStream::new(way, service, connection)))
+        Some(Box::new(StandingStream::take(self.book.way(node)?.dialler.clone(), service)?))
     }
 
     fn round_trip(&self, node: NodeId) -> Option<Duration> {
@@ -365,12 +167,10 @@ impl Peers for HttpPeers {
     }
 
     async fn call_at(&self, url: &str, service: &str, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, PeerError> {
-        let preference = Preference::default();
-        let shown = preference.order((self.credentials)())?;
-        let request = self.post(url, service).header(CONNECTION, "close").body(body);
-        let outcome =
-            tokio::time::timeout(timeout, async { answer(send(request, shown, &preference).await?).await }).await;
-        outcome.unwrap_or_else(|_| Err(PeerError::NoAnswer(format!("timed out after {timeout:?}"))))
+        let way = Arc::new(Way::new(url, &self.tls.read()));
+        let call = Call { identity: None, ..self.call_on(&way, Lane::Common) };
+        let response = tokio::time::timeout(timeout, call.request(None, service, call.authorizations()?, body)).await;
+        response.map_err(|_| timed_out(&way, timeout))??.into_outcome()
     }
 }
 
@@ -380,23 +180,12 @@ impl std::fmt::Debug for HttpPeers {
     }
 }
 
-/// Reads a whole body, and fails if it exceeds `max` bytes.
-async fn read(mut response: Response, max: usize) -> Result<Vec<u8>, PeerError> {
-    let mut bytes = Vec::with_capacity(response.content_length().map_or(0, |length| (length as usize).min(max)));
-    // The node has accepted the call, so it may have run despite any later error.
-    while let Some(chunk) = response.chunk().await.map_err(|e| PeerError::NoAnswer(with_causes(&e)))? {
-        if bytes.len() + chunk.len() > max {
-            return Err(too_large(max));
-        }
-        bytes.extend_from_slice(&chunk);
-    }
-    Ok(bytes)
+fn trusting(authorities: Option<&[u8]>) -> Result<ClientTls, PeersError> {
+    let kind = if authorities.is_some() { PeersError::Authorities } else { PeersError::Client };
+    ClientTls::with_system_roots(authorities).map_err(|error| kind(error.to_string()))
 }
 
-// The error's text may include the URL, which holds no secret.
-fn classify(error: &reqwest::Error) -> PeerError {
-    if error.is_connect() || error.is_builder() {
-        return PeerError::Unreachable(with_causes(error));
-    }
-    PeerError::NoAnswer(with_causes(error))
+fn timed_out(way: &Way, timeout: Duration) -> PeerError {
+    let obstacle = way.dialler.obstacle().map(|obstacle| format!("; {obstacle}")).unwrap_or_default();
+    PeerError::NoAnswer(format!("timed out after {timeout:?}{obstacle}"))
 }

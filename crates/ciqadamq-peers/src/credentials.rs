@@ -1,8 +1,8 @@
 //! The credentials of a call, and the order in which it tries them.
 
 use ciqadamq_core::{PeerError, Secret};
+use http::HeaderValue;
 use parking_lot::Mutex;
-use reqwest::header::HeaderValue;
 
 /// A credential, and the `Authorization` header that carries it.
 pub(crate) struct Credential {

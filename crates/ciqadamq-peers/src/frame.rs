@@ -13,7 +13,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use ciqadamq_core::INTERNAL_BODY_BYTES_MAX;
-use reqwest::StatusCode;
+use http::StatusCode;
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::task::coop::unconstrained;

@@ -1,109 +1,132 @@
-//! The idle standing connections to one node, and whether to open more.
-//!
-//! A connection is opened only by a call that holds a place in a lane and finds none idle. The lanes therefore limit the pool.
+//! The idle connections to one node, and the calls that wait for one.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ciqadamq_core::watched;
-use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use ciqadamq_core::{Lane, PeerError};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use crate::frame::Framed;
+use crate::connection::Connection;
+use crate::pace::AttemptId;
 
 /// An idle connection is closed before the server's 10 s timeout, so that no call uses one that is closing.
-pub(crate) const IDLE: Duration = Duration::from_secs(8);
-/// How long a node's offers are ignored after a failed upgrade.
-const UPGRADE_PAUSE: Duration = Duration::from_secs(10);
+const IDLE: Duration = Duration::from_secs(8);
+
+/// The end of a wait.
+pub(crate) type Grant = Result<Connection, PeerError>;
+
+/// The connections that a call can use.
+#[derive(Clone, Copy)]
+pub(crate) enum Need {
+    Any,
+    Http,
+    Standing,
+}
 
 #[derive(Default)]
-pub(crate) struct Pool(Arc<Mutex<State>>);
-
-#[derive(Default)]
-struct State {
+pub(crate) struct Pool {
     /// The oldest is first. Calls take the newest, so the connections of a burst expire.
     idle: VecDeque<Idle>,
-    /// Whether a task runs [`close_expired`].
-    is_watched: bool,
-    upgrade: Upgrade,
+    /// The vital calls are first. The lanes limit the length.
+    waiters: VecDeque<Waiter>,
+    /// When a connection of each kind last opened or became free.
+    http_at: Option<Instant>,
+    standing_at: Option<Instant>,
 }
 
 struct Idle {
-    connection: Framed,
+    connection: Connection,
     expires_at: Instant,
 }
 
-#[derive(Default, Clone, Copy)]
-enum Upgrade {
-    #[default]
-    NotOffered,
-    Offered,
-    Failed {
-        at: Instant,
-    },
+struct Waiter {
+    lane: Lane,
+    need: Need,
+    /// The first attempt that has started during the wait. An earlier one may have failed before the node returned.
+    first_attempt: AttemptId,
+    grant: oneshot::Sender<Grant>,
+}
+
+impl Need {
+    fn is_met_by(self, connection: &Connection) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Http => !connection.is_standing(),
+            Self::Standing => connection.is_standing(),
+        }
+    }
 }
 
 impl Pool {
-    /// An idle connection that is not known to be closed.
-    pub(crate) fn take(&self, now: Instant) -> Option<Framed> {
+    /// An idle connection that is not known to be closed, and a standing one if possible.
+    pub(crate) fn take(&mut self, need: Need, now: Instant) -> Option<Connection> {
+        if matches!(need, Need::Any) {
+            return self.take(Need::Standing, now).or_else(|| self.take(Need::Http, now));
+        }
         loop {
-            let Idle { mut connection, expires_at } = self.0.lock().idle.pop_back()?;
-            if now < expires_at && connection.is_quiet() {
+            let newest = self.idle.iter().rposition(|idle| need.is_met_by(&idle.connection))?;
+            let Idle { mut connection, expires_at } = self.idle.remove(newest)?;
+            if now < expires_at && connection.resume() {
                 return Some(connection);
             }
         }
     }
 
-    pub(crate) fn put(&self, connection: Framed) {
-        let mut state = self.0.lock();
-        state.idle.push_back(Idle { connection, expires_at: Instant::now() + IDLE });
-        if !std::mem::replace(&mut state.is_watched, true) {
-            drop(state);
-            tokio::spawn(watched("idle connections to nodes", close_expired(Arc::downgrade(&self.0))));
+    /// Gives a connection to the first call that waits for one, or else keeps it.
+    pub(crate) fn put(&mut self, mut connection: Connection, now: Instant) {
+        let progress = if connection.is_standing() { &mut self.standing_at } else { &mut self.http_at };
+        *progress = Some(now);
+        while let Some(first) = self.waiters.iter().position(|waiter| waiter.need.is_met_by(&connection))
+            && let Some(waiter) = self.waiters.remove(first)
+        {
+            let Err(Ok(unwanted)) = waiter.grant.send(Ok(connection)) else { return };
+            connection = unwanted;
+        }
+        self.idle.push_back(Idle { connection, expires_at: now + IDLE });
+    }
+
+    pub(crate) fn wait(&mut self, lane: Lane, need: Need, first_attempt: AttemptId) -> oneshot::Receiver<Grant> {
+        let (grant, granted) = oneshot::channel();
+        let position = self.waiters.partition_point(|waiter| waiter.lane == Lane::Vital || lane == Lane::Common);
+        self.waiters.insert(position, Waiter { lane, need, first_attempt, grant });
+        granted
+    }
+
+    /// When the pool last got a connection that meets this need.
+    pub(crate) fn progress(&self, need: Need) -> Option<Instant> {
+        match need {
+            Need::Any => self.http_at.max(self.standing_at),
+            Need::Http => self.http_at,
+            Need::Standing => self.standing_at,
         }
     }
 
-    pub(crate) fn close_idle(&self) {
-        // The sockets are closed after the lock is released.
-        let idle = std::mem::take(&mut self.0.lock().idle);
-        drop(idle);
+    /// The number of calls that still wait.
+    pub(crate) fn waiting(&mut self) -> usize {
+        self.waiters.retain(|waiter| !waiter.grant.is_closed());
+        self.waiters.len()
     }
 
-    pub(crate) fn is_upgrade_offered(&self) -> bool {
-        matches!(self.0.lock().upgrade, Upgrade::Offered)
-    }
-
-    pub(crate) fn upgrade_offered(&self, now: Instant) {
-        let mut state = self.0.lock();
-        let is_paused = matches!(state.upgrade, Upgrade::Failed { at } if now < at + UPGRADE_PAUSE);
-        if !is_paused {
-            state.upgrade = Upgrade::Offered;
+    /// Fails the calls that were waiting when this attempt started.
+    pub(crate) fn fail(&mut self, attempt: AttemptId, reason: &str) {
+        for waiter in std::mem::take(&mut self.waiters) {
+            if waiter.first_attempt <= attempt {
+                // The call may have given up.
+                drop(waiter.grant.send(Err(PeerError::Unreachable(reason.to_owned()))));
+            } else {
+                self.waiters.push_back(waiter);
+            }
         }
     }
 
-    pub(crate) fn upgrade_failed(&self, now: Instant) {
-        self.0.lock().upgrade = Upgrade::Failed { at: now };
+    pub(crate) fn close_idle(&mut self) {
+        self.idle.clear();
     }
 
-    /// The node is down, and may return with another version.
-    pub(crate) fn forget_offer(&self) {
-        self.0.lock().upgrade = Upgrade::NotOffered;
-    }
-}
-
-/// Closes the connections that no call takes. It ends when it finds the pool empty or dropped.
-async fn close_expired(pool: Weak<Mutex<State>>) {
-    while let Some(next) = pool.upgrade().and_then(|state| state.lock().expire(Instant::now())) {
-        sleep_until(next).await;
-    }
-}
-
-impl State {
-    /// Returns when the next connection expires.
-    fn expire(&mut self, now: Instant) -> Option<Instant> {
+    /// Closes the connections that no call has taken. Returns when the next one expires.
+    pub(crate) fn expire(&mut self, now: Instant) -> Option<Instant> {
         self.idle.retain(|idle| now < idle.expires_at);
-        self.is_watched = !self.idle.is_empty();
         self.idle.front().map(|idle| idle.expires_at)
     }
 }
@@ -113,45 +136,62 @@ mod tests {
     use tokio::io::{DuplexStream, duplex};
 
     use super::*;
+    use crate::frame::Framed;
 
-    fn put(pool: &Pool) -> DuplexStream {
+    fn put(pool: &mut Pool, now: Instant) -> DuplexStream {
         let (near, far) = duplex(64);
-        pool.put(Framed::new(Box::new(near)));
+        pool.put(Connection::standing(Framed::new(Box::new(near)), now), now);
         far
     }
 
-    #[tokio::test]
-    async fn a_closed_or_expired_connection_is_not_taken() {
-        let pool = Pool::default();
+    #[test]
+    fn a_closed_or_expired_connection_is_not_taken() {
+        let mut pool = Pool::default();
         let now = Instant::now();
-        let _open = put(&pool);
-        drop(put(&pool));
-        assert!(pool.take(now).is_some());
-        assert!(pool.take(now).is_none());
+        let _open = put(&mut pool, now);
+        drop(put(&mut pool, now));
+        assert!(pool.take(Need::Any, now).is_some());
+        assert!(pool.take(Need::Any, now).is_none());
 
-        let _open = put(&pool);
-        assert!(pool.take(Instant::now() + IDLE).is_none());
-    }
-
-    #[tokio::test]
-    async fn connections_expire_without_a_call() {
-        let pool = Pool::default();
-        let now = Instant::now();
-        let _open = put(&pool);
-        let mut state = pool.0.lock();
-        let expires_at = state.expire(now).expect("it has not expired yet");
-        assert_eq!(state.expire(expires_at), None);
-        assert!(state.idle.is_empty() && !state.is_watched);
+        let _open = put(&mut pool, now);
+        assert!(pool.take(Need::Any, now + IDLE).is_none());
     }
 
     #[test]
-    fn after_a_failed_upgrade_only_an_offer_after_the_pause_counts() {
-        let pool = Pool::default();
+    fn connections_expire_without_a_call() {
+        let mut pool = Pool::default();
         let now = Instant::now();
-        pool.upgrade_failed(now);
-        pool.upgrade_offered(now + UPGRADE_PAUSE / 2);
-        assert!(!pool.is_upgrade_offered());
-        pool.upgrade_offered(now + UPGRADE_PAUSE);
-        assert!(pool.is_upgrade_offered());
+        let _open = put(&mut pool, now);
+        assert_eq!(pool.expire(now), Some(now + IDLE));
+        assert_eq!(pool.expire(now + IDLE), None);
+        assert!(pool.idle.is_empty());
+    }
+
+    #[test]
+    fn a_doubted_connection_is_kept_only_while_it_is_young() {
+        let mut pool = Pool::default();
+        let now = Instant::now();
+        let _open = put(&mut pool, now);
+        let young = pool.take(Need::Any, now).unwrap().doubted(now + Duration::from_secs(1)).unwrap();
+        assert!(young.doubted(now + Duration::from_secs(5)).is_none());
+    }
+
+    #[test]
+    fn a_connection_goes_to_the_first_vital_call_that_can_use_it() {
+        let mut pool = Pool::default();
+        let common = pool.wait(Lane::Common, Need::Any, 0);
+        drop(pool.wait(Lane::Vital, Need::Any, 0));
+        let [http, first, second] = [Need::Http, Need::Any, Need::Any].map(|need| pool.wait(Lane::Vital, need, 0));
+        let _open = put(&mut pool, Instant::now());
+        assert_eq!([common, http, first, second].map(|mut call| call.try_recv().is_ok()), [false, false, true, false]);
+    }
+
+    #[test]
+    fn a_failed_attempt_does_not_fail_a_later_call() {
+        let mut pool = Pool::default();
+        let [mut earlier, _later] = [0, 1].map(|attempt| pool.wait(Lane::Common, Need::Any, attempt));
+        pool.fail(0, "refused");
+        assert!(matches!(earlier.try_recv(), Ok(Err(PeerError::Unreachable(_)))));
+        assert_eq!(pool.waiting(), 1);
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ciqadamq_core::{InternalService, InternalServices, ServiceError};
 use futures::StreamExt as _;
 use futures::stream::FuturesOrdered;
-use reqwest::StatusCode;
+use http::StatusCode;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::frame::{CLOSING, FrameError, Framed, Stream};

@@ -1,40 +1,44 @@
 //! One call on a standing connection, from the caller's own task.
 
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, PeerError, with_causes};
-use reqwest::StatusCode;
+use http::StatusCode;
+use tokio::time::Instant;
 
+use crate::connection::Connection;
 use crate::frame::{CLOSING, FrameError, Framed};
-use crate::pool::Pool;
+use crate::linger::Exchanged;
 
 /// The result of a call on a standing connection.
 pub(crate) enum Exchange {
     Finished(Result<Vec<u8>, PeerError>),
-    /// The connection ended and the node did nothing, so the call can be repeated.
-    NotTaken,
+    /// The connection ended and the node did nothing, so the call with this body can be repeated.
+    NotTaken(Vec<u8>),
 }
 
-/// Returns the connection to `pool` only after a whole response. Dropping the future closes it, which cancels the call.
-pub(crate) async fn exchange(pool: &Pool, mut connection: Framed, service: &str, body: &[u8]) -> Exchange {
-    if let Err(error) = connection.write_call(service, body).await {
+/// Returns the connection only after a whole response. Dropping the future closes it, which cancels the call.
+pub(crate) async fn exchange(
+    mut framed: Framed,
+    opened_at: Instant,
+    service: String,
+    body: Vec<u8>,
+) -> Exchanged<Exchange> {
+    if let Err(error) = framed.write_call(&service, &body).await {
         tracing::debug!(%error, "standing connection ended before a call was sent");
-        return Exchange::NotTaken;
+        return (Exchange::NotTaken(body), None);
     }
-    let (status, response) = match connection.read_response().await {
+    let (status, response) = match framed.read_response().await {
         Ok(frame) => frame,
-        Err(error) => return Exchange::Finished(Err(unreadable(&error))),
+        Err(error) => return (Exchange::Finished(Err(unreadable(&error))), None),
     };
-    match status {
-        CLOSING => {
-            // A stop or a rotated token ends the other connections too.
-            pool.close_idle();
-            return Exchange::NotTaken;
-        }
-        StatusCode::OK | StatusCode::NOT_FOUND | StatusCode::SERVICE_UNAVAILABLE => pool.put(connection),
-        // This includes a rejected call, which is the only sign that a node of version 2.6 belongs to another cluster.
-        // The next connection resolves the name again.
-        _ => {}
-    }
-    Exchange::Finished(outcome(status, response))
+    let connection = Connection::standing(framed, opened_at);
+    let connection = match status {
+        CLOSING => return (Exchange::NotTaken(body), None),
+        StatusCode::OK | StatusCode::NOT_FOUND | StatusCode::SERVICE_UNAVAILABLE => Some(connection),
+        // A rejected call is the only sign that a node of version 2.6 belongs to another cluster.
+        StatusCode::BAD_REQUEST => connection.doubted(Instant::now()),
+        _ => None,
+    };
+    (Exchange::Finished(outcome(status, response)), connection)
 }
 
 /// The result of a call that has this response.

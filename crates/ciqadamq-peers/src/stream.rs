@@ -7,17 +7,21 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use ciqadamq_core::{CallStream, PeerError, with_causes};
+use tokio::time::Instant;
 
-use crate::book::Way;
+use crate::connection::{Connection, Protocol};
+use crate::dialler::Dialler;
 use crate::frame::{CLOSING, Framed, call_frame};
+use crate::pool::Need;
 use crate::standing::{outcome, unreadable};
 
 /// Holds one of a node's connections. Dropping it returns the connection to the pool if every call has succeeded.
 pub(crate) struct StandingStream {
-    way: Arc<Way>,
+    dialler: Arc<Dialler>,
     service: &'static str,
     /// `None` after an error.
     connection: Option<Framed>,
+    opened_at: Instant,
     unwritten: VecDeque<Vec<u8>>,
     /// The number of bytes that are written of the first frame in `unwritten`.
     written: usize,
@@ -26,8 +30,26 @@ pub(crate) struct StandingStream {
 }
 
 impl StandingStream {
-    pub(crate) fn new(way: Arc<Way>, service: &'static str, connection: Framed) -> Self {
-        Self { way, service, connection: Some(connection), unwritten: VecDeque::new(), written: 0, outstanding: 0 }
+    /// `None` unless a standing connection is idle, and its node takes several calls at a time.
+    pub(crate) fn take(dialler: Arc<Dialler>, service: &'static str) -> Option<Self> {
+        match dialler.take(Need::Standing)? {
+            Connection { protocol: Protocol::Standing(framed), opened_at } if framed.is_pipelining => {
+                let connection = Some(framed);
+                Some(Self {
+                    dialler,
+                    service,
+                    connection,
+                    opened_at,
+                    unwritten: VecDeque::new(),
+                    written: 0,
+                    outstanding: 0,
+                })
+            }
+            connection => {
+                dialler.put(connection);
+                None
+            }
+        }
     }
 
     fn poll_write(&mut self, connection: &mut Framed, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -51,7 +73,7 @@ impl StandingStream {
         Poll::Ready(match ready!(pin!(connection.read_response()).poll(cx)) {
             Ok((CLOSING, _)) => {
                 // A stop or a rotated token ends the other connections too.
-                self.way.pool.close_idle();
+                self.dialler.close_idle();
                 Err(closed())
             }
             Ok((status, response)) => outcome(status, response),
@@ -82,7 +104,7 @@ impl CallStream for StandingStream {
 impl Drop for StandingStream {
     fn drop(&mut self) {
         if let Some(connection) = self.connection.take().filter(|_| self.outstanding == 0) {
-            self.way.pool.put(connection);
+            self.dialler.put(Connection::standing(connection, self.opened_at));
         }
     }
 }

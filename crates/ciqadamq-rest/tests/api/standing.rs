@@ -136,9 +136,6 @@ async fn calls_share_one_connection_and_keep_their_errors() {
     assert_eq!(responses(&api, 101).await, 1.0);
     assert_eq!(responses(&api, 200).await, 7.0);
     assert_eq!(responses(&api, 503).await, 1.0);
-
-    call(&peers, b"after a rejection").await.unwrap();
-    assert_eq!(responses(&api, 101).await, 2.0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
