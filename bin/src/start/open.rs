@@ -45,7 +45,10 @@ impl<'a> Node<'a> {
         let secrets = secrets::load(config, health.clone(), &metrics).await?;
         let rotation = peers::rotation(config, &secrets);
         let peers = peers::client(config, &secrets, rotation.clone())?;
-        let certificates = Certificates::open(config, gate.as_ref(), peers.clone(), &metrics)?;
+        if config.cluster.enabled {
+            peers.watch_names(health.clone());
+        }
+        let certificates = Certificates::open(config, gate.as_ref(), peers.clone(), health.clone(), &metrics)?;
         let has_lost_sessions = has_lost_sessions(config);
         let store = UserStore::open(StoreConfig::at(&config.db.url.path)).context("user store")?;
         let auth = settings::auth(config, secrets.pepper());

@@ -1,6 +1,6 @@
 //! The dates of the certificates in use: warnings, metrics, and whether new files may replace them.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ciqadamq_config::CertificateFile;
 use ciqadamq_gate::{Standing, Validity};
@@ -45,6 +45,13 @@ impl Dates {
                 until: start.unwrap_or(old.validity.not_after).min(old.validity.not_after),
             })
         })
+    }
+
+    /// When the next of these files expires.
+    pub(super) fn next_expiry(&self, now: SystemTime) -> Option<SystemTime> {
+        // A verifier counts whole seconds, and the last one is still valid.
+        let ends = self.0.iter().map(|dated| dated.validity.not_after + Duration::from_secs(1));
+        ends.filter(|end| *end > now).min()
     }
 
     /// Notes that the warnings of the configuration have covered the present state.

@@ -1,25 +1,29 @@
 //! Loads the TLS files, and loads them again when they change.
 
+mod acceptance;
 mod expiry;
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, bail};
-use ciqadamq_config::{CertificateFile, Config, reload};
-use ciqadamq_core::{file_text, watched_thread};
-use ciqadamq_gate::{ClientTls, Gate, ServerTls, tls_config};
+use ciqadamq_config::{CertificateFile, Config, PeerRefusal, reload};
+use ciqadamq_core::{Condition, Health, file_text, watched_thread};
+use ciqadamq_gate::{Chain, ClientTls, Gate, ServerTls, tls_config};
 use ciqadamq_peers::HttpPeers;
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tracing::{error, info};
 
+use self::acceptance::Acceptance;
 use self::expiry::{Dates, Metrics};
 
 const POLL: Duration = Duration::from_secs(1);
+/// The condition that names refused files.
+const CONDITION: &str = "certificates";
 
 /// The TLS settings in use. Dropping this stops watching their files.
 pub struct Certificates {
@@ -33,6 +37,7 @@ pub struct Certificates {
     peers: Arc<HttpPeers>,
     watched: Mutex<Vec<Watched>>,
     metrics: Metrics,
+    health: Arc<Health>,
 }
 
 /// Files that are loaded together.
@@ -50,9 +55,10 @@ struct Watched {
     /// Those of the paths that hold certificates.
     certificates: Vec<CertificateFile>,
     in_use: Dates,
-    /// Whether the last attempt to load the files has failed.
-    is_refused: bool,
-    /// When files that were refused for their dates are tried again.
+    acceptance: Option<Acceptance>,
+    /// The fault of the files, if the last attempt to load them has failed.
+    fault: Option<&'static str>,
+    /// When refused files are tried again, because their dates or those of the files in use then allow them.
     retry_at: Option<SystemTime>,
     /// The fingerprints at the last attempt to load, and at the last poll.
     tried: u64,
@@ -74,6 +80,7 @@ impl Certificates {
         config: &Config,
         gate: Option<&Gate>,
         peers: Arc<HttpPeers>,
+        health: Arc<Health>,
         registry: &Registry,
     ) -> anyhow::Result<Arc<Self>> {
         let api = Group::Api.server(config)?;
@@ -81,12 +88,13 @@ impl Certificates {
         let links = config.cluster.peer_ca.as_deref().filter(|_| api.is_some()).map(ClientTls::new).transpose()?;
         let mqtt = gate.map(Gate::tls).unwrap_or_default();
         let metrics = Metrics::register(registry)?;
-        let this = Arc::new(Self { api, rabbitmq, links, mqtt, peers, watched: Mutex::default(), metrics });
+        let this = Arc::new(Self { api, rabbitmq, links, mqtt, peers, watched: Mutex::default(), metrics, health });
         for group in [Group::Mqtt, Group::Api, Group::Rabbitmq, Group::PeerCa] {
             let paths = group.paths(config);
             if !paths.is_empty() {
                 // The files may have been renewed since the listeners read them.
-                let tried = fingerprint(&paths);
+                let acceptance = group.chain(&paths).and_then(|path| Acceptance::open(config, path, Instant::now()));
+                let tried = fingerprint(&paths, acceptance.as_ref());
                 this.load(group, &paths)?;
                 let certificates = group.certificates(config);
                 let mut in_use = Dates::read(&certificates);
@@ -98,7 +106,8 @@ impl Certificates {
                     paths,
                     certificates,
                     in_use,
-                    is_refused: false,
+                    acceptance,
+                    fault: None,
                     retry_at: None,
                     tried,
                     polled: tried,
@@ -118,30 +127,63 @@ impl Certificates {
     /// Loads the files that `config` names. Turning TLS on or off needs a restart. Blocks.
     pub fn reload(&self, config: &Config) -> Reloaded {
         let mut reloaded = Reloaded::default();
-        for watched in self.watched.lock().iter_mut() {
+        let mut groups = self.watched.lock();
+        for watched in groups.iter_mut() {
             let paths = watched.group.paths(config);
             if !paths.is_empty() {
+                let trust = watched.group.chain(&paths).and_then(|path| Acceptance::trust_for(config, path));
+                match (&mut watched.acceptance, trust) {
+                    (Some(acceptance), Some(trust)) => acceptance.trust = trust,
+                    (acceptance, _) => *acceptance = None,
+                }
                 watched.paths = paths;
                 watched.certificates = watched.group.certificates(config);
                 reloaded.has_failed |= !self.refresh(watched);
                 reloaded.keys.extend(watched.group.keys());
             }
         }
+        self.report(&groups);
         reloaded
     }
 
     /// Whether the latest version of some files is not in use. Blocks.
     pub fn has_refused_files(&self) -> bool {
-        self.watched.lock().iter().any(|watched| watched.is_refused)
+        self.watched.lock().iter().any(|watched| watched.fault.is_some())
+    }
+
+    /// `/ready` needs no token, so the report must not quote the configuration.
+    fn report(&self, groups: &[Watched]) {
+        let mut facts = Vec::new();
+        for Watched { group, fault, .. } in groups {
+            let key = group.keys()[0];
+            facts.extend(fault.map(|fault| format!("the new {key} {fault}, so the previous one stays in use")));
+        }
+        let is_ready = self.health.is_ready();
+        if let Some(refusal) = groups.iter().find_map(|watched| watched.acceptance.as_ref()?.refusal(is_ready)) {
+            facts.push(format!(
+                "the certificate in use {}, so a node with the same settings refuses it",
+                refusal.summary()
+            ));
+        }
+        if facts.is_empty() {
+            self.health.remove(CONDITION);
+        } else {
+            self.health.set(CONDITION, Condition::Degraded(facts.join("; ")));
+        }
     }
 
     /// Loads a group of files again. Returns whether the new files are in use.
     fn refresh(&self, watched: &mut Watched) -> bool {
-        watched.tried = fingerprint(&watched.paths);
+        watched.tried = fingerprint(&watched.paths, watched.acceptance.as_ref());
         let key = watched.group.keys()[0];
+        watched.acceptance.iter_mut().for_each(Acceptance::read_authorities);
         let outcome = self.renew(watched);
-        watched.is_refused = outcome.is_err();
-        self.metrics.set_failed(key, watched.is_refused);
+        let summary = |error: &anyhow::Error| error.downcast_ref().map_or("cannot be used", PeerRefusal::summary);
+        watched.fault = outcome.as_ref().err().map(summary);
+        self.metrics.set_failed(key, outcome.is_err());
+        if let Some(acceptance) = &mut watched.acceptance {
+            acceptance.review(Instant::now());
+        }
         match &outcome {
             Ok(()) => info!(key, "certificates reloaded"),
             Err(error) => {
@@ -158,7 +200,17 @@ impl Certificates {
         if let Some(deferral) = deferral {
             bail!(deferral.reason);
         }
-        self.load(watched.group, &watched.paths)?;
+        if let Some((acceptance, path)) = watched.acceptance.as_mut().zip(watched.paths.first()) {
+            let renewed = Chain::read(path)?;
+            if let Err(refusal) = acceptance.admit(&renewed) {
+                watched.retry_at = watched.in_use.next_expiry(SystemTime::now());
+                return Err(refusal.into());
+            }
+            self.load(watched.group, &watched.paths)?;
+            acceptance.replace(renewed);
+        } else {
+            self.load(watched.group, &watched.paths)?;
+        }
         self.metrics.set_dates(watched.group.keys(), &dates);
         watched.in_use = dates;
         Ok(())
@@ -191,6 +243,11 @@ impl Group {
         Ok(Some(ServerTls::new(tls_config(cert, key, None)?)))
     }
 
+    /// The one of the group's paths that holds a server's certificate.
+    fn chain(self, paths: &[PathBuf]) -> Option<&Path> {
+        paths.first().map(PathBuf::as_path).filter(|_| !matches!(self, Self::PeerCa))
+    }
+
     fn keys(self) -> &'static [&'static str] {
         match self {
             Self::Mqtt => reload::MQTT_TLS,
@@ -220,24 +277,32 @@ fn watch(certificates: &Weak<Certificates>) {
     loop {
         std::thread::sleep(POLL);
         let Some(certificates) = certificates.upgrade() else { return };
-        for watched in certificates.watched.lock().iter_mut() {
+        let mut groups = certificates.watched.lock();
+        for watched in groups.iter_mut() {
             let now = SystemTime::now();
-            let current = fingerprint(&watched.paths);
+            let current = fingerprint(&watched.paths, watched.acceptance.as_ref());
             // A renewal writes several files, so they must have stopped changing.
             let is_stable = std::mem::replace(&mut watched.polled, current) == current;
             let is_due = current != watched.tried || watched.retry_at.is_some_and(|at| at < now);
             if is_stable && is_due {
                 certificates.refresh(watched);
             }
+            if let Some(acceptance) = watched.acceptance.as_mut().filter(|_| is_stable)
+                && acceptance.is_review_due(Instant::now())
+            {
+                acceptance.review(Instant::now());
+            }
             watched.in_use.report(now);
         }
+        certificates.report(&groups);
     }
 }
 
-/// A hash of the files. It includes their permissions, because `chmod` is the remedy for an exposed key.
-fn fingerprint(paths: &[PathBuf]) -> u64 {
+/// A hash of the files, and of the authorities that judge them. It includes their permissions, because `chmod` is the
+/// remedy for an exposed key.
+fn fingerprint(paths: &[PathBuf], acceptance: Option<&Acceptance>) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for path in paths {
+    for path in paths.iter().chain(acceptance.map(|acceptance| &acceptance.trust.authorities)) {
         let permissions = fs::metadata(path).map(|metadata| format!("{:?}", metadata.permissions()));
         (fs::read(path).ok(), permissions.ok()).hash(&mut hasher);
     }

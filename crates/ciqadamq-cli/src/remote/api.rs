@@ -23,7 +23,8 @@ use crate::args::{ApiArgs, Global, reachable};
 /// The characters to encode in a path segment or a query: all but the unreserved ones.
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// This includes the look-up, which waits 5 s for a silent name server.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time limit of a request. It is long, because a write waits for a quorum.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest token, with room for UTF-16 and blank lines.
@@ -63,9 +64,14 @@ impl Api {
             (None, None) => return Err(Failure::Usage("use --token-file FILE".into())),
         };
         let mut builder = ClientBuilder::new();
-        if let Some(cert) = local.and_then(|local| local.api.tls_cert).filter(|_| args.api.is_none()) {
-            let tls = ciqadamq_gate::pinned_tls_config(&cert).map_err(|error| Failure::Usage(error.to_string()))?;
-            builder = builder.use_preconfigured_tls(tls);
+        if let Some(local) = local.filter(|_| args.api.is_none())
+            && let Some(cert) = &local.api.tls_cert
+        {
+            let trust = local.peer_trust();
+            let tls = ciqadamq_gate::pinned_tls_config_or(cert, move |chain| {
+                trust.as_ref().is_some_and(|trust| trust.judge(chain).is_ok())
+            });
+            builder = builder.use_preconfigured_tls(tls.map_err(|error| Failure::Usage(error.to_string()))?);
         }
         Self::new(builder, &base, Some(token))
     }

@@ -3,9 +3,6 @@
 use std::net::SocketAddr;
 use std::time::SystemTime;
 
-use ciqadamq_gate::Chain;
-use reqwest::Url;
-
 use super::{Risk, matching};
 use crate::values::{AUTH_HTTP_PLUGIN, HttpMethod, ROUTING_PLUGIN, is_unencrypted};
 use crate::{CertificateFile, Config, SecretsProvider, official};
@@ -71,7 +68,7 @@ pub(super) fn risks(config: &Config) -> Vec<Risk> {
         risks.push(Risk::new(format!("http_groups.{name}.url"), "messages cross the network unencrypted; use https"));
     }
     risks.extend(config.certificate_files().iter().filter_map(expiry));
-    risks.extend(refusal_by_nodes(config));
+    risks.extend(config.refusal_by_nodes().map(|refusal| Risk::new(refusal.key(), refusal.to_string())));
     risks
 }
 
@@ -83,22 +80,4 @@ fn expiry(file: &CertificateFile) -> Option<Risk> {
     // A file that cannot be read makes the configuration invalid.
     let problem = file.validity().ok()?.problem(SystemTime::now())?;
     Some(Risk::new(file.key, format!("`{}` {problem}", file.path.display())))
-}
-
-/// Judges this node's certificate as the other nodes will on their links to it.
-fn refusal_by_nodes(config: &Config) -> Option<Risk> {
-    let cluster = &config.cluster;
-    let path = config.api.tls_cert.as_deref().filter(|_| cluster.enabled)?;
-    let chain = Chain::read(path).ok()?;
-    if let Err(error) = chain.check_issuer(cluster.peer_ca.as_deref()?) {
-        return Some(Risk::new("cluster.peer_ca", format!("the other nodes will refuse this one, because {error}")));
-    }
-    let prefix = format!("{}@", cluster.node_id);
-    let own_link = cluster.node_grpc_addrs.iter().find_map(|entry| entry.strip_prefix(&prefix))?;
-    let (link_host, _) = own_link.rsplit_once(':')?;
-    let (_, own_api) = cluster.api_urls(&config.api).into_iter().find(|(id, _)| *id == u64::from(cluster.node_id))?;
-    let own_api = Url::parse(&own_api).ok()?;
-    let host = [link_host, own_api.host_str()?].into_iter().find(|host| !chain.covers(host))?;
-    let text = format!("the other nodes call this one {host}; add that to the certificate's subjectAltName");
-    Some(Risk::new("api.tls_cert", text))
 }

@@ -115,7 +115,7 @@ pub fn check(reading: &mut Reading, known_plugins: &[&str]) -> Vec<String> {
 }
 
 /// Invalid dates cause only warnings, because a node with an expired certificate still serves its other listeners and
-/// its peers.
+/// its peers. So does a refusal by the other nodes, whose authorities may differ from this node's.
 fn certificate_warnings(config: &Config) -> Vec<String> {
     let now = SystemTime::now();
     let warning = |file: CertificateFile| {
@@ -123,7 +123,8 @@ fn certificate_warnings(config: &Config) -> Vec<String> {
         let problem = file.validity().ok()?.problem(now)?;
         Some(format!("{}: `{}` {problem}", file.key, file.path.display()))
     };
-    config.certificate_files().into_iter().filter_map(warning).collect()
+    let refusal = config.refusal_by_nodes().map(|refusal| format!("{}: {refusal}", refusal.key()));
+    config.certificate_files().into_iter().filter_map(warning).chain(refusal).collect()
 }
 
 fn check_api_tls(reading: &mut Reading) {

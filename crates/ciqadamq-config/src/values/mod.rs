@@ -17,6 +17,7 @@ mod kinds;
 mod layout;
 mod model;
 mod oidc;
+mod peer_trust;
 mod print;
 mod problem;
 mod read;
@@ -45,6 +46,7 @@ pub use kinds::parse_size;
 #[cfg(feature = "vault")]
 pub use model::VaultAuth;
 pub use model::{Config, Durability, LogFilter, Mqtt, OnDeny, RetainFor, SecretsProvider};
+pub use peer_trust::{PeerRefusal, PeerTrust};
 pub use print::effective;
 pub use problem::{Place, Problem, Problems};
 pub use salvage::salvage;

@@ -2,6 +2,7 @@
 
 use ciqadamq_api as api;
 use ciqadamq_core::{Health, Misdirected, ProblemSeverity, Problems};
+use ciqadamq_peers::{HANDSHAKE_REFUSED, NAME_UNRESOLVED};
 use futures::future::join;
 use salvo::Depot;
 use salvo::oapi::endpoint;
@@ -75,6 +76,11 @@ fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
         } else if Misdirected::NoCluster.is_in(error) {
             "If the address is right, check the node's own cluster.node_api_addrs and its network. Otherwise correct the \
              DNS, and give each cluster its own tokens."
+        } else if error.contains(HANDSHAKE_REFUSED) {
+            "Run `ciqadamq check-config` on that node and on the one that reports this. Correct the certificate or the \
+             cluster.peer_ca that it names. The nodes load new files by themselves."
+        } else if error.contains(NAME_UNRESOLVED) {
+            "Start the node, or check its DNS entry and the name servers. If it is gone for good, remove it."
         } else {
             "Start the node, or check its network. If it is gone for good, remove it."
         };
@@ -139,6 +145,14 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
         "oidc-tokens" => {
             "The audit event `login_refused` and the user's failed logins have the details. Correct the client, the \
              provider, the clock or [auth.oidc], which needs a restart."
+        }
+        "dns" => {
+            "Repair the node's name servers or the DNS entries. The log line `the name of a node does not resolve \
+             promptly` has the details. Until then, restart no node, and change no node's address."
+        }
+        "certificates" => {
+            "Correct what `ciqadamq check-config` and the node's log name. The node loads new files by itself. Until \
+             then, restart no node."
         }
         "token-rotation" => {
             "Give every member the same replication token, the one that you set last. A mounted Secret can take two \
