@@ -1,6 +1,8 @@
 //! Several nodes as one broker, and what happens when some fail.
 
 mod cluster;
+#[cfg(target_os = "linux")]
+mod dialling;
 mod failover;
 #[cfg(target_os = "linux")]
 mod faulty_node;

@@ -4,6 +4,8 @@
 mod expiry;
 #[cfg(unix)]
 mod plain_ports;
+#[cfg(unix)]
+mod proxies;
 pub mod serving;
 
 use std::fs;
