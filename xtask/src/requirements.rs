@@ -135,7 +135,10 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     ),
     (Requirement::Programs(&["nginx", "openssl"]), &["nginx::nginx_"]),
     (Requirement::Programs(&["promtool"]), &["alerts::promtool_", "dashboard::promtool_"]),
-    (Requirement::Programs(&["openssl"]), &["tls_files::", "dialling::slow_node::", "devices::tls::", "amqp::listener::tls_"]),
+    (
+        Requirement::Programs(&["openssl"]),
+        &["tls_files::", "dialling::slow_node::", "devices::tls::", "amqp::listener::tls_"],
+    ),
     (Requirement::Programs(&["chromium"]), &["console::chromium_", "example::chromium_", INIT_CHAT_TESTS, MANUAL_TEST]),
     (
         Requirement::Tool(tools::BROWSER_MODULES),

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ciqadamq_core::{ClusterIdentity, Lane, PeerError, Peers, Secret};
 use ciqadamq_gate::{ServerTls, tls_config};
