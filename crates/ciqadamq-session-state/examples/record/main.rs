@@ -39,7 +39,7 @@ const UPGRADE_LOGS: u64 = 8;
 /// A name, the first version, and a function that panics unless its log crosses the limit that it is written for.
 type Script = (&'static str, u16, fn(&mut History));
 
-const SCRIPTS: [Script; 34] = [
+const SCRIPTS: [Script; 35] = [
     ("affinity", 4, session_scripts::many_affinity_keys),
     ("crowd", 3, session_scripts::crowd_of_readers),
     ("drops", 3, session_scripts::many_drops),
@@ -72,6 +72,7 @@ const SCRIPTS: [Script; 34] = [
     ("failing-lanes", 8, work_scripts::many_failing_lanes),
     ("gaps", 8, work_scripts::gaps),
     ("keys", 8, work_scripts::many_keys),
+    ("retained-copy", 8, session_scripts::largest_retained_message),
     ("waits", 8, work_scripts::longest_waits),
     ("window", 8, work_scripts::growing_window),
 ];

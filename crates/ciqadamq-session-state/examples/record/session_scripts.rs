@@ -182,3 +182,18 @@ pub fn full_store(log: &mut History) {
     log.commit();
     assert_eq!(log.state.usage().messages, 60);
 }
+
+/// Ever smaller Retained Messages for one subscriber meet the store's limit. The first that fits shows what they cost.
+pub fn largest_retained_message(log: &mut History) {
+    const STORE_BYTES: u32 = 2000;
+    const BEYOND_RESERVES: u32 = 2500;
+    log.add_offline(&["device"], "r/a", None);
+    log.limits.store_bytes = STORE_BYTES.into();
+    let fitting = (1..=BEYOND_RESERVES).rev().step_by(16).find(|size| {
+        let retain = Retain::Set { expiry_secs: u32::MAX, owner: None };
+        log.publish_times(1, &Message { retain, ..message("r/a", *size) });
+        log.commit();
+        log.state.retained_at("r/a").is_some()
+    });
+    assert!(fitting.is_some_and(|size| size < BEYOND_RESERVES));
+}
