@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use ciqadamq_core::{Lane, NodeId, Reachability};
 use ciqadamq_dns::Endpoint;
-use ciqadamq_gate::ClientTls;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 
@@ -15,6 +14,7 @@ use crate::dialler::Dialler;
 use crate::linger::LINGERING_MAX;
 use crate::offer::Offer;
 use crate::round_trip::RoundTrip;
+use crate::trust::Trust;
 
 /// The most concurrent calls to one node in each lane. A further call waits, within its own timeout.
 const VITAL_AT_ONCE: usize = 32;
@@ -53,8 +53,8 @@ enum State {
 }
 
 impl Book {
-    pub(crate) fn configured(addresses: impl IntoIterator<Item = (NodeId, String)>, tls: &ClientTls) -> Self {
-        let entries = addresses.into_iter().map(|(node, url)| (node, Entry::new(Way::new(&url, tls), true)));
+    pub(crate) fn configured(addresses: impl IntoIterator<Item = (NodeId, String)>, trust: &Trust) -> Self {
+        let entries = addresses.into_iter().map(|(node, url)| (node, Entry::new(Way::new(&url, trust), true)));
         Self(RwLock::new(entries.collect()))
     }
 
@@ -81,18 +81,18 @@ impl Book {
     }
 
     /// Makes later calls open new connections.
-    pub(crate) fn reconnect(&self, tls: &ClientTls) {
+    pub(crate) fn reconnect(&self, trust: &Trust) {
         for entry in self.0.write().values_mut() {
-            entry.way = entry.way.renewed(&entry.way.url, tls);
+            entry.way = entry.way.renewed(&entry.way.url, trust);
         }
     }
 
-    pub(crate) fn learn(&self, node: NodeId, url: &str, tls: &ClientTls) {
+    pub(crate) fn learn(&self, node: NodeId, url: &str, trust: &Trust) {
         let mut book = self.0.write();
         match book.get_mut(&node) {
             Some(entry) if entry.configured || entry.way.url == url => {}
-            Some(entry) => entry.way = entry.way.renewed(url, tls),
-            None => drop(book.insert(node, Entry::new(Way::new(url, tls), false))),
+            Some(entry) => entry.way = entry.way.renewed(url, trust),
+            None => drop(book.insert(node, Entry::new(Way::new(url, trust), false))),
         }
     }
 
@@ -141,10 +141,10 @@ impl Entry {
 }
 
 impl Way {
-    pub(crate) fn new(url: &str, tls: &ClientTls) -> Self {
+    pub(crate) fn new(url: &str, trust: &Trust) -> Self {
         Self {
             url: url.to_owned(),
-            dialler: Dialler::new(url, tls.clone()),
+            dialler: Dialler::new(url, trust),
             offer: Mutex::default(),
             lingering: Arc::new(Semaphore::new(LINGERING_MAX)),
             preference: Arc::default(),
@@ -162,8 +162,8 @@ impl Way {
     }
 
     /// The same lanes and preference with an empty pool.
-    fn renewed(&self, url: &str, tls: &ClientTls) -> Arc<Self> {
-        Arc::new(Self { preference: self.preference.clone(), lanes: self.lanes.clone(), ..Self::new(url, tls) })
+    fn renewed(&self, url: &str, trust: &Trust) -> Arc<Self> {
+        Arc::new(Self { preference: self.preference.clone(), lanes: self.lanes.clone(), ..Self::new(url, trust) })
     }
 }
 
@@ -171,16 +171,12 @@ impl Way {
 mod tests {
     use super::*;
 
-    fn tls() -> ClientTls {
-        ClientTls::with_system_roots(None).unwrap()
-    }
-
     #[test]
     fn a_learned_address_can_be_replaced_but_a_configured_one_cannot() {
-        let book = Book::configured([(2, "http://a:1".to_owned())], &tls());
-        book.learn(2, "http://b:1", &tls());
-        book.learn(3, "http://c:1", &tls());
-        book.learn(3, "http://d:1", &tls());
+        let book = Book::configured([(2, "http://a:1".to_owned())], &Trust::default());
+        book.learn(2, "http://b:1", &Trust::default());
+        book.learn(3, "http://c:1", &Trust::default());
+        book.learn(3, "http://d:1", &Trust::default());
         assert_eq!(book.url(2).as_deref(), Some("http://a:1"));
         assert_eq!(book.url(3).as_deref(), Some("http://d:1"));
         assert_eq!(book.nodes(), [2, 3]);
@@ -188,9 +184,9 @@ mod tests {
 
     #[test]
     fn a_reconnect_replaces_the_pool_and_keeps_the_lanes() {
-        let book = Book::configured([(2, "http://a:1".to_owned())], &tls());
+        let book = Book::configured([(2, "http://a:1".to_owned())], &Trust::default());
         let before = book.way(2).expect("it is configured");
-        book.reconnect(&tls());
+        book.reconnect(&Trust::default());
         let after = book.way(2).expect("it is configured");
         assert!(!Arc::ptr_eq(&before, &after) && Arc::ptr_eq(&before.lanes, &after.lanes));
         assert_eq!(before.url, after.url);
@@ -198,7 +194,7 @@ mod tests {
 
     #[test]
     fn reachability_follows_the_last_call() {
-        let book = Book::configured([(2, "http://a:1".to_owned())], &tls());
+        let book = Book::configured([(2, "http://a:1".to_owned())], &Trust::default());
         assert_eq!(book.reachability(2), Reachability::Unknown);
         book.failed(2, "refused");
         book.failed(2, "timeout");

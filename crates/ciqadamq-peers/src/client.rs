@@ -7,7 +7,6 @@ use async_trait::async_trait;
 use ciqadamq_core::{
     CallStream, ClusterIdentity, Health, Lane, NodeId, PeerError, Peers, Reachability, Secret, watched,
 };
-use ciqadamq_gate::ClientTls;
 use parking_lot::RwLock;
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
@@ -18,6 +17,7 @@ use crate::credentials::Credential;
 use crate::names;
 use crate::offer::Offer;
 use crate::stream::StandingStream;
+use crate::trust::Trust;
 
 /// A name that no service has. A call to it only tests a credential.
 const NO_SERVICE: &str = "credential-probe";
@@ -50,7 +50,7 @@ pub enum PeersError {
 pub struct HttpPeers {
     this: NodeId,
     book: Arc<Book>,
-    tls: RwLock<ClientTls>,
+    trust: RwLock<Trust>,
     credentials: Arc<dyn Fn() -> Vec<Secret> + Send + Sync>,
     identity: OnceLock<Arc<ClusterIdentity>>,
 }
@@ -59,17 +59,17 @@ impl HttpPeers {
     /// Creates the client without connecting.
     pub fn new(config: PeersConfig) -> Result<Self, PeersError> {
         let PeersConfig { this, addresses, credentials, authorities } = config;
-        let tls = trusting(authorities.as_deref())?;
-        let book = Arc::new(Book::configured(addresses.into_iter().filter(|(node, _)| *node != this), &tls));
-        Ok(Self { this, book, tls: RwLock::new(tls), credentials, identity: OnceLock::new() })
+        let trust = authorities.as_deref().map(Trust::with_authorities).transpose()?.unwrap_or_default();
+        let book = Arc::new(Book::configured(addresses.into_iter().filter(|(node, _)| *node != this), &trust));
+        Ok(Self { this, book, trust: RwLock::new(trust), credentials, identity: OnceLock::new() })
     }
 
     /// Replaces [`PeersConfig::authorities`] for the following calls. An error leaves them as they are.
     pub fn set_authorities(&self, pem: &[u8]) -> Result<(), PeersError> {
-        let renewed = trusting(Some(pem))?;
-        let mut tls = self.tls.write();
-        *tls = renewed;
-        self.book.reconnect(&tls);
+        let renewed = Trust::with_authorities(pem)?;
+        let mut trust = self.trust.write();
+        *trust = renewed;
+        self.book.reconnect(&trust);
         Ok(())
     }
 
@@ -109,7 +109,7 @@ impl Peers for HttpPeers {
 
     fn learn(&self, node: NodeId, url: &str) {
         if node != self.this {
-            self.book.learn(node, url, &self.tls.read());
+            self.book.learn(node, url, &self.trust.read());
         }
     }
 
@@ -167,7 +167,7 @@ impl Peers for HttpPeers {
     }
 
     async fn call_at(&self, url: &str, service: &str, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, PeerError> {
-        let way = Arc::new(Way::new(url, &self.tls.read()));
+        let way = Arc::new(Way::new(url, &self.trust.read()));
         let call = Call { identity: None, ..self.call_on(&way, Lane::Common) };
         let response = tokio::time::timeout(timeout, call.request(None, service, call.authorizations()?, body)).await;
         response.map_err(|_| timed_out(&way, timeout))??.into_outcome()
@@ -178,11 +178,6 @@ impl std::fmt::Debug for HttpPeers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("HttpPeers").field("this", &self.this).field("others", &self.book.nodes()).finish()
     }
-}
-
-fn trusting(authorities: Option<&[u8]>) -> Result<ClientTls, PeersError> {
-    let kind = if authorities.is_some() { PeersError::Authorities } else { PeersError::Client };
-    ClientTls::with_system_roots(authorities).map_err(|error| kind(error.to_string()))
 }
 
 fn timed_out(way: &Way, timeout: Duration) -> PeerError {

@@ -8,7 +8,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ciqadamq_core::{Lane, PeerError, watched, with_causes};
-use ciqadamq_gate::ClientTls;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -17,6 +16,7 @@ use crate::connection::{Connection, Protocol};
 use crate::http::{BaseUrl, HttpConnection};
 use crate::pace::{AttemptId, Pace};
 use crate::pool::{Grant, Need, Pool};
+use crate::trust::Trust;
 
 /// The start of the error text for a node whose certificate this one refuses, or that refuses TLS.
 pub const HANDSHAKE_REFUSED: &str = "the TLS handshake was refused";
@@ -30,7 +30,6 @@ const REVIEW: Duration = Duration::from_millis(50);
 
 pub(crate) struct Dialler {
     base: Result<BaseUrl, PeerError>,
-    tls: ClientTls,
     state: Mutex<State>,
 }
 
@@ -51,8 +50,8 @@ enum Failure {
 }
 
 impl Dialler {
-    pub(crate) fn new(url: &str, tls: ClientTls) -> Arc<Self> {
-        Arc::new(Self { base: BaseUrl::parse(url), tls, state: Mutex::default() })
+    pub(crate) fn new(url: &str, trust: &Trust) -> Arc<Self> {
+        Arc::new(Self { base: BaseUrl::parse(url, trust), state: Mutex::default() })
     }
 
     pub(crate) fn base(&self) -> Result<&BaseUrl, PeerError> {
@@ -142,9 +141,9 @@ impl Dialler {
         if !self.state.lock().pace.connected(id, opened_at) {
             return Err(Failure::Abandoned);
         }
-        let http = match base.tls_host() {
-            Some(host) => {
-                let secured = timeout(HANDSHAKE_TIMEOUT, self.tls.connect(host, socket)).await;
+        let http = match base.tls() {
+            Some((tls, host)) => {
+                let secured = timeout(HANDSHAKE_TIMEOUT, tls.connect(host, socket)).await;
                 HttpConnection::open(secured.map_err(|_| Failure::Abandoned)?.map_err(handshake_failure)?).await
             }
             None => HttpConnection::open(socket).await,

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, PeerError, with_causes};
 use ciqadamq_dns::Endpoint;
+use ciqadamq_gate::ClientTls;
 use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, UPGRADE};
 use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt as _, Full};
@@ -14,6 +15,7 @@ use url::{Position, Url};
 use crate::connection::Protocol;
 use crate::frame::{Framed, OFFER_HEADER, PIPELINING_HEADER, PROTOCOL, Stream};
 use crate::standing::too_large;
+use crate::trust::Trust;
 
 /// The most bytes to read from an error response.
 const ERROR_BYTES_MAX: usize = 4096;
@@ -23,23 +25,28 @@ pub(crate) type Request = http::Request<Full<Bytes>>;
 /// The base URL of a node's API.
 pub(crate) struct BaseUrl {
     url: Url,
+    tls: Option<ClientTls>,
     pub(crate) endpoint: Endpoint,
 }
 
 impl BaseUrl {
     /// The error quotes the URL, which holds no secret.
-    pub(crate) fn parse(text: &str) -> Result<Self, PeerError> {
-        let parsed = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https")).and_then(|url| {
-            let endpoint =
-                Endpoint::new(url.host_str()?, url.port_or_known_default()?).with_tls(url.scheme() == "https");
-            Some(Self { url, endpoint })
-        });
-        parsed.ok_or_else(|| PeerError::Unreachable(format!("`{text}` is not an http:// or https:// URL")))
+    pub(crate) fn parse(text: &str, trust: &Trust) -> Result<Self, PeerError> {
+        let invalid = || PeerError::Unreachable(format!("`{text}` is not an http:// or https:// URL"));
+        let url = Url::parse(text).map_err(|_| invalid())?;
+        let tls = match url.scheme() {
+            "http" => None,
+            "https" => Some(trust.tls().map_err(|error| PeerError::Unreachable(error.to_string()))?),
+            _ => return Err(invalid()),
+        };
+        let (host, port) = url.host_str().zip(url.port_or_known_default()).ok_or_else(invalid)?;
+        let endpoint = Endpoint::new(host, port).with_tls(tls.is_some());
+        Ok(Self { url, tls, endpoint })
     }
 
-    /// The host that the certificate must name. `None` without TLS.
-    pub(crate) fn tls_host(&self) -> Option<&str> {
-        self.url.host_str().filter(|_| self.url.scheme() == "https")
+    /// The TLS settings, and the host that the certificate must name.
+    pub(crate) fn tls(&self) -> Option<(&ClientTls, &str)> {
+        self.tls.as_ref().zip(self.url.host_str())
     }
 
     pub(crate) fn post(&self, service: &str, headers: HeaderMap, body: Bytes) -> Result<Request, PeerError> {

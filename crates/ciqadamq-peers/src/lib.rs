@@ -29,6 +29,7 @@ mod round_trip;
 mod server;
 mod standing;
 mod stream;
+mod trust;
 
 pub use ciqadamq_dns::NAME_UNRESOLVED;
 pub use client::{HttpPeers, PeersConfig, PeersError};
