@@ -2,17 +2,14 @@
 
 mod phones;
 
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use ciqadamq_tests::mqtt::{Event, Packet, Publish};
-use ciqadamq_tests::{
-    Broker, BrokerOptions, Cgroup, Client, Cluster, Role, Signal, Site, SiteOptions, TlsFiles, Version,
-};
-use tempfile::TempDir;
+use ciqadamq_tests::{Broker, BrokerOptions, Cgroup, Client, Cluster, Role, Signal, SiteOptions, Version};
 
 use self::phones::Phones;
-use crate::process::tls_files::openssl;
+use crate::process::tls_files::site_certificate;
 
 const PHONES: usize = 6000;
 const ADDRESSES: u8 = 200;
@@ -30,7 +27,7 @@ struct Wait {
 #[ignore = "wants the machine for itself, cgroup v1 and 7,000 open files"]
 fn publishers_continue_while_6000_phones_reconnect_to_nodes_in_a_cgroup() {
     let cgroups = [(); 3].map(|()| Cgroup::with_cpu(1.0));
-    let plan = SiteOptions { tls: rsa_certificate(), ..SiteOptions::default() };
+    let plan = SiteOptions { tls: site_certificate(2048), ..SiteOptions::default() };
     // Cheap hashes only shorten the creation of the users. A login uses the fast verifier.
     let options = BrokerOptions::new().set("auth.argon2.m_cost", 64).set("auth.argon2.t_cost", 1);
     let mut cluster = Cluster::prepare_site(&plan, |n| options.clone().cgroup(&cgroups[usize::from(n) - 1]));
@@ -70,19 +67,6 @@ fn publishers_continue_while_6000_phones_reconnect_to_nodes_in_a_cgroup() {
     assert_eq!(elections, 0.0);
     assert!(on_leader.max(on_follower) < storm.took / 4, "a publisher has waited for much of the storm");
     phones.ping();
-}
-
-fn rsa_certificate() -> TlsFiles {
-    let dir = TempDir::new().unwrap();
-    let request = |args: &str| assert!(openssl(dir.path(), &format!("req -x509 -newkey rsa:2048 -nodes {args}")));
-    request("-subj /CN=authority -addext keyUsage=keyCertSign -keyout ca.key -out ca");
-    let names = Site::HOSTS.map(|host| format!("DNS:{host}")).join(",");
-    request(&format!(
-        "-subj /CN=chat -CA ca -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName={names} \
-         -keyout key -out chain"
-    ));
-    let read = |name| fs::read_to_string(dir.path().join(name)).unwrap();
-    TlsFiles { chain: read("chain"), key: read("key"), ca: Some(read("ca")) }
 }
 
 /// A client on each node. Their topic has an offline subscriber, so each message needs a commit.

@@ -108,6 +108,11 @@ fn measure(name: &str, site: &Site<'_>, app: &Application) -> f64 {
         let [mqtt, amqp, http] = PROTOCOLS.map(|protocol| rate_of(messages, site.backend(protocol)));
         let publishers = format!("awaited MQTT {mqtt:.0}/s, AMQP {amqp:.0}/s, HTTP {http:.0}/s");
         println!("{name}, {company}: {publishers}; work queue {queue:.0}/s, HTTP group {group:.0}/s");
+        let [near, far] = [3, 8].map(|millis| site.distant_rate(messages / 6, Duration::from_millis(millis)));
+        let trips = site.round_trip_rate(messages / 3);
+        println!(
+            "{name}, {company}: awaited with gaps of 3 ms {near:.0}/s, of 8 ms {far:.0}/s; round trips {trips:.0}/s"
+        );
     };
     print_rates("alone", 1000);
     site.beside(EVEN, || print_rates("beside the flow", 600));

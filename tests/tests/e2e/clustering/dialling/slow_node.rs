@@ -4,15 +4,15 @@ use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::{Broker, BrokerOptions, Cgroup, Cluster, Site, SiteOptions, TlsFiles};
+use ciqadamq_tests::{Broker, BrokerOptions, Cgroup, Cluster, SiteOptions};
 
 use super::{CUT, opened_connections, wait_for_delivery};
-use crate::process::tls_files::openssl;
+use crate::process::tls_files::site_certificate;
 
 #[test]
 #[ignore = "needs cgroup v1 and an idle machine"]
 fn a_node_with_rsa_4096_in_a_cgroup_of_a_tenth_of_a_core_returns_after_a_cut() {
-    let plan = SiteOptions { tls: rsa_4096(), ..SiteOptions::default() };
+    let plan = SiteOptions { tls: site_certificate(4096), ..SiteOptions::default() };
     let mut cluster = Cluster::prepare_site(&plan, |_| BrokerOptions::new());
     cluster.launch();
     let root = cluster[1].superuser("root");
@@ -31,16 +31,6 @@ fn a_node_with_rsa_4096_in_a_cgroup_of_a_tenth_of_a_core_returns_after_a_cut() {
         println!("{cores:.2} cores, cut of {nodes:?}: back after {:?} and {connections} connections", mended.elapsed());
     }
     cluster.kill(3);
-}
-
-fn rsa_4096() -> TlsFiles {
-    let dir = tempfile::tempdir().unwrap();
-    let names = Site::HOSTS.map(|host| format!("DNS:{host}")).join(",");
-    let extensions = format!("-addext subjectAltName={names} -addext basicConstraints=CA:FALSE");
-    let request = format!("req -x509 -nodes -newkey rsa:4096 -subj /CN=chat {extensions} -keyout key -out cert");
-    assert!(openssl(dir.path(), &request));
-    let [chain, key] = ["cert", "key"].map(|name| fs::read_to_string(dir.path().join(name)).unwrap());
-    TlsFiles { chain, key, ca: None }
 }
 
 fn cores_in_use(node: &Broker) -> f64 {

@@ -86,6 +86,27 @@ impl Site<'_> {
         })
     }
 
+    /// The messages a second of a publisher that reacts to each confirmation after this time.
+    pub fn distant_rate(&self, messages: usize, reaction: Duration) -> f64 {
+        let mut publish = self.backend(Protocol::Mqtt);
+        rate_of(messages, || {
+            publish();
+            thread::sleep(reaction);
+        })
+    }
+
+    /// The round trips a second of two persistent sessions, each of which responds to the other's message.
+    pub fn round_trip_rate(&self, trips: usize) -> f64 {
+        let mut asking = self.subscriber("asking", "responses");
+        let mut responding = self.subscriber("responding", "requests");
+        rate_of(trips, || {
+            asking.publish_ok("requests", "text", 1);
+            responding.message();
+            responding.publish_ok("responses", "text", 1);
+            asking.message();
+        })
+    }
+
     /// The messages a second that a worker gets from one lane of a work queue.
     pub fn work_queue_rate(&self, messages: usize) -> f64 {
         assert!(put(self.node, PATH, &json!({"work": {}})).status < 300);
