@@ -61,6 +61,14 @@ impl<T: Backend> Source for T {
         self.place(&SecretId::Webhook(name.into()))
     }
 
+    async fn read_webhook_headers(&self, name: &str) -> Result<Found, ReadError> {
+        self.fetch(SecretId::WebhookHeaders(name.into())).await
+    }
+
+    fn describe_webhook_headers(&self, name: &str) -> String {
+        self.place(&SecretId::WebhookHeaders(name.into()))
+    }
+
     fn kind(&self) -> &'static str {
         Backend::kind(self)
     }

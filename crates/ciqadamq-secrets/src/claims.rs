@@ -59,7 +59,7 @@ impl Claims {
         for (id, resolved) in secrets {
             let Resolved::Value(value, _) = resolved else { continue };
             let claim = match id {
-                SecretId::Node(SecretName::Pepper) | SecretId::Webhook(_) => continue,
+                SecretId::Node(SecretName::Pepper) | SecretId::Webhook(_) | SecretId::WebhookHeaders(_) => continue,
                 SecretId::Node(_) => Claim { current: Some(value.clone()), ..Claim::default() },
                 SecretId::Token(_) => Claim { rejected: Some(value.clone()), ..Claim::default() },
             };
@@ -78,8 +78,8 @@ impl Claims {
 
     /// Makes `value` the token's current one, unless another token has it.
     pub(crate) fn claim(&self, id: &SecretId, value: &Secret) -> Result<(), Duplicate> {
-        // A webhook secret grants nothing in the API, and the groups of one backend may share it.
-        if matches!(id, SecretId::Webhook(_)) {
+        // A group's secret grants nothing in the API, and the groups of one backend may share it.
+        if id.is_of_group() {
             return Ok(());
         }
         let is_equal = |other: &Option<Secret>| other.as_ref().is_some_and(|other| other.expose() == value.expose());

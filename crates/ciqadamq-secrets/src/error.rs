@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::headers::NOT_HEADERS;
 use crate::value::BadValue;
 
 /// The texts of [`ReadError::Nonsense`] for a mount that has the other version of the KV engine.
@@ -17,7 +18,7 @@ pub(crate) const NOT_HYPERION: &str = "hyperion-vault's, but looks like that of 
 /// The same for the response of a TLS listener to plain HTTP.
 pub(crate) const NOT_PLAIN_HTTP: &str = "from its API, because the port expects TLS";
 /// The same for a value that no library of Standard Webhooks would take.
-pub(crate) const NOT_WEBHOOK_SECRET: &str = "a webhook secret, which has 24 to 64 bytes in base64";
+pub(crate) const NOT_WEBHOOK_SECRET: &str = "a webhook secret, which has one or two values of 24 to 64 bytes in base64";
 
 /// Why a source gave no value. Completes the sentence "SOURCE ...".
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -68,8 +69,8 @@ pub enum ReadError {
     /// The response is larger than any secret needs.
     #[error("sent a response of more than {0} bytes")]
     TooLarge(usize),
-    /// The response does not match the source's API.
-    #[error("sent a response that is not {0}")]
+    /// The response does not match the source's API, or an HTTP group's secret has the wrong format.
+    #[error("{} that is not {}", describe_nonsense(.0), .0)]
     Nonsense(&'static str),
     /// The source returned an unusable value.
     #[error("returned an invalid value: {0}")]
@@ -119,11 +120,19 @@ impl ReadError {
             Self::Nonsense(NOT_HYPERION) => "set secrets.provider = \"vault\" (SECRETS_PROVIDER)",
             Self::Nonsense(NOT_PLAIN_HTTP) => "start its address (VAULT_ADDR) with https://",
             Self::Nonsense(NOT_WEBHOOK_SECRET) => "store a random value (echo whsec_$(openssl rand -base64 32))",
+            Self::Nonsense(expected) if expected.starts_with(NOT_HEADERS) => {
+                "store one line `Name: value` for each header"
+            }
             Self::TooLarge(_) | Self::Nonsense(_) => "check that VAULT_ADDR points to the vault",
             Self::Value(_) => "store a random value (openssl rand -hex 32)",
             Self::File(_) => "correct the file",
         }
     }
+}
+
+fn describe_nonsense(expected: &str) -> &'static str {
+    let is_about_value = expected == NOT_WEBHOOK_SECRET || expected.starts_with(NOT_HEADERS);
+    if is_about_value { "has a value" } else { "sent a response" }
 }
 
 fn retry_hint(file: Option<&Path>) -> String {

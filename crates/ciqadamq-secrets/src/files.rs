@@ -14,7 +14,7 @@ use crate::backend::Backend;
 use crate::error::ReadError;
 use crate::id::SecretId;
 use crate::source::{Found, Pace};
-use crate::value::{self, BadValue, VALUE_BYTES_MAX};
+use crate::value::{BadValue, VALUE_BYTES_MAX};
 
 /// The polling interval. It is short because reading a small file is cheap.
 const POLL: Duration = Duration::from_secs(2);
@@ -64,7 +64,7 @@ impl Backend for Files {
 
 fn read(dir: &Path, id: &SecretId) -> Result<Found, ReadError> {
     match read_bounded(&dir.join(id.short())) {
-        Ok(raw) => Ok(Found::Value { secret: value::check(id.checked_as(), raw.expose())?, version: None }),
+        Ok(raw) => Ok(Found::Value { secret: id.check(raw.expose())?, version: None }),
         // A missing directory does not prove that the secret is absent, so that is an error.
         Err(FileError::Io(error)) if error.kind() == ErrorKind::NotFound && dir.is_dir() => Ok(Found::Absent),
         Err(FileError::Io(error)) => Err(ReadError::File(error.to_string())),

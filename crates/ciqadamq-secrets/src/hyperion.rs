@@ -152,7 +152,7 @@ fn read_answer(id: &SecretId, body: &[u8]) -> Result<Found, ReadError> {
     }
     let version = fields.remove("version").and_then(crate::json::Field::into_version);
     let value = fields.remove("value").ok_or(BadValue::Missing)?;
-    Ok(Found::Value { secret: value.into_secret(id.checked_as())?, version })
+    Ok(Found::Value { secret: value.into_secret(id)?, version })
 }
 
 #[cfg(test)]

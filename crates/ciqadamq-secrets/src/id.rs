@@ -1,13 +1,15 @@
 //! Names a secret in its sources: one of the node's own, a named API token, or that of an HTTP group.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use ciqadamq_core::SecretName;
+use ciqadamq_core::{Secret, SecretName};
 
 use crate::error::{NOT_WEBHOOK_SECRET, ReadError};
+use crate::headers::{self, BadHeaders, ConfiguredHeaders};
 use crate::source::{Found, Source};
-use crate::value::webhook_key;
+use crate::value::{self, BadValue};
 
 /// A secret that a source may hold.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -19,6 +21,8 @@ pub enum SecretId {
     Token(Arc<str>),
     /// The secret that signs the requests of the HTTP group with this name, which has the same form.
     Webhook(Arc<str>),
+    /// The extra headers of that group's requests.
+    WebhookHeaders(Arc<str>),
 }
 
 impl SecretId {
@@ -28,6 +32,7 @@ impl SecretId {
             Self::Node(name) => name.short().into(),
             Self::Token(name) => format!("{}-{name}", SecretName::ApiToken.short()),
             Self::Webhook(name) => format!("webhook-secret-{name}"),
+            Self::WebhookHeaders(name) => format!("webhook-headers-{name}"),
         }
     }
 
@@ -35,15 +40,41 @@ impl SecretId {
     pub fn variable(&self) -> String {
         match self {
             Self::Node(name) => name.variable().into(),
-            Self::Token(_) | Self::Webhook(_) => self.short().to_ascii_uppercase().replace('-', "_"),
+            Self::Token(_) | Self::Webhook(_) | Self::WebhookHeaders(_) => {
+                self.short().to_ascii_uppercase().replace('-', "_")
+            }
         }
     }
 
-    /// The secret whose rules its value must meet.
-    pub(crate) fn checked_as(&self) -> SecretName {
+    /// The named tokens and the groups' signing secrets, each with its configured value.
+    pub(crate) fn of_named(
+        tokens: BTreeMap<String, Option<Secret>>,
+        webhooks: BTreeMap<String, Option<Secret>>,
+    ) -> BTreeMap<Self, Option<Secret>> {
+        let tokens = tokens.into_iter().map(|(name, configured)| (Self::Token(name.into()), configured));
+        let webhooks = webhooks.into_iter().map(|(name, configured)| (Self::Webhook(name.into()), configured));
+        tokens.chain(webhooks).collect()
+    }
+
+    /// The same for the headers of those groups that need some.
+    pub(crate) fn of_headers(groups: &BTreeMap<String, ConfiguredHeaders>) -> BTreeMap<Self, Option<Secret>> {
+        let needed = groups.iter().filter(|(_, headers)| headers.are_needed());
+        needed
+            .map(|(name, headers)| (Self::WebhookHeaders(name.as_str().into()), headers.fallback().cloned()))
+            .collect()
+    }
+
+    pub(crate) fn is_of_group(&self) -> bool {
+        matches!(self, Self::Webhook(_) | Self::WebhookHeaders(_))
+    }
+
+    /// Validates a source's value. [`Self::read`] checks the format of a group's secrets, also for other crates' sources.
+    pub(crate) fn check(&self, raw: &[u8]) -> Result<Secret, BadValue> {
         match self {
-            Self::Node(name) => *name,
-            Self::Token(_) | Self::Webhook(_) => SecretName::ApiToken,
+            Self::Node(name) => value::check(*name, raw),
+            Self::Token(_) => value::check(SecretName::ApiToken, raw),
+            Self::Webhook(_) => Ok(value::check_webhook_secret(raw).unwrap_or_else(|| Secret::new(raw))),
+            Self::WebhookHeaders(_) => Ok(Secret::new(raw)),
         }
     }
 
@@ -52,10 +83,19 @@ impl SecretId {
             Self::Node(name) => source.read(*name).await,
             Self::Token(name) => source.read_token(name).await,
             Self::Webhook(name) => match source.read_webhook(name).await? {
-                Found::Value { secret, .. } if webhook_key(&secret).is_none() => {
-                    Err(ReadError::Nonsense(NOT_WEBHOOK_SECRET))
+                Found::Value { secret, version } => {
+                    let checked = value::check_webhook_secret(secret.expose());
+                    Ok(Found::Value { secret: checked.ok_or(ReadError::Nonsense(NOT_WEBHOOK_SECRET))?, version })
                 }
-                found => Ok(found),
+                Found::Absent => Ok(Found::Absent),
+            },
+            Self::WebhookHeaders(name) => match source.read_webhook_headers(name).await {
+                Ok(Found::Value { secret, version }) => {
+                    Ok(Found::Value { secret: headers::check(secret.expose())?, version })
+                }
+                // The remedy for a bad value would ask for a random one.
+                Err(ReadError::Value(fault)) => Err(BadHeaders::from(fault).into()),
+                other => other,
             },
         }
     }
@@ -65,6 +105,7 @@ impl SecretId {
             Self::Node(name) => source.describe(*name),
             Self::Token(name) => source.describe_token(name),
             Self::Webhook(name) => source.describe_webhook(name),
+            Self::WebhookHeaders(name) => source.describe_webhook_headers(name),
         }
     }
 }
@@ -81,7 +122,7 @@ impl fmt::Display for SecretId {
         match self {
             Self::Node(name) => name.fmt(f),
             Self::Token(name) => write!(f, "{}-{name}", SecretName::ApiToken),
-            Self::Webhook(_) => write!(f, "ciqada/{}", self.short()),
+            Self::Webhook(_) | Self::WebhookHeaders(_) => write!(f, "ciqada/{}", self.short()),
         }
     }
 }

@@ -7,6 +7,7 @@ use prometheus::Registry;
 
 use crate::claims::{Claims, Duplicate};
 use crate::error::ReadError;
+use crate::headers::ConfiguredHeaders;
 use crate::id::SecretId;
 use crate::metrics::Metrics;
 use crate::secrets::{ConfiguredTokens, Setup};
@@ -23,7 +24,7 @@ pub struct Finding {
     pub state: State,
 }
 
-/// The result for one named API token or webhook secret, without its value.
+/// The result for one named API token or one secret of an HTTP group, without its value.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct TokenFinding {
@@ -61,7 +62,7 @@ pub enum State {
 pub struct Examination {
     /// One for each secret.
     pub findings: Vec<Finding>,
-    /// One for each named API token and webhook secret.
+    /// One for each named API token and each secret of an HTTP group.
     pub tokens: Vec<TokenFinding>,
     /// Problems with the source's own credential.
     pub warnings: Vec<String>,
@@ -88,9 +89,20 @@ pub async fn examine_with_webhooks(
     tokens: ConfiguredTokens,
     webhooks: BTreeMap<String, Option<Secret>>,
 ) -> Result<Examination, prometheus::Error> {
+    examine_with_headers(setup, tokens, webhooks, &BTreeMap::new()).await
+}
+
+/// Like [`examine_with_webhooks`], with the further secrets of [`crate::Secrets::follow_webhook_headers`].
+pub async fn examine_with_headers(
+    setup: &Setup,
+    tokens: ConfiguredTokens,
+    webhooks: BTreeMap<String, Option<Secret>>,
+    headers: &BTreeMap<String, ConfiguredHeaders>,
+) -> Result<Examination, prometheus::Error> {
     let metrics = Metrics::register(&Registry::new())?;
-    let (own, named) =
-        tokio::join!(read_all(setup, &metrics), resolve_named(setup.source.as_ref(), tokens.named, webhooks, &metrics));
+    let mut named = SecretId::of_named(tokens.named, webhooks);
+    named.extend(SecretId::of_headers(headers));
+    let (own, named) = tokio::join!(read_all(setup, &metrics), resolve_named(setup.source.as_ref(), named, &metrics));
     let claims = Claims::new(tokens.read_only, setup.overlap, own.iter().chain(&named));
     let token = |(id, resolved): (SecretId, Resolved)| {
         let duplicate = claims.claim_first(&id, &resolved).err();

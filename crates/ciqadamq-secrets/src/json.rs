@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use ciqadamq_core::{Secret, SecretName};
+use ciqadamq_core::Secret;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use crate::error::ReadError;
-use crate::value::{self, BadValue};
+use crate::id::SecretId;
+use crate::value::BadValue;
 
 /// Any JSON value: a string as a secret, everything else as the name of its type.
 #[derive(Debug)]
@@ -22,9 +23,9 @@ pub(crate) type Fields = BTreeMap<String, Field>;
 
 impl Field {
     /// The value of a secret.
-    pub(crate) fn into_secret(self, name: SecretName) -> Result<Secret, BadValue> {
+    pub(crate) fn into_secret(self, id: &SecretId) -> Result<Secret, BadValue> {
         match self {
-            Self::Text(text) => value::check(name, text.expose()),
+            Self::Text(text) => id.check(text.expose()),
             Self::Count(_) => Err(BadValue::Type("a number")),
             Self::Other(kind) => Err(BadValue::Type(kind)),
         }
@@ -100,6 +101,7 @@ impl<'de> Deserialize<'de> for Field {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ciqadamq_core::SecretName::ApiToken;
 
     #[test]
     fn only_a_string_can_be_a_secret() {
@@ -113,10 +115,10 @@ mod tests {
             ("{\"a\":{\"b\":[1]}}", "an object"),
         ] {
             let field: Field = parse(json.as_bytes(), "x").unwrap();
-            assert_eq!(field.into_secret(SecretName::ApiToken).unwrap_err(), BadValue::Type(kind), "{json}");
+            assert_eq!(field.into_secret(&ApiToken.into()).unwrap_err(), BadValue::Type(kind), "{json}");
         }
         let field: Field = parse(b"\"token-\\u0030123456789\"", "x").unwrap();
-        assert_eq!(field.into_secret(SecretName::ApiToken).unwrap().expose(), b"token-0123456789");
+        assert_eq!(field.into_secret(&ApiToken.into()).unwrap().expose(), b"token-0123456789");
         assert!(parse::<Field>(b"\"trunc", "x").is_err());
     }
 

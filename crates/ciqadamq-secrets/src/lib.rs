@@ -3,7 +3,8 @@
 //! A node needs three: `ciqada/api-token`, `ciqada/pepper` and `ciqada/repl-token`. They come from the configuration,
 //! or from one [`Source`]: a hyperion-vault ([`Hyperion`]), a HashiCorp Vault or OpenBao (feature `vault`), or
 //! [`Files`]. [`value`] validates the values of every source. Each named API token is one more secret,
-//! `ciqada/api-token-NAME`, and a node starts without it. The same holds for each HTTP group's `ciqada/webhook-secret-NAME`.
+//! `ciqada/api-token-NAME`, and a node starts without it. The same holds for each HTTP group's
+//! `ciqada/webhook-secret-NAME`, and for its [`headers`] in `ciqada/webhook-headers-NAME`.
 //!
 //! **At start-up** each secret is read, with retries and growing pauses up to a time limit. If that fails, the
 //! configured value is used. A node cannot start without a management token. Without a replication token it keeps
@@ -21,6 +22,7 @@ mod backend;
 mod claims;
 mod error;
 mod files;
+pub mod headers;
 mod http;
 mod hyperion;
 mod id;
@@ -44,7 +46,8 @@ pub use http::{SetupError, parse_address, read_authorities};
 pub use hyperion::Hyperion;
 pub use id::SecretId;
 pub use inspect::{
-    Examination, Finding, State, TokenFinding, examine, examine_with_tokens, examine_with_webhooks, inspect,
+    Examination, Finding, State, TokenFinding, examine, examine_with_headers, examine_with_tokens,
+    examine_with_webhooks, inspect,
 };
 pub use path::path_problem;
 pub use secrets::{Configured, ConfiguredTokens, Secrets, Setup};

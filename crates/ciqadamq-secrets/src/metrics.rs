@@ -26,11 +26,14 @@ impl Metrics {
 
     /// Shows the series of a source at 0, because `increase()` misses the first sample of a series.
     pub(crate) fn watch(&self, ids: &[SecretId], registry: &Registry) -> prometheus::Result<()> {
-        for id in ids {
-            self.changes.with_label_values(&[id.to_string().as_str()]);
-            self.stale.with_label_values(&[id.to_string().as_str()]);
-        }
+        ids.iter().for_each(|id| self.show(id));
         registry.register(Box::new(self.renewal_failed.clone()))
+    }
+
+    /// The same for one secret.
+    pub(crate) fn show(&self, id: &SecretId) {
+        self.changes.with_label_values(&[id.to_string().as_str()]);
+        self.stale.with_label_values(&[id.to_string().as_str()]);
     }
 
     pub(crate) fn renewal_failed(&self, has_failed: bool) {

@@ -1,5 +1,7 @@
 //! The secrets of a node: read at start, watched while it runs.
 
+mod groups;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use prometheus::Registry;
 use tokio::task::JoinHandle;
 use tracing::warn;
 
+use self::groups::FollowedHeaders;
 use crate::claims::{Claims, Duplicate};
 use crate::error::ReadError;
 use crate::id::SecretId;
@@ -18,7 +21,6 @@ use crate::metrics::Metrics;
 use crate::slot::{Before, First, Slot, Trouble};
 use crate::source::Source;
 use crate::start::{Origin, Resolved, StartError, resolve, resolve_named};
-use crate::value::webhook_key;
 
 /// The condition in `/ready`.
 const CONDITION: &str = "secrets";
@@ -79,6 +81,8 @@ pub struct Secrets {
     /// The values that do not change while the node runs.
     fixed: BTreeMap<SecretId, Secret>,
     slots: Vec<Arc<Slot>>,
+    /// By the group's name. A reload can add and remove them.
+    headers: Mutex<BTreeMap<String, FollowedHeaders>>,
     troubles: Arc<Mutex<BTreeMap<SecretId, String>>>,
     health: Arc<Health>,
     metrics: Metrics,
@@ -144,7 +148,7 @@ impl Secrets {
                 "secret cannot be read; /internal/ stays closed until it is available");
         }
         // The source has had its time to come up, and a node needs no named token to start.
-        let named = resolve_named(source.as_ref(), tokens.named, webhooks, &metrics).await;
+        let named = resolve_named(source.as_ref(), SecretId::of_named(tokens.named, webhooks), &metrics).await;
         if let Some(source) = &source {
             named.iter().for_each(|(id, resolved)| warn_if_missing(&**source, id, resolved));
         }
@@ -199,7 +203,16 @@ impl Secrets {
                 }
             }
         }
-        let secrets = Self { source, fixed, slots, troubles, health, metrics, tasks: Mutex::default() };
+        let secrets = Self {
+            source,
+            fixed,
+            slots,
+            headers: Mutex::default(),
+            troubles,
+            health,
+            metrics,
+            tasks: Mutex::default(),
+        };
         secrets.show();
         Ok(secrets)
     }
@@ -212,23 +225,6 @@ impl Secrets {
     /// The value in force of the named API token `name`.
     pub fn token(&self, name: &str) -> Option<Secret> {
         self.value_of(&SecretId::Token(name.into()))
-    }
-
-    /// The keys that sign the requests of an HTTP group: the current one, and the previous one during the overlap.
-    pub fn webhook_keys(&self, name: &str) -> Vec<Secret> {
-        let id = SecretId::Webhook(name.into());
-        let mut secrets = Vec::from_iter(self.value_of(&id));
-        if let Some(Before::Value(previous)) = self.slot(&id).and_then(|slot| slot.before()) {
-            secrets.push(previous);
-        }
-        secrets.iter().filter_map(webhook_key).collect()
-    }
-
-    /// Reads the secret of an HTTP group before its next poll. It does not wait for the result.
-    pub fn reread_webhook(&self, name: &str) {
-        if let Some(slot) = self.slot(&SecretId::Webhook(name.into())) {
-            slot.request_read();
-        }
     }
 
     /// Whether the secret's value or its absence is known. It is unknown until a failed source responds.
@@ -283,6 +279,9 @@ impl Secrets {
     pub fn stop(&self) {
         for task in self.tasks.lock().drain(..) {
             task.abort();
+        }
+        for followed in self.headers.lock().values() {
+            followed.task.abort();
         }
     }
 
@@ -382,7 +381,7 @@ async fn log_out(source: &dyn Source) {
 
 fn warn_if_missing(source: &dyn Source, id: &SecretId, resolved: &Resolved) {
     let (source, instead) = (id.describe(source), id.variable());
-    let user = if matches!(id, SecretId::Webhook(_)) { "HTTP group" } else { "API token" };
+    let user = if id.is_of_group() { "HTTP group" } else { "API token" };
     match resolved {
         Resolved::Value(..) => {}
         Resolved::Absent => {

@@ -313,11 +313,16 @@ impl Slot {
     fn recovered(&self) {
         let name = &self.name;
         *self.away_until.lock() = None;
-        self.metrics.stale(name, false);
         if std::mem::replace(&mut *self.failing.lock(), false) {
             info!(secret = %name, source = self.source.kind(), "secret can be read again");
         }
-        (self.trouble)(name, None);
+        self.clear_trouble();
+    }
+
+    /// Removes its failure from the metrics and from `/ready`.
+    pub(crate) fn clear_trouble(&self) {
+        self.metrics.stale(&self.name, false);
+        (self.trouble)(&self.name, None);
     }
 
     /// Records that the source already failed at start-up.
@@ -335,9 +340,10 @@ impl Slot {
     /// The failure in a few words. The node's own secrets keep the metric's label, which monitoring may match.
     fn summary(&self, error: &ReadError) -> String {
         match (&self.name, error) {
-            (SecretId::Token(_) | SecretId::Webhook(_), ReadError::Value(fault)) => fault.to_string(),
-            (SecretId::Token(_) | SecretId::Webhook(_), ReadError::File(_)) => "a file cannot be read".into(),
-            (SecretId::Webhook(_), ReadError::Nonsense(expected)) => format!("the value is not {expected}"),
+            (SecretId::Node(_), _) => error.kind().into(),
+            (_, ReadError::Value(fault)) => fault.to_string(),
+            (_, ReadError::File(_)) => "a file cannot be read".into(),
+            (id, ReadError::Nonsense(expected)) if id.is_of_group() => format!("the value is not {expected}"),
             _ => error.kind().into(),
         }
     }

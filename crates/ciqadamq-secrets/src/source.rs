@@ -10,7 +10,7 @@ use crate::error::ReadError;
 /// The result of reading a secret.
 #[derive(Debug, Clone)]
 pub enum Found {
-    /// A value that has passed [`crate::value::check`].
+    /// A value that has passed [`crate::value::check`], unless it belongs to an HTTP group.
     Value {
         /// The value.
         secret: Secret,
@@ -56,6 +56,16 @@ pub trait Source: Send + Sync {
 
     /// Like [`Self::describe`], for the secret of an HTTP group.
     fn describe_webhook(&self, _name: &str) -> String {
+        self.kind().into()
+    }
+
+    /// Reads the extra headers of the HTTP group `name`. By default, the source has none.
+    async fn read_webhook_headers(&self, _name: &str) -> Result<Found, ReadError> {
+        Ok(Found::Absent)
+    }
+
+    /// Like [`Self::describe`], for the headers of an HTTP group.
+    fn describe_webhook_headers(&self, _name: &str) -> String {
         self.kind().into()
     }
 

@@ -111,17 +111,14 @@ async fn insist(source: &dyn Source, name: &SecretId, budget: Duration, metrics:
     }
 }
 
-/// Resolves the named API tokens and the webhook secrets concurrently, with one attempt each. The result is sorted.
+/// Resolves the secrets of named API tokens and of HTTP groups concurrently, with one attempt each. The result is sorted.
 pub(crate) async fn resolve_named(
     source: Option<&Arc<dyn Source>>,
-    tokens: BTreeMap<String, Option<Secret>>,
-    webhooks: BTreeMap<String, Option<Secret>>,
+    secrets: BTreeMap<SecretId, Option<Secret>>,
     metrics: &Metrics,
 ) -> Vec<(SecretId, Resolved)> {
     let mut reads = JoinSet::new();
-    let tokens = tokens.into_iter().map(|(name, configured)| (SecretId::Token(name.into()), configured));
-    let webhooks = webhooks.into_iter().map(|(name, configured)| (SecretId::Webhook(name.into()), configured));
-    for (id, configured) in tokens.chain(webhooks) {
+    for (id, configured) in secrets {
         let (source, metrics) = (source.cloned(), metrics.clone());
         reads.spawn(async move {
             let resolved = resolve(source.as_ref(), &id, configured, ONE_ATTEMPT, &metrics).await;

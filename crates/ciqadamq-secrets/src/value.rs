@@ -15,6 +15,9 @@ pub const PEPPER_BYTES_MIN: usize = 16;
 /// Shortest token in bytes.
 pub const TOKEN_BYTES_MIN: usize = 16;
 
+/// A webhook secret has a second value while the application changes to it.
+const WEBHOOK_VALUES_MAX: usize = 2;
+
 /// Well-known tokens from examples, in lower case.
 pub const TOKEN_PLACEHOLDERS: &[&str] = &[
     "changeme",
@@ -86,26 +89,13 @@ pub fn check(name: SecretName, raw: &[u8]) -> Result<Secret, BadValue> {
     let value = file_text(raw);
     // Tokens cannot contain spaces, so trimming them is unambiguous.
     let value = if name == SecretName::Pepper { value.expose() } else { value.expose().trim_ascii() };
-    let text = std::str::from_utf8(value).map_err(|_| BadValue::Text)?;
+    let text = check_plausible(value)?;
     let trimmed = text.trim();
-    if trimmed.is_empty() {
-        return Err(BadValue::Empty);
-    }
-    if value.len() > VALUE_BYTES_MAX {
-        return Err(BadValue::TooLong);
-    }
-    let is_one_of = |list: &[&str]| list.iter().any(|entry| trimmed.eq_ignore_ascii_case(entry));
-    if is_one_of(NOTHING) {
-        return Err(BadValue::Nothing);
-    }
-    if is_markup(trimmed) {
-        return Err(BadValue::Markup);
-    }
     let placeholders = match name {
         SecretName::Pepper => PEPPER_PLACEHOLDERS,
         SecretName::ApiToken | SecretName::ReplToken => TOKEN_PLACEHOLDERS,
     };
-    if is_one_of(placeholders) {
+    if is_one_of(placeholders, trimmed) {
         return Err(BadValue::Placeholder);
     }
     match name {
@@ -123,14 +113,74 @@ pub fn check(name: SecretName, raw: &[u8]) -> Result<Secret, BadValue> {
     }
 }
 
-/// The key in a secret of Standard Webhooks: 24 to 64 bytes in base64, after the optional prefix `whsec_`.
+/// Validates a webhook secret as a person has saved it: one value, or two with a line break, a space or a comma between
+/// them. The result has only the values, separated by a space.
+pub fn check_webhook_secret(raw: &[u8]) -> Option<Secret> {
+    let text = plausible_text(raw).ok()?;
+    let lines = content_lines(std::str::from_utf8(text.expose()).ok()?);
+    let values = lines.flat_map(|line| line.split(|c| c == ',' || is_blank(c))).filter(|value| !value.is_empty());
+    let secret = Secret::new(values.collect::<Vec<_>>().join(" "));
+    webhook_keys(&secret).map(|_| secret)
+}
+
+/// The keys in a result of [`check_webhook_secret`].
+pub(crate) fn webhook_keys(secret: &Secret) -> Option<Vec<Secret>> {
+    let values = secret.expose().split(|byte| *byte == b' ');
+    let keys: Vec<Secret> = values.map(|value| webhook_key(&Secret::new(value))).collect::<Option<_>>()?;
+    (keys.len() <= WEBHOOK_VALUES_MAX).then_some(keys)
+}
+
+/// The key in one value of a secret of Standard Webhooks: 24 to 64 bytes in base64, after the optional prefix `whsec_`.
 pub fn webhook_key(secret: &Secret) -> Option<Secret> {
     let text = secret.expose();
     let key = Secret::new(BASE64_STANDARD.decode(text.strip_prefix(b"whsec_").unwrap_or(text)).ok()?);
     (24..=64).contains(&key.len()).then_some(key)
 }
 
-fn is_markup(text: &str) -> bool {
+/// The result of [`file_text`], if it can be a secret of any kind.
+pub(crate) fn plausible_text(raw: &[u8]) -> Result<Secret, BadValue> {
+    let text = file_text(raw);
+    check_plausible(text.expose())?;
+    Ok(text)
+}
+
+/// The trimmed lines that are neither empty nor a comment.
+pub(crate) fn content_lines(text: &str) -> impl Iterator<Item = &str> {
+    text.split(['\r', '\n']).map(trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+pub(crate) fn trim(text: &str) -> &str {
+    text.trim_matches(is_blank)
+}
+
+/// Files that were joined have a byte order mark in the middle.
+fn is_blank(character: char) -> bool {
+    character.is_whitespace() || character == '\u{feff}'
+}
+
+fn check_plausible(value: &[u8]) -> Result<&str, BadValue> {
+    let text = std::str::from_utf8(value).map_err(|_| BadValue::Text)?;
+    let trimmed = text.trim();
+    if trimmed.is_empty() {
+        return Err(BadValue::Empty);
+    }
+    if value.len() > VALUE_BYTES_MAX {
+        return Err(BadValue::TooLong);
+    }
+    if is_one_of(NOTHING, trimmed) {
+        return Err(BadValue::Nothing);
+    }
+    if is_markup(trimmed) {
+        return Err(BadValue::Markup);
+    }
+    Ok(text)
+}
+
+fn is_one_of(list: &[&str], text: &str) -> bool {
+    list.iter().any(|entry| text.eq_ignore_ascii_case(entry))
+}
+
+pub(crate) fn is_markup(text: &str) -> bool {
     let wrapped = |open: &str, close: &str| text.starts_with(open) && text.ends_with(close);
     let tag = text
         .strip_prefix('<')
@@ -189,6 +239,24 @@ mod tests {
             assert_eq!(check(ApiToken, raw.as_bytes()).unwrap().expose(), b"token-0123456789");
         }
         assert!(check(ApiToken, b"token-0123456789\nmore\n").is_err());
+    }
+
+    #[test]
+    fn a_webhook_secret_has_one_or_two_values() {
+        let read = |text: &str| {
+            let raw =
+                text.replace('1', &BASE64_STANDARD.encode([0; 24])).replace('2', &BASE64_STANDARD.encode([255; 24]));
+            check_webhook_secret(raw.as_bytes()).and_then(|secret| webhook_keys(&secret)).map(|keys| keys.len())
+        };
+        for one in ["1", " whsec_1 \r\n", "#whsec_2\nwhsec_1"] {
+            assert_eq!(read(one), Some(1), "{one:?}");
+        }
+        for two in ["1 2", "whsec_1, whsec_2", "\u{feff}1\r\n\r\n\u{feff}2\r\n", "# old\r1\r# new\r\t2\u{a0}"] {
+            assert_eq!(read(two), Some(2), "{two:?}");
+        }
+        for bad in ["", "# 1", ",", "1 2 1", "1 short", "whsec_1whsec_2"] {
+            assert_eq!(read(bad), None, "{bad:?}");
+        }
     }
 
     proptest! {

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{Secret, SecretName};
+use ciqadamq_core::Secret;
 use serde::Deserialize;
 use vaultrs::api::{kv1::requests::GetSecretRequest, kv2::requests::ReadSecretRequest};
 
@@ -75,7 +75,7 @@ impl Vault {
             KvVersion::V1 => self.api.call(GetSecretRequest { mount, path }, Some(token)).await?,
             KvVersion::V2 => self.api.call(ReadSecretRequest { mount, path, version: None }, Some(token)).await?,
         };
-        let outcome = read_answer(id.checked_as(), self.config.kv_version, &self.config.field(id), &answer);
+        let outcome = read_answer(id, self.config.kv_version, &self.config.field(id), &answer);
         match &outcome {
             Ok(Found::Value { .. }) => self.is_version_confirmed.store(true, Ordering::Relaxed),
             // The two versions have different paths, so the wrong one looks like a missing secret or a missing right.
@@ -156,7 +156,7 @@ struct Metadata {
     version: Option<Field>,
 }
 
-fn read_answer(name: SecretName, version: KvVersion, field: &str, answer: &Answer) -> Result<Found, ReadError> {
+fn read_answer(id: &SecretId, version: KvVersion, field: &str, answer: &Answer) -> Result<Found, ReadError> {
     if answer.status == 404 {
         // A version that was deleted is a 404 too.
         let no_mount = answer.body.windows(NO_HANDLER.len()).any(|window| window == NO_HANDLER);
@@ -173,7 +173,7 @@ fn read_answer(name: SecretName, version: KvVersion, field: &str, answer: &Answe
     };
     let mut fields = fields.ok_or(ReadError::Nonsense(KV))?;
     let value = fields.remove(field).ok_or(BadValue::Missing)?;
-    Ok(Found::Value { secret: value.into_secret(name)?, version })
+    Ok(Found::Value { secret: value.into_secret(id)?, version })
 }
 
 const NO_HANDLER: &[u8] = b"no handler for route";
@@ -181,11 +181,11 @@ const NO_HANDLER: &[u8] = b"no handler for route";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use SecretName::ApiToken;
+    use ciqadamq_core::SecretName::ApiToken;
 
     fn read(version: KvVersion, status: u16, body: &str) -> Result<Found, ReadError> {
         let answer = Answer { status, retry_after: None, body: body.as_bytes().to_vec().into() };
-        read_answer(ApiToken, version, "value", &answer)
+        read_answer(&ApiToken.into(), version, "value", &answer)
     }
 
     #[test]
