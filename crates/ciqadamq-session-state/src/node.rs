@@ -1,5 +1,6 @@
 //! The unreplicated half: one process's connections and proposals.
 
+mod deferred;
 mod outbound;
 mod outbox;
 mod proposer;
@@ -12,6 +13,7 @@ use std::sync::{Mutex, mpsc};
 
 use thiserror::Error;
 
+use self::deferred::DeferredLanes;
 pub use self::outbox::{Outbound, Outbox, OutboxGuard, Urgency};
 use self::proposer::{Pending, Proposer, Purpose};
 pub use self::turns::Submitter;
@@ -81,6 +83,7 @@ pub struct Node {
     unflushed: Mutex<mpsc::Receiver<ConnectionId>>,
     /// The sending end of `unflushed`. Each outbox gets a copy.
     note_unflushed: mpsc::Sender<ConnectionId>,
+    deferred_lanes: DeferredLanes,
     due_wills: BTreeSet<Box<str>>,
     proposed_wills: BTreeSet<Epoch>,
     is_rejoining: bool,
@@ -126,6 +129,7 @@ impl Node {
             connections: BTreeMap::new(),
             unflushed: Mutex::new(unflushed),
             note_unflushed,
+            deferred_lanes: DeferredLanes::default(),
             due_wills: BTreeSet::new(),
             proposed_wills: BTreeSet::new(),
             is_rejoining: false,
@@ -278,6 +282,11 @@ impl Node {
     /// Whether the next batch should be sent without waiting for more, because messages wait for its acknowledgements.
     pub fn has_urgent_acks(&self) -> bool {
         self.has_urgent_acks
+    }
+
+    /// Whether a work queue's message now waits for an acknowledgement that had [`Urgency::Soon`]. Ask after each entry.
+    pub fn has_overtaken_acks(&self, state: &State) -> bool {
+        self.deferred_lanes.is_any_awaited(state)
     }
 
     /// Proposes a client's request, and returns its sequence number.
@@ -499,6 +508,7 @@ impl Node {
                 let id = ConnectionId(sequence);
                 let is_wanted = self.attaching.remove(&id);
                 if let Ok(Reply::Attached { handle, is_present }) = outcome {
+                    let unflushed = self.note_unflushed.clone();
                     let connection = Connection {
                         handle,
                         identity,
@@ -508,7 +518,7 @@ impl Node {
                         idle_millis: 0,
                         has_reported_loss: false,
                         is_excused: false,
-                        outbox: Outbox::new((self.process, id), handle, self.note_unflushed.clone()),
+                        outbox: Outbox::new((self.process, id), handle, unflushed, self.deferred_lanes.clone()),
                     };
                     self.connections.insert(id, connection);
                 }

@@ -5,6 +5,7 @@
 
 mod lanes;
 mod members;
+mod queries;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -129,19 +130,29 @@ impl Scheduler {
         allows_retry: bool,
         has_room: impl Fn(SessionId, usize) -> bool,
     ) -> Option<(SessionId, Place)> {
-        let fresh = self.lanes.next_fresh();
-        let older = self.lanes.retries().take_while(|retry| allows_retry && fresh.is_none_or(|fresh| *retry < fresh));
-        let retry = older.take(RETRIES_SEARCHED).find_map(|(_, lane)| {
-            Some((lane, self.members.for_retry(self.lanes.failed_by(lane), &self.settings, &has_room)?))
-        });
+        let retry = if allows_retry { self.next_retry(&has_room) } else { None };
         let (lane, member) = retry.or_else(|| {
-            let (_, lane) = fresh?;
+            let (_, lane) = self.lanes.next_fresh()?;
             Some((lane, self.members.for_fresh(self.lanes.is_catching_up(lane), &self.settings, &has_room)?))
         })?;
         let place = self.lanes.first_in(lane)?;
         self.lanes.remove(lane, place);
         self.begin_attempt(member, lane, place, now);
         Some((member, place))
+    }
+
+    /// The retry that [`Self::next`] chooses, if it may.
+    pub(crate) fn next_retry(&self, has_room: &impl Fn(SessionId, usize) -> bool) -> Option<(LaneId, SessionId)> {
+        let fresh = self.lanes.next_fresh();
+        let older = self.lanes.retries().take_while(|retry| fresh.is_none_or(|fresh| *retry < fresh));
+        older.take(RETRIES_SEARCHED).find_map(|(_, lane)| {
+            Some((lane, self.members.for_retry(self.lanes.failed_by(lane), &self.settings, has_room)?))
+        })
+    }
+
+    /// Whether a reader inside the broker takes the messages.
+    pub(crate) fn is_for_reader(&self) -> bool {
+        self.settings.fixed_window.is_some()
     }
 
     /// Ends an attempt, and returns whether the queue keeps the message. `None` if the member does not hold it.
@@ -206,6 +217,10 @@ impl Scheduler {
         self.records(state).range_from(Excluded(&after)).map(|(place, record)| (*place, record.failure))
     }
 
+    pub(crate) fn failing(&self, place: Place) -> Option<WorkFailure> {
+        Some(self.failing.get(&place)?.failure)
+    }
+
     pub(crate) fn parked(&self, place: Place) -> Option<WorkFailure> {
         Some(self.parked.get(&place)?.failure)
     }
@@ -230,11 +245,12 @@ impl Scheduler {
         self.lanes.places().chain(self.parked.iter().map(|(place, _)| *place))
     }
 
-    /// The oldest of the messages that will leave next. It leaves out those that wait because of a failure.
+    /// The oldest of the messages that will leave next, or that a reader holds. It leaves out those that wait because of a failure.
     pub(crate) fn oldest_due(&self) -> Option<Place> {
         let busy = self.members.held().filter(|(_, held)| !held.is_retry).map(|(_, held)| held.lane);
         let ready = self.lanes.next_fresh().into_iter().chain(self.lanes.retries().next()).map(|(_, lane)| lane);
-        ready.chain(busy).filter_map(|lane| self.lanes.first_in(lane)).min()
+        let waiting = ready.chain(busy).filter_map(|lane| self.lanes.first_in(lane));
+        waiting.chain(self.held_fresh().take_while(|_| self.is_for_reader())).min()
     }
 
     /// The message to drop for the queue's length: the oldest of the longest lane. The failed messages that have left their

@@ -55,7 +55,7 @@ pub(crate) use self::share::Share;
 pub(crate) use self::subscribe::{expire_share, subscribe, unsubscribe};
 pub use self::wills::DueWill;
 pub(crate) use self::wills::{ask_for_will, clear_will, clear_wills_of, publish_will, store_will};
-pub use self::work::{Adoption, Origin};
+pub use self::work::{Adoption, Origin, WorkLanes};
 pub(crate) use self::work::{continue_work_queues, restore_work, with_lane};
 use crate::collections::{Owned, owner};
 

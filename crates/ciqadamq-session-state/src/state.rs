@@ -2,6 +2,7 @@
 
 mod inspection;
 mod invariants;
+mod outstanding;
 mod unacknowledged;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,6 +11,7 @@ use ciqadamq_core::Revision;
 
 pub use self::inspection::{SenderLoad, SharedQueue};
 pub use self::invariants::Violation;
+pub use self::outstanding::Outstanding;
 pub use self::unacknowledged::Unacknowledged;
 use crate::amqp::{Bindings, ByAmqp, DeadLetters, ExchangeIndex, Exchanges, Outgoing, Policies};
 use crate::collections::{Owned, Table, Tracked};

@@ -55,6 +55,9 @@ impl Driver for Replica {
         }
         self.count_published(&inner.node, &effects.addressed);
         let events = inner.node.applied(state, effects.addressed);
+        if inner.node.has_overtaken_acks(state) {
+            self.hurry();
+        }
         self.dispatch(&mut inner, state, events, is_durable);
     }
 

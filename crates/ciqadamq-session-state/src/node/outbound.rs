@@ -66,6 +66,7 @@ impl Node {
     /// Proposes the acknowledgements of all connections or of none, so that no connection starves.
     pub(super) fn flush_all(&mut self) {
         if self.proposer.has_room_for_acks() {
+            self.deferred_lanes.clear();
             let unflushed = self.unflushed.get_mut().unwrap_or_else(PoisonError::into_inner);
             let mut ids: Vec<_> = unflushed.try_iter().collect();
             ids.sort_unstable();

@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 
+use super::deferred::DeferredLanes;
 use crate::streams::next_in;
 use crate::{
     Ack, ConnectionId, Decline, Delivery, Handle, Nack, PayloadId, Process, QoS, QueueFlow, Request, Session, State,
 };
 
 const WIDENING: NonZeroU16 = NonZeroU16::new(4).unwrap();
+/// A reader runs low on messages once it has finished one in this many of those in its window.
+const LOW_DIVISOR: usize = 4;
 
 /// A packet to write.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +61,7 @@ struct Shared {
     progress: Mutex<Progress>,
     /// Tells the node that there is something to propose.
     unflushed: mpsc::Sender<ConnectionId>,
+    deferred_lanes: DeferredLanes,
 }
 
 /// A connection's progress, in window positions.
@@ -91,8 +95,9 @@ impl Outbox {
         connection: (Process, ConnectionId),
         handle: Handle,
         unflushed: mpsc::Sender<ConnectionId>,
+        deferred_lanes: DeferredLanes,
     ) -> Self {
-        Self(Arc::new(Shared { connection, handle, progress: Mutex::default(), unflushed }))
+        Self(Arc::new(Shared { connection, handle, progress: Mutex::default(), unflushed, deferred_lanes }))
     }
 
     /// `None` once the connection has lost its session.
@@ -241,18 +246,31 @@ impl OutboxGuard<'_> {
     }
 
     fn acknowledge(&mut self, packet_id: NonZeroU16, qos: QoS, ack: Ack) -> Option<Delivery> {
-        let Self { state, session, .. } = *self;
+        let session = self.session;
         let unsent = self.progress.unsent.max(session.link.as_ref()?.start);
         let slot = session.window.find(packet_id).filter(|slot| slot.delivery.qos == qos && slot.position < unsent)?;
         match ack {
             Ack::Received => self.progress.releases.insert(slot.position),
             Ack::Settled => self.progress.releases.remove(&slot.position),
         };
-        let group = slot.delivery.source().and_then(|source| state.data.shares.get(&source.share));
-        let has_backlog = group.is_some_and(|group| !group.backlog.items().is_empty());
-        let acks = &mut self.unproposed(if has_backlog { Urgency::Now } else { Urgency::Soon }).acks;
+        let is_awaited = self.is_awaited(&slot.delivery);
+        let acks = &mut self.unproposed(if is_awaited { Urgency::Now } else { Urgency::Soon }).acks;
         acks.entry(slot.position).and_modify(|known| *known = ack.max(*known)).or_insert(ack);
+        if !is_awaited && let Some((source, job)) = slot.delivery.source().zip(slot.delivery.job()) {
+            self.outbox.0.deferred_lanes.insert(source.share, job.lane);
+        }
         Some(slot.delivery.clone())
+    }
+
+    /// Whether another message of its group waits for the commit of this one's acknowledgement.
+    fn is_awaited(&self, delivery: &Delivery) -> bool {
+        let group = delivery.source().and_then(|source| self.state.data.shares.get(&source.share));
+        let Some(group) = group.filter(|group| !group.backlog.items().is_empty()) else { return false };
+        // Any other group has a backlog only while its members have no room.
+        let Some((work, job)) = group.work.as_ref().zip(delivery.job()) else { return true };
+        let earlier = self.progress.unproposed.as_ref().map_or(0, |all| all.acks.len() + all.declined.len());
+        let runs_low = (earlier + 1) * LOW_DIVISOR >= self.session.window.slots().len();
+        work.scheduler.awaits_end_in(job.lane, runs_low)
     }
 
     fn unproposed(&mut self, urgency: Urgency) -> &mut Unproposed {

@@ -26,6 +26,16 @@ impl Delivery {
         Some(self.job()?.id.opaque())
     }
 
+    /// For a message of a work queue: its number there. A restore changes it.
+    pub fn work_place(&self) -> Option<u64> {
+        Some(self.job()?.place)
+    }
+
+    /// For a message of a work queue: a number that all messages of its lane have.
+    pub fn work_lane(&self) -> Option<u64> {
+        Some(self.job()?.lane)
+    }
+
     /// For a message of a work queue: the userid of the login that has sent it, if that is known.
     pub fn sender(&self) -> Option<&str> {
         self.job()?.sender.as_deref()

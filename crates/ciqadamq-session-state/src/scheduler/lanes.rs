@@ -96,6 +96,26 @@ impl Lanes {
         self.active.get(&id).is_some()
     }
 
+    pub(super) fn has_active(&self) -> bool {
+        self.active.len() > 0
+    }
+
+    /// Whether a message waits for a member, and for nothing else.
+    pub(super) fn has_ready(&self) -> bool {
+        self.fresh.len() + self.retries.len() > 0
+    }
+
+    /// Whether a lane's next message waits for the lane itself, and not for a member.
+    pub(super) fn has_blocked_message(&self, id: LaneId) -> bool {
+        self.active.get(&id).is_some_and(|lane| lane.waiting > 0 && lane.line == Line::NotReady)
+    }
+
+    /// The number of waiting messages in all lanes that have failures.
+    pub(super) fn waiting_after_failures(&self) -> usize {
+        let failing = self.backoffs.iter().filter(|(_, backoff)| backoff.phase != Phase::Recovered);
+        failing.map(|(id, _)| self.len_of(*id)).sum()
+    }
+
     pub(super) fn len_of(&self, id: LaneId) -> usize {
         self.active.get(&id).map_or(0, |lane| lane.waiting)
     }
@@ -112,6 +132,15 @@ impl Lanes {
 
     pub(super) fn places(&self) -> impl Iterator<Item = Place> {
         self.waiting.iter().map(|((_, place), ())| *place)
+    }
+
+    pub(super) fn places_in(&self, lane: LaneId, from: Place) -> impl Iterator<Item = Place> {
+        let later = self.waiting.range_from(Included(&(lane, from)));
+        later.map_while(move |((found, place), ())| (*found == lane).then_some(*place))
+    }
+
+    pub(super) fn fresh(&self) -> impl Iterator<Item = LaneId> {
+        self.fresh.values().copied()
     }
 
     pub(super) fn next_fresh(&self) -> Option<(Turn, LaneId)> {

@@ -83,9 +83,8 @@ impl Members {
         let rank =
             |(id, member): (&SessionId, &Member)| (member.takes_messages, Some(*id) != failed_by, member.is_working);
         let best @ (.., is_working) = self.all.iter().map(rank).max()?;
-        let retries_max = settings.fixed_window.map_or(1, |window| usize::from(window.get() / 2).max(1));
         let free = self.all.iter().filter(|&(id, member)| {
-            let takes_retry = rank((id, member)) == best && member.retries < retries_max;
+            let takes_retry = rank((id, member)) == best && member.retries < retries_max(settings);
             takes_retry && member.has_room(settings) && has_room(*id, member.held.len())
         });
         let free = free.map(|(id, member)| (member.heard, *id));
@@ -109,7 +108,7 @@ impl Members {
 
     pub(super) fn release(&mut self, id: SessionId, place: Place, attempt: Attempt, now: Millis) -> Option<Held> {
         let member = self.all.get_mut(&id)?;
-        let at = member.held.iter().position(|held| held.place == place)?;
+        let at = member.position_of(place)?;
         let held = member.held.remove(at)?;
         member.retries -= usize::from(held.is_retry);
         if at == 0 {
@@ -138,6 +137,19 @@ impl Members {
 
     pub(super) fn held(&self) -> impl Iterator<Item = (SessionId, &Held)> {
         self.all.iter().flat_map(|(id, member)| member.held.iter().map(|held| (*id, held)))
+    }
+
+    pub(super) fn held_len(&self) -> usize {
+        self.all.values().map(|member| member.held.len()).sum()
+    }
+
+    pub(super) fn holders(&self) -> impl Iterator<Item = SessionId> {
+        self.all.iter().filter(|(_, member)| !member.held.is_empty()).map(|(id, _)| *id)
+    }
+
+    /// Whether a member would take another retry if it had room.
+    pub(super) fn takes_retry(&self, settings: &WorkSettings) -> bool {
+        self.all.values().any(|member| member.takes_messages && member.retries < retries_max(settings))
     }
 
     /// The lanes that have a message in flight.
@@ -181,4 +193,14 @@ impl Member {
     fn deadline(&self, settings: &WorkSettings) -> Millis {
         if self.held.is_empty() { Millis::MAX } else { after(self.oldest_since, settings.ack_wait_secs) }
     }
+
+    /// Searches from both ends. Most attempts end oldest first, but a lost connection's messages return newest first.
+    fn position_of(&self, place: Place) -> Option<usize> {
+        let len = self.held.len();
+        (0..len.div_ceil(2)).flat_map(|at| [at, len - 1 - at]).find(|at| self.held[*at].place == place)
+    }
+}
+
+fn retries_max(settings: &WorkSettings) -> usize {
+    settings.fixed_window.map_or(1, |window| usize::from(window.get() / 2).max(1))
 }

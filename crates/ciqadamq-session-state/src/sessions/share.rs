@@ -156,11 +156,13 @@ impl Share {
     }
 
     pub(super) fn summary(&self) -> GroupSummary<'_> {
+        let of_reader = self.work.as_ref().filter(|work| work.scheduler.is_for_reader());
         GroupSummary {
             key: &self.key,
             members: self.members.len(),
             online: self.online.len(),
             backlog: self.backlog.items().len(),
+            held_by_reader: of_reader.map_or(0, |work| work.scheduler.held_len()),
             declaration: self.declaration,
             work: self.work_status(),
         }
@@ -238,6 +240,8 @@ pub struct GroupSummary<'a> {
     pub online: usize,
     /// Messages that wait for a member.
     pub backlog: usize,
+    /// The number of [`crate::State::held_by_reader`].
+    pub held_by_reader: usize,
     /// `None` unless it is declared.
     pub declaration: Option<GroupDeclaration>,
     /// `None` unless it is a work queue.

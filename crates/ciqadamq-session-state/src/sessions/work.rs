@@ -5,6 +5,7 @@
 mod adoption;
 mod declaration;
 mod failed;
+mod lanes;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ pub(super) use self::adoption::{adopt, take_back};
 pub(super) use self::declaration::configure;
 pub(crate) use self::declaration::restore_work;
 pub(super) use self::failed::handle_failed;
+pub use self::lanes::WorkLanes;
 use super::discards::discard_shared;
 use super::lifecycle::{check_deadlines, close_overdue};
 use super::share::Share;
@@ -171,9 +173,10 @@ fn take_next(cx: &mut Apply<'_>, id: ShareId) -> Option<(Recipient, Delivery)> {
             .get(&member)
             .is_some_and(|session| session.has_room_for_shared() || held == 0 && session.window.has_free_id())
     };
-    let is_for_reader = scheduler.status().settings.fixed_window.is_some();
+    // The count of bytes can visit all that a reader holds, so it is made only if it matters.
+    let counts_bytes = scheduler.is_for_reader() && scheduler.next_retry(&has_room).is_some();
     let mut readers = members.keys().filter_map(|member| sessions.get(member));
-    let allows_retry = !is_for_reader || readers.all(|reader| has_bytes_for_retry(reader, scheduler));
+    let allows_retry = !counts_bytes || readers.all(|reader| has_bytes_for_retry(reader, scheduler));
     let (member, place) = scheduler.next(cx.now, allows_retry, has_room)?;
     // A QoS 0 message needs an acknowledgement too. Otherwise the next message would fail for the crash that it causes.
     let delivery = Delivery { qos: QoS::AtLeastOnce, ..backlog.take(order_of(place))? };

@@ -3,6 +3,7 @@
 mod epochs;
 mod keys;
 mod mixture;
+mod urgency;
 mod work;
 
 use std::num::NonZeroU16;

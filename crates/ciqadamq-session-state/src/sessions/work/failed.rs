@@ -40,7 +40,14 @@ impl State {
         work.zip(held.job()).is_some_and(|(work, job)| work.scheduler.is_failing(job.lane, job.place))
     }
 
+    /// The failures of a message that a member holds.
+    pub fn failure_of(&self, held: &Delivery) -> Option<WorkFailure> {
+        let work = self.data.shares.get(&held.source()?.share)?.work.as_ref()?;
+        work.scheduler.failing(held.job()?.place)
+    }
+
     /// Whether a held message is from an open work queue, while the closed one `other` has unparked messages in its lane.
+    #[deprecated(since = "2.8.0", note = "use `State::work_lanes`")]
     pub fn has_lane_elsewhere(&self, other: ShareId, held: &Delivery) -> bool {
         let work = self.data.shares.get(&other).and_then(|group| group.work.as_ref());
         let has_lane = work.zip(held.job()).is_some_and(|(work, job)| work.scheduler.has_lane(job.lane));
@@ -50,11 +57,11 @@ impl State {
     }
 
     /// The message whose age shows how far the consumers of a group or a queue are behind. In a work queue, that is none
-    /// that is parked or waits because of a failure.
+    /// that is parked or waits because of a failure. It may be one that a reader inside the broker holds.
     pub fn oldest_due(&self, id: ShareId) -> Option<Delivery> {
         let share = self.data.shares.get(&id)?;
         match share.work.as_ref().filter(|work| !work.is_adopting) {
-            Some(work) => share.backlog.items().get(order_of(work.scheduler.oldest_due()?)),
+            Some(work) => self.work_message(id, work.scheduler.oldest_due()?),
             None => share.backlog.items().front().cloned(),
         }
     }

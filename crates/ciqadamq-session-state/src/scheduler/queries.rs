@@ -1,0 +1,50 @@
+//! What a node asks a scheduler between two entries. No result of an entry depends on these.
+
+use super::{LaneId, Place, Scheduler};
+use crate::SessionId;
+
+impl Scheduler {
+    /// The members that hold messages.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = SessionId> {
+        self.members.holders()
+    }
+
+    /// The number of messages that members hold.
+    pub(crate) fn held_len(&self) -> usize {
+        self.members.held_len()
+    }
+
+    /// The messages that members hold for their first attempt, in lanes without a failure.
+    pub(crate) fn held_fresh(&self) -> impl Iterator<Item = Place> {
+        self.members.held().filter(|(_, held)| !held.is_retry).map(|(_, held)| held.place)
+    }
+
+    /// The number of messages in the backlog that are parked, or that wait because of a failure.
+    pub(crate) fn delayed_len(&self) -> usize {
+        self.parked.len() + self.lanes.waiting_after_failures()
+    }
+
+    /// Whether any message waits in a lane, or is held.
+    pub(crate) fn has_lanes(&self) -> bool {
+        self.lanes.has_active()
+    }
+
+    /// The waiting messages of a lane from a place on, oldest first.
+    pub(crate) fn waiting_in(&self, lane: LaneId, from: Place) -> impl Iterator<Item = Place> {
+        self.lanes.places_in(lane, from)
+    }
+
+    /// The lanes that wait only for room in a reader's window. Those without a failure come first, in their turns.
+    pub(crate) fn ready_lanes(&self) -> impl Iterator<Item = LaneId> {
+        let takes_retry = self.members.takes_retry(&self.settings);
+        self.lanes.fresh().chain(self.lanes.retries().take_while(move |_| takes_retry).map(|(_, lane)| lane))
+    }
+
+    /// Whether a message waits for the end of an attempt in this lane.
+    ///
+    /// A reader holds several rounds of work. The room in its window therefore matters only once it `runs_low`.
+    pub(crate) fn awaits_end_in(&self, lane: LaneId, runs_low: bool) -> bool {
+        let needs_room = runs_low || !self.is_for_reader();
+        self.lanes.has_blocked_message(lane) || needs_room && self.lanes.has_ready()
+    }
+}
