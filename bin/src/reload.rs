@@ -68,6 +68,7 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
     let rules = settings::access_rules(&config)?;
     let for_backends = config.clone();
     let backends = spawn_blocking(move || settings::http_backends(&for_backends)).await??;
+    let headers = settings::webhook_headers(&config);
     let mut in_force = quotas::reloaded(started, &config)?;
     in_force.acl.publish_topics.clone_from(&config.acl.publish_topics);
     ciqadamq_logging::set_filter(&config.log.0)?;
@@ -86,6 +87,7 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
         settings.delayed_per_user = reloaded.delayed_per_user;
     });
     running.connections.reload(settings::broker(&in_force));
+    running.secrets.follow_webhook_headers(&headers).await;
     running.http_groups.reload(backends);
     if running.rules.replace(&rules) {
         running.connections.remove_forbidden_subscriptions().await;

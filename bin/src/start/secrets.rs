@@ -22,7 +22,9 @@ pub(super) async fn load(config: &Config, health: Arc<Health>, metrics: &Registr
         info!(path = %path.display(), "management token");
     }
     let (tokens, webhooks) = (settings::api_tokens(config), settings::webhook_secrets(config));
-    Ok(Arc::new(Secrets::load_with_webhooks(setup, tokens, webhooks, health, metrics).await?))
+    let secrets = Secrets::load_with_webhooks(setup, tokens, webhooks, health, metrics).await?;
+    secrets.follow_webhook_headers(&settings::webhook_headers(config)).await;
+    Ok(Arc::new(secrets))
 }
 
 /// The API's tokens, which follow the secrets.

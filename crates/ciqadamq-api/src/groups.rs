@@ -17,7 +17,7 @@ pub struct Group {
     pub members: usize,
     /// members that are connected
     pub online: usize,
-    /// messages that no member has taken yet
+    /// messages that no member has taken yet; for an HTTP group, all that its backend has not acknowledged
     pub backlog: usize,
     /// only for a declared group
     #[serde(skip_serializing_if = "Option::is_none")]

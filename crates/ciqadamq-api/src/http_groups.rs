@@ -1,12 +1,40 @@
-//! The body of the request that an HTTP group sends to its backend.
+//! The bodies of the requests that an HTTP group sends to its backend, and of the response to a batch.
 
 use salvo::oapi::ToSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{DeliveredEvent, DroppedEvent, Encoding, OfflineEvent, PresenceEvent, Properties};
 
-/// One message or event. Its `id` equals the header `webhook-id`.
+/// The request of a group with `batches = true`.
+#[derive(Serialize, ToSchema)]
+#[salvo(schema(name = HttpGroupBatch))]
+pub struct HttpGroupBatch {
+    #[serde(rename = "type")]
+    #[salvo(schema(inline))]
+    pub kind: BatchType,
+    /// from one queue, and at most one of each ordered lane; empty in a probe of the backend's health
+    #[salvo(schema(max_items = 100))]
+    pub items: Vec<HttpGroupRequest>,
+}
+
+/// Tells a batch from a single message or event.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[salvo(schema(name = BatchType))]
+pub enum BatchType {
+    Batch,
+}
+
+/// The backend's response to a batch.
+#[derive(Deserialize, ToSchema)]
+#[salvo(schema(name = HttpGroupResponse))]
+pub struct HttpGroupResponse {
+    /// the ids of the items that the backend has handled; the other items fail, and are retried
+    pub done: Vec<String>,
+}
+
+/// One message or event. Outside a batch, its `id` equals the header `webhook-id`.
 #[derive(Serialize, ToSchema)]
 #[serde(tag = "type", rename_all = "lowercase")]
 #[salvo(schema(name = HttpGroupRequest))]

@@ -45,7 +45,7 @@ pub fn run(global: &Global, args: &CheckConfigArgs) -> ExitCode {
         text += &format!("\nwarning: {warning}");
     }
     if let Some(capacity) = capacity::describe(&settings::session_log(&loaded.config), loaded.config.keeps_sessions()) {
-        text += &format!("\n{capacity}\n{}", capacity::describe_additions(loaded.config.mqtt.idempotency_keys));
+        text += &format!("\n{capacity}\n{}", capacity::describe_additions(&loaded.config));
     }
     if let Some(thresholds) = thresholds::of_config(&loaded.config) {
         text += &format!("\n{thresholds}");

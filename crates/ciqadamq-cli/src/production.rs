@@ -64,6 +64,7 @@ fn failure(place: &str, state: &State) -> Option<String> {
 fn supply(config: &Config, id: &SecretId, place: &str) -> String {
     let value = match id {
         SecretId::Webhook(_) => "the output of `echo whsec_$(openssl rand -base64 32)`",
+        SecretId::WebhookHeaders(_) => "one line `Name: value` for each header",
         _ => "the output of `openssl rand -hex 32`",
     };
     match config.secrets.provider() {

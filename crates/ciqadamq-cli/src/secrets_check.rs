@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use ciqadamq_config::{Config, SecretsProvider, load, settings};
 use ciqadamq_core::SecretName;
-use ciqadamq_secrets::{Duplicate, Examination, Finding, SecretId, State, TokenFinding, examine_with_webhooks};
+use ciqadamq_secrets::{Duplicate, Examination, Finding, SecretId, State, TokenFinding, examine_with_headers};
 
 use crate::args::Global;
 use crate::print::{failed, say};
@@ -38,10 +38,11 @@ pub fn look(config: &Config) -> anyhow::Result<Examination> {
     let mut setup = settings::secrets(config)?;
     settings::add_pepper_file(config, &mut setup)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    Ok(runtime.block_on(examine_with_webhooks(
+    Ok(runtime.block_on(examine_with_headers(
         &setup,
         settings::api_tokens(config),
         settings::webhook_secrets(config),
+        &settings::webhook_headers(config),
     ))?)
 }
 
@@ -110,7 +111,7 @@ fn without(id: &SecretId) -> &'static str {
         SecretId::Node(SecretName::ApiToken) => "the broker will not start",
         SecretId::Node(SecretName::Pepper) => "the fast verifier is off",
         SecretId::Node(SecretName::ReplToken) => "/internal/ is closed or accepts the management token",
-        SecretId::Webhook(_) => "the messages of its HTTP group wait",
+        SecretId::Webhook(_) | SecretId::WebhookHeaders(_) => "the messages of its HTTP group wait",
         _ => "nobody can use this token",
     }
 }

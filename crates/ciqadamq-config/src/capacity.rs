@@ -4,6 +4,7 @@ mod fit;
 
 use ciqadamq_resources::memory::CONNECTION_BYTES;
 use ciqadamq_session_log::{Durability, LogConfig};
+use ciqadamq_session_state::EVENT_PREFIX;
 
 pub use self::fit::Fit;
 use crate::{Config, settings};
@@ -37,6 +38,9 @@ const WORK_MEMORY: f64 = 50.0;
 const KEY_MEMORY: f64 = 48.0;
 /// The part of the store that the backend's queues can fill.
 const BACKEND_SHARE: f64 = 0.75;
+/// The reader of an HTTP group's filter holds up to this many bytes of messages, and needs some more for each.
+const READER_BYTES_MAX: f64 = (16 << 20) as f64;
+const HELD_MESSAGE_MEMORY: f64 = 1000.0;
 
 /// Describes the memory and the disk space of a full store in a few lines. `None` if the node keeps no sessions.
 pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
@@ -73,8 +77,9 @@ pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
     Some(text)
 }
 
-/// Describes the memory that work queues and idempotency keys add to that of [`describe`].
-pub fn describe_additions(idempotency_keys: u32) -> String {
+/// Describes the memory that work queues, idempotency keys and HTTP groups add to that of [`describe`].
+pub fn describe_additions(config: &Config) -> String {
+    let idempotency_keys = config.mqtt.idempotency_keys;
     let mut text = format!(
         "  add {} of memory for each million messages or events that wait in work queues",
         show_bytes(PEAK * WORK_MEMORY * 1e6)
@@ -82,7 +87,27 @@ pub fn describe_additions(idempotency_keys: u32) -> String {
     if idempotency_keys > 0 {
         text += &format!(", and {} for idempotency keys", show_bytes(key_memory(idempotency_keys)));
     }
+    if !config.http_groups.is_empty() {
+        text += &format!(
+            "\n  add up to {} for the messages that HTTP groups are sending",
+            show_bytes(reader_memory(config))
+        );
+    }
     text
+}
+
+/// The most memory of the messages that the readers of HTTP groups hold. One node may read all their queues.
+fn reader_memory(config: &Config) -> f64 {
+    let mut memory = 0.0;
+    for group in config.http_groups.values() {
+        let messages = f64::from(ciqadamq_http_groups::Settings::messages_held_max(group.max_requests));
+        for filter in &group.filters {
+            let is_shortened = filter.starts_with(EVENT_PREFIX) && config.events.max_bytes > 0;
+            let message_bytes = if is_shortened { config.events.max_bytes } else { config.mqtt.max_packet_size };
+            memory += READER_BYTES_MAX.min(messages * f64::from(message_bytes)) + messages * HELD_MESSAGE_MEMORY;
+        }
+    }
+    memory
 }
 
 fn key_memory(idempotency_keys: u32) -> f64 {

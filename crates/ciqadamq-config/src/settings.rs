@@ -35,7 +35,7 @@ pub(crate) use auth_http::auth_http_problem;
 pub use broker::broker;
 pub use cluster::cluster;
 pub(crate) use http_groups::http_group_problems;
-pub use http_groups::{http_backends, webhook_secrets};
+pub use http_groups::{http_backends, webhook_headers, webhook_secrets};
 pub use oidc::oidc;
 pub(crate) use oidc::oidc_problem;
 pub use pepper::add_pepper_file;

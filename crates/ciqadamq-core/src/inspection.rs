@@ -153,7 +153,7 @@ pub struct SharedGroup {
     pub members: usize,
     /// The subscribed sessions that are connected.
     pub online: usize,
-    /// Messages that wait for a member.
+    /// Messages that wait for a member. For an HTTP group, all that its backend has not acknowledged.
     pub backlog: usize,
     /// `None` unless it is declared.
     pub declaration: Option<crate::GroupDeclaration>,

@@ -48,7 +48,7 @@ pub enum FailureReason {
     Disconnected,
     /// The member has not acknowledged the message in time.
     Timeout,
-    /// The backend of an HTTP group has responded with this status.
+    /// The backend of an HTTP group has responded with this status. A 2xx to a batch has not listed the message as done.
     HttpStatus(u16),
     /// The request of an HTTP group has ended without a response.
     NoResponse,
@@ -132,6 +132,9 @@ impl fmt::Display for FailureReason {
             Self::TooLarge => f.write_str("it exceeds the worker's Maximum Packet Size"),
             Self::Disconnected => f.write_str("the worker's connection ended"),
             Self::Timeout => f.write_str("the worker did not acknowledge it in time"),
+            Self::HttpStatus(status @ 200..=299) => {
+                write!(f, "the backend responded with {status}, but did not list it as done")
+            }
             Self::HttpStatus(status) => write!(f, "the backend responded with {status}"),
             Self::NoResponse => f.write_str("the request ended without a response"),
         }

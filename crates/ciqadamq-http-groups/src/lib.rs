@@ -3,12 +3,16 @@
 //! Each filter of a group is a [`ciqadamq_broker::WorkQueue`]. The session state orders, retries and parks its messages,
 //! so a reader stores nothing, and any node can take over.
 
+mod addresses;
 mod backend;
 mod body;
-mod congestion;
+mod credentials;
+mod health;
 mod metrics;
-mod outage;
 mod reader;
+mod requests;
+mod response;
+mod settings;
 mod signature;
 
 use std::collections::BTreeMap;
@@ -21,9 +25,10 @@ use prometheus::Registry;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-pub use self::backend::{Backend, Settings};
+pub use self::backend::Backend;
 use self::metrics::Metrics;
 use self::reader::Reader;
+pub use self::settings::Settings;
 
 /// The HTTP groups of this node. Dropping it cancels their readers.
 pub struct HttpGroups {

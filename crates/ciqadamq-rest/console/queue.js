@@ -36,7 +36,7 @@ export const GROUP = {
   route: "groups/{}/messages",
   page: "groups/show",
   parameter: "group",
-  afterPurge: "No member will get them. The messages that members have taken stay.",
+  afterPurge: "No member will get them. The messages that members have taken stay, except in an HTTP group.",
 };
 
 /** @type {QueueOwner} */

@@ -104,6 +104,7 @@ impl Connections {
             self.env.clone(),
             self.restored.clone(),
             self.surveys.clone(),
+            self.sessions.replica().log.config().limits,
             roster,
             Tasks::new(self.health.clone()),
         )

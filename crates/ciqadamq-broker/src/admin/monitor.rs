@@ -1,6 +1,7 @@
 //! Shows the operator the backend's queues and the limits, before and after they refuse messages.
 
 pub(crate) mod backlogs;
+mod drain;
 pub(crate) mod gauges;
 pub(crate) mod problems;
 mod unacknowledged;

@@ -9,7 +9,9 @@
 
 mod consumer;
 mod expiry;
+mod former;
 mod headroom;
+mod interruption;
 mod leftovers;
 mod memory;
 mod name;
@@ -18,6 +20,7 @@ mod queue;
 mod reporter;
 mod roster;
 mod upkeep;
+mod window;
 mod work_consumer;
 mod work_queue;
 
@@ -25,11 +28,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ciqadamq_core::WorkSettings;
+use ciqadamq_session_state::Limits;
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 pub use self::consumer::{BridgeConsumer, BridgeMessage, BridgeReceipt};
+pub(crate) use self::interruption::Interruption;
 pub use self::leftovers::Leftovers;
 pub(crate) use self::leftovers::end_if_idle;
 pub use self::memory::BridgeMemory;
@@ -41,7 +46,7 @@ pub use self::reporter::BridgeReporter;
 pub use self::roster::QueueLimits;
 use self::roster::Roster;
 use self::upkeep::Upkeep;
-pub use self::work_consumer::{Job, WorkConsumer};
+pub use self::work_consumer::{Job, Verdict, WorkConsumer};
 pub use self::work_queue::WorkQueue;
 use crate::base::env::Env;
 use crate::base::failure::{COMMIT_WAIT, Failure};
@@ -57,6 +62,7 @@ pub struct Bridges {
     env: Arc<Env>,
     restored: Restored,
     surveys: Arc<Surveys>,
+    store: Limits,
     /// Each queue and publisher has a receiver, so the channel closes when the last one is dropped.
     phase: watch::Sender<Phase>,
     roster: Arc<Roster>,
@@ -81,6 +87,7 @@ impl Bridges {
         env: Arc<Env>,
         restored: Restored,
         surveys: Arc<Surveys>,
+        store: Limits,
         started: StartedRoster,
         tasks: Tasks,
     ) -> Self {
@@ -88,6 +95,7 @@ impl Bridges {
             env,
             restored,
             surveys,
+            store,
             phase: watch::Sender::new(Phase::Starting),
             roster: Arc::default(),
             started,
@@ -105,7 +113,7 @@ impl Bridges {
         BridgeQueue::new(name, self.roster.clone(), self.restored.clone(), self.phase.subscribe())
     }
 
-    /// Like [`Self::queue`], for a work queue.
+    /// Like [`Self::queue`], for a work queue. See [`WorkQueue::configure`] for its settings.
     pub fn work_queue(
         &self,
         kind: &str,
@@ -113,9 +121,10 @@ impl Bridges {
         filter: &str,
         limits: QueueLimits,
         work: WorkSettings,
+        requests_max: u16,
     ) -> WorkQueue {
-        let queue = WorkQueue(self.queue(kind, name, filter, Some(limits)));
-        queue.configure(limits, work);
+        let queue = WorkQueue { queue: self.queue(kind, name, filter, Some(limits)), store: self.store };
+        queue.configure(limits, work, requests_max);
         queue
     }
 

@@ -14,6 +14,9 @@ pub struct InitArgs {
     /// The URL to which the broker posts the users' messages and all events [default: no HTTP groups]
     #[arg(long, value_name = "URL")]
     pub backend: Option<String>,
+    /// Post lists of messages, which the backend acknowledges by their ids. Recommended: it is faster, and an error page loses no message
+    #[arg(long, requires = "backend")]
+    pub batches: bool,
     /// The certificate chain for all listeners, in PEM format. It must name every node
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,

@@ -25,6 +25,10 @@ pub fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<String> {
     listeners(&mut root, site, node);
     proxies(&mut root, site);
     backend(&mut root, site);
+    if !site.args.batches {
+        // A released command line must keep writing the same settings.
+        root.section("mqtt").0.remove("tcp_nodelay");
+    }
     logins(&mut root, site);
     directories(&mut root, site, node);
     cluster(&mut root, site, node)?;
@@ -93,8 +97,16 @@ fn backend(root: &mut Section<'_>, site: &Site<'_>) {
 
     if let Some(url) = &site.args.backend {
         let mut groups = root.section(&format!("http_groups.{BACKEND}"));
-        groups.explain("url", url, "The broker posts each message and event here, until the response is 2xx.");
+        let end = if site.args.batches { "a response lists its id" } else { "the response is 2xx" };
+        groups.explain("url", url, &format!("The broker posts each message and event here, until {end}."));
         groups.set("filters", Value::from_iter(FILTERS));
+        if site.args.batches {
+            groups.explain(
+                "batches",
+                true,
+                r#"A request has a list of items, and needs the response {"done": [ids]}."#,
+            );
+        }
     }
 }
 

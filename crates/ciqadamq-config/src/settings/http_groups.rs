@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use ciqadamq_broker::QueueLimits;
 use ciqadamq_core::Secret;
 use ciqadamq_http_groups::{Backend, Settings};
+use ciqadamq_secrets::headers::ConfiguredHeaders;
 use ciqadamq_secrets::read_authorities;
 
 use crate::values::{Config, HTTP_GROUPS, HttpGroup};
@@ -25,6 +26,11 @@ pub fn webhook_secrets(config: &Config) -> BTreeMap<String, Option<Secret>> {
     config.http_groups.iter().map(|(name, group)| (name.clone(), group.secret.clone())).collect()
 }
 
+/// The name of each group, with its key `headers` or its variable.
+pub fn webhook_headers(config: &Config) -> BTreeMap<String, ConfiguredHeaders> {
+    config.http_groups.iter().map(|(name, group)| (name.clone(), group.headers.clone())).collect()
+}
+
 /// The CA files that cannot be used.
 pub(crate) fn http_group_problems(config: &Config) -> impl Iterator<Item = (&'static str, String)> {
     config.http_groups.iter().filter_map(|(name, group)| {
@@ -37,8 +43,10 @@ fn settings(name: &str, group: &HttpGroup) -> Settings {
     Settings {
         name: name.into(),
         filters: group.filters.clone(),
-        url: group.url.clone(),
+        url: group.url.expose(),
+        headers: group.headers.clone(),
         ca_file: group.ca_file.clone(),
+        has_batches: group.batches,
         requests_max: group.max_requests,
         timeout: Duration::from_secs(group.timeout_secs),
         is_ordered: group.ordered,

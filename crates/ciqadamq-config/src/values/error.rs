@@ -4,6 +4,7 @@ use std::net::AddrParseError;
 
 use ciqadamq_core::QueueError;
 use ciqadamq_secrets::SetupError;
+use ciqadamq_secrets::headers::BadHeaders;
 use thiserror::Error;
 use tracing_subscriber::filter::ParseError;
 
@@ -52,6 +53,8 @@ pub enum ValueError {
 
     #[error(transparent)]
     Url(#[from] SetupError),
+    #[error(transparent)]
+    Headers(#[from] BadHeaders),
     #[error("{problem}")]
     VaultPath { problem: &'static str },
     #[error(r#"expects addresses and networks, such as ["10.0.0.7", "10.1.0.0/24"], has `{entry}`"#)]

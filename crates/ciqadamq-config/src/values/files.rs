@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use ciqadamq_permissions::explain_read;
+use ciqadamq_secrets::SecretId;
 
-use super::Config;
 use super::certificates::CertificateFile;
 use super::read::Reading;
+use super::{Config, HTTP_GROUPS, SecretsProvider};
 
 /// Where the configuration came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,6 +88,7 @@ pub fn check(reading: &mut Reading, known_plugins: &[&str]) -> Vec<String> {
     check_api_tls(reading);
     check_management_tls(reading);
     warnings.extend(certificate_warnings(&reading.config));
+    warnings.extend(unused_headers(&reading.config));
     if let Some(dir) = reading.config.plugins.dir.clone() {
         match std::fs::read_dir(&dir) {
             Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
@@ -125,6 +127,21 @@ fn certificate_warnings(config: &Config) -> Vec<String> {
     };
     let refusal = config.refusal_by_nodes().map(|refusal| format!("{}: {refusal}", refusal.key()));
     config.certificate_files().into_iter().filter_map(warning).chain(refusal).collect()
+}
+
+/// Warns of each file with headers that its HTTP group does not ask for.
+fn unused_headers(config: &Config) -> Vec<String> {
+    let dir = config.secrets.dir.as_ref().filter(|_| config.secrets.provider() == SecretsProvider::Files);
+    let Some(dir) = dir else { return Vec::new() };
+    let mut warnings = Vec::new();
+    for (name, group) in &config.http_groups {
+        let path = dir.join(SecretId::WebhookHeaders(name.as_str().into()).short());
+        if !group.headers.are_needed() && path.exists() {
+            warnings
+                .push(format!("`{}` has no effect without `headers = true` in [{HTTP_GROUPS}.{name}]", path.display()));
+        }
+    }
+    warnings
 }
 
 fn check_api_tls(reading: &mut Reading) {

@@ -1,22 +1,23 @@
 //! `[http_groups.NAME]`: the groups that deliver to a web application.
 
+mod secrets;
+
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use ciqadamq_core::{Secret, is_valid_filter, split_prefix};
-use ciqadamq_secrets::value::webhook_key;
-use ciqadamq_secrets::{SecretId, parse_address};
+use ciqadamq_secrets::headers::ConfiguredHeaders;
 use ciqadamq_session_state::{EVENT_PREFIX, UserEvent};
 use toml_edit::Value;
 
+pub(super) use self::secrets::read_environment;
+use self::secrets::{Headers, Target, TargetUrl, WebhookSecret};
 use super::api_tokens::{check_secret_name, entry};
 use super::auth_http::is_unencrypted;
 use super::duration::Secs;
 use super::error::ValueError;
-use super::kinds::{Bool, Checked, FilePath, Input, Int, Kind, List, Opt, invalid, wrong_type};
-use super::model::{Config, SecretsProvider};
-use super::read::Reading;
+use super::kinds::{Bool, FilePath, Input, Int, Kind, List, Opt, invalid, wrong_type};
+use super::model::Config;
 
 /// The key of the whole table.
 pub const HTTP_GROUPS: &str = "http_groups";
@@ -29,11 +30,15 @@ const FILTER_BYTES_MAX: usize = 256;
 #[derive(Debug, Clone)]
 pub struct HttpGroup {
     /// The target of the requests.
-    pub url: String,
+    pub url: Target,
     /// Distinct Topic Filters. The list is not empty.
     pub filters: Vec<String>,
-    /// Its value in the file or the environment. A vault or a secrets directory takes precedence.
+    /// Its one or two values in the file or the environment. A vault or a secrets directory takes precedence.
     pub secret: Option<Secret>,
+    /// The extra headers of each request.
+    pub headers: ConfiguredHeaders,
+    /// Whether a request carries a list, whose items the response acknowledges by their ids.
+    pub batches: bool,
     /// The only authorities that HTTPS trusts, in PEM format.
     pub ca_file: Option<PathBuf>,
     /// The concurrent requests of each filter.
@@ -75,9 +80,11 @@ macro_rules! group_keys {
 }
 
 group_keys! {
-    url: Checked(check_url) => String::new();
+    url: TargetUrl => Target::default();
     filters: List => Vec::new();
     secret: Opt(WebhookSecret) => None;
+    headers: Headers => ConfiguredHeaders::Off;
+    batches: Bool => false;
     ca_file: Opt(FilePath) => None;
     max_requests: Int::<u16>(1, 1024) => 16;
     timeout_secs: Secs::<u64>(1, 300) => 15;
@@ -90,7 +97,7 @@ group_keys! {
 impl HttpGroup {
     /// Whether its requests leave the machine without TLS.
     pub fn is_unencrypted(&self) -> bool {
-        is_unencrypted(without_query(&self.url))
+        is_unencrypted(&self.url.address)
     }
 }
 
@@ -119,56 +126,15 @@ impl Kind for HttpGroups {
     }
 }
 
-struct WebhookSecret;
-
-impl Kind for WebhookSecret {
-    type Out = Secret;
-
-    fn read(&self, input: Input<'_>) -> Result<Secret, ValueError> {
-        let expected = "whsec_ and 24 to 64 random bytes in base64 (echo whsec_$(openssl rand -base64 32))";
-        let secret = Secret::new(input.text(expected)?.trim());
-        webhook_key(&secret).map(|_| secret).ok_or_else(|| ValueError::Malformed { expected: expected.into() })
-    }
-
-    fn show(&self, _: &Secret) -> Option<String> {
-        Some("\"(redacted)\"".into())
-    }
-}
-
-/// Reads each group's variable, which overrides its secret in the file.
-pub(super) fn read_environment(reading: &mut Reading, lookup: impl Fn(&str) -> Option<OsString>) {
-    let mut problems = Vec::new();
-    for (name, group) in &mut reading.config.http_groups {
-        let variable = variable(name);
-        let Some(value) = lookup(&variable).filter(|value| !value.is_empty()) else { continue };
-        match WebhookSecret.read(Input::Text(&value.to_string_lossy())) {
-            Ok(secret) => group.secret = Some(secret),
-            Err(error) => problems.push(format!("the variable {variable} {error}")),
-        }
-    }
-    for text in problems {
-        reading.complain(HTTP_GROUPS, text);
-    }
-}
-
-/// A missing secret is no error, because a command may lack the node's environment.
 pub(super) fn warnings(config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, group) in &config.http_groups {
-        let section = format!("{HTTP_GROUPS}.{name}");
-        if group.secret.is_none() && config.secrets.provider() == SecretsProvider::Environment {
-            let variable = variable(name);
-            warnings.push(format!("{section} has no secret, so its messages wait; set {variable} or its key `secret`"));
-        }
+        warnings.extend(secrets::warnings(config, name, group));
         if group.is_unencrypted() {
-            warnings.push(format!("{section}.url: messages cross the network unencrypted; use https"));
+            warnings.push(format!("{HTTP_GROUPS}.{name}.url: messages cross the network unencrypted; use https"));
         }
     }
     warnings
-}
-
-fn variable(name: &str) -> String {
-    SecretId::Webhook(name.into()).variable()
 }
 
 fn read_group(value: &Value) -> Result<HttpGroup, ValueError> {
@@ -177,21 +143,11 @@ fn read_group(value: &Value) -> Result<HttpGroup, ValueError> {
     for (key, value) in table {
         group.set(key, Input::Toml(value))?;
     }
-    if group.url.is_empty() {
+    if group.url.address.is_empty() {
         return Err(ValueError::Malformed { expected: "the key `url`".into() });
     }
     check_filters(&group.filters).map_err(|error| entry("filters", error))?;
     Ok(group)
-}
-
-/// Some applications choose their route by the query, so the URL may have one.
-fn check_url(url: &str) -> Result<(), ValueError> {
-    parse_address(without_query(url))?;
-    Ok(())
-}
-
-fn without_query(url: &str) -> &str {
-    url.split_once('?').map_or(url, |(start, _)| start)
 }
 
 fn check_filters(filters: &[String]) -> Result<(), ValueError> {

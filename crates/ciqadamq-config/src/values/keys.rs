@@ -13,7 +13,7 @@ use super::api_tokens::ApiTokens;
 use super::auth_http::HttpMethod;
 use super::duration::{Millis, Secs};
 use super::error::ValueError;
-use super::http_groups::{HTTP_GROUPS, HttpGroups};
+use super::http_groups::{HTTP_GROUPS, HttpGroup, HttpGroups};
 use super::kinds::{
     Addr, Bool, Checked, Choice, ClaimName, Database, FilePath, Filter, Hidden, HttpServer, Input, Int, Kind,
     LargeSize, List, Networks, NodeList, Opt, Size, VaultPath,
@@ -335,7 +335,7 @@ pub fn changed_keys(old: &Config, new: &Config) -> Vec<&'static str> {
         let tokens = field.downcast_ref::<<ApiTokens as Kind>::Out>().into_iter().flat_map(|tokens| tokens.values());
         let secrets = secret.into_iter().chain(tokens.filter_map(|token| token.token.as_ref()));
         let groups = field.downcast_ref::<<HttpGroups as Kind>::Out>().into_iter().flat_map(|groups| groups.values());
-        let secrets = secrets.chain(groups.filter_map(|group| group.secret.as_ref()));
+        let secrets = secrets.chain(groups.flat_map(HttpGroup::secrets));
         ((key.show)(config), secrets.map(Secret::expose).collect())
     }
     KEYS.iter().filter(|key| value(key, old) != value(key, new)).map(|key| key.path).collect()

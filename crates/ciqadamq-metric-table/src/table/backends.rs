@@ -24,9 +24,9 @@ metrics! {
 
     /// The number of the backend's groups and queues, including those without series.
     BACKEND_QUEUES: IntGauge = "ciqadamq_backend_queues";
-    /// Messages that wait for a consumer.
+    /// Messages that wait for a consumer, or for the acknowledgement of an HTTP group's backend.
     BACKEND_QUEUE_MESSAGES: GaugeVec = "ciqadamq_backend_queue_messages" by "kind", "name";
-    /// Size of the messages that wait for a consumer.
+    /// Size of those messages.
     BACKEND_QUEUE_BYTES: GaugeVec = "ciqadamq_backend_queue_bytes" by "kind", "name";
     /// Time since the first waiting message was published; 0 if none waits.
     BACKEND_QUEUE_OLDEST_SECONDS: GaugeVec = "ciqadamq_backend_queue_oldest_seconds" by "kind", "name";
@@ -70,8 +70,10 @@ metrics! {
 metrics! {
     section HTTP_GROUPS_SECTION;
 
-    /// Requests: `ok`, another `status`, `no_response` or `no_connection`.
+    /// Requests, including probes: `ok`, another `status`, `invalid_response`, `no_response` or `no_connection`.
     HTTP_GROUP_REQUESTS_TOTAL: IntCounterVec = "ciqadamq_http_group_requests_total" by "group", "outcome";
+    /// Messages and events in those requests.
+    HTTP_GROUP_ITEMS_TOTAL: IntCounterVec = "ciqadamq_http_group_items_total" by "group";
     /// Duration of an HTTP group's requests.
     HTTP_GROUP_REQUEST_SECONDS: HistogramVec = "ciqadamq_http_group_request_seconds" by "group";
 }

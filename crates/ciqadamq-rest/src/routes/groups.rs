@@ -182,7 +182,8 @@ pub(crate) async fn list_group_messages(req: &mut Request, depot: &mut Depot) ->
 
 /// Discard the messages that wait in a group
 ///
-/// Its members and the messages that they have taken stay. After 503, the messages may be gone.
+/// Its members and the messages that they have taken stay. An HTTP group also discards those that it is sending.
+/// After 503, the messages may be gone.
 #[endpoint(
     operation_id = "purge_group_messages", tags("sessions"),
     parameters(("group" = String, Path, description = "`NAME/FILTER`, percent-encoded, `/` as `%2F`")),

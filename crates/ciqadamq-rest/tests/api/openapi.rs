@@ -120,6 +120,23 @@ async fn the_document_describes_every_route_with_its_credential_and_the_error_sh
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_batch_lists_the_single_requests_and_its_response_lists_ids() {
+    let (_, doc) = start().await.get("/api/v1/openapi.json").await;
+    let body = |place: &str| doc.pointer(&format!("/webhooks/{place}/content/application~1json/schema")).unwrap();
+    let schema = |place: &str| doc.pointer(body(place)["$ref"].as_str().unwrap().trim_start_matches('#')).unwrap();
+
+    let batch = schema("http_group_batch/post/requestBody");
+    assert_eq!(batch["required"], json!(["type", "items"]));
+    assert_eq!(batch["properties"]["type"]["enum"], json!(["batch"]));
+    assert_eq!(&batch["properties"]["items"]["items"], body("http_group/post/requestBody"));
+
+    let response = schema("http_group_batch/post/responses/2XX");
+    assert_eq!(response["required"], json!(["done"]));
+    assert_eq!(response["properties"]["done"]["items"]["type"], "string");
+    assert!(response["additionalProperties"].is_null(), "{response}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_page_needs_no_other_host_and_shows_no_data() {
     let api = start().await;
     let answer = api.client.get(api.url("/docs")).send().await.unwrap();

@@ -11,6 +11,7 @@ use ciqadamq_session_state::{
 };
 use parking_lot::Mutex;
 
+use crate::admin::monitor::drain::{Drains, Pace};
 use crate::admin::monitor::unacknowledged::{Held, Holdings};
 use crate::admin::monitor::unserved::Outages;
 use crate::base::env::Env;
@@ -39,6 +40,7 @@ struct Memory {
     dates: HashMap<ShareId, Date>,
     holdings: Holdings,
     outages: Outages,
+    drains: Drains,
 }
 
 #[derive(Default)]
@@ -60,6 +62,7 @@ pub(crate) struct Sample {
 /// One of the backend's queues, or a group of ordinary logins that does such a queue's work. See [`SharedQueue`] for the fields.
 pub(crate) struct QueueSample {
     pub(crate) holder: Holder,
+    /// It includes the messages that the reader of an HTTP group holds.
     pub(crate) load: Usage,
     pub(crate) consumers: usize,
     pub(crate) is_backend: bool,
@@ -75,6 +78,8 @@ pub(crate) struct QueueSample {
     pub(crate) first_loss: Option<(Millis, DiscardCause)>,
     /// The age of the queue's first message, or 0 if the queue is empty.
     pub(crate) oldest_secs: u64,
+    /// See [`Pace::drain_secs`].
+    pub(crate) drain_secs: u64,
     /// See [`Outages`]. It is 0 for any other queue.
     pub(crate) outage_secs: u64,
     pub(crate) work: Option<WorkStatus>,
@@ -102,7 +107,7 @@ impl Backlogs {
     }
 
     pub(crate) async fn sample(&self, env: &Env, replica: &Replica) -> Arc<Sample> {
-        let Memory { dates, holdings, outages } = &mut *self.memory.lock().await;
+        let Memory { dates, holdings, outages, drains } = &mut *self.memory.lock().await;
         let now = replica.log.now();
         let (mut sample, firsts) = replica.read(|state| {
             let all: Vec<_> = state.backend_queues().chain(untrusted_readers(state, env.settings().inputs())).collect();
@@ -110,11 +115,14 @@ impl Backlogs {
             let mut held = holdings.sample(state, &all, now);
             outages.sample(state, &all, now);
             let queues = select(state, all, &held);
+            let paces = drains.sample(state, &queues, env.settings().old_backlog, now);
             let first_of =
                 |queue: &SharedQueue<'_>| Some((queue.id, Stored::new(&replica.log, state.oldest_due(queue.id)?)));
             let firsts: Vec<_> = queues.iter().map(first_of).collect();
             let describe = |queue: &SharedQueue<'_>| {
-                QueueSample::new(state, queue, held.remove(&queue.id), outages.secs_of(queue.id, now))
+                let held = held.remove(&queue.id).unwrap_or_default();
+                let pace = paces.get(&queue.id).copied().unwrap_or_default();
+                QueueSample::new(state, queue, held, pace, outages.secs_of(queue.id, now))
             };
             let queues = queues.iter().map(describe).collect();
             let object_limits = state.object_limits().into();
@@ -135,8 +143,13 @@ impl Backlogs {
 }
 
 impl QueueSample {
-    fn new(state: &State, queue: &SharedQueue<'_>, held: Option<Held>, outage_secs: u64) -> Self {
-        let SharedQueue { id, holder, load, consumers, is_delaying, needs_consumer, length_ratio, .. } = *queue;
+    fn new(state: &State, queue: &SharedQueue<'_>, mut held: Held, pace: Pace, outage_secs: u64) -> Self {
+        let SharedQueue { id, holder, mut load, consumers, is_delaying, needs_consumer, length_ratio, .. } = *queue;
+        if queue.work.is_some_and(|work| work.settings.fixed_window.is_some()) {
+            // Most of a reader's messages only wait for their turn, so it hangs only while none leaves.
+            load += held.load;
+            held.oldest_secs = held.oldest_secs.min(pace.idle_secs);
+        }
         let is_closed = queue.declaration.is_some_and(|declaration| declaration.is_closed);
         Self {
             holder: Holder::of(holder),
@@ -148,9 +161,10 @@ impl QueueSample {
             needs_consumer,
             is_orphaned: is_closed && load.messages > 0 && state.consumers_of(id).next().is_none(),
             length_ratio,
-            unacknowledged: held.unwrap_or_default(),
+            unacknowledged: held,
             first_loss: state.first_loss(id),
             oldest_secs: 0,
+            drain_secs: pace.drain_secs,
             work: queue.work,
             outage_secs,
         }

@@ -8,6 +8,7 @@ use ciqadamq_session_state::{GroupChange, GroupSummary, Operation, Refusal, Repl
 use crate::admin::connections::Connections;
 use crate::base::failure::Failure;
 use crate::base::message::is_too_deep;
+use crate::front::bridges::Interruption;
 use crate::replica::Replica;
 
 /// `after` and the page's `next` have the form `NAME/FILTER`. A Share Name has no slash.
@@ -69,8 +70,16 @@ pub(super) async fn declare(
     }
 }
 
+/// The log purges only what waits in the group, so the reader of an HTTP group first returns its messages. Do not cancel the call.
 pub(super) async fn purge(connections: &Connections, key: SubscriptionKey) -> Result<Option<usize>, OperationError> {
-    discard(connections, Operation::PurgeGroup(key)).await
+    let interruption = Interruption::begin(connections.restored.get()?, &key).await?;
+    let purged = discard(connections, Operation::PurgeGroup(key.clone())).await?;
+    if interruption.is_empty() {
+        return Ok(purged);
+    }
+    drop(interruption);
+    let rest = discard(connections, Operation::PurgeGroup(key)).await?;
+    Ok(purged.map(|purged| purged + rest.unwrap_or(0)))
 }
 
 pub(super) async fn delete(connections: &Connections, key: SubscriptionKey) -> Result<Option<usize>, OperationError> {
@@ -107,7 +116,7 @@ fn describe(summary: GroupSummary<'_>) -> SharedGroup {
     group.filter = summary.key.filter.to_string();
     group.members = summary.members;
     group.online = summary.online;
-    group.backlog = summary.backlog;
+    group.backlog = summary.backlog + summary.held_by_reader;
     group.declaration = summary.declaration;
     group.work = summary.work;
     group

@@ -49,7 +49,7 @@ pub(super) async fn read(
     Ok(Some(page))
 }
 
-/// Reads the messages that wait in the group or named queue that `find` returns.
+/// Reads the messages that wait in the group or named queue that `find` returns. Those that an HTTP group's reader holds come first.
 pub(super) async fn read_backlog(
     connections: &Connections,
     find: impl FnOnce(&State) -> Option<ShareId>,
@@ -58,8 +58,11 @@ pub(super) async fn read_backlog(
     let replica = connections.started()?.replica();
     connections.calls().refresh().await;
     let found = replica.read(|state| {
-        let backlog = state.backlog_of(find(state)?)?;
-        Some((backlog.len(), to_read(replica, backlog, query)))
+        let id = find(state)?;
+        let held: Vec<_> = state.held_by_reader(id).collect();
+        let backlog = state.backlog_of(id)?;
+        let total = held.len() + backlog.len();
+        Some((total, to_read(replica, held.into_iter().cloned().chain(backlog), query)))
     });
     let Some((total, stored)) = found else { return Ok(None) };
     load_page(connections, total, &stored, query).await.map(Some)

@@ -2,6 +2,9 @@
 //!
 //! A retired queue's group is closed and loses its session. If an edit has made another queue of it, the session of that
 //! *successor* joins the group, and so gets the messages of both in their order. The state ends a closed group once it is empty.
+//!
+//! That needs a response from every node. The successor of a work queue holds back the senders that have older messages,
+//! so it joins without waiting for a node that is down. If that node returns with the old entry, it ends the membership.
 
 use ciqadamq_session_state::{GroupDeclaration, Request, State};
 use futures::future::try_join_all;
@@ -27,6 +30,8 @@ pub enum Leftovers {
 pub(super) struct Leftover {
     pub(super) name: QueueName,
     steps: Vec<Step>,
+    /// Lets the successor of a work queue read it, and changes nothing else.
+    sharing: Option<Step>,
     messages: usize,
     successor: Option<QueueName>,
     policy: Leftovers,
@@ -42,14 +47,27 @@ impl Leftover {
         let backlog = state.group_backlog(&name.group).map(|backlog| backlog.len());
         let messages = backlog.unwrap_or(0);
         let keeps = policy == Leftovers::Keep && backlog.is_some();
-        let successor = successor(entries, &name).filter(|_| keeps && messages > 0 && !has_successor(state, &name));
+        let is_open = state.group_declaration(&name.group).is_some_and(|declaration| !declaration.is_closed);
+        let is_joined = has_successor(state, &name);
+        let edited = successor(state, entries, &name).filter(|_| keeps);
+        let successor = edited.filter(|_| if is_joined { is_open } else { messages > 0 });
+        let join = |entry: &Entry| {
+            let joining = entry.name.member(state).filter(|_| !is_joined)?;
+            Some(Step::ask(joining, name.subscription()))
+        };
+        let can_share = state.work_status(&name.group).is_some() && (is_open || messages > 0);
+        let sharing = edited.filter(|_| can_share).and_then(join);
 
         let mut steps = Vec::from_iter(closing(state, &name, successor).filter(|_| keeps));
         steps.extend(session.map(|session| Step::ask(session, Request::End { publish_will: false })));
-        let joining = successor.and_then(|entry| entry.name.member(state));
-        steps.extend(joining.map(|session| Step::ask(session, name.subscription())));
+        steps.extend(successor.and_then(join));
         let successor = successor.map(|entry| entry.name.clone());
-        (!steps.is_empty()).then_some(Self { name, steps, messages, successor, policy })
+        (!steps.is_empty()).then_some(Self { name, steps, sharing, messages, successor, policy })
+    }
+
+    /// Does what is safe while a node may still have the queue.
+    pub(super) async fn share(self, replica: &Replica) -> Result<(), Failure> {
+        Step::take_all(Vec::from_iter(self.sharing), replica).await
     }
 
     pub(super) async fn retire(self, replica: &Replica) -> Result<(), Failure> {

@@ -92,7 +92,7 @@ impl BridgeQueue {
     async fn attach(&mut self, broker: Arc<Broker>) -> Result<Option<BridgeConsumer>, Failure> {
         let replica = broker.replica();
         let id = Id::from(broker.scx().node.id(), (*self.name.client_id).into());
-        let mut attach = self.command(&id)?;
+        let mut attach = command(&id)?;
         let mut holder = None;
         let is_taken = replica.read(|state| {
             self.roster.look(state);
@@ -115,16 +115,17 @@ impl BridgeQueue {
         }
         Ok(Some(consumer))
     }
+}
 
-    fn command(&self, id: &Id) -> Result<Attach, Failure> {
-        let connect = v5::Connect {
-            client_id: id.client_id.clone(),
-            session_expiry_interval_secs: u32::MAX,
-            ..v5::Connect::default()
-        };
-        let details = encode_details(&ConnectInfo::V5(id.clone(), Box::new(connect))).map_err(Failure::other)?;
-        Ok(attachment(&self.name.client_id, &details))
-    }
+/// Like [`attachment`], with the details of a consumer.
+pub(super) fn command(id: &Id) -> Result<Attach, Failure> {
+    let connect = v5::Connect {
+        client_id: id.client_id.clone(),
+        session_expiry_interval_secs: u32::MAX,
+        ..v5::Connect::default()
+    };
+    let details = encode_details(&ConnectInfo::V5(id.clone(), Box::new(connect))).map_err(Failure::other)?;
+    Ok(attachment(&id.client_id, &details))
 }
 
 /// Attaches to a bridge's session that does not exist yet.

@@ -113,12 +113,22 @@ impl Roster {
 ///
 /// It is new and of the same kind, and has kept the name with a wider filter, or else the filter. If several fit, none
 /// is chosen, because the messages could go to the wrong place.
-pub(super) fn successor<'a>(entries: &'a [Entry], old: &QueueName) -> Option<&'a Entry> {
+///
+/// Only the first node with the edit knows that an entry is new. A work queue with the same name and a wider filter need
+/// only be younger, because its reader relies on every node's choice. See [`super::former`].
+pub(super) fn successor<'a>(state: &State, entries: &'a [Entry], old: &QueueName) -> Option<&'a Entry> {
+    choose(entries, old, |entry| entry.work.is_some() && state.share(&entry.name.group) > state.share(&old.group))
+}
+
+fn choose<'a>(entries: &'a [Entry], old: &QueueName, is_younger: impl Fn(&Entry) -> bool) -> Option<&'a Entry> {
     let new = || entries.iter().filter(|entry| entry.is_new == Some(true) && entry.name.kind() == old.kind());
     let old = &old.group;
     let has_wider_filter =
         |entry: &&Entry| entry.name.group.share == old.share && filter_contains(&entry.name.group.filter, &old.filter);
     let mut fitting: Vec<_> = new().filter(has_wider_filter).collect();
+    if fitting.is_empty() {
+        fitting.extend(entries.iter().filter(has_wider_filter).filter(|entry| is_younger(entry)));
+    }
     if fitting.is_empty() {
         fitting.extend(new().filter(|entry| entry.name.group.filter == old.filter));
     }
@@ -138,7 +148,7 @@ mod tests {
                 Entry { name, declaration: None, work: None, declared_for: None, is_new: Some(*is_new) }
             };
             let entries: Vec<_> = queues.iter().map(entry).collect();
-            successor(&entries, &old).map(|entry| entry.name.as_str().to_owned()).unwrap_or_default()
+            choose(&entries, &old, |_| false).map(|entry| entry.name.as_str().to_owned()).unwrap_or_default()
         };
         assert_eq!(successor_among(&[("out", "a/#", true), ("out", "#", false)]), "kafka+out/a/#");
         assert_eq!(successor_among(&[("out", "a/b", true), ("copy", "a/+", true)]), "kafka+copy/a/+");
@@ -149,6 +159,17 @@ mod tests {
 
         let name = QueueName::new("http", "out", "a/+");
         let of_other_kind = Entry { name, declaration: None, work: None, declared_for: None, is_new: Some(true) };
-        assert!(successor(&[of_other_kind], &old).is_none());
+        assert!(choose(&[of_other_kind], &old, |_| false).is_none());
+    }
+
+    #[test]
+    fn a_younger_entry_that_is_not_new_needs_the_name_and_a_wider_filter() {
+        let old = QueueName::new("http", "app", "a/+");
+        let succeeds = |(name, filter)| {
+            let name = QueueName::new("http", name, filter);
+            let entry = Entry { name, declaration: None, work: None, declared_for: None, is_new: Some(false) };
+            choose(&[entry], &old, |_| true).is_some()
+        };
+        assert_eq!([("app", "a/#"), ("app", "a/b"), ("copy", "a/+")].map(succeeds), [true, false, false]);
     }
 }

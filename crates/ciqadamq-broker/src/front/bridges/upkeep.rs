@@ -11,7 +11,7 @@ use ciqadamq_session_state::{
     SubscriptionKey,
 };
 use ciqadamq_ticks::sleep_to_tick;
-use futures::future::try_join_all;
+use futures::future::join_all;
 use tracing::debug;
 
 use super::leftovers::{Leftover, Leftovers};
@@ -89,7 +89,7 @@ impl Upkeep {
         Ok(())
     }
 
-    async fn tend_leftovers(&self, entries: &[Entry]) -> anyhow::Result<()> {
+    async fn tend_leftovers(&self, entries: &[Entry]) -> Result<(), Failure> {
         let replica = self.broker.replica();
         let found: Vec<_> = replica.read(|state| {
             let is_foreign = |name: &QueueName| entries.iter().all(|entry| entry.name != *name);
@@ -99,18 +99,24 @@ impl Upkeep {
         if found.is_empty() {
             return Ok(());
         }
-        let configured = self.configured_anywhere().await?;
+        let responses = self.ask_for_queues().await;
+        let has_all = responses.iter().all(Option::is_some);
+        let configured: BTreeSet<_> = responses.into_iter().flatten().flatten().collect();
         for leftover in found.into_iter().filter(|leftover| !configured.contains(leftover.name.as_str())) {
-            leftover.retire(replica).await?;
+            if has_all {
+                leftover.retire(replica).await?;
+            } else {
+                leftover.share(replica).await?;
+            }
         }
         Ok(())
     }
 
-    /// The queues of all nodes. It fails while a node is down or starting, because that node may have any queue.
-    async fn configured_anywhere(&self) -> anyhow::Result<BTreeSet<String>> {
+    /// The queues of each node. A node that is down or starting has `None`, and may have any queue.
+    async fn ask_for_queues(&self) -> Vec<Option<Vec<String>>> {
         let ask = |node| self.surveys.ask(node, Call::BridgeQueues, async { self.roster.names() });
-        let all = try_join_all(self.broker.replica().log.members().into_iter().map(ask)).await?;
-        Ok(all.into_iter().flatten().collect())
+        let all = join_all(self.broker.replica().log.members().into_iter().map(ask)).await;
+        all.into_iter().map(Result::ok).collect()
     }
 }
 
@@ -157,8 +163,15 @@ fn departures(state: &State, name: &QueueName, session: &Session) -> Vec<Step> {
     let successors = members.filter(|member| member.client_id != name.client_id);
 
     let inherited = session.subscriptions.iter().map(|one| &one.key).filter(|key| **key != name.group);
-    let is_emptied =
-        |key: &&SubscriptionKey| is_idle(session) && state.group_backlog(key).is_none_or(|backlog| backlog.len() == 0);
-    let emptied = inherited.filter(is_emptied).map(|key| leave(session, key));
+    let emptied = inherited.filter(|key| is_emptied(state, key, session)).map(|key| leave(session, key));
     successors.map(|member| leave(member, &name.group)).chain(emptied).collect()
+}
+
+/// Whether a former queue has no message for its successor's session, and gets no more.
+fn is_emptied(state: &State, key: &SubscriptionKey, session: &Session) -> bool {
+    let Some(group) = state.group_summary(key) else { return true };
+    let is_open = group.declaration.is_some_and(|declaration| !declaration.is_closed);
+    // The reader of a busy work queue is never idle.
+    let holds_none = if group.work.is_some() { group.held_by_reader == 0 } else { is_idle(session) };
+    !is_open && group.backlog == 0 && holds_none
 }

@@ -1,28 +1,34 @@
 //! Takes the messages of a bridge's work queue, and reports the result of each.
 
-use std::collections::VecDeque;
 use std::num::NonZeroU16;
 
-use ciqadamq_core::FailureReason;
+use ciqadamq_core::{FailedAction, FailedState, FailureReason, WorkFailure};
 use ciqadamq_session_log::Availability;
-use ciqadamq_session_state::{Delivery, Nack, QoS, State};
+use ciqadamq_session_state::{Delivery, GroupChange, Nack, Operation, PACKET_IDS, QoS, SubscriptionKey};
 
+use super::former::{FormerQueues, Turn};
 use super::{BridgeConsumer, BridgeError, BridgeMessage};
 use crate::base::failure::Failure;
 use crate::replica::Replica;
+
+/// A session gets no message while its oldest is a whole cycle of Packet Identifiers behind. So a job that this many have
+/// passed returns to the queue, and gets a new identifier.
+const PASSED_BY_MAX: u64 = PACKET_IDS as u64 / 4;
 
 /// This node's exclusive use of a work queue. Dropping it returns the unfinished messages, and counts as no failure.
 ///
 /// It holds up to [`ciqadamq_core::WorkSettings::fixed_window`] messages or 16 MiB.
 pub struct WorkConsumer {
     inner: BridgeConsumer,
-    /// The messages that have arrived and are not handed out, oldest first.
-    waiting: VecDeque<Job>,
-    /// The messages whose lanes have older ones in the queue that an edit has replaced.
+    group: SubscriptionKey,
+    former: FormerQueues,
+    /// The messages whose lanes have older ones in a former queue.
     behind: Vec<Job>,
+    /// The number of jobs so far.
+    loaded: u64,
 }
 
-/// One attempt at a message. Return it through [`WorkConsumer::finish`] or [`WorkConsumer::put_back`].
+/// One attempt at a message. Return it through [`WorkConsumer::finish`].
 pub struct Job {
     /// It is the same at each attempt. No other copy or event has it, also after a restore.
     pub id: u128,
@@ -30,11 +36,36 @@ pub struct Job {
     pub message: BridgeMessage,
     /// Whether the message or its lane has failed before.
     pub is_retry: bool,
+    /// The failures of the message itself.
+    pub failure: Option<WorkFailure>,
     delivery: Delivery,
     packet_id: NonZeroU16,
+    /// The consumer's count of jobs when it got this one.
+    serial: u64,
+}
+
+/// How an attempt has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// The queue removes the message.
+    Done,
+    /// The message's lane waits, and the message is parked in the end.
+    Failed(FailureReason),
+    /// The queue takes the message back without a failure. It discards one that has expired, and counts the loss.
+    Returned,
 }
 
 impl Job {
+    /// Its number in the queue, as [`WorkConsumer::end_waits`] takes it.
+    pub fn number(&self) -> u64 {
+        self.delivery.work_place().unwrap_or_default()
+    }
+
+    /// Jobs with the same value are in the same lane.
+    pub fn lane(&self) -> u64 {
+        self.delivery.work_lane().unwrap_or_default()
+    }
+
     /// The userid of the login that has sent the message, if that is known.
     pub fn sender(&self) -> Option<&str> {
         self.delivery.sender()
@@ -42,8 +73,8 @@ impl Job {
 }
 
 impl WorkConsumer {
-    pub(super) fn new(inner: BridgeConsumer) -> Self {
-        Self { inner, waiting: VecDeque::new(), behind: Vec::new() }
+    pub(super) fn new(inner: BridgeConsumer, group: SubscriptionKey, former: FormerQueues) -> Self {
+        Self { inner, group, former, behind: Vec::new(), loaded: 0 }
     }
 
     /// Waits until [`Self::load`] may find messages. The call may be cancelled.
@@ -51,10 +82,10 @@ impl WorkConsumer {
         self.inner.ready().await;
     }
 
-    /// Reads the messages that have arrived. Call it at least several times a second.
+    /// Returns the messages that have arrived, oldest first. Call it at least several times a second.
     ///
     /// It fails once the queue may have passed to another node. After an error, or if the call is cancelled, drop the consumer.
-    pub async fn load(&mut self) -> Result<(), BridgeError> {
+    pub async fn load(&mut self) -> Result<Vec<Job>, BridgeError> {
         self.inner.check()?;
         self.inner.mailbox.with(|state| {
             state.is_signalled = false;
@@ -63,63 +94,105 @@ impl WorkConsumer {
         });
         let (packet_ids, stored, _) = self.inner.take_window();
         let loaded = self.inner.broker.sessions().contents().load(&stored).await.map_err(BridgeError)?;
-        let mut jobs = std::mem::take(&mut self.behind);
+        let mut jobs = Vec::with_capacity(loaded.len());
         for ((packet_id, stored), content) in packet_ids.into_iter().zip(stored).zip(loaded) {
             let delivery = stored.delivery;
             let Some((id, packet_id)) = delivery.work_id().zip(packet_id) else {
                 return Err(BridgeError(Failure::other("the group is no longer a work queue")));
             };
             let message = self.inner.hand_out(content, Some(packet_id));
-            let is_retry = self.replica().read(|state| state.is_retry(&delivery));
-            jobs.push(Job { id, message, is_retry, delivery, packet_id });
+            self.loaded += 1;
+            jobs.push(Job { id, message, is_retry: false, failure: None, delivery, packet_id, serial: self.loaded });
         }
-        let (behind, free) = self.replica().read(|state| jobs.into_iter().partition(|job| self.is_behind(state, job)));
-        self.behind = behind;
-        self.waiting.extend(free);
-        Ok(())
-    }
-
-    /// Hands out the oldest loaded message, and passes over the retries unless `takes_retry` is set.
-    ///
-    /// A node without a lease gets none, because another node may have taken over.
-    pub fn next(&mut self, takes_retry: bool) -> Option<Job> {
-        if self.replica().log.availability() != Availability::Leased || self.inner.check().is_err() {
-            return None;
-        }
-        loop {
-            let position = self.waiting.iter().position(|job| takes_retry || !job.is_retry)?;
-            let job = self.waiting.remove(position)?;
-            if job.delivery.expires_at > self.replica().log.now() {
-                return Some(job);
+        self.replica().read(|state| {
+            for job in &mut jobs {
+                job.is_retry = state.is_retry(&job.delivery);
+                job.failure = state.failure_of(&job.delivery);
             }
-            // The group discards it, and counts the loss.
-            self.decline(&job, Nack::Return);
+        });
+        Ok(self.keep_order(jobs))
+    }
+
+    /// Whether this node may begin an attempt. Without a lease it may not, because another node may have taken over.
+    pub fn may_send(&self) -> bool {
+        self.replica().log.availability() == Availability::Leased && self.inner.check().is_ok()
+    }
+
+    /// Whether a message has expired while it waited, or the operator has deleted it. Its verdict is then [`Verdict::Returned`].
+    pub fn has_expired(&self, job: &Job) -> bool {
+        // Only a failing message can be deleted by itself, and it then loses its record.
+        let is_deleted = || self.replica().read(|state| state.failure_of(&job.delivery).is_none());
+        job.delivery.expires_at <= self.replica().log.now() || job.failure.is_some() && is_deleted()
+    }
+
+    /// Whether a job that is not being sent must get [`Verdict::Returned`] now. Ask about once a second.
+    pub fn must_return(&self, job: &Job) -> bool {
+        self.loaded - job.serial > PASSED_BY_MAX || self.has_expired(job)
+    }
+
+    /// Ends attempts. A crash before the next commit repeats them, and so does the loss of the session.
+    pub fn finish(&mut self, verdicts: Vec<(Job, Verdict)>) {
+        let sent = verdicts.iter().filter(|(_, verdict)| *verdict != Verdict::Returned).count();
+        self.inner.broker.metrics().sent.inc_by(sent as u64);
+        self.report(&verdicts);
+    }
+
+    /// Lets the failing messages with these [numbers](Job::number) be tried again at once. It does not await the commit.
+    pub async fn end_waits(&self, numbers: Vec<u64>) -> Result<(), BridgeError> {
+        let change = GroupChange::HandleFailed(FailedState::Failing, FailedAction::Retry, numbers);
+        let operation = Operation::ChangeGroup(self.group.clone(), Box::new(change));
+        self.replica().propose_operation(operation, None).await.map(drop).map_err(BridgeError)
+    }
+
+    /// Returns the messages that no former queue holds back, among the new ones and those that were behind.
+    ///
+    /// The others give up their places in the window whenever a lane that need not wait has none.
+    fn keep_order(&mut self, new: Vec<Job>) -> Vec<Job> {
+        let mut jobs = std::mem::take(&mut self.behind);
+        jobs.extend(new);
+        if jobs.is_empty() {
+            return jobs;
         }
-    }
-
-    /// Takes back a message that has not been tried.
-    pub fn put_back(&mut self, job: Job) {
-        self.waiting.push_front(job);
-    }
-
-    /// Acknowledges a message, or makes its lane wait. A crash before the next commit repeats it.
-    pub fn finish(&mut self, job: Job, result: Result<(), FailureReason>) {
-        self.inner.broker.metrics().sent.inc();
-        match result {
-            Ok(()) => self.inner.acknowledge(&[job.message.receipt()]),
-            Err(reason) => self.decline(&job, Nack::Fail(reason)),
+        let now = self.replica().log.now();
+        let judged = self.replica().read(|state| {
+            let precedence = self.former.precedence(state, now)?;
+            let turns: Vec<_> = jobs.iter().map(|job| precedence.turn_of(&job.delivery)).collect();
+            let places_needed = if turns.contains(&Turn::Later) { precedence.places_needed() } else { 0 };
+            Some((turns, places_needed))
+        });
+        let Some((turns, mut places_needed)) = judged else { return jobs };
+        let is_awaited = places_needed > 0;
+        let mut free = Vec::new();
+        let mut ended = Vec::new();
+        for (job, turn) in jobs.into_iter().zip(turns) {
+            match turn {
+                Turn::Now => free.push(job),
+                Turn::Never => ended.push((job, Verdict::Done)),
+                Turn::Later if places_needed > 0 || self.must_return(&job) => {
+                    places_needed = places_needed.saturating_sub(1);
+                    ended.push((job, Verdict::Returned));
+                }
+                Turn::Later => self.behind.push(job),
+            }
         }
+        self.report(&ended);
+        if is_awaited {
+            self.replica().hurry();
+        }
+        free
     }
 
-    /// If the session is lost, its next consumer gets the message again.
-    fn decline(&self, job: &Job, nack: Nack) {
-        self.replica().with_outbox(&self.inner.mailbox, |outbox| outbox?.nacked(job.packet_id, QoS::AtLeastOnce, nack));
-    }
-
-    fn is_behind(&self, state: &State, job: &Job) -> bool {
-        let Some(session) = state.session(&self.inner.mailbox.id.client_id) else { return false };
-        let mut groups = session.subscriptions.iter().filter_map(|subscription| state.share(&subscription.key));
-        session.subscriptions.len() > 1 && groups.any(|group| state.has_lane_elsewhere(group, &job.delivery))
+    fn report(&self, verdicts: &[(Job, Verdict)]) {
+        self.replica().with_outbox(&self.inner.mailbox, |outbox| {
+            let Some(outbox) = outbox else { return };
+            for (Job { packet_id, .. }, verdict) in verdicts {
+                match *verdict {
+                    Verdict::Done => outbox.settled(*packet_id, QoS::AtLeastOnce),
+                    Verdict::Failed(reason) => outbox.nacked(*packet_id, QoS::AtLeastOnce, Nack::Fail(reason)),
+                    Verdict::Returned => outbox.nacked(*packet_id, QoS::AtLeastOnce, Nack::Return),
+                };
+            }
+        });
     }
 
     fn replica(&self) -> &Replica {

@@ -103,14 +103,18 @@ pub(super) fn behind(facts: &Facts<'_>) -> Vec<Finding> {
     let behind = facts.sample.queues.iter().filter(|queue| is_behind(queue, facts.old_secs));
     behind
         .map(|queue| {
-            let fact = format!(
+            let mut fact = format!(
                 "The consumers of the {} are behind. It holds {}, and the first is {} old.",
                 label(&queue.holder),
                 load(queue.load),
                 duration(queue.oldest_secs),
             );
+            if queue.drain_secs > 0 {
+                fact += &format!(" At their present rate, they need {}.", duration(queue.drain_secs));
+            }
             let step = if queue.holder.is_http_group() {
-                "Make the backend respond sooner. If it has idle workers, raise the group's max_requests."
+                "Make the backend respond sooner, or let it take lists and set the group's `batches = true`. If it has \
+                 idle workers, raise the group's max_requests."
             } else {
                 "Check that the consumers acknowledge their messages, or add consumers."
             };
@@ -144,7 +148,7 @@ fn is_hung(queue: &QueueSample, old_secs: u64) -> bool {
 }
 
 fn is_behind(queue: &QueueSample, old_secs: u64) -> bool {
-    queue.consumers > 0 && queue.oldest_secs >= old_secs
+    queue.consumers > 0 && queue.oldest_secs.max(queue.drain_secs) >= old_secs
 }
 
 /// Says when a queue without a consumer starts to lose messages.

@@ -68,6 +68,7 @@ fn describe(facts: &Facts<'_>, queue: &QueueSample, state: FailedState) -> Optio
 /// The usual mistakes behind a failure of an HTTP group.
 fn http_hint(reason: FailureReason) -> Option<&'static str> {
     Some(match reason {
+        FailureReason::HttpStatus(200..=299) => "With batches, the response's list `done` must have the message's id.",
         FailureReason::HttpStatus(300..=399) => {
             "The broker follows no redirect, so the group's url must be the final one, and must need no login."
         }

@@ -1,0 +1,317 @@
+//! Decides what one queue sends to its backend, and whether a failure is the backend's or a message's. It has no I/O and no clock.
+//!
+//! With batches, an empty list tells the two apart: the queue waits after a request without a valid response, until
+//! such a *probe* succeeds. Without batches, only the failures of several lanes show an outage, and messages are the probes.
+
+mod limits;
+mod lines;
+mod outage;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::mem::take;
+use std::time::Duration;
+
+use ciqadamq_broker::Verdict;
+use ciqadamq_core::FailureReason;
+use tokio::time::Instant;
+
+use self::limits::Limits;
+pub(crate) use self::limits::{LIST_MAX, Load};
+pub(crate) use self::lines::{Admission, Item};
+use self::lines::{Line, Lines};
+use self::outage::Outage;
+use crate::response::{RequestError, Valid};
+
+/// The most probes whose lanes are resumed after an outage. The others keep their waits of up to 30 s.
+const PROBES_REMEMBERED: usize = 1024;
+
+/// The settings that matter for one queue.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Rules {
+    pub(crate) has_batches: bool,
+    /// Whether the queue has events, which leave the backend's workers to the messages.
+    pub(crate) has_events: bool,
+    pub(crate) requests_max: u16,
+    pub(crate) timeout: Duration,
+}
+
+/// The state of one queue on one node. `T` is a message.
+pub(crate) struct Health<T> {
+    rules: Rules,
+    lines: Lines<T>,
+    limits: Limits,
+    /// The failures since the latest success.
+    outage: Option<Outage>,
+    /// Whether the latest request of this node has had a valid response. Only then may a batch go.
+    is_confirmed: bool,
+    has_other_nodes: bool,
+    open: Open,
+    /// The numbers of the messages that have failed as probes.
+    probes: BTreeSet<u64>,
+    effects: Effects<T>,
+}
+
+/// What the queue must be told.
+pub(crate) struct Effects<T> {
+    pub(crate) verdicts: Vec<(T, Verdict)>,
+    /// The numbers of failing messages that need not wait any longer.
+    pub(crate) resumed: Vec<u64>,
+}
+
+/// An open request. Return it through [`Health::finish`].
+pub(crate) struct Request<T> {
+    /// It is empty for a probe with batches, and has one item without batches.
+    pub(crate) items: Vec<Item<T>>,
+    pub(crate) is_batch: bool,
+    pub(crate) began: Instant,
+    /// Whether it counts against the limit for retries.
+    is_limited: bool,
+    is_probe: bool,
+    /// Whether the limits allowed no further request, although there was more to send.
+    is_full: bool,
+    /// Whether the queue had no other request when it began.
+    is_first: bool,
+}
+
+#[derive(Default)]
+struct Open {
+    all: usize,
+    limited: usize,
+    has_empty_probe: bool,
+}
+
+impl<T> Default for Effects<T> {
+    fn default() -> Self {
+        Self { verdicts: Vec::new(), resumed: Vec::new() }
+    }
+}
+
+impl<T> Health<T> {
+    pub(crate) fn new(rules: Rules) -> Self {
+        Self {
+            rules,
+            lines: Lines::default(),
+            limits: Limits::new(rules),
+            outage: None,
+            is_confirmed: false,
+            has_other_nodes: false,
+            open: Open::default(),
+            probes: BTreeSet::new(),
+            effects: Effects::default(),
+        }
+    }
+
+    /// Forgets what it has learnt about the backend, which may be another one now.
+    pub(crate) fn configure(&mut self, rules: Rules) {
+        self.rules = rules;
+        self.limits = Limits::new(rules);
+        self.outage = None;
+        self.is_confirmed = false;
+    }
+
+    pub(crate) fn set_other_nodes(&mut self, has_other_nodes: bool) {
+        self.has_other_nodes = has_other_nodes;
+    }
+
+    /// Takes a message that the queue has assigned to this node.
+    pub(crate) fn hold(&mut self, item: Item<T>) {
+        self.lines.add(item);
+    }
+
+    /// Begins the next request, if one is due. `admit` sees each message before it joins the request.
+    pub(crate) fn start(&mut self, now: Instant, mut admit: impl FnMut(&T) -> Admission) -> Option<Request<T>> {
+        let is_down = self.is_down();
+        if is_down && (self.is_handover_due(now) || self.next_probe().is_some_and(|due| now < due)) {
+            return None;
+        }
+        if self.rules.has_batches && !self.is_confirmed {
+            return self.start_empty_probe(now);
+        }
+        while self.has_room() {
+            let line = if is_down { self.line_of_probe() } else { self.line_in_turn(now) }?;
+            let items = self.lines.take(line, self.limits.list(), &mut admit, &mut self.effects.verdicts);
+            if items.is_empty() {
+                continue;
+            }
+            if let Some(outage) = self.outage.as_mut().filter(|_| is_down) {
+                // The next probe does not wait for this one's end, because the backend may be up and hang on this message.
+                outage.pause(now);
+            }
+            let is_long = line == Line::Fresh && items.len() >= self.limits.list();
+            let request = Request { is_limited: line == Line::Limited, ..self.request(items, is_down, now) };
+            let mut request = self.open(request);
+            let is_blocked = !self.has_room() || self.line_in_turn(now).is_none();
+            request.is_full = is_blocked && self.lines.has(line) || !self.has_room() && is_long;
+            return Some(request);
+        }
+        None
+    }
+
+    /// Ends a request. All queues of a group on this node share `load`.
+    pub(crate) fn finish(
+        &mut self,
+        request: Request<T>,
+        result: Result<Valid, RequestError>,
+        load: &mut Load,
+        now: Instant,
+    ) {
+        self.open.all -= 1;
+        self.open.limited -= usize::from(request.is_limited);
+        self.open.has_empty_probe &= !request.items.is_empty();
+        match result {
+            Ok(valid) => self.succeed(request, &valid, load, now),
+            Err(error) => self.fail(request, error, load, now),
+        }
+    }
+
+    pub(crate) fn take_effects(&mut self) -> Effects<T> {
+        take(&mut self.effects)
+    }
+
+    /// When [`Self::start`] may have a request although nothing else has happened.
+    pub(crate) fn wake_at(&self, now: Instant) -> Option<Instant> {
+        self.next_probe().into_iter().chain(self.limits.retries_rest_until).filter(|at| *at > now).min()
+    }
+
+    /// Frees the window of these messages, and of too many bytes of retries. Call it about once a second.
+    pub(crate) fn tidy(&mut self, must_return: impl Fn(&T) -> bool) {
+        let mut returned = self.lines.remove(must_return);
+        if !self.is_down() {
+            returned.extend(self.lines.remove_excess_retries());
+        }
+        self.effects.verdicts.extend(returned.into_iter().map(|item| (item.message, Verdict::Returned)));
+    }
+
+    /// Whether another node should try now, because the fault may be this node's own. Ask after [`Self::start`].
+    pub(crate) fn should_hand_over(&self, now: Instant) -> bool {
+        self.open.all == 0 && self.is_handover_due(now)
+    }
+
+    /// Forgets the messages and the open requests, because this node has lost the queue or gives it up.
+    pub(crate) fn release(&mut self) {
+        self.lines.release();
+        self.open = Open::default();
+        self.is_confirmed = false;
+        self.effects = Effects::default();
+        if let Some(outage) = &mut self.outage {
+            outage.end_turn();
+        }
+    }
+
+    /// The latest error of a backend that is down. Call it several times a second, also without the queue.
+    pub(crate) fn fault(&mut self, now: Instant) -> Option<&RequestError> {
+        self.outage.take_if(|outage| outage.is_stale(now) && outage.is_of_earlier_turn());
+        let outage = self.outage.as_ref().filter(|_| self.is_down())?;
+        let is_current = self.open.has_empty_probe || !outage.is_stale(now);
+        (is_current && outage.is_lasting(self.rules.has_batches)).then(|| outage.error())
+    }
+
+    fn has_room(&self) -> bool {
+        self.limits.takes_request(self.open.all, self.open.limited)
+    }
+
+    fn line_in_turn(&self, now: Instant) -> Option<Line> {
+        self.lines.in_turn(self.limits.takes_retry(self.open.limited, now))
+    }
+
+    /// Bad messages come in runs, such as the push events of one text. So the newest is the most likely to be good.
+    fn line_of_probe(&mut self) -> Option<Line> {
+        if self.outage.as_ref().is_some_and(|outage| outage.error().failure_reason().is_some()) {
+            self.lines.put_newest_first();
+        }
+        self.lines.untried_first()
+    }
+
+    fn is_down(&self) -> bool {
+        self.outage.as_ref().is_some_and(|outage| self.rules.has_batches || outage.affects_all_lanes())
+    }
+
+    fn is_handover_due(&self, now: Instant) -> bool {
+        let Some(outage) = self.outage.as_ref().filter(|_| self.has_other_nodes) else { return false };
+        // One bad message must not pass the queue around for an hour.
+        (self.is_down() || outage.error().is_denial()) && outage.has_had_its_turn(now)
+    }
+
+    fn next_probe(&self) -> Option<Instant> {
+        self.outage.as_ref().filter(|_| self.is_down()).map(Outage::next_probe)
+    }
+
+    /// A node that has just taken the queue probes too. Each handover would otherwise count against some messages.
+    fn start_empty_probe(&mut self, now: Instant) -> Option<Request<T>> {
+        if self.open.has_empty_probe || self.outage.is_none() && self.lines.is_empty() {
+            return None;
+        }
+        self.open.has_empty_probe = true;
+        let request = self.request(Vec::new(), true, now);
+        Some(self.open(request))
+    }
+
+    fn request(&self, items: Vec<Item<T>>, is_probe: bool, began: Instant) -> Request<T> {
+        let is_batch = self.rules.has_batches;
+        Request { items, is_batch, began, is_limited: false, is_probe, is_full: false, is_first: self.open.all == 0 }
+    }
+
+    fn open(&mut self, request: Request<T>) -> Request<T> {
+        self.open.all += 1;
+        self.open.limited += usize::from(request.is_limited);
+        request
+    }
+
+    fn succeed(&mut self, request: Request<T>, valid: &Valid, load: &mut Load, now: Instant) {
+        self.outage = None;
+        self.is_confirmed = true;
+        // Ending the waits of all lanes would turn a message that crashes the backend into a loop.
+        self.effects.resumed.extend(take(&mut self.probes));
+        if self.limits.is_silent {
+            // The backend has got over a stall, and the retry that caused it may cause the next.
+            self.lines.postpone_limited();
+        }
+        let has_done = request.items.iter().any(|item| valid.acknowledges(item.id));
+        self.limits.note_success(&request, has_done, load, now);
+        let failed = Verdict::Failed(FailureReason::HttpStatus(valid.status));
+        for item in request.items {
+            let verdict = if valid.acknowledges(item.id) { Verdict::Done } else { failed };
+            self.effects.verdicts.push((item.message, verdict));
+        }
+    }
+
+    fn fail(&mut self, request: Request<T>, error: RequestError, load: &Load, now: Instant) {
+        self.limits.note_failure(&request, &error, load, now);
+        self.note_in_outage(&request, &error, now);
+        self.is_confirmed = false;
+        let Some(reason) = error.failure_reason() else {
+            return self.lines.put_back(request.items);
+        };
+        let is_alone = request.items.len() == 1;
+        for item in request.items {
+            if request.is_batch && !(is_alone && item.is_suspect()) {
+                self.lines.add_doubted(item);
+                continue;
+            }
+            if request.is_probe && self.probes.len() < PROBES_REMEMBERED {
+                self.probes.insert(item.number);
+            }
+            self.effects.verdicts.push((item.message, Verdict::Failed(reason)));
+        }
+    }
+
+    fn note_in_outage(&mut self, request: &Request<T>, error: &RequestError, now: Instant) {
+        // A few messages that hang the backend must not stop the others.
+        if !self.rules.has_batches && error.is_timeout() {
+            return;
+        }
+        let outage = self.outage.get_or_insert_with(|| Outage::begin(error.clone(), now));
+        if self.rules.has_batches && !request.is_probe {
+            return;
+        }
+        if error.failure_reason().is_some() {
+            request.items.iter().filter(|item| !item.is_retry).for_each(|item| outage.note_lane(item.lane));
+        }
+        outage.note_failure(error.clone(), request.began, now);
+        if request.is_probe {
+            outage.obey(error.retry_after(), now);
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Texts that make the application throw, crash or hang.
+
+use super::queue::PARK_AFTER;
+use super::*;
+
+const BAD_LANE: u64 = 1_000_000;
+
+fn publish_bad(site: &mut Site, harm: Harm, accounts: u64, at: f64) {
+    for account in 0..accounts {
+        site.publish(Message { harm: Some(harm), ..Message::text(BAD_LANE + account, at + account as f64 / 10.0) });
+    }
+}
+
+#[track_caller]
+fn expect_bad_texts_parked(site: &Site) {
+    for text in site.messages.iter().filter(|text| text.harm.is_some()) {
+        assert_eq!(text.end, Some(End::Parked), "{text:?}");
+    }
+}
+
+#[test]
+fn bad_texts_are_parked_and_the_others_get_through() {
+    for harm in [Harm::Throws, Harm::Crashes, Harm::Hangs] {
+        for (workers, accounts) in [(1, 1), (1, 3), (5, 1), (5, 3)] {
+            for is_busy in [false, true] {
+                println!("{harm:?} from {accounts} accounts, {workers} workers, busy: {is_busy}");
+                simulate(
+                    BOTH_FORMS,
+                    || Server { workers, ..Server::default() },
+                    |site| {
+                        let hour = PARK_AFTER.as_secs_f64();
+                        site.chat(200, if is_busy { 0.3 } else { 0.002 }, hour, 0);
+                        publish_bad(site, harm, accounts, 20.0);
+                        site.run_until(hour + 1500.0);
+                        expect_bad_texts_parked(site);
+                        site.expect_good_texts_done();
+                        let stops_all = harm == Harm::Crashes || harm == Harm::Hangs && accounts as usize >= workers;
+                        if stops_all {
+                            at_most("median delay", site.median_delay(), 90.0);
+                        } else {
+                            at_most("delay", site.longest_delay(), if harm == Harm::Throws { 4.0 } else { 30.0 });
+                        }
+                    },
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_text_that_crashes_a_slowly_starting_application_is_parked_despite_the_handovers() {
+    simulate(
+        BOTH_FORMS,
+        || Server { restart: 15.0, ..Server::default() },
+        |site| {
+            site.chat(200, 0.3, 300.0, 0);
+            publish_bad(site, Harm::Crashes, 1, 25.0);
+            site.run_until(PARK_AFTER.as_secs_f64() + 600.0);
+            expect_bad_texts_parked(site);
+            site.expect_good_texts_done();
+            at_most("crashes", site.crashes as f64, 200.0);
+        },
+    );
+}
+
+#[test]
+fn a_first_retry_does_not_wait_behind_forty_senders_whose_requests_hang() {
+    simulate(
+        BOTH_FORMS,
+        || Server::concurrent(0.002),
+        |site| {
+            publish_bad(site, Harm::Hangs, 40, 5.0);
+            let once = |number| Message {
+                harm: Some(Harm::ThrowsOnce),
+                ..Message::text(number, 200.0 + 37.0 * number as f64)
+            };
+            let unlucky: Vec<_> = (0..8).map(|number| site.publish(once(number))).collect();
+            site.run_until(600.0);
+            for number in unlucky {
+                at_most("delay", site.messages[number].delay(), 1.5);
+            }
+        },
+    );
+}
+
+#[test]
+fn a_good_text_does_not_wait_behind_a_run_of_bad_ones() {
+    simulate(BOTH_FORMS, Server::default, |site| {
+        let bad = |lane| Message { harm: Some(Harm::Throws), ..Message::text(BAD_LANE + lane, 5.0) };
+        site.publish_all((0..300).map(bad));
+        site.chat(200, 0.2, 300.0, 0);
+        site.run_until(310.0);
+        at_most("delay", site.longest_delay(), 10.0);
+    });
+}
+
+#[test]
+fn one_bad_text_causes_no_handover() {
+    simulate_on(&[3], BOTH_FORMS, Server::default, |site| {
+        publish_bad(site, Harm::Throws, 1, 5.0);
+        site.run_until(300.0);
+        assert!(site.calls.len() > 10 && site.calls.iter().all(|call| call.node == 0));
+    });
+}

@@ -1,0 +1,174 @@
+//! An application that is slow, or has much to do.
+
+use super::*;
+
+fn one_worker() -> Server {
+    Server { workers: 1, ..Server::default() }
+}
+
+fn handled_between(site: &Site, kind: Kind, from: f64, to: f64) -> f64 {
+    let times = site.messages.iter().filter(|message| message.kind == kind).filter_map(|message| message.first_handled);
+    times.filter(|at| (from..to).contains(&at.as_secs_f64())).count() as f64
+}
+
+#[test]
+fn a_quiet_text_waits_for_nothing() {
+    simulate(BOTH_FORMS, Server::default, |site| {
+        site.chat(200, 0.5, 100.0, 1);
+        site.run_until(110.0);
+        at_most("delay", site.longest_delay(), 0.04);
+        at_most("requests", site.sent.len() as f64, site.messages.len() as f64 + 2.0);
+    });
+}
+
+#[test]
+fn a_slow_worker_behind_an_impatient_proxy_works_off_its_backlog() {
+    for (absent, work) in [(0, 80.0), (1, 160.0)] {
+        for proxy_timeout in [5.0, 60.0] {
+            simulate(
+                BOTH_FORMS,
+                || Server { per_text: 0.4, per_push: 0.4, proxy_timeout, ..one_worker() },
+                |site| {
+                    site.publish_all((0..200).map(|lane| Message { absent, ..Message::text(lane, 0.0) }));
+                    site.run_until(600.0);
+                    assert!(site.messages.iter().all(|message| message.end == Some(End::Done)));
+                    at_most("delay", site.longest_delay(), 1.6 * work);
+                },
+            );
+        }
+    }
+}
+
+#[test]
+fn long_lists_shrink_when_the_application_becomes_slow() {
+    simulate(
+        BATCHES,
+        || Server { per_text: 0.0001, proxy_timeout: 5.0, ..one_worker() },
+        |site| {
+            site.publish_all((0..3000).map(|lane| Message::text(lane, 0.0)));
+            site.run_until(10.0);
+            site.server.per_text = 0.4;
+            site.publish_all((0..200).map(|lane| Message::text(lane, 10.0)));
+            site.run_until(600.0);
+            site.expect_good_texts_done();
+            at_most("delay", site.longest_delay(), 240.0);
+        },
+    );
+}
+
+#[test]
+fn the_pushes_of_a_room_leave_the_only_worker_to_the_texts() {
+    simulate(
+        BATCHES,
+        || Server { per_push: 0.2, ..one_worker() },
+        |site| {
+            site.chat(200, 2.0, 40.0, 0);
+            site.publish_all(
+                (0..4).map(|number| Message { absent: 200, ..Message::text(500, f64::from(10 * number)) }),
+            );
+            site.run_until(200.0);
+            assert!(site.messages.iter().all(|message| message.end == Some(End::Done)));
+            at_most("delay", site.longest_delay(), 2.0);
+        },
+    );
+}
+
+#[test]
+fn a_push_provider_that_fails_or_hangs_slows_no_text() {
+    for (forms, secs) in [(BOTH_FORMS, 0.001), (BATCHES, 5.0), (BATCHES, 60.0)] {
+        simulate(
+            forms,
+            || Server { pushes_fail: Some((35.0, secs)), ..Server::default() },
+            |site| {
+                site.chat(200, 2.0, 200.0, 1);
+                site.publish_all(
+                    (0..20).map(|number| Message { absent: 100, ..Message::text(500, f64::from(10 * number)) }),
+                );
+                site.run_until(210.0);
+                site.expect_good_texts_done();
+                at_most("delay", site.longest_delay(), 0.2);
+            },
+        );
+    }
+}
+
+fn push(lane: u64, at_secs: f64) -> Message {
+    Message { kind: Kind::Push, ..Message::text(lane, at_secs) }
+}
+
+#[test]
+fn the_retries_after_a_providers_failure_widen_and_delay_no_new_push() {
+    for failure_secs in [3.0, 20.0] {
+        simulate(
+            BATCHES,
+            || Server::concurrent(0.1),
+            |site| {
+                site.publish_all((0..1000).map(|lane| push(lane, 0.0)));
+                site.run_until(10.0);
+                site.server.pushes_fail = Some((10.0, 0.0001));
+                site.publish_all((0..1000).map(|lane| push(lane, 10.0)));
+                let repaired = 10.0 + failure_secs;
+                site.run_until(repaired);
+                site.server.pushes_fail = None;
+                let new = site.publish(push(5000, repaired + 0.5));
+                site.run_until(200.0);
+                at_most("a new push", site.messages[new].delay(), 1.0);
+                let longest = site.messages.iter().map(Message::delay).fold(0.0, f64::max);
+                at_most("the retries", longest - failure_secs, 20.0);
+            },
+        );
+    }
+}
+
+#[test]
+fn the_retries_of_a_push_that_hangs_delay_no_other() {
+    simulate(BOTH_FORMS, Server::default, |site| {
+        site.publish(Message { harm: Some(Harm::Hangs), ..push(5000, 0.0) });
+        site.publish_all((60..300).map(|secs| push(secs, secs as f64)));
+        site.run_until(310.0);
+        at_most("delay", site.messages[1..].iter().map(Message::delay).fold(0.0, f64::max), 0.2);
+    });
+}
+
+/// A member's lane takes one push event for each round trip, so nine texts a second are the most.
+#[test]
+fn batches_carry_the_pushes_of_a_large_room_at_nearly_the_rate_of_its_lanes() {
+    simulate(
+        BATCHES,
+        || Server::concurrent(0.1),
+        |site| {
+            site.chat(200, 12.0, 10.0, 300);
+            site.run_until(10.0);
+            let rate = handled_between(site, Kind::Push, 4.0, 10.0) / 6.0 / 300.0;
+            at_most("missing from the rate", 9.0 - rate, 1.5);
+        },
+    );
+}
+
+#[test]
+fn batches_carry_800_private_texts_a_second() {
+    simulate(
+        BATCHES,
+        || Server::concurrent(0.1),
+        |site| {
+            site.chat(400, 800.0, 8.0, 1);
+            site.run_until(8.0);
+            for kind in [Kind::Text, Kind::Push] {
+                at_most("missing from the rate", 800.0 - handled_between(site, kind, 4.0, 8.0) / 4.0, 40.0);
+            }
+        },
+    );
+}
+
+#[test]
+fn a_distant_backend_gets_lists_too() {
+    simulate(
+        BATCHES,
+        || Server::concurrent(0.8),
+        |site| {
+            site.publish_all((0..3000).map(|lane| Message::text(lane, 0.0)));
+            site.run_until(30.0);
+            at_most("delay", site.longest_delay(), 12.0);
+        },
+    );
+}
