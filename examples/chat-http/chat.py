@@ -1,13 +1,17 @@
-"""Routes messages, and turns the broker's events into ticks, presence and push notifications.
+"""Stores and routes texts, and turns the broker's events into ticks and presence.
 
-The broker can send any request again, so every stored message has an idempotency key.
+The broker can send any item again, so every stored message has an idempotency key.
 """
 
 import json
+import logging
 import re
-import sys
+import sqlite3
 
+import push
 from broker import Broker, Json
+from database import Database, Text, Transaction
+from output import say
 from people import CONTACTS, ROOMS
 
 # An id must fit an idempotency key and a receipt.
@@ -17,108 +21,118 @@ TEXT_LENGTH_MAX = 50_000
 # Old presence is useless, so it must not wait in the queues of offline devices.
 PRESENCE_SECS = 10
 
-
-class InvalidMessage(Exception):
-    """The message itself is at fault, so each further attempt would fail too."""
+log = logging.getLogger("backend")
 
 
-def handle(broker: Broker, delivery: Json) -> None:
-    """Returns when the work for a request of the broker is done."""
-    match delivery["type"]:
-        case "message":
-            route(broker, delivery["sender"], parse_object(delivery["payload"]))
-        case "delivered":
-            tick(broker, delivery["event"])
-        case "presence":
-            forward_presence(broker, delivery["event"])
-        case "offline":
-            push(delivery["event"])
-        case "dropped":
-            report_loss(delivery["event"])
+class InvalidText(Exception):
+    """The text itself is at fault, so each further attempt would fail too. Its sender gets the reason."""
 
 
-def route(broker: Broker, sender: str | None, body: Json) -> None:
-    """The broker vouches for `sender`. The user has written all of `body`."""
-    message_id = body.get("id")
-    text = body.get("text")
-    if sender is None:
-        raise InvalidMessage("no user has sent it")
-    if not isinstance(message_id, str) or not ID.fullmatch(message_id):
-        raise InvalidMessage("the id is invalid")
-    if not isinstance(text, str) or len(text) > TEXT_LENGTH_MAX:
-        raise InvalidMessage("the text is invalid")
-    message = {"id": message_id, "from": sender, "text": text}
+def handle(database: Database, broker: Broker, items: list[Json]) -> list[str]:
+    """Returns the ids of the items that are done. A list takes one commit and, as a rule, one call of the API."""
+    pushes = [item for item in items if item["type"] == "offline"]
+    others = [item for item in items if item["type"] != "offline"]
+    messages = {}
+    # A probe is an empty list, and must fail while the API or the database is down. The transaction checks the latter.
+    if not items:
+        broker.check()
+    with database.transaction() as transaction:
+        for item in others:
+            try:
+                messages[item["id"]] = messages_for(transaction, item)
+            except sqlite3.Error:
+                raise
+            except Exception:
+                log.exception("the item %s failed", item["id"])
+    return broker.publish(messages) + push.handle(pushes)
+
+
+def messages_for(transaction: Transaction, item: Json) -> list[Json]:
+    """Returns the messages to publish for an item."""
+    match item:
+        case {"type": "message"}:
+            return receive(transaction, item)
+        case {"type": "delivered", "event": receipt}:
+            return tick(receipt)
+        case {"type": "presence", "event": event}:
+            return forward_presence(event)
+        case {"type": "dropped", "event": event}:
+            # The device itself learns of the loss from its epoch.
+            say(f"a device of {event['userid']} has lost messages ({event['reason']})")
+    return []
+
+
+def receive(transaction: Transaction, item: Json) -> list[Json]:
+    """The broker vouches for `sender`. The user has written all of the payload."""
+    sender = item["sender"]
+    body = parse_object(item["payload"])
+    text_id = body.get("id")
+    if sender is None or not isinstance(text_id, str) or not ID.fullmatch(text_id):
+        log.warning("dropped a message on %r, which lacks a sender or a valid id", item["topic"])
+        return []
+    # A retry uses the stored text. With a room's current members, the broker would take it for a new message.
+    text = transaction.find(sender, text_id)
+    if text is None:
+        try:
+            text = validate(sender, body, item["at"])
+        except InvalidText as error:
+            return [envelope([sender], "refused", {"id": text_id, "reason": str(error)}, key_of(sender, text_id))]
+        transaction.add(text)
+    return route(text)
+
+
+def validate(sender: str, body: Json, sent_at: int) -> Text:
+    content = body.get("text")
+    if not isinstance(content, str) or len(content) > TEXT_LENGTH_MAX:
+        raise InvalidText(f"the text must be a string of at most {TEXT_LENGTH_MAX} characters")
+    fields = {"id": body["id"], "from": sender, "at": sent_at, "text": content}
     match body:
         case {"room": str(room)}:
-            route_to_room(broker, message | {"room": room})
+            members = ROOMS.get(room, [])
+            if sender not in members:
+                raise InvalidText("the sender is no member of the room")
+            return Text(fields | {"room": room}, members)
         case {"to": str(recipient)}:
-            route_to_person(broker, message | {"to": recipient})
-        case _:
-            raise InvalidMessage("the message has no recipient")
+            if recipient not in CONTACTS.get(sender, []):
+                raise InvalidText("the recipient is no contact of the sender")
+            return Text(fields | {"to": recipient}, [sender, recipient])
+    raise InvalidText("the text has no recipient")
 
 
-def route_to_person(broker: Broker, message: Json) -> None:
-    sender = message["from"]
-    if message["to"] not in CONTACTS.get(sender, []):
-        raise InvalidMessage("the recipient is no contact of the sender")
-    key = key_of(sender, message["id"])
-    # A receipt has no payload, but it repeats these properties.
-    properties = {"correlation_data": message["id"], "user_properties": [["from", sender]]}
+def route(text: Text) -> list[Json]:
+    body = text.body
+    key = key_of(body["from"], body["id"])
+    # Receipts and push events repeat these properties.
+    properties = {"properties": {"correlation_data": body["id"], "user_properties": [["from", body["from"]]]}}
+    if "room" in body:
+        return [envelope(text.recipients, "room", body, key) | properties]
     # The sender's copy goes first, so that its tick cannot overtake it.
-    broker.publish(
-        envelope([sender], "sent", message, key),
-        envelope([message["to"]], "inbox", message, key) | {"properties": properties},
-    )
+    return [envelope([body["from"]], "sent", body, key), envelope([body["to"]], "inbox", body, key) | properties]
 
 
-def route_to_room(broker: Broker, message: Json) -> None:
-    # These rooms never change. If yours do, store the members with the message: a retry for others is a new message.
-    members = ROOMS.get(message["room"], [])
-    if message["from"] not in members:
-        raise InvalidMessage("the sender is no member of the room")
-    broker.publish(envelope(members, "room", message, key_of(message["from"], message["id"])))
-
-
-def tick(broker: Broker, receipt: Json) -> None:
-    """Tells a message's sender that a device of the recipient has acknowledged it."""
+def tick(receipt: Json) -> list[Json]:
+    """Tells a text's sender that a device of the recipient has acknowledged it."""
     sender = dict(receipt.get("user_properties", [])).get("from")
-    message_id = receipt.get("correlation_data")
+    text_id = receipt.get("correlation_data")
     # The senders' copies and the ticks themselves have receipts too.
-    if receipt["topic"] == f"chat/{receipt['userid']}/inbox" and sender and message_id:
-        broker.publish(envelope([sender], "delivered", {"id": message_id}, key_of(sender, message_id)))
+    if receipt["topic"] == f"chat/{receipt['userid']}/inbox" and sender and text_id:
+        return [envelope([sender], "delivered", {"id": text_id}, key_of(sender, text_id))]
+    return []
 
 
-def forward_presence(broker: Broker, event: Json) -> None:
+def forward_presence(event: Json) -> list[Json]:
     """QoS 0 displaces no queued message and causes no push. The devices ignore a repeat by its `at`."""
-    if contacts := CONTACTS.get(event["userid"]):
-        notice = {
-            "topic": "presence/{userid}/" + event["userid"],
-            "userids": contacts,
-            "payload": json.dumps(event),
-            "qos": 0,
-            "properties": {"message_expiry_secs": PRESENCE_SECS},
-        }
-        broker.publish(notice)
-
-
-def push(event: Json) -> None:
-    """A real backend calls its push service here, and raises an exception if a later attempt could succeed."""
-    userid = event["userid"]
-    if event["topic"] not in (f"chat/{userid}/inbox", f"chat/{userid}/room"):
-        return
-    text = "a long message"
-    if not event.get("truncated"):
-        message = parse_object(event["payload"])
-        # The sender is a member of the room too.
-        if message.get("from") == userid:
-            return
-        text = f"{message.get('from')} wrote {json.dumps(message.get('text'))}"
-    say(f"push to {userid} ({event['reason']}): {text}")
-
-
-def report_loss(event: Json) -> None:
-    """The device itself learns of the loss from its epoch."""
-    say(f"a device of {event['userid']} has lost messages ({event['reason']})")
+    contacts = CONTACTS.get(event["userid"])
+    if not contacts:
+        return []
+    notice = {
+        "topic": "presence/{userid}/" + event["userid"],
+        "userids": contacts,
+        "payload": json.dumps(event),
+        "qos": 0,
+        "properties": {"message_expiry_secs": PRESENCE_SECS},
+    }
+    return [notice]
 
 
 def envelope(userids: list[str], kind: str, body: Json, key: str) -> Json:
@@ -132,23 +146,15 @@ def envelope(userids: list[str], kind: str, body: Json, key: str) -> Json:
     }
 
 
-def key_of(sender: str, message_id: str) -> str:
+def key_of(sender: str, text_id: str) -> str:
     """The id also covers a phone that sends twice. With the userid, no user can suppress another's message."""
-    return f"{sender}:{message_id}"
+    return f"{sender}:{text_id}"
 
 
 def parse_object(payload: str) -> Json:
-    """A user can send any bytes. Those that are not UTF-8 arrive in base64, which is never a JSON object."""
+    """A user can send any bytes. Anything but a JSON object gives an empty one."""
     try:
         value = json.loads(payload)
-    except (ValueError, RecursionError) as error:
-        raise InvalidMessage("the payload is not JSON") from error
-    if not isinstance(value, dict):
-        raise InvalidMessage("the payload is not a JSON object")
-    return value
-
-
-def say(line: str) -> None:
-    """`print` writes the line break separately, which mixes the lines of several threads."""
-    sys.stdout.write(f"{line}\n")
-    sys.stdout.flush()
+    except (ValueError, RecursionError):
+        return {}
+    return value if isinstance(value, dict) else {}

@@ -1,4 +1,4 @@
-"""Stands in for the database of a real backend."""
+"""Stands in for the users, contacts and rooms of a real backend."""
 
 import hmac
 
@@ -12,10 +12,16 @@ DEVICES = {"u1-phone": "u1", "u1-laptop": "u1", "u2-phone": "u2", "u2-laptop": "
 def logins(secret: str) -> list[dict[str, str]]:
     """Each start derives the same passwords. A real backend creates a random one when a device signs in."""
     return [
-        {
-            "username": username,
-            "userid": userid,
-            "password": hmac.digest(secret.encode(), username.encode(), "sha256").hex(),
-        }
+        {"username": username, "userid": userid, "password": password_of(secret, username)}
         for username, userid in DEVICES.items()
     ]
+
+
+def userid_of(secret: str, username: str, password: str) -> str | None:
+    """Returns None unless the login is right."""
+    is_right = hmac.compare_digest(password.encode(), password_of(secret, username).encode())
+    return DEVICES.get(username) if is_right else None
+
+
+def password_of(secret: str, username: str) -> str:
+    return hmac.digest(secret.encode(), username.encode(), "sha256").hex()

@@ -22,6 +22,7 @@ class Settings:
     ws_urls: list[str]
     backend_url: str
     webhook: Webhook
+    database: Path
 
 
 def load(path: Path) -> Settings:
@@ -49,6 +50,7 @@ def load(path: Path) -> Settings:
         ws_urls=urls("CIQADAMQ_WS_URLS", "ws"),
         backend_url=urls("CIQADAMQ_BACKEND_URL", "http")[0],
         webhook=verifier(required("CIQADAMQ_WEBHOOK_SECRET")),
+        database=Path(values.get("CHAT_DATABASE") or path.with_name("chat.db")),
     )
 
 

@@ -1,10 +1,13 @@
 // Runs the code of docs/chat-backend.md, clients.md and recipes.md.
 // Usage: node recipes.js JAVASCRIPT PYTHON_CODE PYTHON
 // The environment has the variables of a site's backend.env. The broker's offline queues hold fewer than UPDATES messages.
+// The backend creates its database in the working directory.
 
 const assert = require("node:assert/strict");
 const { spawn } = require("node:child_process");
+const { createHmac } = require("node:crypto");
 const { EventEmitter, once } = require("node:events");
+const { renameSync } = require("node:fs");
 const { createInterface } = require("node:readline");
 const { compileFunction } = require("node:vm");
 
@@ -25,7 +28,8 @@ from werkzeug.serving import make_server
 
 @app.post("/call/<name>")
 def call(name):
-    return {"result": {"register_device": register_device, "ban": ban}[name](*request.json)}
+    functions = {"register_device": register_device, "ban": ban, "history": history, "join": ROOMS["${room}"].add}
+    return {"result": functions[name](*request.json)}
 
 server = make_server("127.0.0.1", ${backendUrl.port}, app, threaded=True)
 print("listening", flush=True)
@@ -71,6 +75,24 @@ async function call(name, ...values) {
   const response = await request("POST", `${backendUrl.origin}/call/${name}`, values);
   assert.equal(response.status, 200);
   return (await response.json()).result;
+}
+
+/** @type {(body: Json) => Promise<Response>} Signs a request as the broker does. */
+function post(body) {
+  const text = JSON.stringify(body);
+  const timestamp = String(Math.floor(Date.now() / 1000));
+  const key = Buffer.from(process.env.CIQADAMQ_WEBHOOK_SECRET.slice("whsec_".length), "base64");
+  const signature = createHmac("sha256", key).update(`test.${timestamp}.${text}`).digest("base64");
+  const headers = { "webhook-id": "test", "webhook-timestamp": timestamp, "webhook-signature": `v1,${signature}` };
+  return fetch(backendUrl, { method: "POST", headers, body: text, signal: AbortSignal.timeout(WAIT_MS) });
+}
+
+/** @type {(...items: Json[]) => Promise<string[]>} Returns the ids that are done. */
+const postList = async (...items) => (await (await post({ type: "batch", items })).json()).done;
+
+/** @type {(id: string) => Json} A text of u1, as the broker posts it. */
+function textItem(id) {
+  return { type: "message", id, sender: "u1", payload: JSON.stringify({ kind: "text", room, id, text: id }) };
 }
 
 /** @type {(login: Json, connect?: Function) => Promise<Device>} */
@@ -195,6 +217,63 @@ const STORIES = {
     await say(first, "last");
     await see(second, "last");
     assert.deepEqual(received(second, "rooms"), []);
+  },
+
+  async "only the sender learns of a refused text"(first, second) {
+    const id = await send(first, { kind: "text", room: "another", text: "refused" });
+    await say(first, "accepted");
+    await Promise.all([see(first, "accepted"), see(second, "accepted")]);
+    assert.deepEqual(received(first, "refused"), [{ kind: "refused", id, reason: "the sender is not in the room" }]);
+    assert.equal(second.messages.length, 1);
+  },
+
+  async "a retry keeps its recipients, and the history has only a member's texts"(_, second) {
+    const ids = Array.from({ length: 51 }, (_, number) => `paged-${number}`);
+    for (const id of ids) assert.equal((await post(textItem(id))).status, 200);
+    await call("join", "u4");
+    assert.deepEqual(await postList(textItem("paged-0"), textItem("joined")), ["paged-0", "joined"]);
+    await see(second, "joined");
+    const textsOf = (messages) => messages.map((message) => message.text);
+    assert.deepEqual(textsOf(second.messages), [...ids, "joined"]);
+
+    const newest = await call("history", "u2");
+    const older = await call("history", "u2", newest.at(-1).position);
+    assert.equal(newest.length, 50);
+    assert.deepEqual(textsOf([...newest, ...older.slice(0, 2)]).reverse(), [...ids, "joined"]);
+    assert.deepEqual(textsOf(await call("history", "u4")), ["joined"]);
+  },
+
+  async "an item that fails leaves the others done"() {
+    const broken = { type: "offline", id: "broken", event: {} };
+    assert.deepEqual(await postList(broken, textItem("beside")), ["beside"]);
+    assert.equal((await post(broken)).status, 500);
+  },
+
+  async "an old event and the sender's own text cause no push"() {
+    const offline = (userid, at) => {
+      const event = { userid, at, topic: `chat/${userid}/text`, reason: "offline" };
+      return { type: "offline", id: userid, event };
+    };
+    assert.deepEqual(await postList(offline("old", Date.now() - 3600_000), offline("new", Date.now())), ["old", "new"]);
+    await until(() => printed.includes("push to new (offline)"));
+    assert.ok(!printed.includes("push to old (offline)"));
+
+    await call("join", "u5");
+    assert.deepEqual(await postList({ ...textItem("own"), sender: "u5" }), ["own"]);
+    // One user's events are in order, so this event with another reason follows that for the text.
+    await (await install("u5")).client.endAsync();
+    assert.deepEqual(await postList(textItem("foreign")), ["foreign"]);
+    await until(() => printed.some((line) => /u5 \((offline|disconnected)/.test(line)));
+    assert.ok(!printed.includes("push to u5 (no_session)"));
+  },
+
+  async "a probe fails while the database is down"(first, second) {
+    renameSync("chat.db", "away.db");
+    await say(first, "waiting");
+    assert.equal((await post({ type: "batch", items: [] })).status, 503);
+    renameSync("away.db", "chat.db");
+    assert.deepEqual(await postList(), []);
+    await see(second, "waiting");
   },
 };
 

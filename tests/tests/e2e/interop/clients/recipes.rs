@@ -13,6 +13,7 @@ fn documented_recipes_work_as_printed() {
         .set("mqtt.max_mqueue_len", 10)
         .set("http_groups.backend.url", url.as_str())
         .set("http_groups.backend.secret", secret.as_str())
+        .set("http_groups.backend.batches", true)
         .set("http_groups.backend.filters", ["chatsync/+", "$events/offline/+"]);
     let broker = Broker::start(options);
 
@@ -21,6 +22,7 @@ fn documented_recipes_work_as_printed() {
         .arg(printed("clients.md", "js") + &printed("recipes.md", "js"))
         .arg(printed("chat-backend.md", "python") + &printed("recipes.md", "python"))
         .arg(programs::chat_python().get_program())
+        .current_dir(broker.dir())
         .env("CIQADAMQ_API_URLS", format!("http://{}", broker.rest.addr))
         .env("CIQADAMQ_API_TOKEN", &broker.rest.token)
         .env("CIQADAMQ_WS_URLS", format!("ws://{}", broker.ws))

@@ -1,0 +1,41 @@
+"""A configuration file for gunicorn, which changes examples/chat-http for its tests. The example must be on PYTHONPATH.
+
+The variable ROOMS has further rooms in JSON. The push service hangs for a user while the file `hang-USERID` exists.
+"""
+
+import json
+import os
+import time
+from pathlib import Path
+
+import people
+import push
+from broker import Broker, Json
+from output import say
+
+# All servers of an account would share this socket's path.
+control_socket_disable = True
+
+post = Broker.post
+call_push_service = push.call_push_service
+
+
+def post_aloud(broker: Broker, path: str, body: Json) -> Json:
+    response = post(broker, path, body)
+    say(f"published {len(body['messages'])} messages")
+    return response
+
+
+def hang_and_push(userid: str, reason: str, line: str) -> None:
+    flag = Path(f"hang-{userid}")
+    if flag.exists():
+        say(f"the push service hangs for {userid}")
+        while flag.exists():
+            time.sleep(0.1)
+        raise ConnectionError("the push service has closed the connection")
+    call_push_service(userid, reason, line)
+
+
+people.ROOMS.update(json.loads(os.environ["ROOMS"]))
+Broker.post = post_aloud
+push.call_push_service = hang_and_push
