@@ -20,7 +20,7 @@
 //! | [`mosquitto`] | a real Mosquitto broker and `mosquitto_sub` |
 //! | [`fixtures`], [`interface`] | data and public names of the released versions |
 //! | [`vault`] | a mock vault that can simulate failures, and a real OpenBao |
-//! | [`programs`] | external clients and servers |
+//! | [`programs`], [`Server`] | external clients and servers |
 //!
 //! Every helper blocks with a deadline. If it fails, it panics with what it saw, which fails the test. No helper sleeps
 //! to show that a message does *not* arrive. Instead, a test sends a later message and reads up to that one
@@ -48,6 +48,7 @@ mod ports;
 pub mod programs;
 mod random;
 mod rest;
+mod server;
 mod site;
 #[cfg(unix)]
 pub mod slow_link;
@@ -71,6 +72,7 @@ pub use options::{BrokerOptions, Toml};
 pub use ports::free_addresses;
 pub use random::{Random, env_number};
 pub use rest::Rest;
+pub use server::Server;
 pub use site::{NameServer, Site, SiteOptions, TlsFiles};
 pub use socket::Security;
 pub use traffic::Traffic;

@@ -68,6 +68,25 @@ pub fn chat_python() -> Command {
     python
 }
 
+/// gunicorn, in the Python of `CIQADAMQ_GUNICORN_PYTHON`, or else in `python3`.
+pub fn gunicorn() -> Command {
+    let mut python = env::var_os("CIQADAMQ_GUNICORN_PYTHON").map_or_else(|| find("python3"), Command::new);
+    python.env("PYTHONDONTWRITEBYTECODE", "1").args(["-m", "gunicorn"]);
+    python
+}
+
+/// Node.js with Express from `CIQADAMQ_EXPRESS_MODULES`, or else from its default module directories.
+pub fn express() -> Command {
+    let mut node = find("node");
+    node.env("NODE_PATH", env::var_os("CIQADAMQ_EXPRESS_MODULES").unwrap_or_default());
+    node
+}
+
+/// `CIQADAMQ_PHP_FPM`, or else `php-fpm`.
+pub fn php_fpm() -> Command {
+    env::var_os("CIQADAMQ_PHP_FPM").map_or_else(|| find("php-fpm"), Command::new)
+}
+
 /// Node.js with NestJS from `CIQADAMQ_NEST_MODULES`, or else from its default module directories.
 pub fn nest() -> Command {
     let mut node = find("node");

@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: formatting, layers, clippy, the console, the AMQP backends, the HTTP example, documentation,
+//! `cargo xtask lint`: formatting, layers, clippy, the console, the test clients, the HTTP example, documentation,
 //! features, dependencies, workflows.
 
 use std::fs;
@@ -27,7 +27,7 @@ pub const CHECKS: [(&str, Check); 13] = [
     ("clippy without compat", features::lint_broker),
     ("clippy on the simulation", simulate::lint),
     ("console", console),
-    ("AMQP backends", amqp_backends),
+    ("test clients", test_clients),
     ("HTTP example", http_example),
     ("documentation", documentation),
     ("features", features::check),
@@ -82,16 +82,18 @@ fn console() -> anyhow::Result<()> {
     style(&rest.join("console")).and(check(&rest.join("src/docs"))).and(check(&chat::install()?))
 }
 
-/// The lints and formatting of the programs in `tests/clients/amqp` and `tests/clients/frameworks`, and the types of the former.
-fn amqp_backends() -> anyhow::Result<()> {
+/// The lints and formatting of the backends in `tests/clients`, and the types of those for AMQP and for web servers.
+fn test_clients() -> anyhow::Result<()> {
     if locate("npm").is_none() || locate("python3").is_none() {
-        eprintln!("AMQP backends: skipped: npm or python3 is not installed");
+        eprintln!("test clients: skipped: npm or python3 is not installed");
         return Ok(());
     }
     client_style("amqp")?;
     client_style("frameworks")?;
     client_style("work")?;
-    client_types("amqp", &tools::AMQP_PYTHON, &tools::AMQP_MODULES)
+    client_style("servers")?;
+    client_types("amqp", &tools::AMQP_PYTHON, &tools::AMQP_MODULES)?;
+    client_types("servers", &tools::GUNICORN_PYTHON, &tools::EXPRESS_MODULES)
 }
 
 /// The types of the programs in `tests/clients/frameworks`. It installs the frameworks, so [`run`] leaves it out.

@@ -27,8 +27,19 @@ const ZONE_TESTS: &str = "nodes_in_zones_";
 /// The promise run with `examples/chat-http` behind nginx.
 const HTTP_PROMISE_TEST: &str = "promise::the_http_example_";
 
+/// The tests of an HTTP group with gunicorn behind nginx.
+const GUNICORN_TESTS: &[&str] =
+    &[BACKEND_ADDRESS_TESTS, "servers::bad_texts::", "servers::outages::", "servers::overload::", "servers::pushes::"];
+
+/// The tests in which the name of an HTTP group's backend has other addresses.
+const BACKEND_ADDRESS_TESTS: &str = "servers::addresses::";
+
+/// The tests of an HTTP group with PHP-FPM behind nginx.
+const PHP_TESTS: &str = "servers::error_pages::php_";
+
 /// The tests on the recommended site, whose nodes have network and mount namespaces.
-const SITE_TESTS: &[&str] = &["clustering::dialling::", "overload::handshakes::", HTTP_PROMISE_TEST];
+const SITE_TESTS: &[&str] =
+    &["clustering::dialling::", "overload::handshakes::", HTTP_PROMISE_TEST, BACKEND_ADDRESS_TESTS];
 
 /// The test that builds the manual and searches it.
 const MANUAL_TEST: &str = "chromium_finds_a_key_in_the_manual";
@@ -71,7 +82,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "nginx::nginx_",
         ],
     ),
-    (Requirement::Tool(tools::CHAT_PYTHON), &[HTTP_PROMISE_TEST, INIT_CHAT_TESTS, RECIPES_TEST]),
+    (Requirement::Tool(tools::CHAT_PYTHON), &[HTTP_PROMISE_TEST, INIT_CHAT_TESTS, "chat::python::", RECIPES_TEST]),
     (Requirement::Tool(tools::OIDC_MODULES), &["real_provider::mqtt_js_"]),
     (
         Requirement::Tool(tools::AMQP_PYTHON),
@@ -88,7 +99,10 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         ],
     ),
     (Requirement::Programs(&["openssl"]), &["kafka::security::", "memory::shared::tls_"]),
-    (Requirement::Tool(tools::OPENBAO), &["openbao::", "scopes::sources::openbao_", "vault_lockout::openbao_"]),
+    (
+        Requirement::Tool(tools::OPENBAO),
+        &["openbao::", "scopes::sources::openbao_", "vault_lockout::openbao_", "headers::openbao_"],
+    ),
     (Requirement::Tool(tools::VAULT), &["hashicorp_vault::", "kubernetes::the_vault_"]),
     (Requirement::Tool(tools::KUBERNETES), &["deploying::kubernetes::", "deploying::helm::"]),
     (Requirement::Tool(tools::HELM), &["deploying::helm::", "real_brokers::the_chart_", "the_downloads_of_a_release_"]),
@@ -192,6 +206,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "retained::a_partitioned_node_",
             EXAMPLE_WEEK_TEST,
             "quorum::a_partitioned_node_",
+            "servers::addresses::nodes_do_not_try_a_dead_",
         ],
     ),
     (Requirement::Probe(mount), &["deployment::update::"]),
@@ -200,8 +215,12 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Programs(&["ip"]), &["middleboxes::", "helm::addresses::"]),
     (Requirement::Probe(tun_device), SITE_TESTS),
     (Requirement::Probe(mount), SITE_TESTS),
-    (Requirement::Programs(&["nginx"]), &[HTTP_PROMISE_TEST]),
-    (Requirement::Probe(tun_device), &[ZONE_TESTS]),
+    (Requirement::Programs(&["nginx"]), &[HTTP_PROMISE_TEST, PHP_TESTS]),
+    (Requirement::Programs(&["nginx"]), GUNICORN_TESTS),
+    (Requirement::Tool(tools::GUNICORN_PYTHON), GUNICORN_TESTS),
+    (Requirement::Tool(tools::PHP_FPM), &[PHP_TESTS]),
+    (Requirement::Tool(tools::EXPRESS_MODULES), &["servers::error_pages::express_"]),
+    (Requirement::Probe(tun_device), &[ZONE_TESTS, "servers::outages::allowed_nodes_"]),
     (Requirement::Programs(&["cc"]), &[ZONE_TESTS]),
     (
         Requirement::Probe(procfs),

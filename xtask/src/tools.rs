@@ -4,7 +4,7 @@ use std::path::{self, Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 
 use crate::cargo::{cargo, execute, is_there, locate, root, target_directory};
 use crate::cross;
@@ -115,11 +115,48 @@ pub const CHAT_PYTHON: Tool = Tool {
     variable: "CIQADAMQ_CHAT_PYTHON",
     program: None,
     path: "chat-http/venv/bin/python",
-    works: |python| is_there(Command::new(python).args(["-c", "import flask, httpx, standardwebhooks, waitress"])),
+    works: |python| {
+        is_there(Command::new(python).args(["-c", "import flask, gunicorn, httpx, standardwebhooks, waitress"]))
+    },
     install: |dir| {
         let requirements = format!("--requirement={}", root().join("examples/chat-http/requirements.txt").display());
         let packages = ["types-waitress>=3,<4", &requirements];
         packages.into_iter().try_for_each(|package| pip_install(&dir.join("chat-http"), package))
+    },
+};
+
+/// A Python interpreter with gunicorn.
+pub const GUNICORN_PYTHON: Tool = Tool {
+    variable: "CIQADAMQ_GUNICORN_PYTHON",
+    program: None,
+    path: "gunicorn/venv/bin/python",
+    works: |python| is_there(Command::new(python).args(["-c", "import gunicorn"])),
+    install: |dir| pip_install(&dir.join("gunicorn"), "gunicorn==27.0.1"),
+};
+
+/// A `node_modules` directory with Express, and with its types for `cargo xtask lint`.
+pub const EXPRESS_MODULES: Tool = Tool {
+    variable: "CIQADAMQ_EXPRESS_MODULES",
+    program: None,
+    path: "express/node_modules",
+    works: |modules| is_there(Command::new("node").env("NODE_PATH", modules).args(["-e", "require('express')"])),
+    install: |dir| {
+        npm_install(&dir.join("express"), &["express@5.3.0", "@types/express@5.0.6", "@types/node@20.19.43"])
+    },
+};
+
+/// The system's PHP-FPM. Debian has PHP's version in the program's name, so the tests get a copy without it.
+pub const PHP_FPM: Tool = Tool {
+    variable: "CIQADAMQ_PHP_FPM",
+    program: Some("php-fpm"),
+    path: "php/php-fpm",
+    works: |program| is_there(Command::new(program).arg("--version")),
+    install: |dir| {
+        let mut paths = (0..10).rev().map(|minor| PathBuf::from(format!("/usr/sbin/php-fpm8.{minor}")));
+        let program = paths.find(|path| path.is_file()).context("PHP-FPM 8 is not installed (Debian's php-fpm)")?;
+        fs::create_dir_all(dir.join("php"))?;
+        fs::copy(program, dir.join("php/php-fpm"))?;
+        Ok(())
     },
 };
 

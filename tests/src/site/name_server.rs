@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub struct NameServer(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    records: Vec<(&'static str, Ipv4Addr)>,
+    records: Mutex<Vec<(&'static str, Ipv4Addr)>>,
     is_silent: AtomicBool,
     ignored: AtomicUsize,
 }
@@ -38,13 +38,20 @@ impl NameServer {
         self.0.is_silent.store(false, Relaxed);
     }
 
+    /// Replaces the addresses of a name. A response has them in this order.
+    pub fn set_addresses(&self, name: &'static str, addresses: &[Ipv4Addr]) {
+        let mut records = self.0.records.lock().unwrap();
+        records.retain(|(known, _)| *known != name);
+        records.extend(addresses.iter().map(|address| (name, *address)));
+    }
+
     /// The number of queries that have arrived while the server was silent.
     pub fn ignored_queries(&self) -> usize {
         self.0.ignored.load(Relaxed)
     }
 
     pub(super) fn start(zones: &Zones, address: Ipv4Addr, records: &[(&'static str, Ipv4Addr)]) -> Self {
-        let state = Arc::new(State { records: records.to_vec(), ..State::default() });
+        let state = Arc::new(State { records: Mutex::new(records.to_vec()), ..State::default() });
         let bind = || UdpSocket::bind((address, PORT));
         for socket in zones.nodes().map(|node| zones.inside(node, bind)).chain([bind()]) {
             let socket = socket.unwrap();
@@ -64,7 +71,7 @@ fn serve(socket: &UdpSocket, state: &Weak<State>) {
         let Ok((length, client)) = received else { continue };
         if state.is_silent.load(Relaxed) {
             state.ignored.fetch_add(1, Relaxed);
-        } else if let Some(response) = respond(&query[..length], &state.records) {
+        } else if let Some(response) = respond(&query[..length], &state.records.lock().unwrap()) {
             socket.send_to(&response, client).unwrap();
         }
     }
@@ -74,15 +81,15 @@ fn serve(socket: &UdpSocket, state: &Weak<State>) {
 fn respond(query: &[u8], records: &[(&str, Ipv4Addr)]) -> Option<Vec<u8>> {
     let (name, name_end) = name_in(query)?;
     let question = query.get(HEADER_LEN..name_end + TYPE_A_CLASS_IN.len())?;
-    let record = records.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name));
-    let answer = record.filter(|_| question.ends_with(&TYPE_A_CLASS_IN));
-    let code = if record.is_some() { 0 } else { NAME_ERROR };
+    let found: Vec<_> = records.iter().filter(|(known, _)| known.eq_ignore_ascii_case(&name)).collect();
+    let answers = if question.ends_with(&TYPE_A_CLASS_IN) { found.as_slice() } else { &[] };
+    let code = if found.is_empty() { NAME_ERROR } else { 0 };
 
     // The header has the query's id, the flags QR, AA, RD and RA, and the sizes of the four sections (§4.1.1).
     let mut response = vec![query[0], query[1], 0x85, 0x80 | code];
-    response.extend([1, u16::from(answer.is_some()), 0, 0].into_iter().flat_map(u16::to_be_bytes));
+    response.extend([1, answers.len() as u16, 0, 0].into_iter().flat_map(u16::to_be_bytes));
     response.extend(question);
-    if let Some((_, address)) = answer {
+    for (_, address) in answers {
         // A record begins with the name, the type and the class, as a question does (§4.1.3).
         response.extend(question);
         response.extend(TTL_SECS.to_be_bytes());

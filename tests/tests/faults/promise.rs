@@ -3,7 +3,7 @@
 //! Each [`phone`] sends [`letter`]s to the work [`queue`] of three nodes, and the [`workers`] [`forward`] them with
 //! idempotency keys. The seed chooses the order of the [`steps`], in which workers and nodes fail. The [`ledger`] knows
 //! only what the phones have sent and got, so it can judge any backend. A second run has the HTTP [`example`], on
-//! the site that the manual recommends.
+//! the site that the manual recommends. That site has batches if the seed is odd.
 //!
 //! A run has one round, and further ones until `CIQADAMQ_FAULTS_SECS` are over. `CIQADAMQ_FAULTS_WITHOUT` checks the
 //! ledger itself: with the value `keys` or `work-queue`, the run lacks that part and must fail.
@@ -34,7 +34,7 @@ use crate::routing::Routing;
 use crate::violations::Kind;
 
 const CHAT_CONFIG: &str = include_str!("../../../configs/chat.toml");
-/// With this seed, the MQTT workers have the routing plugin, which the recommended site lacks.
+/// With this seed, the MQTT workers have the routing plugin, which the recommended site lacks, and that site has batches.
 const DEFAULT_SEED: u64 = 1;
 /// Each has a phone that writes. The first has a second device, which only reads.
 const PEOPLE: usize = 8;
@@ -61,10 +61,11 @@ fn each_message_arrives_once_and_in_order_while_workers_and_nodes_fail() {
 #[test]
 fn the_http_example_delivers_once_and_in_order_while_the_recommended_site_fails() {
     let seed = seed();
-    println!("seed {seed}");
+    let has_batches = seed % 2 == 1;
+    println!("seed {seed}, batches {has_batches}");
     let mut order = Random::new(seed);
-    let run = Run::start(order.fork(), |_, _| Example::start_with_site());
-    run.take_rounds(|| example::faults::round(&mut order));
+    let run = Run::start(order.fork(), |_, _| Example::start_with_site(has_batches));
+    run.take_rounds(|| example::faults::round(&mut order, has_batches));
 }
 
 fn seed() -> u64 {

@@ -1,12 +1,19 @@
 //! Groups that deliver over HTTP. The tests of work queues have the rules of lanes and parking.
 
 pub mod application;
+mod backlog;
+mod batches;
 mod cluster;
 mod configuration;
 mod edits;
 mod failures;
+mod headers;
 mod requests;
+mod rollouts;
 mod security;
+#[cfg(unix)]
+mod servers;
+mod window;
 
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, eventually};

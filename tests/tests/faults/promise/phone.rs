@@ -140,8 +140,8 @@ impl App {
             return self.ledger.received_epoch(&self.client_id, message.text());
         }
         let packet_id = message.packet_id.filter(|_| message.qos == 2).expect("a letter arrives at QoS 2");
-        // The example gives a sender a copy of its letter, and a tick.
-        let is_for_sender = message.topic.ends_with("/sent") || message.topic.ends_with("/delivered");
+        // The example gives a sender a copy of its letter and a tick, or a refusal.
+        let is_for_sender = ["/sent", "/delivered", "/refused"].iter().any(|level| message.topic.ends_with(level));
         if self.unreleased.insert(packet_id) && !is_for_sender {
             self.ledger.received(&self.client_id, message);
         }

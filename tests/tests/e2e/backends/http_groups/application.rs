@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use ciqadamq_tests::{WAIT, eventually_within, free_addresses};
 use hmac::{Hmac, Mac as _};
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::Sha256;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
@@ -38,10 +38,12 @@ struct Shared {
 }
 
 type Rule = Box<dyn FnMut(&Request) -> Option<u16> + Send>;
+type Content = Box<dyn FnMut(&Request) -> String + Send>;
 
 #[derive(Default)]
 struct State {
     rule: Option<Rule>,
+    content: Option<Content>,
     requests: Vec<Request>,
     has_ended: bool,
 }
@@ -83,6 +85,11 @@ impl Application {
     pub fn respond(&self, rule: impl FnMut(&Request) -> Option<u16> + Send + 'static) {
         self.shared.state.lock().unwrap().rule = Some(Box::new(rule));
         self.shared.changed.notify_all();
+    }
+
+    /// Sets the body of the responses. Without this, it acknowledges all items of a batch.
+    pub fn write(&self, content: impl FnMut(&Request) -> String + Send + 'static) {
+        self.shared.state.lock().unwrap().content = Some(Box::new(content));
     }
 
     /// All requests, in the order of their arrival.
@@ -129,6 +136,17 @@ impl Request {
         &self.headers["webhook-id"]
     }
 
+    /// The items of a batch.
+    pub fn items(&self) -> &[Value] {
+        self.json["items"].as_array().map_or(&[], Vec::as_slice)
+    }
+
+    /// The body that acknowledges these items.
+    pub fn done(&self, is_done: impl Fn(&Value) -> bool) -> String {
+        let ids: Vec<_> = self.items().iter().filter(|item| is_done(item)).map(|item| &item["id"]).collect();
+        json!({"done": ids}).to_string()
+    }
+
     pub fn is_signed_with(&self, secret: &str) -> bool {
         let key = BASE64_STANDARD.decode(secret.strip_prefix("whsec_").unwrap()).unwrap();
         let signed = [self.id().as_bytes(), self.headers["webhook-timestamp"].as_bytes(), &self.body].join(&b'.');
@@ -159,22 +177,25 @@ impl Shared {
     fn serve(&self, stream: impl Read + Write, connection: usize) {
         let mut stream = BufReader::new(stream);
         while let Some(request) = Request::read(&mut stream, connection) {
-            let status = self.decide(&request);
-            let response = format!("HTTP/1.1 {status} Status\r\nLocation: /moved\r\nContent-Length: 4\r\n\r\nbody");
+            let (status, body) = self.decide(&request);
+            let length = body.len();
+            let response =
+                format!("HTTP/1.1 {status} Status\r\nLocation: /moved\r\nContent-Length: {length}\r\n\r\n{body}");
             if stream.get_mut().write_all(response.as_bytes()).is_err() {
                 return;
             }
         }
     }
 
-    fn decide(&self, request: &Request) -> u16 {
+    fn decide(&self, request: &Request) -> (u16, String) {
         let mut state = self.state.lock().unwrap();
         let position = state.requests.len();
         state.requests.push(request.clone());
         loop {
             if let Some(status) = state.rule.as_mut().map_or(Some(200), |rule| rule(request)) {
                 state.requests[position].status = Some(status);
-                return status;
+                let body = state.content.as_mut().map_or_else(|| request.done(|_| true), |content| content(request));
+                return (status, body);
             }
             state = self.changed.wait(state).unwrap();
         }

@@ -1,6 +1,8 @@
 //! An application that is down, fails or hangs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 
 use ciqadamq_tests::Outcome;
 use ciqadamq_tests::mqtt::{self, id};
@@ -54,7 +56,12 @@ fn an_outage_with_any_status_parks_nothing_follows_no_redirect_and_keeps_the_ids
     for status in STATUSES {
         app.wait_for(2, |request| request.status == Some(status));
     }
-    expect_status(&broker, "failing_messages", GROUP, &["the backend responded with 400", "secret"]);
+    expect_status(
+        &broker,
+        "bridge",
+        TITLE,
+        &["cannot deliver from node 0", "the backend responded with 400", "secret"],
+    );
 
     app.respond(|_| Some(200));
     let accepted = app.accepted(15);
@@ -88,23 +95,59 @@ fn a_full_quota_of_messages_that_get_404_holds_up_nobody_else() {
 fn failing_lanes_get_half_of_the_requests() {
     let app = Application::start();
     let mut seen = BTreeSet::new();
-    // The first attempt of each other user fails, and the second hangs.
+    // The first attempt of each other user times out at a proxy, and the second hangs.
     app.respond(move |request| match request.json["sender"].as_str() {
         Some("ann") => Some(200),
-        _ => seen.insert(request.id().to_owned()).then_some(500),
+        _ => seen.insert(request.id().to_owned()).then_some(504),
     });
     let broker =
         Broker::start(options(&app).set("http_groups.app.max_requests", 4).set("http_groups.app.timeout_secs", 300));
     for number in 0..6 {
         send(&mut phone(&broker, &format!("u{number}")), 0..1);
     }
-    eventually("the reader holds all retries", || {
-        let group = listed(&broker, SHARE_NAME);
-        (group["work"]["failing"] == 6 && group["backlog"] == 0).then_some(())
-    });
+    wait_for_held_retries(&broker, 6);
     send(&mut phone(&broker, "ann"), 0..5);
     app.accepted(5);
     assert_eq!(app.held(2).len(), 2);
+}
+
+#[test]
+fn a_first_retry_does_not_wait_behind_forty_senders_whose_requests_hang() {
+    let app = Application::start();
+    let mut attempts = BTreeMap::new();
+    app.respond(move |request| {
+        let attempt = *attempts.entry(request.id().to_owned()).and_modify(|count| *count += 1).or_insert(1);
+        match (request.json["sender"].as_str(), attempt) {
+            (Some("ann"), 1) => Some(500),
+            (Some("ann"), _) => Some(200),
+            (_, 1) => Some(504),
+            _ => None,
+        }
+    });
+    let broker = Broker::start(options(&app).set("http_groups.app.timeout_secs", 300));
+    for number in 0..40 {
+        send(&mut phone(&broker, &format!("u{number}")), 0..1);
+    }
+    wait_for_held_retries(&broker, 40);
+    send(&mut phone(&broker, "ann"), 0..1);
+    assert_eq!(texts_of("ann", &app.accepted(1)), ["0"]);
+}
+
+#[test]
+fn a_200_whose_body_breaks_off_acknowledges_nothing() {
+    let app = Application::down();
+    let listener = TcpListener::bind(app.addr).unwrap();
+    let broker = Broker::start(options(&app));
+    send(&mut phone(&broker, "ann"), 0..1);
+    let (mut socket, _) = listener.accept().unwrap();
+    drop(listener);
+    BufReader::new(&socket).skip_until(b'}').unwrap();
+    socket.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nWork").unwrap();
+    socket.shutdown(std::net::Shutdown::Write).unwrap();
+    eventually("the request has failed", || (count_requests(&broker, "no_response") == 1).then_some(()));
+
+    app.listen(None);
+    assert_eq!(texts_of("ann", &app.accepted(1)), ["0"]);
 }
 
 #[test]
@@ -122,4 +165,13 @@ fn a_message_whose_requests_time_out_is_parked_and_keeps_its_id_for_the_retry() 
     run(&broker, &format!("groups parked {GROUP} --retry"), 0);
     app.wait_for(attempts.len() + 1, |request| request.id() == attempts[0].id());
     wait_for_no_problem(&broker);
+}
+
+#[track_caller]
+fn wait_for_held_retries(node: &Broker, count: usize) {
+    eventually("the reader holds all retries", || {
+        let failing = node.rest.get("/api/v1/groups/http%2Bapp%2Fchatsync/failed?state=failing").json();
+        let held = failing["messages"].as_array()?.iter().filter(|message| message["message"]["in_flight"] == true);
+        (held.count() == count).then_some(())
+    });
 }

@@ -97,7 +97,7 @@ fn requests_run_at_once_up_to_the_limit_and_share_their_connections() {
     for userid in USERS {
         send(&mut phone(&broker, userid), 0..10);
     }
-    assert_eq!(listed(&broker, SHARE_NAME)["backlog"], 45, "the reader holds one message of each sender");
+    assert_eq!(listed(&broker, SHARE_NAME)["backlog"], 50);
     assert_eq!(app.held(3).len(), 3);
 
     app.respond(|_| Some(200));

@@ -1,5 +1,9 @@
 //! `init` and the commands that it prints give a chat in a browser, with the example backend in Python.
 
+mod python;
+mod trial;
+
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::symlink;
 use std::process::Child;
 use std::{env, thread};
@@ -24,12 +28,10 @@ fn chromium_chats_on_three_new_nodes() {
 }
 
 fn follow_the_printed_commands(count: usize) {
-    // The nodes' ports are fixed, so the backend's reserved port selects their loopback network.
     let [backend] = free_addresses();
-    let [high, low] = backend.port().to_be_bytes();
-    let hosts = (1..=count).map(|id| format!("127.{high}.{low}.{id}")).collect::<Vec<_>>().join(",");
+    let hosts = (1..=count).map(|id| loopback_host(backend, id as u8).to_string()).collect::<Vec<_>>().join(",");
     let operator = Operator::with_certificate(&hosts);
-    let printed = operator.run(&format!("init site {TLS} --node {hosts} --backend http://{backend}/events"));
+    let printed = operator.run(&format!("init site {TLS} --node {hosts} --backend http://{backend}/events --batches"));
     let commands: Vec<_> = commands(&printed).collect();
     let (checks, rest) = commands.split_at(count);
     let (starts, [pip, npm, example, status]) = rest.split_at(count) else { panic!("{printed}") };
@@ -39,23 +41,33 @@ fn follow_the_printed_commands(count: usize) {
         assert!(verdict.starts_with("configuration OK for production") && !verdict.contains("warning"), "{verdict}");
     }
     let _nodes: Vec<_> = starts.iter().enumerate().map(|(index, line)| Node::start(&operator, index, line)).collect();
-    provide_example(&operator, [pip, npm]);
+    super::assert_has_lines(include_str!("../../../../../docs/first-chat.md"), &[pip, npm]);
+    link_example(&operator);
     browse(&operator, example);
 
     let status = || operator.shell(status).output().unwrap();
     assert!(happens_within(WAIT, || status().status.success()), "{:?}", status());
-    let sockets = output(find("ss").args(["-Hltn", "src", &format!("127.{high}.{low}.1")]));
+    let sockets = output(find("ss").args(["-Hltn", "src", &loopback_host(backend, 1).to_string()]));
     let mut ports: Vec<_> = sockets.lines().filter_map(|line| line.split(':').nth(1)?.split(' ').next()).collect();
     ports.sort_unstable();
     assert_eq!(ports.join(" "), if count == 1 { "8084 8090 8883" } else { "5363 8084 8090 8091 8883" });
 }
 
-/// Stands in for the two commands that download packages, which xtask has installed already.
-fn provide_example(operator: &Operator, installs: [&str; 2]) {
+/// The nodes' ports are fixed, so the backend's reserved port selects their loopback network.
+fn loopback_host(backend: SocketAddr, node: u8) -> Ipv4Addr {
+    let [high, low] = backend.port().to_be_bytes();
+    Ipv4Addr::new(127, high, low, node)
+}
+
+fn link_example(operator: &Operator) {
     symlink(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples"), operator.path("examples")).unwrap();
+    link_python(operator);
+}
+
+/// Stands in for the command that downloads packages, which xtask has installed already.
+fn link_python(operator: &Operator) {
     let environment = output(chat_python().args(["-c", "import sys; print(sys.prefix, end='')"]));
     symlink(environment, operator.path("venv")).unwrap();
-    super::assert_has_lines(include_str!("../../../../../docs/first-chat.md"), &installs);
 }
 
 fn browse(operator: &Operator, example: &str) {

@@ -53,15 +53,26 @@ fn the_secrets_are_private_and_differ() {
 #[test]
 fn the_store_follows_the_memory_up_to_the_chat_settings() {
     let operator = Operator::new();
-    let small = operator.check(&operator.run("init small --memory 256MB")).remove(0);
+    let small = operator.check(&operator.run("init small --memory 256MB --backend http://localhost:3000")).remove(0);
     assert_has_lines(&small, &["memory_bytes = 268435456"]);
     let limits = [r#"msg_max_bytes = "27MB""#, r#"input_bytes_per_user = "1MB""#, "idempotency_keys = 140000"];
     assert_has_lines(&operator.read("small/ciqadamq.toml"), &limits);
 
-    operator.run("init large --memory 64GB");
+    operator.run("init large --memory 64GB --backend http://localhost:3000 --batches");
     let sample = CHAT.replace("10GB", "10240MB").replace(r#", "chatsync"]"#, "]");
     let settings: Vec<_> = sample.lines().filter(|line| !line.starts_with('#')).collect();
     assert_has_lines(&operator.read("large/ciqadamq.toml"), &settings);
+}
+
+#[test]
+fn only_the_option_for_batches_writes_them_and_tcp_nodelay() {
+    let operator = Operator::new();
+    let config = operator.check(&operator.run("init site --backend http://localhost:3000 --batches")).remove(0);
+    assert!(config.contains("batches = true") && config.contains("tcp_nodelay = true"), "{config}");
+
+    operator.run("init single --backend http://localhost:3000");
+    let file = operator.read("single/ciqadamq.toml");
+    assert!(!file.contains("batches") && !file.contains("tcp_nodelay"), "{file}");
 }
 
 #[test]
@@ -111,6 +122,7 @@ fn wrong_options_are_explained_and_leave_nothing() {
         ("--proxy 10.0.0.7", "with --node"),
         ("--proxy nginx", "mqtt.proxy_protocol_from"),
         ("--backend localhost:3000", "http_groups"),
+        ("--batches", "--backend"),
         ("--issuer https://id.example.com", "--audience"),
         ("--issuer id.example.com --audience web", "auth.oidc.issuer"),
         ("--userid-pattern (", "userid_pattern"),

@@ -1,5 +1,6 @@
 //! What an operator sees of a backend that is down: gauges, problems, log lines and the queue's page.
 
+mod behind;
 mod configured;
 mod ended;
 mod hung;

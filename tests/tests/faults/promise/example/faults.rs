@@ -1,4 +1,4 @@
-//! The steps of a round on the recommended site. A new fault needs a function, and a row in [`FAULTS`].
+//! The steps of a round on the recommended site. A new fault needs a function, and a row in [`FAULTS`] or [`BATCH_FAULTS`].
 
 use std::thread;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use ciqadamq_tests::{Random, Signal};
 use serde_json::json;
 
-use super::Example;
+use super::{Example, proxy_faults};
 use crate::actor::Mode;
 use crate::promise::Run;
 use crate::promise::steps::{self, Step, chat, chat_for_a_moment, choose_node, wait_until};
@@ -18,7 +18,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// After this time without a request, a node has closed its connections to the backend.
 const LULL: Duration = Duration::from_secs(3);
 const NETWORK_CUT: Duration = Duration::from_secs(3);
-const DEPLOYMENT: Duration = Duration::from_secs(5);
 
 const FAULTS: &[Step<Example>] = &[
     ("phones send invalid messages", send_invalid),
@@ -29,12 +28,22 @@ const FAULTS: &[Step<Example>] = &[
     ("the leader is killed", steps::kill_leader),
     ("a node is paused", steps::pause_node),
     ("a name server is silent and the network fails", silence_name_server),
-    ("nginx responds with 502 during a deployment", deploy),
+    ("nginx responds with 502 during a deployment", proxy_faults::deploy),
+    ("nginx times out and responds with 504", proxy_faults::time_out),
+    ("nginx limits the rate and responds with 429", proxy_faults::limit_rate),
+    ("one instance of three is broken", proxy_faults::break_instance),
     ("all phones reconnect", reconnect_phones),
 ];
 
-pub fn round(order: &mut Random) -> Vec<Step<Example>> {
-    let mut round = order.shuffled(FAULTS.iter().copied());
+/// Without batches, an error page acknowledges a letter. Version 2.7.0 also stays with a node that is refused.
+const BATCH_FAULTS: &[Step<Example>] = &[
+    ("nginx responds with error pages and 200", proxy_faults::send_error_pages),
+    ("nginx refuses the node that posts", proxy_faults::refuse_posting_node),
+];
+
+pub fn round(order: &mut Random, has_batches: bool) -> Vec<Step<Example>> {
+    let further = if has_batches { BATCH_FAULTS } else { &[] };
+    let mut round = order.shuffled(FAULTS.iter().chain(further).copied());
     round.push(("each device reads its epoch", steps::move_phones));
     round
 }
@@ -58,29 +67,29 @@ fn send_invalid(run: &mut Run<Example>) {
 
 fn kill_backend(run: &mut Run<Example>) {
     chat_for_a_moment(run);
-    run.backend.app.kill();
+    run.backend.kill();
     chat(run);
-    run.backend.app.start_again();
+    run.backend.start_again();
 }
 
 /// The backend then handles requests that the broker has given up, beside their retries.
 fn pause_backend(run: &mut Run<Example>) {
     chat_for_a_moment(run);
     let before = requests(run, "no_response");
-    run.backend.app.signal(Signal::Stop);
+    run.backend.signal(Signal::Stop);
     chat(run);
     thread::sleep(REQUEST_TIMEOUT);
     wait_until(run, "a request times out", || requests(run, "no_response") != before);
-    run.backend.app.signal(Signal::Continue);
+    run.backend.signal(Signal::Continue);
 }
 
 fn kill_all(run: &mut Run<Example>) {
     chat_for_a_moment(run);
     run.cluster.ids().for_each(|node| run.cluster.kill(node));
-    run.backend.app.kill();
+    run.backend.kill();
     chat(run);
     run.cluster.ids().for_each(|node| run.cluster[node].spawn());
-    run.backend.app.start_again();
+    run.backend.start_again();
     run.cluster.wait_ready();
 }
 
@@ -113,16 +122,6 @@ fn silence_name_server(run: &mut Run<Example>) {
     wait_until(run, "a look-up meets the silent name server", || name_server.ignored_queries() > 0);
     name_server.repair();
     run.cluster.wait_ready();
-}
-
-fn deploy(run: &mut Run<Example>) {
-    chat_for_a_moment(run);
-    let before = run.backend.responses_with(502);
-    run.backend.app.kill();
-    chat(run);
-    wait_until(run, "nginx responds with 502", || run.backend.responses_with(502) > before);
-    thread::sleep(DEPLOYMENT);
-    run.backend.app.start_again();
 }
 
 /// Some devices close their connections, and the others vanish. All return to one node at once, with letters to send.

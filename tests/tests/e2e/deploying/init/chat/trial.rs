@@ -1,0 +1,147 @@
+//! A site of one node from `init`, with a backend and with devices that speak MQTT.
+
+use std::net::SocketAddr;
+use std::process::Command;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ciqadamq_tests::programs::script;
+use ciqadamq_tests::{Broker, Client, Response, Server, eventually, eventually_within, free_addresses, request};
+use hmac::{Hmac, Mac as _};
+use serde_json::{Value, json};
+use sha2::Sha256;
+
+use super::{Node, Operator, loopback_host};
+use crate::backends::chat::resume;
+
+const README: &str = include_str!("../../../../../../examples/chat-http/README.md");
+const LOG: &str = "backend.log";
+/// MQTT, MQTT over WebSocket, and the API.
+const PORTS: [u16; 3] = [1883, 8083, 8090];
+const START: Duration = Duration::from_secs(60);
+
+/// Dropping the value ends the backend and the node.
+pub struct Trial<'a> {
+    pub broker: Broker,
+    operator: &'a Operator,
+    backend_addr: SocketAddr,
+    backend: Option<Server>,
+    _node: Node<'a>,
+}
+
+impl<'a> Trial<'a> {
+    /// Runs `init` with these further flags, and starts the node.
+    pub fn start(operator: &'a Operator, flags: &str) -> Self {
+        let [backend_addr] = free_addresses();
+        let host = loopback_host(backend_addr, 1);
+        let printed = operator.run(&format!("init site --node {host} --backend http://{backend_addr}/events {flags}"));
+        let serve = super::commands(&printed).find(|line| line.contains(" serve ")).unwrap();
+        let node = Node::start(operator, 0, serve);
+        let addresses = PORTS.map(|port| SocketAddr::from((host, port)));
+        let broker = Broker::external(addresses, operator.read("site/secrets/api-token").trim());
+        eventually_within(START, "the node is ready", || broker.is_ready().then_some(()));
+        Self { broker, operator, backend_addr, backend: None, _node: node }
+    }
+
+    /// Runs the command that `init` prints.
+    pub fn start_app(&mut self) {
+        self.start_backend(self.operator.shell("exec venv/bin/python examples/chat-http/app.py site/backend.env"));
+    }
+
+    /// Runs the command of the example's README, with further rooms. It replaces a running backend.
+    pub fn start_gunicorn(&mut self, rooms: &Value) {
+        let line = README.lines().find(|line| line.starts_with("venv/bin/gunicorn ")).unwrap();
+        let line = line.replace("127.0.0.1:3000", &self.backend_addr.to_string());
+        let mut command = self.operator.shell(&format!("exec {line} --config \"$CHANGES\""));
+        command.env("CHANGES", script("work/chat_gunicorn.py"));
+        command.env("PYTHONPATH", "examples/chat-http").env("ROOMS", rooms.to_string());
+        self.start_backend(command);
+    }
+
+    /// Connects the only device of a new user.
+    pub fn device(&self, userid: &str) -> Device {
+        let mut client = resume(&self.broker, &self.broker.user(userid), userid);
+        client.subscribe(&[&format!("chat/{userid}/#")]);
+        Device { client, userid: userid.into() }
+    }
+
+    /// Signs a request as the broker does.
+    pub fn post(&self, body: &Value) -> Response {
+        let body = body.to_string();
+        let timestamp = (now_ms() / 1000).to_string();
+        let secret = self.operator.variable("WEBHOOK_SECRET");
+        let key = STANDARD.decode(secret.strip_prefix("whsec_").unwrap()).unwrap();
+        let signature = format!("v1,{}", STANDARD.encode(hmac(&key, &format!("test.{timestamp}.{body}"))));
+        let headers = [
+            ("webhook-id", "test"),
+            ("webhook-timestamp", timestamp.as_str()),
+            ("webhook-signature", signature.as_str()),
+        ];
+        request(self.backend_addr, "POST", "/events", &headers, Some(body.as_bytes())).unwrap()
+    }
+
+    /// Posts a list, and returns the ids that are done.
+    #[track_caller]
+    pub fn post_list(&self, items: &[Value]) -> Value {
+        self.post(&json!({"type": "batch", "items": items})).json()["done"].take()
+    }
+
+    /// The password that the example gives to one of its devices.
+    pub fn password_of(&self, username: &str) -> String {
+        let digest = hmac(self.operator.variable("API_TOKEN").as_bytes(), username);
+        digest.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    /// Asks the backend for a page. `login` is `USERNAME:PASSWORD`.
+    pub fn get(&self, path: &str, login: Option<&str>) -> Response {
+        let authorization = login.map(|login| format!("Basic {}", STANDARD.encode(login)));
+        let headers: Vec<_> = authorization.iter().map(|value| ("Authorization", value.as_str())).collect();
+        request(self.backend_addr, "GET", path, &headers, None).unwrap()
+    }
+
+    /// The lines of the backend's output that start with this text.
+    pub fn printed(&self, start: &str) -> Vec<String> {
+        self.operator.read(LOG).lines().filter(|line| line.starts_with(start)).map(String::from).collect()
+    }
+
+    #[track_caller]
+    pub fn wait_for_line(&self, start: &str) -> String {
+        eventually(&format!("the backend prints `{start}`"), || self.printed(start).pop())
+    }
+
+    fn start_backend(&mut self, mut command: Command) {
+        // The previous backend must leave the port first.
+        self.backend = None;
+        command.env("PYTHONDONTWRITEBYTECODE", "1");
+        self.backend = Some(Server::start(command, self.backend_addr, self.operator.path(LOG)));
+    }
+}
+
+pub struct Device {
+    pub client: Client,
+    userid: String,
+}
+
+impl Device {
+    pub fn send(&mut self, body: &Value) {
+        self.client.publish_ok(&format!("chatsync/{}", self.userid), &body.to_string(), 1);
+    }
+
+    /// Returns the payload of the next message, which must have this last level and this id.
+    #[track_caller]
+    pub fn expect(&mut self, level: &str, id: &str) -> Value {
+        let message = self.client.message();
+        let body: Value = serde_json::from_slice(&message.payload).unwrap();
+        assert_eq!((message.topic, body["id"].as_str()), (format!("chat/{}/{level}", self.userid), Some(id)));
+        body
+    }
+}
+
+pub fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
+}
+
+fn hmac(key: &[u8], text: &str) -> Vec<u8> {
+    Hmac::<Sha256>::new_from_slice(key).unwrap().chain_update(text).finalize().into_bytes().to_vec()
+}
