@@ -142,6 +142,8 @@ pub struct Setup {
     pub mqtt: String,
     /// what stands at the end of our broker's `[cluster]`
     pub cluster: String,
+    /// options of `ciqadamq init`, which then configures our broker's single node instead of `mqtt` and `cluster`
+    pub init: Option<Vec<String>>,
     /// whether our broker has an AMQP listener
     pub has_amqp: bool,
     /// the subscribers' transport
@@ -165,6 +167,7 @@ impl Setup {
             nodes: 1,
             mqtt: String::new(),
             cluster: String::new(),
+            init: None,
             has_amqp: false,
             transport: Transport::Tcp,
             zones: None,

@@ -11,7 +11,7 @@ use ciqadamq_tests::Zones;
 
 use crate::broker::{Kind, Setup};
 use crate::transport::Transport;
-use crate::{rabbitmq, users};
+use crate::{init, rabbitmq, users};
 
 /// What one node listens on.
 #[derive(Debug, Clone, Copy)]
@@ -94,6 +94,10 @@ pub fn configure(
             command.env("ARGON2_M_COST", "8").env("ARGON2_T_COST", "1").env("AUTH_PEPPER", users::random());
             command.env("API_TOKEN", token).env_remove("CIQADAMQ_CONFIG");
             command.env("RUST_LOG", "warn");
+            if let Some((binary, options)) = setup.own.as_ref().zip(setup.init.as_ref()) {
+                command.arg("--config").arg(init::write_site(binary, options, dir, &places[node], token)?);
+                return Ok(());
+            }
             let (scheme, db) = if kind.is_own() { ("sled", "data/users") } else { ("redb", "users.db") };
             let db = dir.join(db);
             let nodelay = if kind == Kind::OwnNodelay { "tcp_nodelay = true\n" } else { "" };

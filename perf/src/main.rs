@@ -10,6 +10,8 @@ mod config;
 mod connects;
 mod external;
 mod flame;
+mod http;
+mod init;
 mod load;
 mod metrics;
 mod mqtt;
@@ -64,6 +66,8 @@ enum Task {
     PerfRooms(scale::rooms::Args),
     /// A work queue beside a plain group, publishes with and without idempotency keys, and NATS JetStream
     PerfWork(scale::work::Args),
+    /// A text's whole path through an HTTP backend: requests, syncs, CPU time, latency and the highest rate
+    PerfTexts(scale::texts::Args),
     /// What an absence, a lost disk and a purge cost with 5 GB on each of three nodes
     PerfStorage(scale::storage::Args),
     /// Latencies, a burst and the failover on three nodes with a round trip between them and slow syncs
@@ -217,6 +221,25 @@ async fn asked_to_end() -> anyhow::Result<()> {
     tokio::signal::ctrl_c().await.context("Ctrl-C cannot be handled")
 }
 
+async fn run(task: &Task) -> anyhow::Result<()> {
+    match task {
+        Task::Perf(args) => sweep::run(args).await,
+        Task::PerfResources(args) => resources::run(args).await,
+        Task::PerfConnects(args) => connects::run(args).await,
+        Task::PerfStorms(args) => storms::run(args).await,
+        Task::PerfScale(args) => scale::run(args).await,
+        Task::PerfRehearsal(args) => scale::rehearsal::run(args).await,
+        Task::PerfRooms(args) => scale::rooms::run(args).await,
+        Task::PerfWork(args) => scale::work::run(args).await,
+        Task::PerfTexts(args) => scale::texts::run(args).await,
+        Task::PerfStorage(args) => scale::storage::run(args).await,
+        #[cfg(unix)]
+        Task::PerfZones(args) => zones::run(args).await,
+        Task::PerfSoak(args) => soak::run(args).await,
+        Task::Flamegraph(args) => flame::run(args).await,
+    }
+}
+
 fn main() -> anyhow::Result<()> {
     let cli = Cli::parse();
     #[cfg(unix)]
@@ -226,26 +249,10 @@ fn main() -> anyhow::Result<()> {
     let _household = process::Household::new();
     let work = async {
         tokio::select! {
-                    result = async {
-                        match &cli.task {
-                            Task::Perf(args) => sweep::run(args).await,
-                            Task::PerfResources(args) => resources::run(args).await,
-                            Task::PerfConnects(args) => connects::run(args).await,
-                            Task::PerfStorms(args) => storms::run(args).await,
-                            Task::PerfScale(args) => scale::run(args).await,
-                            Task::PerfRehearsal(args) => scale::rehearsal::run(args).await,
-                            Task::PerfRooms(args) => scale::rooms::run(args).await,
-                            Task::PerfWork(args) => scale::work::run(args).await,
-        Task::PerfStorage(args) => scale::storage::run(args).await,
-                            #[cfg(unix)]
-                            Task::PerfZones(args) => zones::run(args).await,
-                            Task::PerfSoak(args) => soak::run(args).await,
-                            Task::Flamegraph(args) => flame::run(args).await,
-                        }
-                    } => result,
-                    // Dropping what runs ends the brokers.
-                    result = asked_to_end() => result.and_then(|()| bail!("ended before it was done")),
-                }
+            result = run(&cli.task) => result,
+            // Dropping what runs ends the brokers.
+            result = asked_to_end() => result.and_then(|()| bail!("ended before it was done")),
+        }
     };
     runtime.block_on(tokio::task::LocalSet::new().run_until(work))
 }

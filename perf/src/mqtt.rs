@@ -66,6 +66,13 @@ impl Packet<'_> {
         self.body.first_chunk().copied().ok_or_else(|| io::Error::other("an acknowledgement without a packet id"))
     }
 
+    /// The Topic Name of a PUBLISH.
+    pub fn topic(&self) -> io::Result<&str> {
+        let topic =
+            self.body.split_first_chunk().and_then(|(length, rest)| rest.get(..u16::from_be_bytes(*length).into()));
+        str::from_utf8(topic.ok_or_else(|| io::Error::other("a PUBLISH that is too short"))?).map_err(io::Error::other)
+    }
+
     /// The packet id (QoS 1 and 2) and the payload of a PUBLISH.
     pub fn message(&self) -> io::Result<(Option<[u8; 2]>, &[u8])> {
         let short = || io::Error::other("a PUBLISH that is too short");
@@ -270,6 +277,7 @@ mod tests {
             assert_eq!(body.end, wire.len());
             let packet = Packet { first, body: &wire[body] };
             assert_eq!((packet.kind(), packet.qos()), (PUBLISH, qos));
+            assert_eq!(packet.topic().unwrap(), "chat/u1/m/all");
             let (id, read) = packet.message().unwrap();
             assert_eq!(id, (qos > 0).then_some([0x12, 0x34]));
             assert_eq!(read, payload);

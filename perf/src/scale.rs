@@ -20,6 +20,7 @@ mod results;
 pub mod rooms;
 mod site;
 pub mod storage;
+pub mod texts;
 pub mod work;
 
 use std::path::{Path, PathBuf};

@@ -140,6 +140,9 @@ enum Task {
     /// A work queue beside a plain group, publishes with and without idempotency keys, and NATS JetStream
     #[command(disable_help_flag = true)]
     PerfWork(perf::Args),
+    /// A text's whole path through an HTTP backend: requests, syncs, CPU time, latency and the highest rate
+    #[command(disable_help_flag = true)]
+    PerfTexts(perf::Args),
     /// What an absence, a lost disk and a purge cost with 5 GB on each of three nodes
     #[command(disable_help_flag = true)]
     PerfStorage(perf::Args),
@@ -205,6 +208,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::PerfRehearsal(args) => perf::run("perf-rehearsal", &args),
         Task::PerfRooms(args) => perf::run("perf-rooms", &args),
         Task::PerfWork(args) => perf::run("perf-work", &args),
+        Task::PerfTexts(args) => perf::run("perf-texts", &args),
         Task::PerfStorage(args) => perf::run("perf-storage", &args),
         Task::PerfZones(args) => perf::run("perf-zones", &args),
         Task::PerfSoak(args) => perf::run("perf-soak", &args),

@@ -17,13 +17,13 @@ pub const PAYLOAD_BYTES: usize = 100;
 /// Unacknowledged messages. The broker reads up to 1,024 ahead.
 pub const WINDOW: usize = 1000;
 const MESSAGE_EXPIRY: u8 = 0x02;
+const CORRELATION_DATA: u8 = 0x09;
 const USER_PROPERTY: u8 = 0x26;
 
 /// A message to publish.
 pub struct Message<'a> {
     pub topic: &'a str,
     pub payload: &'a [u8],
-    /// 0 or 1.
     pub qos: u8,
     pub retain: bool,
     pub expires: Option<Instant>,
@@ -96,7 +96,8 @@ impl Backend {
         self.queue_with(message, user_property("x-idempotency-key", key)).await
     }
 
-    async fn queue_with(&mut self, message: &Message<'_>, mut properties: Vec<u8>) -> anyhow::Result<()> {
+    /// The same for a message with these encoded properties.
+    pub async fn queue_with(&mut self, message: &Message<'_>, mut properties: Vec<u8>) -> anyhow::Result<()> {
         let mut body = Vec::with_capacity(message.payload.len() + 64);
         mqtt::put(&mut body, message.topic.as_bytes());
         if message.qos > 0 {
@@ -127,28 +128,43 @@ impl Backend {
         self.write_and_wait(0).await
     }
 
-    async fn write_and_wait(&mut self, unacknowledged_max: usize) -> anyhow::Result<()> {
+    async fn write_unsent(&mut self) -> anyhow::Result<()> {
         within(PATIENCE, self.connection.send(&self.unsent)).await.context("the backend cannot publish")?;
         self.unsent.clear();
+        Ok(())
+    }
+
+    async fn write_and_wait(&mut self, unacknowledged_max: usize) -> anyhow::Result<()> {
+        self.write_unsent().await?;
         while self.unacknowledged > unacknowledged_max {
             let packet = within(PATIENCE, self.connection.next()).await.context("the backend got no PUBACK")?;
             match (packet.kind(), packet.body) {
-                (mqtt::PUBACK, [_, _, code @ 0x80..=0xFF, ..]) => {
+                (mqtt::PUBACK | mqtt::PUBREC, [_, _, code @ 0x80..=0xFF, ..]) => {
                     let Some(refused) = &mut self.refused else {
                         bail!("the broker refused a message with {code:#04x}");
                     };
                     *refused += 1;
                     self.unacknowledged -= 1;
                 }
-                (mqtt::PUBACK, _) => self.unacknowledged -= 1,
+                (mqtt::PUBACK | mqtt::PUBCOMP, _) => self.unacknowledged -= 1,
+                (mqtt::PUBREC, _) => mqtt::acknowledge(mqtt::PUBREL, packet.id()?, &mut self.unsent),
                 (kind, body) => bail!("PUBLISH was answered with type {kind}, {body:?}"),
+            }
+            if !self.unsent.is_empty() && !self.connection.has_next() {
+                self.write_unsent().await?;
             }
         }
         Ok(())
     }
 }
 
-fn user_property(name: &str, value: &str) -> Vec<u8> {
+pub fn correlation_data(data: &[u8]) -> Vec<u8> {
+    let mut property = vec![CORRELATION_DATA];
+    mqtt::put(&mut property, data);
+    property
+}
+
+pub fn user_property(name: &str, value: &str) -> Vec<u8> {
     let mut property = vec![USER_PROPERTY];
     mqtt::put(&mut property, name.as_bytes());
     mqtt::put(&mut property, value.as_bytes());

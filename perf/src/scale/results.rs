@@ -1,5 +1,6 @@
 //! The figures of a run. Each one goes to the terminal and the CSV file at once, so an interrupted run loses none.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
@@ -102,7 +103,7 @@ impl Results {
     /// Records a figure of the current scenario. Its name ends with its unit.
     pub fn record(&mut self, name: &'static str, value: f64) -> anyhow::Result<()> {
         let Subject { broker, version, size } = &self.subject;
-        let text = if value.fract() == 0.0 { value.to_string() } else { format!("{value:.3}") };
+        let text = format_value(value);
         let nodes = size.nodes.to_string();
         let sessions = size.sessions.to_string();
         self.csv.write_record([*broker, version, &nodes, &sessions, self.scenario, name, &text])?;
@@ -110,6 +111,29 @@ impl Results {
         self.note(&format!("{name} = {text}"));
         self.figures.push(Figure { subject: self.subject.clone(), scenario: self.scenario, name, value });
         Ok(())
+    }
+
+    /// A figure that was recorded earlier.
+    pub fn value(&self, broker: &str, scenario: &str, name: &str) -> Option<f64> {
+        let is_wanted =
+            |figure: &&Figure| [figure.subject.broker, figure.scenario, figure.name] == [broker, scenario, name];
+        self.figures.iter().find(is_wanted).map(|figure| figure.value)
+    }
+
+    /// All figures in Markdown, with a column for each broker.
+    pub fn table(&self) -> String {
+        let brokers = distinct(self.figures.iter().map(|figure| figure.subject.broker));
+        let mut table =
+            format!("| scenario | figure | {} |\n|{}\n", brokers.join(" | "), " --- |".repeat(brokers.len() + 2));
+        for scenario in distinct(self.figures.iter().map(|figure| figure.scenario)) {
+            let figures = self.figures.iter().filter(|figure| figure.scenario == scenario);
+            for name in distinct(figures.map(|figure| figure.name)) {
+                let cell = |broker: &&str| self.value(broker, scenario, name).map(format_value).unwrap_or_default();
+                let cells: Vec<_> = brokers.iter().map(cell).collect();
+                table += &format!("| {scenario} | {name} | {} |\n", cells.join(" | "));
+            }
+        }
+        table
     }
 
     /// Prints a remark on the current scenario.
@@ -184,4 +208,14 @@ impl Subject {
             nodes => format!("{} on {nodes} nodes", self.broker),
         }
     }
+}
+
+fn format_value(value: f64) -> String {
+    if value.fract() == 0.0 { value.to_string() } else { format!("{value:.3}") }
+}
+
+/// In the order of their first appearance.
+fn distinct(names: impl Iterator<Item = &'static str>) -> Vec<&'static str> {
+    let mut seen = HashSet::new();
+    names.filter(|name| seen.insert(*name)).collect()
 }

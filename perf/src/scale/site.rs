@@ -194,6 +194,11 @@ pub fn userid(user: usize) -> String {
     format!("u{user}")
 }
 
+/// A userid in the form of a UUID, which ends with the user's number.
+pub fn uuid(user: usize) -> String {
+    format!("{:08x}-7c1e-4b6a-9d3f-{user:012x}", (user as u32).wrapping_mul(0x9E37_79B9))
+}
+
 /// A topic that only this user's devices receive.
 pub fn private_topic(user: usize) -> String {
     format!("chat/{}/m/all", userid(user))

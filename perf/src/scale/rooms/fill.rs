@@ -14,7 +14,7 @@ use crate::scale::ledger::join_group;
 use crate::scale::pauses::write_until_snapshot;
 use crate::scale::rehearsal::{ChatSite, on_chat_site};
 use crate::scale::results::Results;
-use crate::scale::site::{DEVICES, MB, Site};
+use crate::scale::site::{DEVICES, MB, Site, uuid};
 
 const CALM: Duration = Duration::from_secs(2);
 
@@ -125,8 +125,4 @@ fn take_peak(site: &Site, results: &mut Results) -> anyhow::Result<f64> {
     results.record("peak_mb", peak / MB)?;
     site.reset_peak()?;
     Ok(peak)
-}
-
-fn uuid(user: usize) -> String {
-    format!("{:08x}-7c1e-4b6a-9d3f-{user:012x}", (user as u32).wrapping_mul(0x9E37_79B9))
 }

@@ -3,11 +3,11 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -108,8 +108,7 @@ impl WebBackend {
 
     async fn respond(&self, stream: TcpStream) -> anyhow::Result<()> {
         let mut stream = BufReader::new(stream);
-        while !stream.fill_buf().await?.is_empty() {
-            skip_request(&mut stream).await?;
+        while crate::http::read(&mut stream).await?.is_some() {
             let began = Instant::now();
             self.running.update(|running| running + 1);
             self.running_max.update(|highest| highest.max(self.running.get()));
@@ -122,16 +121,4 @@ impl WebBackend {
         }
         Ok(())
     }
-}
-
-async fn skip_request(stream: &mut BufReader<TcpStream>) -> anyhow::Result<()> {
-    let mut length = None;
-    let mut lines = stream.lines();
-    while let Some(line) = lines.next_line().await?.filter(|line| !line.is_empty()) {
-        if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
-            length = Some(value.trim().parse()?);
-        }
-    }
-    stream.read_exact(&mut vec![0; length.context("a request has no Content-Length")?]).await?;
-    Ok(())
 }
