@@ -42,6 +42,9 @@ fn serve(global: &Global) -> ExitCode {
         return failed(&error);
     }
     limits::raise_open_files();
+    // This turns off OpenSSL's exit handler, but only if it comes first. Otherwise librdkafka installs that handler, and
+    // its threads crash when the handler frees their memory.
+    openssl::init();
     banner::print(&loaded);
     let runtime = match runtime() {
         Ok(runtime) => runtime,
