@@ -12,6 +12,8 @@ pub(crate) mod pinned;
 pub(crate) mod pool;
 pub(crate) mod records;
 pub(crate) mod shared;
+#[cfg(feature = "openssl")]
+mod system_roots;
 pub(crate) mod validity;
 
 use std::fs::File;

@@ -5,10 +5,9 @@
 //! authority, X.509 v1, or one that has its host only as the common name.
 
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 
-use rustls_native_certs::{load_certs_from_paths, load_native_certs};
+use rustls_native_certs::load_native_certs;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, ring};
@@ -22,6 +21,7 @@ use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertS
 #[cfg(feature = "openssl")]
 use {
     super::legacy::{Authorities, Role, verify_tls12_signature, verify_tls13_signature},
+    super::system_roots::SystemRoots,
     tokio_rustls::rustls::crypto::aws_lc_rs as signatures,
 };
 
@@ -35,12 +35,15 @@ pub(super) fn client_config(pem: Option<&[u8]>) -> Result<ClientConfig, String> 
     if pem.is_some() && roots.is_empty() {
         return Err("holds no certificate".into());
     }
-    let system = system_roots();
+    let has_openssl_roots = cfg!(all(feature = "openssl", not(any(windows, target_os = "macos"))));
+    let system = if has_openssl_roots { Vec::new() } else { load_native_certs().certs };
     roots.add_parsable_certificates(system.iter().cloned());
     let verifier = ApiTrust {
         roots,
         #[cfg(feature = "openssl")]
         legacy: Authorities::new([listed, system].concat()),
+        #[cfg(feature = "openssl")]
+        system: has_openssl_roots.then(SystemRoots::default),
         algorithms: signatures::default_provider().signature_verification_algorithms,
     };
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
@@ -52,6 +55,8 @@ struct ApiTrust {
     roots: RootCertStore,
     #[cfg(feature = "openssl")]
     legacy: Authorities,
+    #[cfg(feature = "openssl")]
+    system: Option<SystemRoots>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -71,7 +76,8 @@ impl ServerCertVerifier for ApiTrust {
         #[cfg(feature = "openssl")]
         let verdict = verdict.or_else(|error| {
             let fault = self.legacy.fault_of_chain(Role::Server(name), certificate, intermediates);
-            if matches!(fault, Ok(None)) { Ok(()) } else { Err(error) }
+            let accepts = |system: &SystemRoots| system.accept(name, certificate, intermediates).unwrap_or(false);
+            if matches!(fault, Ok(None)) || self.system.as_ref().is_some_and(accepts) { Ok(()) } else { Err(error) }
         });
         verdict.map(|()| ServerCertVerified::assertion())
     }
@@ -108,27 +114,4 @@ impl fmt::Debug for ApiTrust {
 fn parse(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let pem = without_byte_order_marks(pem);
     CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(|error| error.to_string())
-}
-
-/// The roots that OpenSSL trusts: its bundle, and the hashed names in its directories. People keep other certificates
-/// there too. A file that cannot be read only leaves its roots untrusted.
-fn system_roots() -> Vec<CertificateDer<'static>> {
-    if cfg!(any(windows, target_os = "macos")) {
-        return load_native_certs().certs;
-    }
-    let places = openssl_probe::probe();
-    let entries = places.cert_dir.iter().flat_map(|dir| dir.read_dir()).flatten().flatten();
-    let files = entries.map(|entry| entry.path()).filter(|path| has_hashed_name(path)).chain(places.cert_file);
-    let mut roots: Vec<_> = files.flat_map(|file| load_certs_from_paths(Some(&file), None).certs).collect();
-    roots.sort_by(|a, b| a.as_ref().cmp(b.as_ref()));
-    roots.dedup();
-    roots
-}
-
-/// `openssl rehash` makes names such as `4042bcee.0`.
-fn has_hashed_name(path: &Path) -> bool {
-    let parts = path.file_name().and_then(|name| name.to_str()?.split_once('.'));
-    parts.is_some_and(|(hash, number)| {
-        hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok() && number.parse::<u32>().is_ok()
-    })
 }

@@ -111,6 +111,12 @@ pub(super) fn is_old_version(certificate: &CertificateDer<'_>) -> bool {
     matches!(EndEntityCert::try_from(certificate), Err(webpki::Error::UnsupportedCertVersion))
 }
 
+/// Passes a verdict on. A negative one leaves errors on the thread, which would end the next TLS connection that reads there.
+pub(super) fn without_errors(is_valid: bool) -> bool {
+    drop(ErrorStack::get());
+    is_valid
+}
+
 /// Verifies a certificate with at most one trusted authority.
 fn fault_under(
     authority: Option<&X509>,
@@ -125,11 +131,11 @@ fn fault_under(
         store.add_cert(authority.clone())?;
     }
     X509StoreContext::new()?.init(&store.build(), certificate, intermediates, |context| {
-        Ok((!context.verify_cert()?).then(|| context.error()))
+        Ok((!without_errors(context.verify_cert()?)).then(|| context.error()))
     })
 }
 
-fn parameters(role: Role<'_>) -> Result<X509VerifyParam, ErrorStack> {
+pub(super) fn parameters(role: Role<'_>) -> Result<X509VerifyParam, ErrorStack> {
     let mut parameters = X509VerifyParam::new()?;
     parameters.set_auth_level(SECURITY_LEVEL);
     // As in rustls, an intermediate authority in the file needs no root.
@@ -149,7 +155,7 @@ fn parameters(role: Role<'_>) -> Result<X509VerifyParam, ErrorStack> {
 }
 
 fn has_signed(authority: &X509, certificate: &X509) -> bool {
-    authority.public_key().and_then(|key| certificate.verify(&key)).unwrap_or(false)
+    authority.public_key().and_then(|key| certificate.verify(&key)).is_ok_and(without_errors)
 }
 
 fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {

@@ -27,8 +27,14 @@ fn haproxy_before_the_nodes_may_have_old_kinds_of_certificate_or_a_root_of_the_s
     run(&format!("{} -x509 -subj /CN=public {localhost} {issuer}", request("public", P256)));
 
     let options = BrokerOptions::new().set("cluster.peer_tls", true).set("cluster.peer_ca", "ca");
-    let options = options.env("SSL_CERT_FILE", "system").env("SSL_CERT_DIR", ".");
-    let mut cluster = Cluster::prepare_lean(3, |_| options.clone());
+    fs::create_dir(dir.path().join("hashed")).unwrap();
+    run("x509 -in system -out hashed/system.pem");
+    run("rehash hashed");
+    run("x509 -in system -trustout -out trusted");
+    let mut cluster = Cluster::prepare_lean(3, |node| match node {
+        2 => options.clone().env("SSL_CERT_DIR", &format!(".:{}/hashed", dir.path().display())),
+        _ => options.clone().env("SSL_CERT_FILE", "system").env("SSL_CERT_DIR", "."),
+    });
     let fronts = free_addresses::<3>();
     let urls = fronts.map(|front| format!("https://localhost:{}", front.port()));
     let apis = Vec::from_iter(cluster.nodes().iter().map(|node| node.rest.addr));
@@ -47,7 +53,10 @@ fn haproxy_before_the_nodes_may_have_old_kinds_of_certificate_or_a_root_of_the_s
             config = config.replace(&format!("http://{api}"), url);
         }
         fs::write(node.config(), config).unwrap();
-        install(node.dir(), &[("ca", read("private") + &read("own")), ("system", read("system"))]);
+        install(
+            node.dir(),
+            &[("ca", read("private") + &read("own")), ("system", format!("\u{feff}{}", read("trusted")))],
+        );
         // A file in a directory of roots counts only under its hashed name.
         install(node.dir(), &[("stranger.pem", read("stranger"))]);
     }
