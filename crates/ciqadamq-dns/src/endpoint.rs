@@ -8,13 +8,16 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use crate::lookups::Security;
+use crate::lookups::{Attempts, Security};
 use crate::name::Name;
 
 /// The next address is tried beside one that has been silent for this long (RFC 8305 §5).
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
+/// While a name fails, its last address gets this many times as long as its last connection took.
+const CONNECT_TIME_FACTOR: u32 = 4;
+const PATIENCE_MIN: Duration = Duration::from_millis(20);
 
 /// A host and a port. All endpoints of one host share its look-ups.
 #[derive(Debug, Clone)]
@@ -43,7 +46,7 @@ impl Endpoint {
 
     /// The addresses for a new connection. The caller limits the time.
     pub async fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
-        let mut addresses = self.name.addresses(self.security).await?;
+        let mut addresses = self.name.addresses(self.security, Attempts::Repeated).await?;
         addresses.iter_mut().for_each(|address| address.set_port(self.port));
         Ok(addresses)
     }
@@ -51,9 +54,14 @@ impl Endpoint {
     /// Connects to the first address that accepts, and sets `TCP_NODELAY`. The caller limits the time.
     pub async fn connect(&self) -> io::Result<TcpStream> {
         let mut addresses = self.addresses().await?;
-        put_in_order(&mut addresses, *self.name.connected.lock());
-        let (address, socket) = first_to_accept(addresses, self.name.last_error()).await?;
-        *self.name.connected.lock() = Some(address.ip());
+        let (connected, took) = self.name.connected.lock().unzip();
+        put_in_order(&mut addresses, connected);
+        // A lasting fault is no news for an election, and the network may have become slower meanwhile.
+        let least = if self.fault().is_some() { NEXT_ADDRESS_AFTER } else { PATIENCE_MIN };
+        let patience = took.map_or(NEXT_ADDRESS_AFTER, |took| least.max(took * CONNECT_TIME_FACTOR));
+        let began = Instant::now();
+        let (address, socket) = first_to_accept(addresses, self.name.last_error(), patience).await?;
+        *self.name.connected.lock() = Some((address.ip(), began.elapsed()));
         socket.set_nodelay(true)?;
         Ok(socket)
     }
@@ -63,7 +71,7 @@ impl Endpoint {
         self.name.last_addresses(self.security).err()
     }
 
-    /// Starts a look-up if one is due. Call this every second, to learn of a fault before a connection meets it.
+    /// Starts a look-up if one is due. Call this at least every second, to learn of a fault before a connection meets it.
     pub fn check(&self) {
         self.name.check();
     }
@@ -84,18 +92,20 @@ fn put_in_order(addresses: &mut [SocketAddr], connected: Option<IpAddr>) {
     }
 }
 
-/// If the name no longer resolves and its last addresses are silent, this fails early with `lookup_error`. The host is then
-/// probably a container that has ended, and an election waits for that news.
+/// If the name no longer resolves and its last addresses are silent, this fails after `patience` with `lookup_error`.
+/// The host is then probably a container that has ended, and an election waits for that news.
 async fn first_to_accept(
     addresses: Vec<SocketAddr>,
     mut lookup_error: Option<io::Error>,
+    patience: Duration,
 ) -> io::Result<(SocketAddr, TcpStream)> {
     let mut untried = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
     loop {
         attempts.extend(untried.next().map(|address| async move { (address, TcpStream::connect(address).await) }));
-        match timeout(NEXT_ADDRESS_AFTER, attempts.next()).await {
+        let wait = if lookup_error.is_some() { patience } else { NEXT_ADDRESS_AFTER };
+        match timeout(wait, attempts.next()).await {
             Ok(Some((address, Ok(socket)))) => return Ok((address, socket)),
             Ok(Some((address, Err(error)))) => {
                 failure = io::Error::new(error.kind(), format!("cannot connect to {address}: {error}"));
@@ -139,12 +149,13 @@ mod tests {
         }
         let working = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addresses = [refusing.local_addr(), silent.local_addr(), working.local_addr()].map(Result::unwrap);
-        assert_eq!(first_to_accept(addresses.into(), None).await.unwrap().0, addresses[2]);
-        let error = first_to_accept(vec![addresses[0]], None).await.unwrap_err();
+        assert_eq!(first_to_accept(addresses.into(), None, PATIENCE_MIN).await.unwrap().0, addresses[2]);
+        let error = first_to_accept(vec![addresses[0]], None, PATIENCE_MIN).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
 
         let no_name = || Some(io::Error::other("no name"));
-        assert_eq!(first_to_accept(addresses.into(), no_name()).await.unwrap().0, addresses[2]);
-        assert_eq!(first_to_accept(vec![addresses[1]], no_name()).await.unwrap_err().to_string(), "no name");
+        assert_eq!(first_to_accept(addresses.into(), no_name(), NEXT_ADDRESS_AFTER).await.unwrap().0, addresses[2]);
+        let early = timeout(NEXT_ADDRESS_AFTER / 2, first_to_accept(vec![addresses[1]], no_name(), PATIENCE_MIN));
+        assert_eq!(early.await.unwrap().unwrap_err().to_string(), "no name");
     }
 }

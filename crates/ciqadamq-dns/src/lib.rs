@@ -14,7 +14,7 @@ use reqwest::Url;
 use reqwest::dns::{Addrs, Resolve, Resolving};
 
 pub use self::endpoint::Endpoint;
-use self::lookups::Security;
+use self::lookups::{Attempts, Security};
 use self::name::Name;
 
 /// The start of the error text for a name without an address.
@@ -40,6 +40,6 @@ impl Resolve for Resolver {
     fn resolve(&self, name: reqwest::dns::Name) -> Resolving {
         let name = Name::shared(name.as_str());
         let security = self.0;
-        Box::pin(async move { Ok(Box::new(name.addresses(security).await?.into_iter()) as Addrs) })
+        Box::pin(async move { Ok(Box::new(name.addresses(security, Attempts::One).await?.into_iter()) as Addrs) })
     }
 }

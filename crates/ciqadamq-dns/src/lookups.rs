@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// A look-up that takes this long is a fault. It is also the longest wait if the last addresses are old.
 const SLOW: Duration = Duration::from_secs(1);
-/// The longest wait if a look-up has ended within [`RECENT`].
+/// The longest wait if a look-up has ended within [`RECENT`], and the caller can try again or that look-up was a fault.
 const PATIENCE: Duration = Duration::from_millis(100);
 const RECENT: Duration = Duration::from_secs(30);
 /// A look-up that hangs must not hide a name that works again, so another one starts after this time. Each running
@@ -17,6 +17,8 @@ const OVERLAP_AFTER: Duration = Duration::from_millis(250);
 const RUNNING_MAX: usize = 48;
 /// How often a monitored name is looked up while it resolves promptly.
 const MONITOR_EVERY: Duration = Duration::from_secs(10);
+/// The same while it does not. A check in each second always finds this time over.
+const MONITOR_FAULT_EVERY: Duration = Duration::from_millis(750);
 /// One lost packet makes one look-up slow, so a fault counts only after this time.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
 
@@ -36,6 +38,13 @@ pub(crate) enum Response {
 pub(crate) enum Security {
     Plain,
     Tls,
+}
+
+/// Whether a caller connects again by itself if an address is outdated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Attempts {
+    One,
+    Repeated,
 }
 
 /// The state of one name. A look-up is identified by its start.
@@ -99,9 +108,11 @@ impl Lookups {
     }
 
     /// When a connection stops waiting for a result, and takes the last addresses. `None` if there are none.
-    pub(crate) fn wait_until(&self, security: Security, now: Instant) -> Option<Instant> {
+    pub(crate) fn wait_until(&self, security: Security, attempts: Attempts, now: Instant) -> Option<Instant> {
         let is_recent = self.settled_at.is_some_and(|at| now < at + RECENT);
-        let patience = if is_recent { PATIENCE } else { SLOW };
+        // A working DNS is slowest when its cache has expired, and that is when the address changes.
+        let was_fault = self.unconfirmed.is_some_and(|since| self.settled >= Some(since));
+        let patience = if is_recent && (was_fault || attempts == Attempts::Repeated) { PATIENCE } else { SLOW };
         let end = self.awaited().next().map_or(now, |started| started + patience);
         self.addresses(security).is_ok().then_some(end)
     }
@@ -119,7 +130,8 @@ impl Lookups {
 
     /// Whether a monitored name needs a look-up, although no connection asks for one.
     pub(crate) fn is_check_due(&self, now: Instant) -> bool {
-        self.unconfirmed.is_some() || self.settled_at.is_none_or(|at| now >= at + MONITOR_EVERY)
+        let pause = if self.unconfirmed.is_some() { MONITOR_FAULT_EVERY } else { MONITOR_EVERY };
+        self.running.last().copied().max(self.settled).is_none_or(|started| now >= started + pause)
     }
 
     /// The lasting fault of a monitored name.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -11,7 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use crate::NAME_UNRESOLVED;
-use crate::lookups::{Lookups, Response, Security};
+use crate::lookups::{Attempts, Lookups, Response, Security};
 
 /// Beyond this many names, those that are not in use are forgotten.
 const NAMES_MAX: usize = 256;
@@ -34,8 +35,8 @@ pub(crate) struct Name {
     literal: Option<IpAddr>,
     /// Receivers learn when a look-up ends.
     lookups: watch::Sender<Lookups>,
-    /// The address that has accepted the last connection.
-    pub(crate) connected: Mutex<Option<IpAddr>>,
+    /// The address that has accepted the last connection, and the time that this took.
+    pub(crate) connected: Mutex<Option<(IpAddr, Duration)>>,
 }
 
 impl Name {
@@ -54,11 +55,15 @@ impl Name {
     }
 
     /// The addresses for a new connection, with port 0. The caller limits the wait for a name's first addresses.
-    pub(crate) async fn addresses(self: &Arc<Self>, security: Security) -> io::Result<Vec<SocketAddr>> {
+    pub(crate) async fn addresses(
+        self: &Arc<Self>,
+        security: Security,
+        attempts: Attempts,
+    ) -> io::Result<Vec<SocketAddr>> {
         if self.literal.is_none() {
             let mut lookups = self.lookups.subscribe();
             self.look_up();
-            let end = lookups.borrow().wait_until(security, Instant::now());
+            let end = lookups.borrow().wait_until(security, attempts, Instant::now());
             // Either way, the state has the result.
             match end {
                 Some(end) => drop(timeout_at(end, lookups.changed()).await),

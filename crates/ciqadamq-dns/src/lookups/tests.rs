@@ -12,7 +12,7 @@ fn address(number: u8) -> SocketAddr {
 fn resolved(now: Instant) -> Lookups {
     let mut lookups = Lookups::default();
     assert!(lookups.start(now));
-    assert_eq!(lookups.wait_until(Security::Plain, now), None);
+    assert_eq!(lookups.wait_until(Security::Plain, Attempts::Repeated, now), None);
     lookups.finish(now, Response::Found(vec![address(1)]), now);
     lookups
 }
@@ -34,7 +34,20 @@ fn old_addresses_are_taken_later_than_recent_ones() {
         let mut lookups = resolved(start);
         let now = start + age;
         assert!(lookups.start(now));
-        assert_eq!(lookups.wait_until(Security::Plain, now), Some(now + patience));
+        assert_eq!(lookups.wait_until(Security::Plain, Attempts::Repeated, now), Some(now + patience));
+    }
+}
+
+#[test]
+fn a_single_attempt_waits_for_the_new_address_unless_the_dns_has_just_been_slow() {
+    let start = Instant::now();
+    let mut lookups = resolved(start);
+    let mut now = start + MONITOR_EVERY;
+    for (patience, took) in [(SLOW, 2 * PATIENCE), (SLOW, 5 * SLOW), (PATIENCE, STEP), (SLOW, STEP)] {
+        assert!(lookups.start(now));
+        assert_eq!(lookups.wait_until(Security::Plain, Attempts::One, now), Some(now + patience));
+        lookups.finish(now, Response::Found(vec![address(2)]), now + took);
+        now += MONITOR_EVERY;
     }
 }
 
@@ -89,7 +102,12 @@ fn a_name_follows_a_changing_dns_and_never_holds_a_connection_up() {
                     pending.push((now, now + time, response));
                 }
                 assert!(pending.len() <= RUNNING_MAX, "{context}");
-                assert!(lookups.wait_until(Security::Plain, now).is_some_and(|end| end <= now + PATIENCE), "{context}");
+                assert!(
+                    lookups
+                        .wait_until(Security::Plain, Attempts::Repeated, now)
+                        .is_some_and(|end| end <= now + PATIENCE),
+                    "{context}"
+                );
                 let current = lookups.addresses(Security::Plain).expect(&context)[0];
                 assert!(current >= last, "{context}: a late response has replaced a newer one");
                 last = current;
