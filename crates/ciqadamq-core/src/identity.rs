@@ -26,6 +26,9 @@ pub enum Misdirected {
     /// The called node is no member of any cluster, and its configured peers are not the caller's.
     #[error("the node at this address belongs to no cluster yet, and has not found this one")]
     NoCluster,
+    /// The call is meant for another node. Nodes may share a certificate, so TLS does not tell them apart.
+    #[error("another node of this cluster has this address")]
+    OtherNode,
 }
 
 impl Misdirected {

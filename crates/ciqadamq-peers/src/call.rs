@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ciqadamq_core::{ClusterIdentity, Lane, PeerError, Secret};
+use ciqadamq_core::{ClusterIdentity, Lane, NodeId, PeerError, Secret};
 use http::header::{AUTHORIZATION, CONNECTION, UPGRADE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use tokio::time::{Instant, timeout_at};
@@ -14,7 +14,7 @@ use crate::credentials::Credential;
 use crate::frame::{self, PROTOCOL, UPGRADE_SERVICE};
 use crate::http::{Request, Response, SendError};
 use crate::linger::{self, Exchanged};
-use crate::members::{MEMBERS_HEADER, format_members};
+use crate::members::{MEMBERS_HEADER, NODE_HEADER, format_members};
 use crate::offer::Offer;
 use crate::pool::Need;
 use crate::standing::{Exchange, exchange};
@@ -26,6 +26,8 @@ pub(crate) struct Call<'a> {
     pub(crate) credentials: &'a (dyn Fn() -> Vec<Secret> + Send + Sync),
     /// With this, a node of another cluster refuses the call.
     pub(crate) identity: Option<&'a ClusterIdentity>,
+    /// With this and an identity, any other node refuses it too.
+    pub(crate) node: Option<NodeId>,
 }
 
 impl Call<'_> {
@@ -162,6 +164,9 @@ impl Call<'_> {
         if let Some(members) = self.identity.map(ClusterIdentity::members).filter(|members| !members.is_empty()) {
             let members = HeaderValue::try_from(format_members(&members));
             headers.insert(MEMBERS_HEADER, members.map_err(|error| PeerError::Unavailable(error.to_string()))?);
+            if let Some(node) = self.node {
+                headers.insert(NODE_HEADER, node.into());
+            }
         }
         self.way.dialler.base()?.post(service, headers, body)
     }

@@ -83,7 +83,7 @@ impl HttpPeers {
     pub async fn accepts(&self, node: NodeId, credential: &Secret, timeout: Duration) -> Result<bool, PeerError> {
         let way = self.book.way(node).ok_or(PeerError::NoAddress(node))?;
         let shown = vec![Credential::new(credential.clone())?];
-        let call = self.call_on(&way, Lane::Common);
+        let call = self.call_on(Some(node), &way, Lane::Common);
         let response = tokio::time::timeout(timeout, call.request(None, NO_SERVICE, shown, Vec::new())).await;
         match response.map_err(|_| timed_out(&way, timeout))?? {
             response if response.is_credential_accepted() => Ok(true),
@@ -92,8 +92,8 @@ impl HttpPeers {
         }
     }
 
-    fn call_on<'a>(&'a self, way: &'a Arc<Way>, lane: Lane) -> Call<'a> {
-        Call { way, lane, credentials: &*self.credentials, identity: self.identity.get().map(Arc::as_ref) }
+    fn call_on<'a>(&'a self, node: Option<NodeId>, way: &'a Arc<Way>, lane: Lane) -> Call<'a> {
+        Call { way, lane, credentials: &*self.credentials, identity: self.identity.get().map(Arc::as_ref), node }
     }
 }
 
@@ -137,7 +137,7 @@ impl Peers for HttpPeers {
             _ => return Err(PeerError::Unavailable("too many calls to this node are in progress".into())),
         };
         // A missing credential says nothing about the node's reachability, so return without recording it.
-        let call = self.call_on(&way, lane);
+        let call = self.call_on(Some(node), &way, lane);
         let idle = call.prepare(service, &body)?;
         let outcome = timeout_at(deadline, call.deliver(idle, service, body, deadline)).await;
         drop(slot);
@@ -168,7 +168,7 @@ impl Peers for HttpPeers {
 
     async fn call_at(&self, url: &str, service: &str, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, PeerError> {
         let way = Arc::new(Way::new(url, &self.trust.read()));
-        let call = Call { identity: None, ..self.call_on(&way, Lane::Common) };
+        let call = Call { identity: None, ..self.call_on(None, &way, Lane::Common) };
         let response = tokio::time::timeout(timeout, call.request(None, service, call.authorizations()?, body)).await;
         response.map_err(|_| timed_out(&way, timeout))??.into_outcome()
     }

@@ -35,7 +35,7 @@ pub use ciqadamq_dns::NAME_UNRESOLVED;
 pub use client::{HttpPeers, PeersConfig, PeersError};
 pub use dialler::HANDSHAKE_REFUSED;
 pub use frame::{OFFER_HEADER, PIPELINING_HEADER, PROTOCOL, Stream, UPGRADE_SERVICE};
-pub use members::{MEMBERS_HEADER, parse_members};
+pub use members::{MEMBERS_HEADER, NODE_HEADER, parse_members};
 pub use server::{CallLimits, Caller, NO_SUCH_SERVICE, serve_calls};
 
 #[cfg(doctest)]

@@ -76,6 +76,8 @@ fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
         } else if Misdirected::NoCluster.is_in(error) {
             "If the address is right, check the node's own cluster.node_api_addrs and its network. Otherwise correct the \
              DNS, and give each cluster its own tokens."
+        } else if Misdirected::OtherNode.is_in(error) {
+            "Start the node. If it runs, correct the DNS or cluster.node_api_addrs. If it is gone for good, remove it."
         } else if error.contains(HANDSHAKE_REFUSED) {
             "Run `ciqadamq check-config` on that node and on the one that reports this. Correct the certificate or the \
              cluster.peer_ca that it names. The nodes load new files by themselves."

@@ -3,7 +3,7 @@
 //! This module checks the token, the caller's cluster, the size and the time. The services interpret the bytes.
 
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, Misdirected, ServiceError};
-use ciqadamq_peers::{MEMBERS_HEADER, NO_SUCH_SERVICE, OFFER_HEADER, PROTOCOL, parse_members};
+use ciqadamq_peers::{MEMBERS_HEADER, NO_SUCH_SERVICE, NODE_HEADER, OFFER_HEADER, PROTOCOL, parse_members};
 use salvo::Depot;
 use salvo::http::{HeaderValue, Request, Response, StatusCode};
 use salvo::oapi::endpoint;
@@ -31,6 +31,7 @@ const NODE_CALL: &str = "calls between nodes";
 pub(crate) async fn call_service(req: &mut Request, depot: &mut Depot, res: &mut Response) -> Answer {
     let call = Call::of(depot)?;
     let members = check_cluster(req, call)?;
+    check_node(req, call)?;
     if upgrade::is_requested(req, call) {
         if call.bearer.is_named() {
             return Err(call.forbid(&[], NODE_CALL));
@@ -64,5 +65,18 @@ fn check_cluster(req: &Request, call: &Call) -> Result<Vec<u64>, ApiError> {
     {
         tracing::warn!(peer = %call.peer(), suppressed, "call refused; it is from another cluster with the same token");
     }
-    Err(ApiError::new(StatusCode::MISDIRECTED_REQUEST, refusal.to_string()).closing())
+    Err(misdirected(refusal))
+}
+
+/// Refuses a call for another node, whose old address this one has got.
+fn check_node(req: &Request, call: &Call) -> Result<(), ApiError> {
+    let this = HeaderValue::from(call.app.this.view.node_id());
+    match req.headers().get(NODE_HEADER) {
+        Some(meant) if *meant != this => Err(misdirected(Misdirected::OtherNode)),
+        _ => Ok(()),
+    }
+}
+
+fn misdirected(refusal: Misdirected) -> ApiError {
+    ApiError::new(StatusCode::MISDIRECTED_REQUEST, refusal.to_string()).closing()
 }

@@ -18,6 +18,8 @@ use tokio::task::JoinHandle;
 use crate::support::{Api, PATIENCE, TOKEN, config, connect, eventually, read_one, read_to_close, start_with};
 
 const NODES_TOKEN: &str = "the-replication-token";
+/// The id that `start_with` gives the API.
+const NODE: u64 = 7;
 const HOUR: Duration = Duration::from_secs(3600);
 const CLOSING: [u8; 6] = [0, 0, 0, 0, 0x01, 0x9a];
 
@@ -79,13 +81,13 @@ async fn pair(config: RestConfig) -> Pair {
     let shown = token.clone();
     let credentials = Arc::new(move || vec![Secret::new(*shown.lock())]);
     let peers = HttpPeers::new(PeersConfig { this: 1, addresses: vec![], credentials, authorities: None }).unwrap();
-    peers.learn(2, &api.url(""));
+    peers.learn(NODE, &api.url(""));
     call(&peers, b"hello").await.unwrap();
     Pair { api, script, peers: Arc::new(peers), token }
 }
 
 async fn call(peers: &HttpPeers, body: &[u8]) -> Result<Vec<u8>, PeerError> {
-    peers.call(2, "script", Lane::Common, body.to_vec(), PATIENCE).await
+    peers.call(NODE, "script", Lane::Common, body.to_vec(), PATIENCE).await
 }
 
 async fn waiting_call(pair: &Pair) -> JoinHandle<Result<Vec<u8>, PeerError>> {
@@ -124,7 +126,7 @@ async fn calls_share_one_connection_and_keep_their_errors() {
         assert!(call(&peers, &body).await.unwrap() == body, "{size} bytes");
     }
     assert_eq!(call(&peers, b"busy").await, Err(PeerError::Unavailable("it is busy".into())));
-    let unknown = peers.call(2, "nothing", Lane::Vital, vec![], PATIENCE).await;
+    let unknown = peers.call(NODE, "nothing", Lane::Vital, vec![], PATIENCE).await;
     assert_eq!(unknown, Err(PeerError::Refused("this node has no such service".into())));
     call(&peers, b"last").await.unwrap();
     assert_eq!(call(&peers, b"bad").await, Err(PeerError::Refused("it is bad".into())));
@@ -152,7 +154,7 @@ async fn a_standing_connection_ends_when_the_called_node_joins_another_cluster()
     assert_eq!(call(&peers, b"refused").await, Err(PeerError::Unreachable(reason.into())));
     assert_eq!(script.callers.lock().len(), 2);
     assert_eq!(responses(&api, 101).await, 1.0);
-    assert!(peers.stream(2, "script").is_none());
+    assert!(peers.stream(NODE, "script").is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -285,7 +287,7 @@ async fn a_changed_url_leaves_the_old_connections() {
     let old = pair(patient()).await;
     let new = pair(patient()).await;
     call(&old.peers, b"before").await.unwrap();
-    old.peers.learn(2, &new.api.url(""));
+    old.peers.learn(NODE, &new.api.url(""));
     call(&old.peers, b"after").await.unwrap();
     assert_eq!(old.script.callers.lock().len(), 2);
     assert_eq!(new.script.callers.lock().len(), 2);

@@ -62,6 +62,24 @@ fn a_node_of_another_cluster_is_unreachable_until_the_name_leads_to_ours_again()
     assert!(staging.nodes().iter().all(Broker::is_ready));
 }
 
+/// A container can get the address of one that has ended.
+#[test]
+fn a_node_does_not_respond_in_the_place_of_another_of_its_cluster() {
+    let mut cluster = Cluster::prepare_lean(3, |_| BrokerOptions::new());
+    let api = detour_api(&cluster, 2);
+    cluster.launch();
+    cluster.wait_session_voters(&[1, 2, 3]);
+
+    api.redirect(cluster[3].rest.addr);
+    cluster.kill(2);
+    let cause = "another node of this cluster has this address";
+    wait_for_status(&cluster[1], &format!("Node 2 does not report its state: not reachable: {cause}"));
+
+    api.redirect(cluster[2].rest.addr);
+    cluster[2].spawn();
+    wait_for_status(&cluster[1], "no problems");
+}
+
 /// Routes the other nodes' calls to the API of node `n` through a proxy.
 fn detour_api(cluster: &Cluster, n: u8) -> Detour {
     let detour = Detour::to(cluster[n].rest.addr);
