@@ -131,10 +131,13 @@ impl Certificates {
         for watched in groups.iter_mut() {
             let paths = watched.group.paths(config);
             if !paths.is_empty() {
-                let trust = watched.group.chain(&paths).and_then(|path| Acceptance::trust_for(config, path));
+                let chain = watched.group.chain(&paths);
+                let trust = chain.and_then(|path| Acceptance::trust_for(config, path));
                 match (&mut watched.acceptance, trust) {
                     (Some(acceptance), Some(trust)) => acceptance.trust = trust,
-                    (acceptance, _) => *acceptance = None,
+                    (acceptance, _) => {
+                        *acceptance = chain.and_then(|path| Acceptance::open(config, path, Instant::now()))
+                    }
                 }
                 watched.paths = paths;
                 watched.certificates = watched.group.certificates(config);

@@ -46,7 +46,9 @@ pub(super) fn unreachable(base: &str, error: &reqwest::Error) -> Failure {
     let causes = std::iter::successors(Some(error as &dyn Error), |&error| error.source());
     let cause = causes.last().map(ToString::to_string).unwrap_or_default();
     let is_https = base.starts_with("https:");
-    let remedy = if cause.contains("certificate") {
+    let remedy = if cause.contains("the configured certificate") {
+        "run `ciqadamq check-config`, and correct the TLS file that it names"
+    } else if cause.contains("certificate") {
         "use a host name that the certificate lists, and set SSL_CERT_FILE to the file of its CA"
     } else if error.is_timeout() && !error.is_connect() {
         "the node is overloaded or paused; check whether a change was applied before you repeat it"

@@ -1,9 +1,10 @@
 //! The checks, a renewal and the other nodes judge a certificate alike.
 
-use ciqadamq_tests::{BrokerOptions, Cluster, Site, SiteOptions, TlsFiles};
+use ciqadamq_tests::{BrokerOptions, Cluster, Signal, Site, SiteOptions, TlsFiles};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 use super::{text, wait_for_delivery, wait_for_status};
+use crate::process::reload::logged;
 
 struct Authority {
     root: String,
@@ -81,6 +82,21 @@ fn a_renewal_that_the_other_nodes_would_refuse_is_reported_and_not_loaded() {
     }
     wait_for_status(&cluster[2], "no problems");
     wait_for_delivery(&cluster, &root, 1, 2);
+}
+
+#[test]
+fn listeners_that_share_the_apis_certificate_since_a_reload_keep_it_together() {
+    let authority = Authority::new();
+    let mut cluster = start(authority.full_chain(&Site::HOSTS));
+    let node = &mut cluster[1];
+    std::fs::copy(node.dir().join(TlsFiles::CHAIN), node.dir().join("own.pem")).unwrap();
+    for file in ["own.pem", TlsFiles::CHAIN] {
+        node.set("mqtt.tls_cert", node.dir().join(file).display().to_string());
+        node.set("api.tls_cert", node.dir().join(TlsFiles::CHAIN).display().to_string());
+        logged(node, "configuration reloaded", || node.signal(Signal::Hangup));
+    }
+    authority.leaf(&Site::HOSTS).install(node.dir());
+    wait_for_status(node, "the new mqtt.tls_cert has no valid chain");
 }
 
 #[test]
