@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ciqadamq_api::HttpGroupResponse;
 use ciqadamq_core::with_causes;
+use ciqadamq_dns::Endpoint;
 use ciqadamq_secrets::{SetupError, read_authorities};
 use parking_lot::Mutex;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, TRANSFER_ENCODING};
@@ -32,6 +33,8 @@ const BYTE_ORDER_MARK: char = '\u{FEFF}';
 pub struct Backend {
     pub(crate) settings: Settings,
     pub(crate) load: Mutex<Load>,
+    /// Every node looks the name up, so that it has an address if it takes a queue while the DNS fails.
+    pub(crate) endpoint: Endpoint,
     url: Url,
     addresses: Arc<Addresses>,
     /// reqwest cannot limit a connection's age. So two pools take turns, and the connections of the resting one become idle.
@@ -45,7 +48,8 @@ impl Backend {
         let url = Url::parse(&settings.url).map_err(|error| SetupError::Address(error.to_string()))?;
         let addresses = Arc::new(Addresses::of(&url));
         let pools = [client(&settings, &url, &addresses)?, client(&settings, &url, &addresses)?];
-        Ok(Self { settings, load: Mutex::default(), url, addresses, pools, created: Instant::now() })
+        let endpoint = Endpoint::new(url.host_str().unwrap_or_default(), 0).with_tls(url.scheme() == "https");
+        Ok(Self { settings, load: Mutex::default(), endpoint, url, addresses, pools, created: Instant::now() })
     }
 
     /// The scheme, the host and the port.

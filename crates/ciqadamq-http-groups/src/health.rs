@@ -3,6 +3,7 @@
 //! With batches, an empty list tells the two apart: the queue waits after a request without a valid response, until
 //! such a *probe* succeeds. Without batches, only the failures of several lanes show an outage, and messages are the probes.
 
+mod headroom;
 mod limits;
 mod lines;
 mod outage;
@@ -66,25 +67,47 @@ pub(crate) struct Request<T> {
     pub(crate) items: Vec<Item<T>>,
     pub(crate) is_batch: bool,
     pub(crate) began: Instant,
-    /// Whether it counts against the limit for retries.
-    is_limited: bool,
+    purpose: Purpose,
+    /// Whether it follows the pauses of an outage, or has no message.
     is_probe: bool,
-    /// Whether the limits allowed no further request, although there was more to send.
+    /// Whether it left messages of its line behind, or was the last free request and had no room for more.
     is_full: bool,
     /// Whether the queue had no other request when it began.
     is_first: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Send(Line),
+    /// An empty list asks whether the backend is up.
+    Confirm,
+    /// An empty list asks whether the backend has [`headroom`].
+    FindWorker,
 }
 
 #[derive(Default)]
 struct Open {
     all: usize,
     limited: usize,
+    suspect: usize,
     has_empty_probe: bool,
 }
 
 impl<T> Default for Effects<T> {
     fn default() -> Self {
         Self { verdicts: Vec::new(), resumed: Vec::new() }
+    }
+}
+
+impl<T> Request<T> {
+    /// Whether it counts against the limit for retries.
+    fn is_limited(&self) -> bool {
+        self.purpose == Purpose::Send(Line::Limited)
+    }
+
+    /// Whether it has a message that has been sent in vain before.
+    fn is_suspect(&self) -> bool {
+        self.items.iter().any(Item::is_suspect)
     }
 }
 
@@ -122,31 +145,25 @@ impl<T> Health<T> {
 
     /// Begins the next request, if one is due. `admit` sees each message before it joins the request.
     pub(crate) fn start(&mut self, now: Instant, mut admit: impl FnMut(&T) -> Admission) -> Option<Request<T>> {
-        let is_down = self.is_down();
-        if is_down && (self.is_handover_due(now) || self.next_probe().is_some_and(|due| now < due)) {
+        if self.is_down() && self.is_handover_due(now) {
             return None;
         }
         if self.rules.has_batches && !self.is_confirmed {
-            return self.start_empty_probe(now);
+            // A node that has just taken the queue probes too. Each handover would otherwise count against some messages.
+            let is_needed = self.outage.is_some() || !self.lines.is_empty();
+            let is_due = is_needed && !self.is_pausing(now) && !self.open.has_empty_probe;
+            return is_due.then(|| self.open(Vec::new(), Purpose::Confirm, true, now));
         }
         while self.has_room() {
-            let line = if is_down { self.line_of_probe() } else { self.line_in_turn(now) }?;
+            let is_probe = self.is_down() && !self.lets_fresh_pass();
+            let Some(line) = self.next_line(is_probe, now) else { break };
             let items = self.lines.take(line, self.limits.list(), &mut admit, &mut self.effects.verdicts);
-            if items.is_empty() {
-                continue;
+            if !items.is_empty() {
+                return Some(self.send(items, line, is_probe, now));
             }
-            if let Some(outage) = self.outage.as_mut().filter(|_| is_down) {
-                // The next probe does not wait for this one's end, because the backend may be up and hang on this message.
-                outage.pause(now);
-            }
-            let is_long = line == Line::Fresh && items.len() >= self.limits.list();
-            let request = Request { is_limited: line == Line::Limited, ..self.request(items, is_down, now) };
-            let mut request = self.open(request);
-            let is_blocked = !self.has_room() || self.line_in_turn(now).is_none();
-            request.is_full = is_blocked && self.lines.has(line) || !self.has_room() && is_long;
-            return Some(request);
         }
-        None
+        let is_due = self.next_search_for_worker().is_some_and(|due| due <= now);
+        is_due.then(|| self.open(Vec::new(), Purpose::FindWorker, true, now))
     }
 
     /// Ends a request. All queues of a group on this node share `load`.
@@ -158,7 +175,8 @@ impl<T> Health<T> {
         now: Instant,
     ) {
         self.open.all -= 1;
-        self.open.limited -= usize::from(request.is_limited);
+        self.open.limited -= usize::from(request.is_limited());
+        self.open.suspect -= usize::from(request.is_suspect());
         self.open.has_empty_probe &= !request.items.is_empty();
         match result {
             Ok(valid) => self.succeed(request, &valid, load, now),
@@ -172,7 +190,8 @@ impl<T> Health<T> {
 
     /// When [`Self::start`] may have a request although nothing else has happened.
     pub(crate) fn wake_at(&self, now: Instant) -> Option<Instant> {
-        self.next_probe().into_iter().chain(self.limits.retries_rest_until).filter(|at| *at > now).min()
+        let times = [self.next_probe(), self.next_search_for_worker(), self.limits.retries_rest_until];
+        times.into_iter().flatten().filter(|at| *at > now).min()
     }
 
     /// Frees the window of these messages, and of too many bytes of retries. Call it about once a second.
@@ -209,19 +228,39 @@ impl<T> Health<T> {
     }
 
     fn has_room(&self) -> bool {
-        self.limits.takes_request(self.open.all, self.open.limited)
+        self.limits.takes_request(self.open.all - usize::from(self.open.has_empty_probe), self.open.suspect)
     }
 
     fn line_in_turn(&self, now: Instant) -> Option<Line> {
         self.lines.in_turn(self.limits.takes_retry(self.open.limited, now))
     }
 
-    /// Bad messages come in runs, such as the push events of one text. So the newest is the most likely to be good.
-    fn line_of_probe(&mut self) -> Option<Line> {
-        if self.outage.as_ref().is_some_and(|outage| outage.error().failure_reason().is_some()) {
+    fn next_line(&mut self, is_probe: bool, now: Instant) -> Option<Line> {
+        if !self.is_down() {
+            return self.line_in_turn(now);
+        }
+        if is_probe && self.is_pausing(now) {
+            return None;
+        }
+        // Bad messages come in runs, such as the push events of one text. So the newest is the most likely to be good.
+        if is_probe && self.outage.as_ref().is_some_and(|outage| outage.error().failure_reason().is_some()) {
             self.lines.put_newest_first();
         }
         self.lines.untried_first()
+    }
+
+    /// An application that responds may refuse only some messages, however many. The untried ones must not wait for those.
+    fn lets_fresh_pass(&self) -> bool {
+        self.lines.has(Line::Fresh) && self.outage.as_ref().is_some_and(|outage| !outage.error().is_unreachable())
+    }
+
+    fn is_pausing(&self, now: Instant) -> bool {
+        self.next_probe().is_some_and(|due| now < due)
+    }
+
+    fn next_search_for_worker(&self) -> Option<Instant> {
+        let (line, due) = self.limits.headroom.as_ref()?.next_probe()?;
+        (self.lines.has(line) && self.open.all > 0 && !self.open.has_empty_probe).then_some(due)
     }
 
     fn is_down(&self) -> bool {
@@ -230,32 +269,38 @@ impl<T> Health<T> {
 
     fn is_handover_due(&self, now: Instant) -> bool {
         let Some(outage) = self.outage.as_ref().filter(|_| self.has_other_nodes) else { return false };
-        // One bad message must not pass the queue around for an hour.
-        (self.is_down() || outage.error().is_denial()) && outage.has_had_its_turn(now)
+        // Without batches, bad messages must not pass the queue around, and the next node would retry them all at once.
+        let error = outage.error();
+        let may_be_own_fault = error.is_denial() || self.is_down() && !error.is_of_application();
+        (self.rules.has_batches || may_be_own_fault) && outage.has_had_its_turn(now)
     }
 
     fn next_probe(&self) -> Option<Instant> {
         self.outage.as_ref().filter(|_| self.is_down()).map(Outage::next_probe)
     }
 
-    /// A node that has just taken the queue probes too. Each handover would otherwise count against some messages.
-    fn start_empty_probe(&mut self, now: Instant) -> Option<Request<T>> {
-        if self.open.has_empty_probe || self.outage.is_none() && self.lines.is_empty() {
-            return None;
+    fn send(&mut self, items: Vec<Item<T>>, line: Line, is_probe: bool, now: Instant) -> Request<T> {
+        if let Some(outage) = self.outage.as_mut().filter(|_| is_probe) {
+            // The next probe does not wait for this one's end, because the backend may be up and hang on this message.
+            outage.pause(now);
         }
-        self.open.has_empty_probe = true;
-        let request = self.request(Vec::new(), true, now);
-        Some(self.open(request))
+        let is_long = line == Line::Fresh && items.len() >= self.limits.list();
+        let request = self.open(items, Purpose::Send(line), is_probe, now);
+        let is_full = is_long && !self.has_room() || self.lines.has(line);
+        if let Some(headroom) = &mut self.limits.headroom {
+            headroom.note_start(is_full, request.is_first, now);
+        }
+        Request { is_full, ..request }
     }
 
-    fn request(&self, items: Vec<Item<T>>, is_probe: bool, began: Instant) -> Request<T> {
+    fn open(&mut self, items: Vec<Item<T>>, purpose: Purpose, is_probe: bool, began: Instant) -> Request<T> {
         let is_batch = self.rules.has_batches;
-        Request { items, is_batch, began, is_limited: false, is_probe, is_full: false, is_first: self.open.all == 0 }
-    }
-
-    fn open(&mut self, request: Request<T>) -> Request<T> {
+        let request =
+            Request { items, is_batch, began, purpose, is_probe, is_full: false, is_first: self.open.all == 0 };
         self.open.all += 1;
-        self.open.limited += usize::from(request.is_limited);
+        self.open.limited += usize::from(request.is_limited());
+        self.open.suspect += usize::from(request.is_suspect());
+        self.open.has_empty_probe |= request.items.is_empty();
         request
     }
 
@@ -298,8 +343,10 @@ impl<T> Health<T> {
     }
 
     fn note_in_outage(&mut self, request: &Request<T>, error: &RequestError, now: Instant) {
-        // A few messages that hang the backend must not stop the others.
-        if !self.rules.has_batches && error.is_timeout() {
+        // A few messages that hang the backend, or that it cannot take, must not stop the others.
+        if !self.rules.has_batches && (error.is_timeout() || error.is_about_content()) {
+            // A backend that judges a message is reachable again.
+            self.outage.take_if(|outage| error.is_about_content() && outage.error().is_unreachable());
             return;
         }
         let outage = self.outage.get_or_insert_with(|| Outage::begin(error.clone(), now));

@@ -209,6 +209,7 @@ impl Reader {
             self.health.configure(queue::rules(settings, &self.filter));
             self.queue.configure(settings.limits, queue::work(settings, &self.filter), settings.requests_max);
         }
+        self.backend.endpoint.check();
         self.health.set_other_nodes(self.queue.has_other_nodes());
         self.credentials = Credentials::current(&self.secrets, &self.backend.settings).map(Arc::new);
         if self.credentials.is_err() {

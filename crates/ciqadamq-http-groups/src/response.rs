@@ -56,9 +56,27 @@ impl RequestError {
         matches!(self, Self::Status { status: 429 | 502 | 503, .. })
     }
 
+    pub(crate) fn is_rate_limit(&self) -> bool {
+        matches!(self, Self::Status { status: 429, .. })
+    }
+
     /// Whether the backend or its proxy does not accept this node's address or credentials.
     pub(crate) fn is_denial(&self) -> bool {
         matches!(self, Self::Status { status: 401 | 403, .. })
+    }
+
+    /// Whether the broker or a proxy cannot reach the application.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        matches!(self, Self::NoConnection(_) | Self::Status { status: 502, .. })
+    }
+
+    /// Whether another node would probably get the same response.
+    pub(crate) fn is_of_application(&self) -> bool {
+        matches!(self, Self::Status { status: 429 | 500 | 503, .. })
+    }
+
+    pub(crate) fn is_about_content(&self) -> bool {
+        matches!(self, Self::Status { status: 400 | 413 | 422, .. })
     }
 
     pub(crate) fn is_too_large(&self) -> bool {

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Request, Rules};
+use super::headroom::Headroom;
+use super::{Item, Purpose, Request, Rules};
 use crate::response::RequestError;
 
 /// The most items of a list.
 pub(crate) const LIST_MAX: usize = 100;
 /// A list grows only while responses take less, so a backend that handles its items in turn is not held for seconds.
-const QUICK: Duration = Duration::from_millis(500);
+pub(super) const QUICK: Duration = Duration::from_millis(500);
 /// A response is slower than usual beyond this factor.
 const SLOWER: f64 = 1.5;
 /// One of these is for the lanes that do not fail.
@@ -22,8 +23,6 @@ const PATIENCE_MIN: Duration = Duration::from_secs(1);
 /// Each response with nothing done lengthens the rest of the retries by this time.
 const REST_STEP: Duration = Duration::from_millis(100);
 const REST_MAX: Duration = Duration::from_secs(2);
-/// Lists whose lengths have the same number of bits count as alike.
-const LIST_CLASSES: usize = LIST_MAX.ilog2() as usize + 1;
 
 /// How long the latest valid response to any queue of a group has taken.
 ///
@@ -35,11 +34,11 @@ pub(super) struct Limits {
     rules: Rules,
     /// The open requests that the backend bears.
     bearable: f64,
-    /// The open requests that do not slow the backend's responses. Only events with batches keep to it.
-    harmless: f64,
+    /// Only events with batches have it.
+    pub(super) headroom: Option<Headroom>,
     list: usize,
-    /// For each class of lists, the time of a response that waits behind no other.
-    usual: [Option<Duration>; LIST_CLASSES],
+    /// The time for a list of one, when it waits behind no other request.
+    time_for_one: Option<Duration>,
     /// The time after which a request is abandoned, by the broker or by a proxy.
     patience: Duration,
     /// Whether a request has timed out since a message was last done.
@@ -53,12 +52,13 @@ pub(super) struct Limits {
 
 impl Limits {
     pub(super) fn new(rules: Rules) -> Self {
+        let leaves_room = rules.has_batches && rules.has_events && rules.requests_max > 1;
         Self {
             rules,
             bearable: rules.requests_max.into(),
-            harmless: 1.0,
+            headroom: leaves_room.then(|| Headroom::new(rules.requests_max)),
             list: 1,
-            usual: [None; LIST_CLASSES],
+            time_for_one: None,
             patience: rules.timeout,
             is_silent: false,
             is_refusing: false,
@@ -67,9 +67,9 @@ impl Limits {
         }
     }
 
-    /// Events may have one retry besides, so that an event that hangs does not take their only request.
-    pub(super) fn takes_request(&self, open: usize, open_retries: usize) -> bool {
-        open < self.bearable as usize && open - open_retries.min(1) < self.requests()
+    /// Events may have one repeat besides, so that an event that hangs does not take their only request.
+    pub(super) fn takes_request(&self, open: usize, open_repeats: usize) -> bool {
+        open < self.bearable as usize && open - open_repeats.min(1) < self.requests()
     }
 
     pub(super) fn list(&self) -> usize {
@@ -91,6 +91,14 @@ impl Limits {
         }
         let step = if self.is_near_timeout(time) { 1.0 / self.requests_max() } else { 1.0 };
         self.bearable = (self.bearable + step).min(self.requests_max());
+        if let Some(headroom) = &mut self.headroom {
+            match request.purpose {
+                Purpose::Send(line) if has_done => headroom.note_work(line, request.is_full, time),
+                Purpose::Send(_) => headroom.note_failure(),
+                Purpose::Confirm => headroom.note_probe(time),
+                Purpose::FindWorker => headroom.judge_probe(time, now),
+            }
+        }
         if request.items.is_empty() {
             return;
         }
@@ -98,67 +106,58 @@ impl Limits {
             self.is_silent = false;
             self.fruitless = 0;
             self.retries_rest_until = None;
-            self.adapt(request, time);
+            self.grow_list(request, time);
         } else {
             self.fruitless = self.fruitless.saturating_add(1);
             self.retries_rest_until = Some(now + REST_STEP.saturating_mul(self.fruitless).min(REST_MAX));
-            self.back_off(time);
         }
+        self.shrink_list(time);
     }
 
     pub(super) fn note_failure<T>(&mut self, request: &Request<T>, error: &RequestError, load: &Load, now: Instant) {
         let time = now - request.began;
         if error.is_timeout() {
             self.is_silent = true;
-            // The backend may go on with the request for as long again.
-            self.retries_rest_until = self.retries_rest_until.max(request.is_limited.then_some(now + time));
+            // Such a message may hold its worker for as long again. In a mere stall, a rest would delay the recovery.
+            let hangs = request.items.iter().any(Item::has_failed_repeatedly);
+            self.retries_rest_until = self.retries_rest_until.max(hangs.then_some(now + time));
             self.patience = time.max(PATIENCE_MIN).min(self.rules.timeout);
         }
-        if (error.is_timeout() || error.is_refusal()) && (self.is_refusing || self.is_near_timeout(load.0)) {
+        // A message that has failed before is probably refused for its own sake.
+        let is_refusal = error.is_refusal() && !request.items.iter().any(|item| item.is_retry);
+        if (error.is_timeout() || is_refusal) && (self.is_refusing || self.is_near_timeout(load.0)) {
             self.bearable = (self.bearable / 2.0).max(REQUESTS_MIN).min(self.requests_max());
         }
-        self.is_refusing |= error.is_refusal();
+        // Without batches, an application also fails single messages with 502 and 503, however idle it is.
+        self.is_refusing |= is_refusal && (request.is_batch || error.is_rate_limit());
         if error.is_too_large() {
             self.list = self.list.min(request.items.len() / 2).max(1);
         }
         if !request.items.is_empty() {
-            self.back_off(time);
+            self.shrink_list(time);
+        }
+        if let Some(headroom) = &mut self.headroom {
+            headroom.note_failure();
         }
     }
 
     fn requests(&self) -> usize {
-        let leaves_room = self.rules.has_batches && self.rules.has_events;
-        let limit = if leaves_room { self.bearable.min(self.harmless) } else { self.bearable };
-        limit as usize
+        self.headroom.as_ref().map_or(usize::MAX, Headroom::requests).min(self.bearable as usize)
     }
 
-    /// Follows the time of a request that has done some work.
-    fn adapt<T>(&mut self, request: &Request<T>, time: Duration) {
+    fn grow_list<T>(&mut self, request: &Request<T>, time: Duration) {
         let count = request.items.len();
-        let usual = &mut self.usual[count.ilog2() as usize];
-        // The backend's own speed changes, and a request without company shows it.
-        let is_unhindered = request.is_first && self.harmless < 2.0;
-        let is_slower = !is_unhindered && usual.is_some_and(|usual| time > usual.mul_f64(SLOWER));
-        *usual = Some(usual.filter(|_| !is_unhindered).map_or(time, |usual| usual.min(time)));
-
-        // Longer lists come first, because they cost the backend least.
-        let change = match (is_slower, request.is_full) {
-            (true, _) => -1.0,
-            (false, true) => 1.0 / self.harmless.floor(),
-            (false, false) => -0.5 / self.harmless.floor(),
-        };
-        self.harmless = (self.harmless + change).clamp(1.0, self.requests_max());
-
-        if time > self.quick() {
-            self.list = (self.list / 2).max(1);
-        } else if count >= self.list {
+        if count == 1 {
+            // The backend's own speed changes, and a request without company shows it.
+            let known = self.time_for_one.filter(|_| !request.is_first);
+            self.time_for_one = Some(known.map_or(time, |known| known.min(time)));
+        }
+        if time <= self.quick() && count >= self.list {
             self.list = (self.list * 2).min(LIST_MAX);
         }
     }
 
-    /// Follows a request that has done nothing.
-    fn back_off(&mut self, time: Duration) {
-        self.harmless = (self.harmless - 1.0).max(1.0);
+    fn shrink_list(&mut self, time: Duration) {
         if time > self.quick() {
             self.list = (self.list / 2).max(1);
         }
@@ -166,7 +165,7 @@ impl Limits {
 
     /// A distant backend needs long for any request, and gains most from lists.
     fn quick(&self) -> Duration {
-        let for_one = self.usual[0].unwrap_or_default().mul_f64(SLOWER);
+        let for_one = self.time_for_one.unwrap_or_default().mul_f64(SLOWER);
         for_one.min(self.patience / 4).max(QUICK)
     }
 

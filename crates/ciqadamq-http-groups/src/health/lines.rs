@@ -73,6 +73,10 @@ impl<T> Item<T> {
         self.is_retry || self.doubts > 0
     }
 
+    pub(super) fn has_failed_repeatedly(&self) -> bool {
+        self.failure.is_some_and(|failure| failure.count > 1)
+    }
+
     fn line(&self) -> Line {
         let is_quick = |reason| !matches!(reason, FailureReason::NoResponse | FailureReason::HttpStatus(504));
         match self.failure {

@@ -19,11 +19,22 @@ impl Reader {
         } else if let Some(error) = fault {
             let origin = self.backend.origin();
             let node = self.queue.node().unwrap_or_default();
-            let fact = match error {
-                RequestError::NoConnection(_) => format!("cannot connect to {origin} from node {node}: {error}"),
-                _ => format!("cannot deliver from node {node} to {origin}: {error}"),
+            let name = &self.backend.settings.name;
+            let (fact, mut remedy) = match (error, self.backend.endpoint.unresolved()) {
+                (RequestError::NoConnection(_), Some(cause)) => (
+                    format!("cannot connect to {origin} from node {node}: {cause}"),
+                    format!("Start the backend, repair the DNS, or correct url in [http_groups.{name}] and reload."),
+                ),
+                (RequestError::NoConnection(_), None) => {
+                    (format!("cannot connect to {origin} from node {node}: {error}"), remedy(error, name))
+                }
+                _ => (format!("cannot deliver from node {node} to {origin}: {error}"), remedy(error, name)),
             };
-            self.reporter.set_fault(&fact, &remedy(error, &self.backend.settings.name));
+            if !self.backend.settings.has_batches && error.failure_reason().is_some() {
+                let queue = self.queue.name();
+                remedy += &format!(" If only some messages fail, `ciqadamq groups failing '{queue}'` lists them.");
+            }
+            self.reporter.set_fault(&fact, &remedy);
         } else {
             self.reporter.clear_fault();
         }
@@ -53,7 +64,7 @@ fn remedy(error: &RequestError, name: &str) -> String {
             format!("Check url and batches in {section} and the group's secret, and read the backend's log.")
         }
         RequestError::Status { .. } | RequestError::Timeout | RequestError::BrokenConnection(_) => {
-            "Start or repair the backend, and delete nothing. Its log and that of its proxy have the cause.".into()
+            "Start or repair the backend. Its log and that of its proxy have the cause.".into()
         }
     }
 }

@@ -84,14 +84,32 @@ fn a_first_retry_does_not_wait_behind_forty_senders_whose_requests_hang() {
 }
 
 #[test]
-fn a_good_text_does_not_wait_behind_a_run_of_bad_ones() {
-    simulate(BOTH_FORMS, Server::default, |site| {
-        let bad = |lane| Message { harm: Some(Harm::Throws), ..Message::text(BAD_LANE + lane, 5.0) };
-        site.publish_all((0..300).map(bad));
-        site.chat(200, 0.2, 300.0, 0);
-        site.run_until(310.0);
-        at_most("delay", site.longest_delay(), 10.0);
-    });
+fn a_good_text_does_not_wait_between_runs_of_bad_ones() {
+    for harm in [Harm::Throws, Harm::Refused(413), Harm::Refused(429), Harm::Refused(503)] {
+        simulate(BOTH_FORMS, Server::default, |site| {
+            let text = |lane| Message { harm: (lane != 150).then_some(harm), ..Message::text(BAD_LANE + lane, 5.0) };
+            site.publish_all((0..300).map(text));
+            site.chat(200, 0.2, 120.0, 0);
+            site.run_until(140.0);
+            at_most("delay", site.longest_delay(), if site.has_batches { 3.0 } else { 1.0 });
+        });
+    }
+}
+
+#[test]
+fn without_batches_an_application_that_fails_every_second_text_keeps_its_requests() {
+    for status in [500, 502, 503] {
+        simulate(
+            NO_BATCHES,
+            || Server { per_text: 0.2, ..Server::concurrent(0.002) },
+            |site| {
+                let harm = |lane| (lane % 2 == 0).then_some(Harm::Refused(status));
+                site.publish_all((0..400).map(|lane| Message { harm: harm(lane), ..Message::text(lane, 0.0) }));
+                site.run_until(100.0);
+                at_most("delay", site.longest_delay(), 3.5);
+            },
+        );
+    }
 }
 
 #[test]

@@ -1,5 +1,8 @@
 //! An application that is slow, or has much to do.
 
+use rand::Rng as _;
+use rand::rngs::StdRng;
+
 use super::*;
 
 fn one_worker() -> Server {
@@ -96,6 +99,57 @@ fn push(lane: u64, at_secs: f64) -> Message {
     Message { kind: Kind::Push, ..Message::text(lane, at_secs) }
 }
 
+fn call_time(random: &mut StdRng) -> f64 {
+    random.random_range(0.05..0.35)
+}
+
+fn in_turn(workers: usize) -> Server {
+    let provider = |random: &mut StdRng, pushes| (0..pushes).map(|_| call_time(random)).sum();
+    Server { workers, provider, ..Server::default() }
+}
+
+fn push_delays(site: &Site) -> Vec<f64> {
+    let mut delays: Vec<_> = site.messages.iter().filter(|one| one.kind == Kind::Push).map(Message::delay).collect();
+    delays.sort_by(f64::total_cmp);
+    delays
+}
+
+#[test]
+fn pushes_of_uneven_length_use_the_free_workers_and_delay_no_text() {
+    for workers in [5, 128] {
+        simulate(
+            BATCHES,
+            || in_turn(workers),
+            |site| {
+                let work = 500.0 * 0.2 / workers.min(16) as f64;
+                site.publish_all((0..500).map(|lane| push(lane, 0.0)));
+                site.chat(200, 5.0, work, 0);
+                site.run_until(100.0);
+                at_most("the last push", push_delays(site)[499], 1.25 * work + 2.0);
+                at_most("a text", site.median_delay(), 0.2);
+            },
+        );
+    }
+}
+
+#[test]
+fn a_few_slow_pushes_do_not_hold_up_the_others() {
+    let at_once = |random: &mut StdRng, pushes| {
+        (0..pushes).map(|_| if random.random_ratio(1, 50) { 3.0 } else { call_time(random) }).fold(0.0, f64::max)
+    };
+    for provider in [at_once, in_turn(128).provider] {
+        simulate(
+            BATCHES,
+            || Server { provider, ..in_turn(128) },
+            |site| {
+                site.publish_all((0..1200).map(|lane| push(lane, lane as f64 / 20.0)));
+                site.run_until(100.0);
+                at_most("median delay", push_delays(site)[600], 0.8);
+            },
+        );
+    }
+}
+
 #[test]
 fn the_retries_after_a_providers_failure_widen_and_delay_no_new_push() {
     for failure_secs in [3.0, 20.0] {
@@ -128,6 +182,18 @@ fn the_retries_of_a_push_that_hangs_delay_no_other() {
         site.run_until(310.0);
         at_most("delay", site.messages[1..].iter().map(Message::delay).fold(0.0, f64::max), 0.2);
     });
+}
+
+#[test]
+fn the_first_attempts_of_a_push_that_hangs_hardly_delay_another() {
+    for bad_at in [0.0, 3.5] {
+        simulate(BOTH_FORMS, Server::default, |site| {
+            site.publish(Message { harm: Some(Harm::Hangs), ..push(5000, bad_at) });
+            site.publish_all((1..100).map(|secs| push(secs, secs as f64)));
+            site.run_until(110.0);
+            at_most("delay", site.messages[1..].iter().map(Message::delay).fold(0.0, f64::max), 1.0);
+        });
+    }
 }
 
 /// A member's lane takes one push event for each round trip, so nine texts a second are the most.

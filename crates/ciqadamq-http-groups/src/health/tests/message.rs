@@ -21,6 +21,8 @@ pub enum Harm {
     /// The application responds with 500.
     Throws,
     ThrowsOnce,
+    /// The response has this status, and asks for a wait of a minute.
+    Refused(u16),
     /// The application ends with all its requests, and starts again.
     Crashes,
     /// The worker hangs until it is killed.

@@ -103,9 +103,9 @@ fn probes_follow_retry_after_for_up_to_a_minute() {
                 assert!(site.is_reported());
                 site.run_until(END + 100.0);
                 site.expect_good_texts_done();
-                // Without batches, each node that takes the queue must find the outage again.
-                let each = if site.has_batches { 1.0 } else { 20.0 };
-                at_most("requests", site.requests_between(BEGIN + 10.0, END) as f64, each * (600.0 / waited + 1.0));
+                let first_attempts = if site.has_batches { 0 } else { site.messages.len() };
+                let most = first_attempts as f64 + 600.0 / waited + 1.0;
+                at_most("requests", site.requests_between(BEGIN + 10.0, END) as f64, most);
                 at_most("resumption", resumption(site, END), waited + 32.0);
             },
         );

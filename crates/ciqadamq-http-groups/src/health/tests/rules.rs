@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::status;
 use crate::health::{Admission, Health, Item, Load, Request, Rules};
-use crate::response::Valid;
+use crate::response::{RequestError, Valid};
 
 const RULES: Rules = Rules { has_batches: true, has_events: false, requests_max: 1, timeout: Duration::from_secs(15) };
 
@@ -73,6 +73,33 @@ fn a_list_that_is_too_large_for_the_proxy_is_halved() {
     succeed(&mut health, probe, []);
     assert_eq!(start(&mut health, |_| Admission::Admitted).0.len(), 4);
     assert!(health.take_effects().verdicts.is_empty());
+}
+
+#[test]
+fn without_batches_a_refusal_of_the_content_shows_that_the_backend_is_back() {
+    let mut health = Health::new(Rules { has_batches: false, requests_max: 4, ..RULES });
+    (0..10).for_each(|number| health.hold(item(number)));
+    let mut now = Instant::now();
+    for error in [RequestError::NoConnection(String::new()), status(422)] {
+        now += Duration::from_secs(2);
+        let request = health.start(now, |_| Admission::Admitted).unwrap();
+        health.finish(request, Err(error), &mut Load::default(), now);
+    }
+    assert_eq!(std::iter::from_fn(|| health.start(now, |_| Admission::Admitted)).count(), 4);
+}
+
+#[test]
+fn the_retries_rest_only_after_a_message_that_times_out_again_and_again() {
+    for (count, rest) in [(1, None), (2, Some(RULES.timeout))] {
+        let mut health = Health::new(Rules { has_batches: false, ..RULES });
+        let failure = Some(WorkFailure { reason: FailureReason::NoResponse, count, first_at: 0, last_at: 0 });
+        (0..2).for_each(|number| health.hold(Item { is_retry: true, failure, ..item(number) }));
+        let (_, request) = start(&mut health, |_| Admission::Admitted);
+        let ended = request.began + RULES.timeout;
+        health.finish(request, Err(RequestError::Timeout), &mut Load::default(), ended);
+        assert_eq!(health.wake_at(ended), rest.map(|rest| ended + rest));
+        assert_eq!(health.start(ended, |_| Admission::Admitted).is_none(), rest.is_some());
+    }
 }
 
 #[test]

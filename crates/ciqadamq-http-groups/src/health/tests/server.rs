@@ -21,6 +21,8 @@ pub struct Server {
     pub per_request: f64,
     pub per_text: f64,
     pub per_push: f64,
+    /// A further time for a request with this many pushes.
+    pub provider: fn(&mut StdRng, usize) -> f64,
     /// From this time on, the application gives up each push after the second value.
     pub pushes_fail: Option<(f64, f64)>,
     pub proxy_timeout: f64,
@@ -52,6 +54,7 @@ impl Default for Server {
             per_request: 0.002,
             per_text: 0.01,
             per_push: 0.001,
+            provider: |_, _| 0.0,
             pushes_fail: None,
             proxy_timeout: 60.0,
             restart: 3.0,
@@ -114,6 +117,9 @@ impl Site {
                 self.messages[number].harm.take_if(|harm| *harm == Harm::ThrowsOnce);
                 self.end(id, Err(status(500)));
             }
+            (Some(Harm::Refused(status)), _) => {
+                self.end(id, Err(RequestError::Status { status, retry_after: Some(Duration::from_secs(60)) }));
+            }
             (Some(Harm::Crashes), _) => self.crash(),
             (Some(Harm::Hangs), _) => {}
             (None, Some((_, secs))) => self.after(secs, Event::Step(id, None)),
@@ -147,7 +153,9 @@ impl Site {
         {
             self.server.working.insert(id);
             self.after(WORKER_TIMEOUT_SECS, Event::Kill(id));
-            self.after_about(self.server.per_request, Event::Step(id, None));
+            let pushes = self.calls[id].items.iter().filter(|number| self.messages[**number].kind == Kind::Push);
+            let provider = (self.server.provider)(&mut self.random, pushes.count());
+            self.after_about(self.server.per_request + provider, Event::Step(id, None));
         }
     }
 

@@ -113,8 +113,8 @@ pub(super) fn behind(facts: &Facts<'_>) -> Vec<Finding> {
                 fact += &format!(" At their present rate, they need {}.", duration(queue.drain_secs));
             }
             let step = if queue.holder.is_http_group() {
-                "Make the backend respond sooner, or let it take lists and set the group's `batches = true`. If it has \
-                 idle workers, raise the group's max_requests."
+                "Make the backend respond sooner. If it has idle workers, raise the group's max_requests. If it still \
+                 takes single requests, let it take lists and set the group's `batches = true`."
             } else {
                 "Check that the consumers acknowledge their messages, or add consumers."
             };

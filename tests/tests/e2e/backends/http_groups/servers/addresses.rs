@@ -55,6 +55,22 @@ fn nodes_do_not_try_a_dead_address_for_each_connection() {
     assert!((1..TEXT_COUNT / 4).contains(&attempts), "the dead address has got {attempts} packets");
 }
 
+#[test]
+fn nodes_that_have_never_posted_take_over_while_the_dns_is_dead() {
+    let mut backend = Backend::at(Zones::CLIENTS);
+    let mut cluster = start_site(&backend);
+    cluster.wait_session_voters(&[1, 2, 3]);
+    backend.start_gunicorn(&[]);
+    backend.start_proxy("");
+    let reading = reading_node(&cluster[1], TEXTS);
+    let other = reading % 3 + 1;
+    cluster.site().name_servers.iter().for_each(|name_server| name_server.silence());
+    cluster.kill(reading);
+
+    let sent = publish(&cluster[other], 0..1, &numbers(0..3));
+    assert_eq!(wait_for_texts(&backend, &cluster[other], &sent), 0);
+}
+
 /// Starts nodes that know the backend by its name, and that have a route to [`SECOND`].
 #[track_caller]
 fn start_site(backend: &Backend) -> Cluster {
