@@ -115,6 +115,9 @@ impl Header {
         if !is_printable || value.contains(ESCAPED_LINE_BREAK) {
             return Err(bad!("a value has a line break or a character that is not printable ASCII"));
         }
+        if value.split([' ', '\t']).skip(1).any(|word| word.starts_with('#')) {
+            return Err(bad!("a comment follows a value, and needs a line of its own"));
+        }
         if is_unfilled(value) {
             return Err(bad!("a value is an unfilled template"));
         }
@@ -208,6 +211,14 @@ mod tests {
             assert!(error.remedy().contains("Name: value"), "{raw:?}");
             assert!(!format!("{error} {error:?}").contains("hunter2"), "{raw:?}");
         }
+    }
+
+    #[test]
+    fn a_comment_after_a_value_is_not_sent_as_a_part_of_it() {
+        for raw in ["X-Id: 7 # checked", "X-Id: 7\t#checked"] {
+            assert!(check(raw.as_bytes()).unwrap_err().to_string().contains("comment"), "{raw:?}");
+        }
+        assert_eq!(check(b"X-Id: #7#8").unwrap().expose(), b"x-id:#7#8\n");
     }
 
     #[test]
