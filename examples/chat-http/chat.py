@@ -36,7 +36,7 @@ def handle(database: Database, broker: Broker, items: list[Json]) -> list[str]:
     # A probe is an empty list, and must fail while the API or the database is down. The transaction checks the latter.
     if not items:
         broker.check()
-    with database.transaction() as transaction:
+    with database.transaction(writes=not items or any(item["type"] == "message" for item in items)) as transaction:
         for item in others:
             try:
                 messages[item["id"]] = messages_for(transaction, item)

@@ -68,10 +68,10 @@ class Database:
         self.first_connection.executescript(SCHEMA)
 
     @contextmanager
-    def transaction(self) -> Iterator[Transaction]:
-        """Takes the write lock at once, so even an empty transaction fails while the database is down."""
+    def transaction(self, writes: bool) -> Iterator[Transaction]:
+        """A writer takes its lock at once, so even an empty transaction fails while the database is down."""
         with closing(self.connect()) as connection:
-            connection.execute("BEGIN IMMEDIATE")
+            connection.execute("BEGIN IMMEDIATE" if writes else "BEGIN")
             yield Transaction(connection)
             connection.commit()
 

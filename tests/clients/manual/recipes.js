@@ -29,6 +29,7 @@ from werkzeug.serving import make_server
 @app.post("/call/<name>")
 def call(name):
     functions = {"register_device": register_device, "ban": ban, "history": history, "join": ROOMS["${room}"].add}
+    functions["use_token"] = lambda token: api.headers.update({"Authorization": "Bearer " + token})
     return {"result": functions[name](*request.json)}
 
 server = make_server("127.0.0.1", ${backendUrl.port}, app, threaded=True)
@@ -274,6 +275,16 @@ const STORIES = {
     renameSync("away.db", "chat.db");
     assert.deepEqual(await postList(), []);
     await see(second, "waiting");
+  },
+
+  async "a list and a probe fail as a whole while the API refuses the backend"(_first, second) {
+    await call("use_token", "outdated");
+    for (const items of [[textItem("refused")], []]) {
+      assert.equal((await post({ type: "batch", items })).status, 500);
+    }
+    await call("use_token", process.env.CIQADAMQ_API_TOKEN);
+    assert.deepEqual(await postList(textItem("refused")), ["refused"]);
+    await see(second, "refused");
   },
 };
 
