@@ -27,6 +27,8 @@ pub fn write_site(
     let output = init.output().with_context(|| format!("`{}` cannot be started", binary.display()))?;
     ensure!(output.status.success(), "`init` failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     fs::write(dir.join(SITE).join("secrets/api-token"), token)?;
+    // The management token then also imports the users.
+    fs::remove_file(dir.join(SITE).join("secrets/repl-token"))?;
 
     let path = dir.join(SITE).join("ciqadamq.toml");
     let mut text = fs::read_to_string(&path)?;
