@@ -14,6 +14,10 @@ use super::lines::Line;
 const JITTER: Duration = Duration::from_millis(20);
 /// The pause after a probe that has opened no request.
 const REST: Duration = Duration::from_secs(1);
+/// After this time without a request, the provider may have begun to hang. A lane's next event comes sooner.
+const LULL: Duration = Duration::from_millis(100);
+/// The first attempts of this many requests in a row time out only if the provider hangs, and not one event.
+const TIMEOUTS_OF_PROVIDER: u8 = 2;
 
 pub(super) struct Headroom {
     requests: f64,
@@ -21,6 +25,9 @@ pub(super) struct Headroom {
     fastest_probe: Duration,
     /// The time of the latest request that has done some work.
     work_time: Duration,
+    worked_at: Option<Instant>,
+    /// The first attempts that have timed out since then.
+    timeouts: u8,
     /// Its line, until a probe follows. Each further request needs a success, or requests that hang would take all workers.
     working: Option<Line>,
     /// When a probe is due, if messages of that line wait.
@@ -35,6 +42,8 @@ impl Headroom {
             requests_max: requests_max.into(),
             fastest_probe: Duration::MAX,
             work_time: Duration::ZERO,
+            worked_at: None,
+            timeouts: 0,
             // The very first event may be one that hangs.
             working: Some(Line::Fresh),
             probe_at: None,
@@ -46,6 +55,12 @@ impl Headroom {
         self.requests as usize
     }
 
+    /// The repeats that do not count as [`Self::requests`], so that one event that hangs does not take the only request.
+    /// An abandoned request still holds its worker, so there are none while all events hang.
+    pub(super) fn spare_requests(&self) -> usize {
+        usize::from(self.timeouts < TIMEOUTS_OF_PROVIDER)
+    }
+
     /// The line that may get another request, and the time of its probe.
     pub(super) fn next_probe(&self) -> Option<(Line, Instant)> {
         self.working.zip(self.probe_at.max(self.rests_until))
@@ -53,8 +68,7 @@ impl Headroom {
 
     /// Longer lists cost the backend least. So only a full list calls for another request, or one that is slow.
     pub(super) fn note_start(&mut self, is_full: bool, is_first: bool, now: Instant) {
-        // The provider may have begun to hang during a lull.
-        if is_first && self.probe_at.is_some_and(|at| now > at + REST) {
+        if is_first && self.worked_at.is_some_and(|at| now > at + LULL) {
             self.requests = 1.0;
         }
         let soon = now + JITTER;
@@ -63,9 +77,11 @@ impl Headroom {
         self.probe_at = Some(if is_due { earlier.unwrap_or(soon) } else { now + QUICK });
     }
 
-    pub(super) fn note_work(&mut self, line: Line, is_full: bool, time: Duration) {
+    pub(super) fn note_work(&mut self, line: Line, is_full: bool, time: Duration, now: Instant) {
         self.working = Some(line);
         self.work_time = time;
+        self.worked_at = Some(now);
+        self.timeouts = 0;
         if !is_full {
             self.change(-0.5 / self.requests.floor());
         }
@@ -74,6 +90,10 @@ impl Headroom {
     pub(super) fn note_failure(&mut self) {
         self.working = None;
         self.change(-1.0);
+    }
+
+    pub(super) fn note_timeout_of_first_attempt(&mut self) {
+        self.timeouts = self.timeouts.saturating_add(1);
     }
 
     pub(super) fn note_probe(&mut self, time: Duration) {

@@ -67,9 +67,9 @@ impl Limits {
         }
     }
 
-    /// Events may have one repeat besides, so that an event that hangs does not take their only request.
     pub(super) fn takes_request(&self, open: usize, open_repeats: usize) -> bool {
-        open < self.bearable as usize && open - open_repeats.min(1) < self.requests()
+        let spare = self.headroom.as_ref().map_or(0, Headroom::spare_requests);
+        open < self.bearable as usize && open - open_repeats.min(spare) < self.requests()
     }
 
     pub(super) fn list(&self) -> usize {
@@ -93,7 +93,7 @@ impl Limits {
         self.bearable = (self.bearable + step).min(self.requests_max());
         if let Some(headroom) = &mut self.headroom {
             match request.purpose {
-                Purpose::Send(line) if has_done => headroom.note_work(line, request.is_full, time),
+                Purpose::Send(line) if has_done => headroom.note_work(line, request.is_full, time, now),
                 Purpose::Send(_) => headroom.note_failure(),
                 Purpose::Confirm => headroom.note_probe(time),
                 Purpose::FindWorker => headroom.judge_probe(time, now),
@@ -138,6 +138,9 @@ impl Limits {
         }
         if let Some(headroom) = &mut self.headroom {
             headroom.note_failure();
+            if error.is_timeout() && !request.is_suspect() {
+                headroom.note_timeout_of_first_attempt();
+            }
         }
     }
 

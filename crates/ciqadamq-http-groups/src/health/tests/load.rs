@@ -99,6 +99,28 @@ fn push(lane: u64, at_secs: f64) -> Message {
     Message { kind: Kind::Push, ..Message::text(lane, at_secs) }
 }
 
+#[test]
+fn a_provider_that_begins_to_hang_between_two_rooms_leaves_a_worker_to_the_texts() {
+    for lull in [0.2, 1.0, 30.0] {
+        simulate(
+            BATCHES,
+            || Server { per_push: 0.005, ..Server::default() },
+            |site| {
+                site.publish_all((0..2000).map(|lane| push(lane, 0.0)));
+                while site.messages.iter().any(|message| message.end.is_none()) {
+                    site.run_until(site.now.as_secs_f64() + 0.01);
+                }
+                let begin = site.now.as_secs_f64() + lull;
+                site.server.pushes_fail = Some((begin, 1000.0));
+                site.publish_all((0..2000).map(|lane| push(lane, begin + lane as f64 / 2000.0)));
+                site.chat(200, 5.0, 200.0, 0);
+                site.run_until(210.0);
+                at_most("delay", site.longest_delay(), 0.2);
+            },
+        );
+    }
+}
+
 fn call_time(random: &mut StdRng) -> f64 {
     random.random_range(0.05..0.35)
 }

@@ -8,6 +8,8 @@ use crate::backends::declared::TOPIC;
 
 const ABSENT_MEMBERS: usize = 200;
 const WORKERS: usize = 5;
+/// The provider begins to hang between two rooms. After a pause of 100 ms, a queue of events starts with one request again.
+const LULL: Duration = Duration::from_millis(300);
 
 const FAILING: Story = Story { run: fail_at_once, timeout_secs: 60 };
 const HANGING: Story = Story { run: hang, timeout_secs: 2 };
@@ -134,6 +136,7 @@ fn hang(backend: &Backend, node: &Broker) {
     wait_for_count(backend, "ended", PUSH, ABSENT_MEMBERS);
     wait_until_drained(node, PUSHES);
     let healthy = backend.journal();
+    std::thread::sleep(LULL);
 
     backend.begin("provider-hangs");
     publish_to_room(node);
