@@ -11,7 +11,6 @@ use crate::{DeliveredEvent, DroppedEvent, Encoding, OfflineEvent, PresenceEvent,
 #[salvo(schema(name = HttpGroupBatch))]
 pub struct HttpGroupBatch {
     #[serde(rename = "type")]
-    #[salvo(schema(inline))]
     pub kind: BatchType,
     /// from one queue, and at most one of each ordered lane; empty in a probe of the backend's health
     #[salvo(schema(max_items = 100))]

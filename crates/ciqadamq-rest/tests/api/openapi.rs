@@ -123,11 +123,13 @@ async fn the_document_describes_every_route_with_its_credential_and_the_error_sh
 async fn a_batch_lists_the_single_requests_and_its_response_lists_ids() {
     let (_, doc) = start().await.get("/api/v1/openapi.json").await;
     let body = |place: &str| doc.pointer(&format!("/webhooks/{place}/content/application~1json/schema")).unwrap();
-    let schema = |place: &str| doc.pointer(body(place)["$ref"].as_str().unwrap().trim_start_matches('#')).unwrap();
+    let target =
+        |link: &serde_json::Value| doc.pointer(link["$ref"].as_str().unwrap().trim_start_matches('#')).unwrap();
+    let schema = |place: &str| target(body(place));
 
     let batch = schema("http_group_batch/post/requestBody");
     assert_eq!(batch["required"], json!(["type", "items"]));
-    assert_eq!(batch["properties"]["type"]["enum"], json!(["batch"]));
+    assert_eq!(target(&batch["properties"]["type"])["enum"], json!(["batch"]));
     assert_eq!(&batch["properties"]["items"]["items"], body("http_group/post/requestBody"));
 
     let response = schema("http_group_batch/post/responses/2XX");
