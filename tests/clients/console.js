@@ -356,6 +356,8 @@ async function retryAndDeleteParked (worker) {
   const [[topic]] = await Promise.all([next(worker, 'message'), confirmIn(task(list, 3), 'Retry')])
   assert.equal(topic, `tasks/3/${MARKUP}`)
   await see('1 to 10 of 11', region(list))
+  // The message counts as failing until its acknowledgement is committed.
+  await region('Failing messages').waitFor({ state: 'detached' })
   await confirm('Delete all', 'parked-delete')
   await see('Nothing is queued.')
 }
