@@ -1,6 +1,7 @@
 //! An external server, such as a web application or its proxy.
 
-use std::fs::{self, File};
+use std::ffi::OsString;
+use std::fs::{self, DirEntry, File};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command};
@@ -87,8 +88,23 @@ impl Drop for Server {
             self.signal(Signal::Int);
             happens_within(END, || self.has_ended());
         }
-        // The process may have exited already.
+        // A worker that was still starting misses that signal. It would keep the port after the main process.
+        let workers = if self.has_ended() { Vec::new() } else { children_of(self.process.id()) };
+        // Each process may have exited already.
         self.process.kill().ok();
         self.process.wait().ok();
+        if !workers.is_empty() {
+            Command::new("sh").args(["-c", "kill -KILL \"$@\"", "kill"]).args(workers).status().ok();
+            happens_within(END, || TcpStream::connect(self.addr).is_err());
+        }
     }
+}
+
+/// The ids of a process's children. There are none without `/proc`.
+fn children_of(parent: u32) -> Vec<OsString> {
+    let line = format!("\nPPid:\t{parent}\n");
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let is_child =
+        |entry: &DirEntry| fs::read_to_string(entry.path().join("status")).is_ok_and(|text| text.contains(&line));
+    processes.filter(is_child).map(|entry| entry.file_name()).collect()
 }
