@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
+use crate::connected::Connected;
 use crate::lookups::{Attempts, Security};
 use crate::name::Name;
 
@@ -54,14 +55,14 @@ impl Endpoint {
     /// Connects to the first address that accepts, and sets `TCP_NODELAY`. The caller limits the time.
     pub async fn connect(&self) -> io::Result<TcpStream> {
         let mut addresses = self.addresses().await?;
-        let (connected, took) = self.name.connected.lock().unzip();
+        let Connected { address: connected, took } = *self.name.connected.lock();
         put_in_order(&mut addresses, connected);
         // A lasting fault is no news for an election, and the network may have become slower meanwhile.
         let least = if self.fault().is_some() { NEXT_ADDRESS_AFTER } else { PATIENCE_MIN };
         let patience = took.map_or(NEXT_ADDRESS_AFTER, |took| least.max(took * CONNECT_TIME_FACTOR));
         let began = Instant::now();
         let (address, socket) = first_to_accept(addresses, self.name.last_error(), patience).await?;
-        *self.name.connected.lock() = Some((address.ip(), began.elapsed()));
+        self.name.connected.lock().note(address.ip(), began.elapsed());
         socket.set_nodelay(true)?;
         Ok(socket)
     }

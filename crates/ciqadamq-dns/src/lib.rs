@@ -4,6 +4,7 @@
 //! therefore outlives the connection that wanted it, and the whole process shares its result. This is no cache: each
 //! new connection asks again, and takes the last addresses only if the response is late or reports a failure of the DNS.
 
+mod connected;
 mod endpoint;
 mod lookups;
 mod name;

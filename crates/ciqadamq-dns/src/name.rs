@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -12,6 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use crate::NAME_UNRESOLVED;
+use crate::connected::Connected;
 use crate::lookups::{Attempts, Lookups, Response, Security};
 
 /// Beyond this many names, those that are not in use are forgotten.
@@ -35,8 +35,7 @@ pub(crate) struct Name {
     literal: Option<IpAddr>,
     /// Receivers learn when a look-up ends.
     lookups: watch::Sender<Lookups>,
-    /// The address that has accepted the last connection, and the time that this took.
-    pub(crate) connected: Mutex<Option<(IpAddr, Duration)>>,
+    pub(crate) connected: Mutex<Connected>,
 }
 
 impl Name {
