@@ -21,7 +21,8 @@ use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertS
 #[cfg(feature = "openssl")]
 use {
     super::legacy::{Authorities, Role, verify_tls12_signature, verify_tls13_signature},
-    super::system_roots::SystemRoots,
+    super::system_roots::{SystemRoots, Verdict},
+    tokio_rustls::rustls::CertificateError,
     tokio_rustls::rustls::crypto::aws_lc_rs as signatures,
 };
 
@@ -76,8 +77,15 @@ impl ServerCertVerifier for ApiTrust {
         #[cfg(feature = "openssl")]
         let verdict = verdict.or_else(|error| {
             let fault = self.legacy.fault_of_chain(Role::Server(name), certificate, intermediates);
-            let accepts = |system: &SystemRoots| system.accept(name, certificate, intermediates).unwrap_or(false);
-            if matches!(fault, Ok(None)) || self.system.as_ref().is_some_and(accepts) { Ok(()) } else { Err(error) }
+            if matches!(fault, Ok(None)) {
+                return Ok(());
+            }
+            match self.system.as_ref().and_then(|system| system.judge(name, certificate, intermediates).ok()) {
+                Some(Verdict::Accepted) => Ok(()),
+                // rustls lacks these roots, so its error would blame the issuer.
+                Some(Verdict::WrongName) => Err(CertificateError::NotValidForName.into()),
+                Some(Verdict::Refused) | None => Err(error),
+            }
         });
         verdict.map(|()| ServerCertVerified::assertion())
     }

@@ -13,17 +13,27 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 
 use super::legacy::{Role, parameters, without_errors};
 
+/// `X509_V_ERR_HOSTNAME_MISMATCH` and `X509_V_ERR_IP_ADDRESS_MISMATCH`.
+const NAME_MISMATCHES: [i32; 2] = [62, 64];
+
+pub(super) enum Verdict {
+    Accepted,
+    /// The issuer is known, but the certificate lacks the name.
+    WrongName,
+    Refused,
+}
+
 /// A store verifies one name, so each node that needs the system's roots gets its own.
 #[derive(Default)]
 pub(super) struct SystemRoots(Mutex<HashMap<ServerName<'static>, X509Store>>);
 
 impl SystemRoots {
-    pub(super) fn accept(
+    pub(super) fn judge(
         &self,
         name: &ServerName<'_>,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-    ) -> Result<bool, ErrorStack> {
+    ) -> Result<Verdict, ErrorStack> {
         let certificate = X509::from_der(certificate)?;
         let mut chain = Stack::new()?;
         for intermediate in intermediates {
@@ -34,7 +44,13 @@ impl SystemRoots {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(open_store(name)?),
         };
-        X509StoreContext::new()?.init(store, &certificate, &chain, |context| context.verify_cert().map(without_errors))
+        X509StoreContext::new()?.init(store, &certificate, &chain, |context| {
+            if without_errors(context.verify_cert()?) {
+                return Ok(Verdict::Accepted);
+            }
+            let has_wrong_name = NAME_MISMATCHES.contains(&context.error().as_raw());
+            Ok(if has_wrong_name { Verdict::WrongName } else { Verdict::Refused })
+        })
     }
 }
 

@@ -25,6 +25,7 @@ fn haproxy_before_the_nodes_may_have_old_kinds_of_certificate_or_a_root_of_the_s
     }
     let issuer = "-CA system -CAkey system.key -addext basicConstraints=CA:FALSE";
     run(&format!("{} -x509 -subj /CN=public {localhost} {issuer}", request("public", P256)));
+    run(&format!("{} -x509 -subj /CN=other {issuer}", request("public-for-other-host", P256)));
 
     let options = BrokerOptions::new().set("cluster.peer_tls", true).set("cluster.peer_ca", "ca");
     fs::create_dir(dir.path().join("hashed")).unwrap();
@@ -64,10 +65,13 @@ fn haproxy_before_the_nodes_may_have_old_kinds_of_certificate_or_a_root_of_the_s
     cluster.launch();
 
     drop(haproxy);
-    let _haproxy = serve(["own", "stranger", "other-host"]);
+    let error_of = |index: usize| cluster[1].rest.get("/api/v1/cluster").json()["nodes"][index]["error"].to_string();
+    let haproxy = serve(["own", "stranger", "other-host"]);
     eventually("both certificates are refused", || {
-        let view = cluster[1].rest.get("/api/v1/cluster").json();
-        let is_refused = |index: usize| view["nodes"][index]["error"].to_string().contains("invalid peer certificate");
-        (is_refused(1) && is_refused(2)).then_some(())
+        [1, 2].into_iter().all(|index| error_of(index).contains("invalid peer certificate")).then_some(())
     });
+
+    drop(haproxy);
+    let _haproxy = serve(["own", "public-for-other-host", "public"]);
+    eventually("the error blames the name", || error_of(1).contains("NotValidForName").then_some(()));
 }
