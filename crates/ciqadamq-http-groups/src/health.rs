@@ -18,8 +18,8 @@ use ciqadamq_broker::Verdict;
 use ciqadamq_core::FailureReason;
 use tokio::time::Instant;
 
-use self::limits::Limits;
 pub(crate) use self::limits::{LIST_MAX, Load};
+use self::limits::{Limits, QUICK};
 pub(crate) use self::lines::{Admission, Item};
 use self::lines::{Line, Lines};
 use self::outage::Outage;
@@ -45,6 +45,8 @@ pub(crate) struct Health<T> {
     limits: Limits,
     /// The failures since the latest success.
     outage: Option<Outage>,
+    /// The lists that have timed out since a message was last done. A successful probe does not end this.
+    stall: Option<Outage>,
     /// Whether the latest request of this node has had a valid response. Only then may a batch go.
     is_confirmed: bool,
     has_other_nodes: bool,
@@ -118,6 +120,7 @@ impl<T> Health<T> {
             lines: Lines::default(),
             limits: Limits::new(rules),
             outage: None,
+            stall: None,
             is_confirmed: false,
             has_other_nodes: false,
             open: Open::default(),
@@ -131,6 +134,7 @@ impl<T> Health<T> {
         self.rules = rules;
         self.limits = Limits::new(rules);
         self.outage = None;
+        self.stall = None;
         self.is_confirmed = false;
     }
 
@@ -227,6 +231,12 @@ impl<T> Health<T> {
         (is_current && outage.is_lasting(self.rules.has_batches)).then(|| outage.error())
     }
 
+    /// Whether all lists time out, as when a service behind the backend hangs. Their messages would take long to fail one by one.
+    pub(crate) fn is_stalled(&mut self, now: Instant) -> bool {
+        self.stall.take_if(|stall| stall.is_stale(now));
+        self.stall.as_ref().is_some_and(|stall| stall.affects_all_lanes() && stall.is_lasting(false))
+    }
+
     fn has_room(&self) -> bool {
         self.limits.takes_request(self.open.all - usize::from(self.open.has_empty_probe), self.open.suspect)
     }
@@ -305,7 +315,10 @@ impl<T> Health<T> {
     }
 
     fn succeed(&mut self, request: Request<T>, valid: &Valid, load: &mut Load, now: Instant) {
-        self.outage = None;
+        if self.outage.take().is_some_and(|outage| outage.error().is_timeout() && outage.age(now) <= QUICK) {
+            // The backend is up, so a message hangs. In another list it would hold the others for a whole timeout again.
+            self.lines.separate_doubted();
+        }
         self.is_confirmed = true;
         // Ending the waits of all lanes would turn a message that crashes the backend into a loop.
         self.effects.resumed.extend(take(&mut self.probes));
@@ -314,6 +327,7 @@ impl<T> Health<T> {
             self.lines.postpone_limited();
         }
         let has_done = request.items.iter().any(|item| valid.acknowledges(item.id));
+        self.stall.take_if(|_| has_done);
         self.limits.note_success(&request, has_done, load, now);
         let failed = Verdict::Failed(FailureReason::HttpStatus(valid.status));
         for item in request.items {
@@ -325,6 +339,11 @@ impl<T> Health<T> {
     fn fail(&mut self, request: Request<T>, error: RequestError, load: &Load, now: Instant) {
         self.limits.note_failure(&request, &error, load, now);
         self.note_in_outage(&request, &error, now);
+        if request.is_batch && !request.items.is_empty() && error.is_timeout() {
+            let stall = self.stall.get_or_insert_with(|| Outage::begin(error.clone(), now));
+            stall.note_lanes(&request.items);
+            stall.note_failure(error.clone(), request.began, now);
+        }
         self.is_confirmed = false;
         let Some(reason) = error.failure_reason() else {
             return self.lines.put_back(request.items);
@@ -354,7 +373,7 @@ impl<T> Health<T> {
             return;
         }
         if error.failure_reason().is_some() {
-            request.items.iter().filter(|item| !item.is_retry).for_each(|item| outage.note_lane(item.lane));
+            outage.note_lanes(&request.items);
         }
         outage.note_failure(error.clone(), request.began, now);
         if request.is_probe {

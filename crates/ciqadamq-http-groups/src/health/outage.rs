@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::Item;
 use crate::response::RequestError;
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -55,6 +56,10 @@ impl Outage {
         &self.error
     }
 
+    pub(super) fn age(&self, now: Instant) -> Duration {
+        now - self.first
+    }
+
     pub(super) fn next_probe(&self) -> Instant {
         self.next_probe.max(self.quiet_until)
     }
@@ -67,9 +72,12 @@ impl Outage {
         self.pause(began);
     }
 
-    pub(super) fn note_lane(&mut self, lane: u64) {
-        if self.lanes.len() < LANES_OF_OUTAGE {
-            self.lanes.insert(lane);
+    /// A retry proves nothing, because its message may be bad.
+    pub(super) fn note_lanes<T>(&mut self, failed: &[Item<T>]) {
+        for item in failed {
+            if !item.is_retry && self.lanes.len() < LANES_OF_OUTAGE {
+                self.lanes.insert(item.lane);
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! The state machine against a model of a proxy and its workers. All times are simulated seconds.
 
 mod bad_texts;
+mod hangs;
 mod load;
 mod message;
 mod outages;

@@ -8,7 +8,9 @@ use crate::response::RequestError;
 
 impl Reader {
     pub(super) fn report(&mut self) {
-        let fault = self.health.fault(Instant::now());
+        let now = Instant::now();
+        let is_stalled = self.health.is_stalled(now);
+        let fault = self.health.fault(now);
         if let Some(version) = self.queue.missing_version() {
             self.reporter.set_fault(
                 &format!("sends nothing before cluster version {version}"),
@@ -35,9 +37,24 @@ impl Reader {
                 remedy += &format!(" If only some messages fail, `ciqadamq groups failing '{queue}'` lists them.");
             }
             self.reporter.set_fault(&fact, &remedy);
+        } else if is_stalled {
+            self.report_stall();
         } else {
             self.reporter.clear_fault();
         }
+    }
+
+    fn report_stall(&mut self) {
+        let origin = self.backend.origin();
+        let node = self.queue.node().unwrap_or_default();
+        let name = &self.backend.settings.name;
+        self.reporter.set_fault(
+            &format!("cannot deliver from node {node} to {origin}: every list for {} times out", self.filter),
+            &format!(
+                "Find what the backend waits for, such as a push service, and give that call a timeout. If it only \
+                needs longer, raise timeout_secs in [http_groups.{name}] and the timeout of its proxy."
+            ),
+        );
     }
 }
 

@@ -131,6 +131,12 @@ impl Site {
         self.readers.iter_mut().flat_map(|reader| &mut reader.nodes).any(|health| health.fault(now).is_some())
     }
 
+    /// Whether some node reports that all lists of this kind time out.
+    pub fn is_stalled(&mut self, kind: Kind) -> bool {
+        let now = self.start + self.now;
+        self.readers[kind as usize].nodes.iter_mut().any(|health| health.is_stalled(now))
+    }
+
     pub fn after(&mut self, secs: f64, event: Event) {
         self.at(self.now + Duration::from_secs_f64(secs), event);
     }

@@ -151,6 +151,7 @@ fn hang(backend: &Backend, node: &Broker) {
     journal.entries.drain(..healthy.entries.len());
     println!("{} workers have hung at once", journal.open_pushes_max());
     assert!(journal.open_pushes_max() < WORKERS, "pushes have held all workers");
+    expect_status(node, "bridge", TITLE, &[&format!("every list for {PUSHES} times out"), "push service"]);
 }
 
 fn with_pushes(options: BrokerOptions) -> BrokerOptions {
