@@ -18,8 +18,8 @@ use ciqadamq_broker::Verdict;
 use ciqadamq_core::FailureReason;
 use tokio::time::Instant;
 
+use self::limits::Limits;
 pub(crate) use self::limits::{LIST_MAX, Load};
-use self::limits::{Limits, QUICK};
 pub(crate) use self::lines::{Admission, Item};
 use self::lines::{Line, Lines};
 use self::outage::Outage;
@@ -315,10 +315,7 @@ impl<T> Health<T> {
     }
 
     fn succeed(&mut self, request: Request<T>, valid: &Valid, load: &mut Load, now: Instant) {
-        if self.outage.take().is_some_and(|outage| outage.error().is_timeout() && outage.age(now) <= QUICK) {
-            // The backend is up, so a message hangs. In another list it would hold the others for a whole timeout again.
-            self.lines.separate_doubted();
-        }
+        self.outage = None;
         self.is_confirmed = true;
         // Ending the waits of all lanes would turn a message that crashes the backend into a loop.
         self.effects.resumed.extend(take(&mut self.probes));

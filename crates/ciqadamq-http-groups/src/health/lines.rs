@@ -43,8 +43,7 @@ pub(crate) enum Admission {
 pub(super) enum Line {
     /// Messages that may share a request.
     Fresh,
-    /// Messages that have had one quick failure, or have shared a list with one that hangs. Most are good, so they go
-    /// alone but wait for no other retry.
+    /// Messages that have had one quick failure. Most are good, so they go alone but wait for no other retry.
     FirstRetry,
     /// Messages that may hang or crash the backend. They go alone, and get only some of the requests.
     Limited,
@@ -142,14 +141,6 @@ impl<T> Lines<T> {
                 Line::FirstRetry | Line::Limited => self.add(item),
             }
         }
-    }
-
-    /// Lets the messages that have been in a failed list go alone.
-    pub(super) fn separate_doubted(&mut self) {
-        let (doubted, others): (VecDeque<_>, _) =
-            take(&mut self.fresh).into_iter().partition(|(_, item)| item.doubts > 0);
-        self.first_retries.extend(doubted);
-        self.fresh = others;
     }
 
     /// Puts the limited messages behind all others that wait now.

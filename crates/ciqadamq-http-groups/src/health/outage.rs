@@ -56,10 +56,6 @@ impl Outage {
         &self.error
     }
 
-    pub(super) fn age(&self, now: Instant) -> Duration {
-        now - self.first
-    }
-
     pub(super) fn next_probe(&self) -> Instant {
         self.next_probe.max(self.quiet_until)
     }
