@@ -72,7 +72,7 @@ groups:
         annotations:
           summary: "the clock of {{ $labels.instance }} differs from the log time by {{ $value }} s"
       - alert: CiqadamqUpgradeUnfinished
-        expr: ciqadamq_sessions_cluster_version < 8
+        expr: ciqadamq_sessions_cluster_version < 9
         for: 1d
         annotations:
           summary: "the session log is still at cluster version {{ $value }}; `ciqadamq cluster status` names the nodes that it waits for"

@@ -36,6 +36,9 @@ pub(crate) struct Gaps {
     sessions: PagedMap<SessionId, Watcher>,
     /// By filter: the newest unread message that a stream has lost, and the state's last identifier at its latest loss.
     streams: PagedMap<Box<str>, (PayloadId, u64)>,
+    /// It is part of every value. Version 9 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) renewal: Option<UniqueId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +60,8 @@ impl State {
     /// `None` unless the session has subscribed to [`EPOCH_TOPIC`].
     pub fn session_epoch(&self, session: &Session) -> Option<SessionEpoch> {
         let watcher = self.data.gaps.sessions.get(&session.id).filter(|watcher| watcher.is_subscribed)?;
-        Some(SessionEpoch { value: watcher.value.opaque(), subscription_id: watcher.subscription_id })
+        let value = watcher.value.opaque() ^ self.data.gaps.renewal.map_or(0, UniqueId::opaque);
+        Some(SessionEpoch { value, subscription_id: watcher.subscription_id })
     }
 }
 
@@ -109,6 +113,14 @@ pub(crate) fn note(cx: &mut Apply<'_>, id: SessionId) {
     cx.data.sessions.get(&id).inspect(|session| cx.out.wake(session));
 }
 
+/// Gives all sessions a new value. Only the connected ones cost any work.
+pub(crate) fn renew_all(cx: &mut Apply<'_>) {
+    let renewal = cx.unique_id();
+    cx.data.gaps.edit().renewal = Some(renewal);
+    let watchers = cx.index.connections.values().filter(|id| cx.data.gaps.sessions.get(id).is_some());
+    watchers.filter_map(|id| cx.data.sessions.get(id)).for_each(|session| cx.out.wake(session));
+}
+
 /// Records the gaps that the current change has collected so far.
 #[inline]
 pub(crate) fn note_collected(cx: &mut Apply<'_>) {
@@ -132,7 +144,7 @@ pub(crate) fn note_collected(cx: &mut Apply<'_>) {
 #[inline]
 pub(crate) fn check_streams(cx: &mut Apply<'_>, id: SessionId) {
     note_collected(cx);
-    let Gaps { sessions, streams } = &*cx.data.gaps;
+    let Gaps { sessions, streams, .. } = &*cx.data.gaps;
     if streams.len() == 0 {
         return;
     }

@@ -50,7 +50,9 @@ pub use queue::{Delivery, PACKET_IDS};
 pub use retained::Retained;
 pub use routes::{Estimate, Estimator, Matches, Recipient, Route};
 pub use rules::Feature;
-pub use sessions::{Adoption, DueWill, GroupSummary, Origin, Service, Session, WorkLanes};
+pub use sessions::{
+    Adoption, DueWill, FailingMember, GroupSummary, LaneStatus, Origin, Service, Session, WorkLanes, lane_of_sender,
+};
 pub use state::{BEAT_SECS, Outstanding, SenderLoad, SharedQueue, State, Unacknowledged, Violation};
 pub use store::{Account, QueueHolder, QueueSummary, RoutingHeaders, SavedCreation, Thresholds, Totals, Usage};
 pub use streams::{Broadcast, StreamNotice};

@@ -56,6 +56,7 @@ pub(crate) enum Action<'a> {
     },
     ChangeUserid(&'a str, &'a UseridChange),
     ForgetPresence(&'a str),
+    RenewEpochs,
     ChangeGroup(&'a SubscriptionKey, &'a GroupChange),
     PurgeGroup(&'a SubscriptionKey),
     Resolve(Ticket, &'a Resolution),
@@ -150,7 +151,7 @@ impl<'a> Action<'a> {
             Self::Manage(Manage { target: Target::Exchange(command), .. }) => command.session,
             Self::Delay(delay) => delay.publisher.map(|(handle, _)| handle),
             Self::Beat | Self::Rejoin | Self::Connect(_) | Self::PublishDelayed(..) | Self::PublishWill { .. } => None,
-            Self::Revoke { .. } | Self::ChangeUserid(..) | Self::ForgetPresence(_) => None,
+            Self::Revoke { .. } | Self::ChangeUserid(..) | Self::ForgetPresence(_) | Self::RenewEpochs => None,
             Self::ChangeGroup(..) | Self::PurgeGroup(_) | Self::Resolve(..) | Self::SetPolicy(..) => None,
             Self::Import(_) | Self::Restore(..) | Self::RestoreExtra(..) => None,
         }
@@ -162,7 +163,7 @@ impl<'a> Action<'a> {
             Self::Publish(_, publish) => Some(publish.message),
             Self::PublishDelayed(_, message) | Self::PublishWill { message, .. } => *message,
             Self::Beat | Self::Rejoin | Self::Connect(_) | Self::Session(..) | Self::Manage(_) | Self::Delay(_) => None,
-            Self::Revoke { .. } | Self::ChangeUserid(..) | Self::ForgetPresence(_) => None,
+            Self::Revoke { .. } | Self::ChangeUserid(..) | Self::ForgetPresence(_) | Self::RenewEpochs => None,
             Self::ChangeGroup(..) | Self::PurgeGroup(_) | Self::Resolve(..) | Self::SetPolicy(..) => None,
             Self::Import(_) | Self::Restore(..) | Self::RestoreExtra(..) => None,
         }

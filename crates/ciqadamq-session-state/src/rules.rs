@@ -52,6 +52,8 @@ rules! {
         has_compact_backlogs: 7..,
         /// A snapshot ends with the work queues, the idempotency keys and the gaps.
         has_work_queues: 8..,
+        /// A snapshot has the part that starts with the work queues' judgements.
+        has_judgements: 9..,
     }
     proposals {
         /// A login names its Receive Maximum.
@@ -216,6 +218,15 @@ rules! {
 
         /// A subscription to [`crate::EPOCH_TOPIC`] gets the session's value, and no message.
         tells_of_gaps: 8..,
+        /// A work queue throttles broken members, widens its retries, resumes the lanes whose failing messages are gone, and
+        /// counts no silence toward parking.
+        judges_members: 9..,
+        /// A member's time for a message runs only once it has finished the older messages of its other work queues.
+        awaits_older_work: 9..,
+        /// A window skips the Packet Identifiers of unfinished exchanges, instead of waiting for them.
+        skips_held_ids: 9..,
+        /// A restored delayed message has its sender.
+        restores_delayed_senders: 9..,
     }
 }
 

@@ -3,11 +3,15 @@
 //! Each message has a *place*, which orders it, and belongs to a *lane*. It waits, is held by a member, or is parked. The
 //! order of the fields in this folder is part of the format, and every constant decides the result of an entry.
 
+mod conduct;
+mod judgement;
 mod lanes;
 mod members;
 mod queries;
+mod silences;
 #[cfg(test)]
 mod tests;
+mod vacancies;
 mod window;
 
 use std::ops::Bound::Excluded;
@@ -15,8 +19,9 @@ use std::ops::Bound::Excluded;
 use ciqadamq_core::{FailedState, FailureReason, WorkFailure, WorkSettings, WorkStatus};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::judgement::Judgement;
 use self::lanes::Lanes;
-use self::members::{Held, Members};
+use self::members::{Candidates, Held, Members};
 use crate::collections::PagedMap;
 use crate::types::after;
 use crate::{Millis, SessionId};
@@ -42,6 +47,9 @@ pub(crate) struct Scheduler {
     returned_retries: u32,
     /// The lane of the latest among them whose success would end all waits.
     probe: Option<LaneId>,
+    /// Version 9 encodes it apart from the other fields.
+    #[serde(skip)]
+    pub(crate) judgement: Option<Box<Judgement>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,11 +94,20 @@ impl Scheduler {
     /// The member gets no more messages. It keeps those that it holds until their attempts end.
     pub(crate) fn leave(&mut self, member: SessionId) {
         self.members.leave(member);
+        if let Some(judgement) = self.judgement.as_mut().filter(|_| !self.members.contains(member)) {
+            judgement.conducts.depart(member, false);
+        }
+    }
+
+    /// Restarts the time that a member has for its oldest message, because it has been busy with an older one of another queue.
+    pub(crate) fn extend_time(&mut self, member: SessionId, now: Millis) {
+        self.members.extend_time(member, now);
     }
 
     pub(crate) fn add(&mut self, lane: LaneId, place: Place) {
         self.lanes.insert(lane, place);
         self.update(lane);
+        self.note_first_may_differ(lane);
     }
 
     pub(crate) fn add_parked(&mut self, lane: LaneId, place: Place, failure: WorkFailure) {
@@ -110,6 +127,7 @@ impl Scheduler {
         self.abandon(place);
         self.lanes.remove(lane, place);
         self.update(lane);
+        self.note_first_may_differ(lane);
     }
 
     /// Forgets all waiting and parked messages.
@@ -117,6 +135,9 @@ impl Scheduler {
         let failing = std::mem::take(&mut self.failing);
         self.parked = PagedMap::default();
         self.lanes = Lanes::default();
+        if let Some(judgement) = &mut self.judgement {
+            judgement.vacancies = Default::default();
+        }
         for (_, held) in self.members.held() {
             self.lanes.begin_attempt(held.lane);
             failing.get(&held.place).inspect(|record| self.failing.insert(held.place, **record));
@@ -130,10 +151,15 @@ impl Scheduler {
         allows_retry: bool,
         has_room: impl Fn(SessionId, usize) -> bool,
     ) -> Option<(SessionId, Place)> {
-        let retry = if allows_retry { self.next_retry(&has_room) } else { None };
+        let retry = if allows_retry { self.next_retry(now, &has_room) } else { None };
         let (lane, member) = retry.or_else(|| {
             let (_, lane) = self.lanes.next_fresh()?;
-            Some((lane, self.members.for_fresh(self.lanes.is_catching_up(lane), &self.settings, &has_room)?))
+            let is_catching_up = self.lanes.is_catching_up(lane);
+            let member = match self.candidates(now, &has_room) {
+                Some(candidates) => candidates.for_fresh(is_catching_up),
+                None => self.members.for_fresh(is_catching_up, &self.settings, &has_room),
+            };
+            Some((lane, member?))
         })?;
         let place = self.lanes.first_in(lane)?;
         self.lanes.remove(lane, place);
@@ -142,11 +168,20 @@ impl Scheduler {
     }
 
     /// The retry that [`Self::next`] chooses, if it may.
-    pub(crate) fn next_retry(&self, has_room: &impl Fn(SessionId, usize) -> bool) -> Option<(LaneId, SessionId)> {
+    pub(crate) fn next_retry(
+        &self,
+        now: Millis,
+        has_room: &impl Fn(SessionId, usize) -> bool,
+    ) -> Option<(LaneId, SessionId)> {
         let fresh = self.lanes.next_fresh();
         let older = self.lanes.retries().take_while(|retry| fresh.is_none_or(|fresh| *retry < fresh));
         older.take(RETRIES_SEARCHED).find_map(|(_, lane)| {
-            Some((lane, self.members.for_retry(self.lanes.failed_by(lane), &self.settings, has_room)?))
+            let failed_by = self.lanes.failed_by(lane);
+            let member = match self.candidates(now, has_room) {
+                Some(candidates) => candidates.for_retry(failed_by, self.goes_alone(lane, self.lanes.first_in(lane)?)),
+                None => self.members.for_retry(failed_by, &self.settings, has_room),
+            };
+            Some((lane, member?))
         })
     }
 
@@ -160,12 +195,18 @@ impl Scheduler {
         let is_overdue = attempt == Attempt::Returned && self.members.is_overdue(member, place, &self.settings, now);
         let held = self.members.release(member, place, attempt, now)?;
         self.lanes.end_attempt(held.lane);
+        let return_reason = if is_overdue { FailureReason::Timeout } else { FailureReason::Disconnected };
+        let failure = match attempt {
+            Attempt::Failed(reason) => Some(reason),
+            Attempt::Returned => Some(return_reason),
+            Attempt::Succeeded | Attempt::Excused | Attempt::Discarded => None,
+        };
+        self.judge_end(member, held, (attempt, failure), now);
         let attempt = if held.is_deleted { Attempt::Discarded } else { attempt };
         match attempt {
             Attempt::Succeeded => self.succeed(held, now),
             Attempt::Failed(reason) => self.fail(member, held, reason, false, now),
-            Attempt::Returned if is_overdue => self.fail(member, held, FailureReason::Timeout, true, now),
-            Attempt::Returned => self.fail(member, held, FailureReason::Disconnected, true, now),
+            Attempt::Returned => self.fail(member, held, return_reason, true, now),
             Attempt::Excused => self.lanes.insert(held.lane, place),
             Attempt::Discarded => self.abandon(place),
         }
@@ -180,7 +221,16 @@ impl Scheduler {
 
     /// Ends one wait that is due, and returns whether there was one.
     pub(crate) fn end_wait(&mut self, now: Millis) -> bool {
-        self.lanes.end_wait(now).inspect(|lane| self.update(*lane)).is_some()
+        let Some(lane) = self.lanes.end_wait(now) else { return false };
+        self.update(lane);
+        self.forget_vacancy(lane);
+        true
+    }
+
+    /// Ends a lane's wait.
+    pub(crate) fn resume(&mut self, lane: LaneId) {
+        self.lanes.resume(lane);
+        self.update(lane);
     }
 
     /// The members that must be disconnected.
@@ -196,8 +246,7 @@ impl Scheduler {
             self.failing.insert(place, record);
             self.lanes.insert(record.lane, place);
         }
-        self.lanes.resume(record.lane);
-        self.update(record.lane);
+        self.resume(record.lane);
         true
     }
 
@@ -210,6 +259,16 @@ impl Scheduler {
         }
         self.remove(lane, place);
         true
+    }
+
+    /// Deletes a message of a lane in any state, and ends the lane's wait.
+    pub(crate) fn delete_from(&mut self, lane: LaneId, place: Place) {
+        if !self.delete(FailedState::Failing, place) && !self.delete(FailedState::Parked, place) {
+            self.members.mark_deleted(place);
+            self.remove(lane, place);
+        }
+        self.lanes.restart(lane);
+        self.update(lane);
     }
 
     /// The failed messages behind a place, oldest first.
@@ -266,22 +325,25 @@ impl Scheduler {
 
     fn begin_attempt(&mut self, member: SessionId, lane: LaneId, place: Place, now: Millis) {
         let is_retry = self.is_failing(lane, place);
-        self.members.hold(member, Held { place, lane, is_retry, is_deleted: false }, now);
+        let held = Held { place, lane, is_retry, is_deleted: false };
+        self.members.hold(member, held, now);
+        self.judge_beginning(member, held);
         self.lanes.begin_attempt(lane);
         self.update(lane);
     }
 
     fn succeed(&mut self, Held { lane, place, .. }: Held, now: Millis) {
         self.lanes.forget_failures(lane, now);
-        if self.failing.remove(&place).is_some_and(|record| record.returns >= RETURNS_OF_OUTAGE) {
+        let record = self.failing.remove(&place);
+        if record.is_some_and(|record| record.returns >= RETURNS_OF_OUTAGE) {
             self.lanes.end_all_waits();
         }
         // An outage may have ended, so one lane tries early. Its return alone causes no further such attempt.
         let returned_retries = std::mem::take(&mut self.returned_retries);
         if let Some(probe) = self.probe.take().filter(|_| returned_retries > 1) {
-            self.lanes.resume(probe);
-            self.update(probe);
+            self.resume(probe);
         }
+        self.spread_success(lane, record, now);
     }
 
     /// Forgets a failing message that has no verdict. Its lane keeps its wait.
@@ -300,12 +362,16 @@ impl Scheduler {
         let failure = WorkFailure { reason, count: failure.count.saturating_add(1), last_at: now, ..failure };
         let record = Record { lane, failure, returns: returns.saturating_add(is_return.into()) };
 
+        if is_return {
+            self.forget_refusals(lane, earlier);
+        }
         self.pause(member, Held { lane, ..held }, is_return, now);
         if held.is_retry && is_return {
             self.returned_retries = self.returned_retries.saturating_add(1);
             self.probe = (record.returns >= RETURNS_OF_OUTAGE).then_some(lane).or(self.probe);
         }
-        if now < after(failure.first_at, self.settings.park_after_secs) {
+        let excused = self.judgement.as_ref().map_or(0, |judgement| judgement.silences.time_since(failure.first_at));
+        if now - excused < after(failure.first_at, self.settings.park_after_secs) {
             self.failing.insert(place, record);
             return self.add(lane, place);
         }
@@ -340,6 +406,19 @@ impl Scheduler {
         if held.is_retry || !self.lanes.has_failures(held.lane) {
             self.lanes.pause(held.lane, member, is_return, now);
         }
+        if let Some(judgement) = &mut self.judgement {
+            judgement.vacancies.note_failure(held.lane);
+        }
+    }
+
+    fn note_first_may_differ(&mut self, lane: LaneId) {
+        if let Some(judgement) = &mut self.judgement {
+            judgement.vacancies.note_change(lane);
+        }
+    }
+
+    fn candidates<'a, R>(&'a self, now: Millis, has_room: &'a R) -> Option<Candidates<'a, R>> {
+        Some(Candidates { members: &self.members, conducts: self.conducts()?, settings: &self.settings, has_room, now })
     }
 
     fn update(&mut self, lane: LaneId) {

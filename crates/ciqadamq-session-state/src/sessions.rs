@@ -25,7 +25,7 @@ pub(crate) use self::adoption::{adopt, insert_all, restore_cursor, restore_role}
 pub(crate) use self::attach::{attach, current, holder, is_revoked};
 pub(crate) use self::declared::{change_group, restore_declared};
 pub(crate) use self::delivery::{
-    acknowledge, bind, decline, enqueue, reading_work, refill, take_from_window, take_unread, widen,
+    acknowledge, begin_skipping_ids, bind, decline, enqueue, reading_work, refill, take_from_window, take_unread, widen,
 };
 pub(crate) use self::discards::{
     Victim, discard_shared, drop_events, drop_oldest, drop_unreadable_of_sessions, drop_unreadable_shared,
@@ -55,8 +55,8 @@ pub(crate) use self::share::Share;
 pub(crate) use self::subscribe::{expire_share, subscribe, unsubscribe};
 pub use self::wills::DueWill;
 pub(crate) use self::wills::{ask_for_will, clear_will, clear_wills_of, publish_will, store_will};
-pub use self::work::{Adoption, Origin, WorkLanes};
-pub(crate) use self::work::{continue_work_queues, restore_work, with_lane};
+pub use self::work::{Adoption, FailingMember, LaneStatus, Origin, WorkLanes, lane_of_sender};
+pub(crate) use self::work::{begin_judging, continue_work_queues, restore_work, with_lane};
 use crate::collections::{Owned, owner};
 
 owner!(BySessions);

@@ -62,6 +62,10 @@ impl Apply<'_> {
                 events::forget_presence(self, userid);
                 Ok(Reply::Done)
             }
+            Action::RenewEpochs => {
+                gaps::renew_all(self);
+                Ok(Reply::Done)
+            }
             Action::ChangeGroup(key, change) => sessions::change_group(self, key, change),
             Action::PurgeGroup(key) => sessions::purge_group(self, key),
             Action::Resolve(ticket, resolution) => Ok(amqp::resolve(self, ticket, resolution)),

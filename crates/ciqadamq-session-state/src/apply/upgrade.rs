@@ -40,6 +40,12 @@ impl Apply<'_> {
                 amqp::trust_own_queues(self, id);
             }
         }
+        if self.data.rules.judges_members && !superseded.judges_members {
+            sessions::begin_judging(self);
+        }
+        if self.data.rules.skips_held_ids && !superseded.skips_held_ids {
+            sessions::begin_skipping_ids(self);
+        }
         if Ranking::new(None, self.data.rules) != Ranking::new(None, superseded) {
             self.recount();
             self.index.counts = Counts::of(self.data);

@@ -23,4 +23,10 @@ pub enum GroupChange {
     HandleFailed(FailedState, FailedAction, Vec<u64>),
     /// Gives lanes to the messages of a [`crate::Adoption`]. A repeat does no harm.
     Adopt(Vec<crate::Origin>),
+    /// Ends the waits of these lanes. [`crate::Reply::handled_messages`] counts those that were waiting. This and the following
+    /// changes need version 9.
+    ResumeLanes(Vec<u64>),
+    /// Deletes those of these numbered messages that are from a lane, in any state, and ends its wait.
+    /// [`crate::Reply::handled_messages`] counts them.
+    EmptyLane(u64, Vec<u64>),
 }

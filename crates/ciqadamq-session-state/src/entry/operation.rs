@@ -79,6 +79,9 @@ pub enum Operation {
     LeaveExcused(Handle, Leave),
     /// [`Self::Decline`] with failures. [`crate::Node`] proposes this.
     Nack(Handle, Vec<(u64, Nack)>),
+    /// Gives all sessions a new [`crate::SessionEpoch`], because the log may have lost entries. This and the following
+    /// operations need version 9.
+    RenewEpochs,
 }
 
 /// The facts about a client that [`Attach`] lacks.

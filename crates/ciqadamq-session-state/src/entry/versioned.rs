@@ -13,7 +13,7 @@
 //! | 6 | [`BackendPolicy`]: a sender's quota in each queue, abandoned queues, events that give way, the adoption of queues, and messages with a list of recipients. |
 //! | 7 | [`Operation::ChangeGroup`]: declared groups. [`Operation::ChangeUserid`]: logouts, bans and erasures. Lists and their events count in a full store as it charges them, and held letters are tried less often. |
 //! | 8 | Work queues, idempotency keys, and the value of [`crate::EPOCH_TOPIC`]. |
-//! | 9 | Work queues that judge their members, and publications that say what they are for. |
+//! | 9 | Work queues that judge their members, changes to their lanes, [`Operation::RenewEpochs`], and publications that say what they are for. |
 
 use serde::{Deserialize, Serialize};
 

@@ -64,7 +64,7 @@ fn of_action(action: &Action<'_>, usual: Class) -> Class {
         Action::Publish(_, publish) => Class { may_wait: publish.inbound.is_none(), may_cause_events: false, ..usual },
         Action::Session(handle, action) => of_session_action(handle.session, action, usual),
         Action::Beat => Class { may_cause_events: false, ..usual },
-        Action::PublishWill { .. } => Class { sync: SyncNeed::Always, ..usual },
+        Action::PublishWill { .. } | Action::RenewEpochs => Class { sync: SyncNeed::Always, ..usual },
         Action::Rejoin | Action::Connect(_) | Action::Delay(_) | Action::PublishDelayed(..) => usual,
         Action::Revoke { .. } | Action::ChangeUserid(..) | Action::ForgetPresence(_) => usual,
         Action::ChangeGroup(..) | Action::PurgeGroup(_) => usual,

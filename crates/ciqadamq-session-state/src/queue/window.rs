@@ -24,7 +24,7 @@ pub(crate) struct Slot {
 
 impl Slot {
     pub(crate) fn packet_id(&self) -> NonZeroU16 {
-        NonZeroU16::MIN.saturating_add((self.position % CYCLE) as u16)
+        packet_id_at(self.position)
     }
 }
 
@@ -56,10 +56,15 @@ impl Window {
     }
 
     pub(crate) fn has_room(&self, len_max: NonZeroU16, bytes_max: u64) -> bool {
-        self.has_free_id() && self.sent.slots.len() < len_max.get().into() && self.sent.bytes <= bytes_max
+        self.sent.slots.len() < len_max.get().into() && self.sent.bytes <= bytes_max
     }
 
-    pub(crate) fn has_free_id(&self) -> bool {
+    pub(crate) fn has_unused_id(&self) -> bool {
+        self.sent.slots.len() < PACKET_IDS.into()
+    }
+
+    /// Whether the next message's Packet Identifier is certainly free.
+    pub(crate) fn is_within_cycle(&self) -> bool {
         self.sent.slots.front().is_none_or(|oldest| self.end - oldest.position < CYCLE)
     }
 
@@ -95,6 +100,13 @@ impl Window {
         self.end = position_of(id, self.end);
     }
 
+    /// Gives the next message a Packet Identifier that no unfinished exchange has. The window must have an unused one.
+    pub(crate) fn skip_held_ids(&mut self) {
+        while !self.is_within_cycle() && self.find(packet_id_at(self.end)).is_some() && self.has_unused_id() {
+            self.end += 1;
+        }
+    }
+
     pub(crate) fn first_from(&self, position: u64) -> Option<&Slot> {
         self.sent.slots.get(self.sent.slots.partition_point(|slot| slot.position < position))
     }
@@ -104,9 +116,15 @@ impl Window {
     }
 
     pub(crate) fn find(&self, id: NonZeroU16) -> Option<&Slot> {
-        // Only an imported window can span more than one cycle.
-        let mut positions = (position_of(id, self.sent.slots.front()?.position)..self.end).step_by(PACKET_IDS.into());
-        positions.find_map(|position| self.get(position)).filter(|slot| slot.packet_id() == id)
+        // Few slots are older than a cycle, and they can be many cycles apart. Each round skips to the next one's cycle.
+        let mut position = position_of(id, self.sent.slots.front()?.position);
+        loop {
+            let slot = self.first_from(position)?;
+            if slot.position == position {
+                return Some(slot);
+            }
+            position = position_of(id, slot.position);
+        }
     }
 
     pub(crate) fn mark_received(&mut self, position: u64) {
@@ -159,6 +177,10 @@ impl Window {
     fn index(&self, position: u64) -> Option<usize> {
         self.sent.slots.binary_search_by_key(&position, |slot| slot.position).ok()
     }
+}
+
+fn packet_id_at(position: u64) -> NonZeroU16 {
+    NonZeroU16::MIN.saturating_add((position % CYCLE) as u16)
 }
 
 /// The first position at or after `from` that has this Packet Identifier.

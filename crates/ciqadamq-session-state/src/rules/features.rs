@@ -54,6 +54,10 @@ pub enum Feature {
     IdempotencyKeys,
     /// A session can subscribe to [`crate::EPOCH_TOPIC`].
     SessionEpochs,
+    /// The log takes [`crate::GroupChange::ResumeLanes`] and [`crate::GroupChange::EmptyLane`].
+    LaneChanges,
+    /// The log takes [`crate::Operation::RenewEpochs`].
+    EpochRenewal,
 }
 
 impl Feature {
@@ -73,6 +77,7 @@ impl Feature {
             Self::BackendPolicy | Self::UserLists | Self::RefusalBySoleQueue | Self::Management => 6,
             Self::DeclaredGroups | Self::ExpiryBySource => 7,
             Self::WorkQueues | Self::IdempotencyKeys | Self::SessionEpochs => 8,
+            Self::LaneChanges | Self::EpochRenewal => 9,
         }
     }
 

@@ -1,6 +1,6 @@
 //! The lanes of a work queue: their messages, their turns, and their waits after a failure.
 
-use std::ops::Bound::Included;
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use serde::{Deserialize, Serialize};
 
@@ -193,6 +193,45 @@ impl Lanes {
         self.backoffs.get(&lane).is_some_and(|backoff| backoff.phase != Phase::Recovered)
     }
 
+    /// Whether any failure of the lane is on record, also from before a success.
+    pub(super) fn remembers(&self, lane: LaneId) -> bool {
+        self.backoffs.get(&lane).is_some()
+    }
+
+    pub(super) fn has_abandoned(&self, lane: LaneId) -> bool {
+        self.backoffs.get(&lane).is_some_and(|backoff| backoff.has_abandoned)
+    }
+
+    pub(super) fn keeps_failures(&self, lane: LaneId) -> bool {
+        self.backoffs.get(&lane).is_some_and(|backoff| backoff.kept_failures > 0)
+    }
+
+    /// `None` unless the lane waits.
+    pub(super) fn wait_end(&self, lane: LaneId) -> Option<Millis> {
+        let Backoff { timer: (generation, at), .. } =
+            *self.backoffs.get(&lane).filter(|backoff| backoff.phase == Phase::Paused)?;
+        Some(if generation < self.generation { 0 } else { at })
+    }
+
+    /// The lanes that wait, among those whose timers are due next.
+    pub(super) fn next_waits(&self, timers: usize) -> impl Iterator<Item = LaneId> {
+        self.timers.iter().take(timers).map(|((_, lane), ())| *lane).filter(|lane| self.wait_end(*lane).is_some())
+    }
+
+    /// The lanes after this one that wait or are being retried.
+    pub(super) fn delayed_after(&self, after: Option<LaneId>) -> impl Iterator<Item = LaneId> {
+        let later = self.backoffs.range_from(after.as_ref().map_or(Unbounded, Excluded));
+        let is_delayed = |(lane, backoff): &(&LaneId, &Backoff)| {
+            backoff.phase == Phase::Paused || backoff.phase == Phase::Retrying && self.is_active(**lane)
+        };
+        later.filter(is_delayed).map(|(lane, _)| *lane)
+    }
+
+    /// The messages of a lane that members hold.
+    pub(super) fn in_flight(&self, id: LaneId) -> usize {
+        self.active.get(&id).map_or(0, |lane| lane.in_flight as usize)
+    }
+
     pub(super) fn failed_by(&self, lane: LaneId) -> Option<SessionId> {
         Some(self.backoffs.get(&lane)?.failed_by)
     }
@@ -219,6 +258,19 @@ impl Lanes {
     pub(super) fn resume(&mut self, lane: LaneId) {
         if let Some(backoff) = self.backoffs.get_mut(&lane).filter(|backoff| backoff.phase == Phase::Paused) {
             backoff.phase = Phase::Retrying;
+        }
+    }
+
+    /// Like [`Self::resume`], but also takes the lane out of [`Self::next_waits`].
+    pub(super) fn end_wait_early(&mut self, lane: LaneId, now: Millis) {
+        if let Some(backoff) = self.take_backoff(lane) {
+            self.remember(lane, Backoff { phase: Phase::Retrying, ..backoff }, now);
+        }
+    }
+
+    pub(super) fn reset_failures(&mut self, lane: LaneId) {
+        if let Some(backoff) = self.backoffs.get_mut(&lane) {
+            backoff.failures = backoff.kept_failures;
         }
     }
 

@@ -1,10 +1,13 @@
 //! The connected members of a work queue, and the messages that they hold.
 
+mod judged;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use ciqadamq_core::WorkSettings;
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::judged::Candidates;
 use super::window::Window;
 use super::{Attempt, LaneId, Place};
 use crate::types::after;
@@ -56,6 +59,18 @@ impl Members {
         }
     }
 
+    pub(super) fn contains(&self, id: SessionId) -> bool {
+        self.all.contains_key(&id)
+    }
+
+    pub(super) fn extend_time(&mut self, id: SessionId, now: Millis) {
+        if let Some(member) = self.all.get_mut(&id) {
+            member.oldest_since = now;
+        }
+    }
+
+    /// This and the next function choose for a reader, and without `Rules::judges_members`. See [`Candidates`] for the others.
+    ///
     /// The member that holds fewest. One with a retry comes last, because that message may crash it.
     ///
     /// A lane that is catching up prefers a member that works. A broken one would otherwise delay its messages one after another.
@@ -67,9 +82,7 @@ impl Members {
     ) -> Option<SessionId> {
         let free =
             self.all.iter().filter(|(id, member)| member.has_room(settings) && has_room(**id, member.held.len()));
-        let is_avoided = |member: &Member| is_catching_up && !member.is_working;
-        free.min_by_key(|(_, member)| (member.retries, is_avoided(member), member.held.len(), member.heard))
-            .map(|(id, _)| *id)
+        free.min_by_key(|(_, member)| member.rank_for_fresh(is_catching_up)).map(|(id, _)| *id)
     }
 
     /// A retry waits for another member that works, and takes the one that succeeded last. If none works, the others take
@@ -185,6 +198,11 @@ impl Members {
 }
 
 impl Member {
+    /// The lowest gets the message.
+    fn rank_for_fresh(&self, is_catching_up: bool) -> (usize, bool, usize, u64) {
+        (self.retries, is_catching_up && !self.is_working, self.held.len(), self.heard)
+    }
+
     fn has_room(&self, settings: &WorkSettings) -> bool {
         self.takes_messages
             && self.held.len() < settings.fixed_window.map_or(self.window.size(), |window| window.get().into())

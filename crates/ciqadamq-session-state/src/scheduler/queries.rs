@@ -1,7 +1,10 @@
 //! What a node asks a scheduler between two entries. No result of an entry depends on these.
 
+use std::sync::Arc;
+
+use super::conduct::Streak;
 use super::{LaneId, Place, Scheduler};
-use crate::SessionId;
+use crate::{Millis, SessionId};
 
 impl Scheduler {
     /// The members that hold messages.
@@ -38,6 +41,44 @@ impl Scheduler {
     pub(crate) fn ready_lanes(&self) -> impl Iterator<Item = LaneId> {
         let takes_retry = self.members.takes_retry(&self.settings);
         self.lanes.fresh().chain(self.lanes.retries().take_while(move |_| takes_retry).map(|(_, lane)| lane))
+    }
+
+    /// The lanes after this one that wait or are being retried because of a failure.
+    pub(crate) fn delayed_lanes(&self, after: Option<LaneId>) -> impl Iterator<Item = LaneId> {
+        // Without order, a failed message has a lane of its own, and is listed as a message.
+        self.lanes.delayed_after(after).filter(|lane| self.settings.is_ordered || self.failing.get(lane).is_none())
+    }
+
+    /// `None` unless the lane waits.
+    pub(crate) fn wait_end(&self, lane: LaneId) -> Option<Millis> {
+        self.lanes.wait_end(lane)
+    }
+
+    /// The messages of a lane that wait or are held.
+    pub(crate) fn len_of(&self, lane: LaneId) -> usize {
+        self.lanes.len_of(lane) + self.lanes.in_flight(lane)
+    }
+
+    pub(crate) fn held_in(&self, lane: LaneId) -> impl Iterator<Item = Place> {
+        let held = self.members.held().filter(move |(_, held)| held.lane == lane).map(|(_, held)| held.place);
+        held.take(self.lanes.in_flight(lane))
+    }
+
+    /// The failed messages that may have left this lane: the parked ones, and those that have a lane of their own.
+    pub(crate) fn failed_outside(&self, lane: LaneId) -> impl Iterator<Item = Place> {
+        let parked = self.parked.iter().filter(move |(place, record)| record.lane == lane || record.lane == **place);
+        let failing = self.failing.iter().filter(|(place, record)| record.lane == **place);
+        parked.chain(failing).map(|(place, _)| *place)
+    }
+
+    /// The sender of the latest failing message that a lane has lost.
+    pub(crate) fn former_sender(&self, lane: LaneId) -> Option<&Arc<str>> {
+        self.judgement.as_ref()?.vacancies.sender(lane)
+    }
+
+    /// See [`super::conduct::Conducts::streaks`].
+    pub(crate) fn streaks(&self) -> impl Iterator<Item = (&str, Streak, bool)> {
+        self.conducts().into_iter().flat_map(|conducts| conducts.streaks())
     }
 
     /// Whether a message waits for the end of an attempt in this lane.

@@ -1,5 +1,7 @@
 //! A seeded model of a work queue on simulated time, with the default settings.
 
+mod members;
+mod outages;
 mod world;
 
 use rand::Rng as _;
@@ -52,7 +54,8 @@ fn random_failures_park_nothing() {
 #[test]
 fn a_broken_worker_parks_nothing_and_delays_a_lane_only_briefly() {
     for (verdict, delay_max) in [(Refuse, 5000), (Crash, 8000), (Hang, 130_000)] {
-        for mut world in worlds(2).chain(worlds(3)) {
+        for (number, mut world) in worlds(2).chain(worlds(3)).enumerate() {
+            world.workers[0].changes_name = number % 2 == 0;
             world.run(3700, 0.5, |_, worker, _| (worker == 0).then_some(verdict));
             assert!(world.delay_max < delay_max, "{verdict:?}: {}", world.delay_max);
             assert_recovers(&mut world, 70);
@@ -201,7 +204,7 @@ fn a_message_that_expires_in_an_outage_costs_its_sender_one_return() {
         world.run(60, 0.0, |_, _, _| Some(Crash));
         world.expire(expiring);
         world.send(1, Acknowledge);
-        assert_recovers(&mut world, 130);
+        assert_recovers(&mut world, 1);
         assert!(!world.scheduler.lanes.has_failures(1));
         world.send(1, Acknowledge);
         world.run(1, 0.0, |_, _, _| Some(Crash));

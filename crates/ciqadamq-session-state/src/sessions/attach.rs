@@ -73,8 +73,18 @@ pub(crate) fn attach(
     let bytes_max = if cx.data.rules.limits_windows { window_max(&cx.limits).bytes } else { u64::MAX };
     let window_bytes = attach.window_bytes.min(bytes_max);
     let identity = SessionIdentity::new(&attach.client_id, &attach.owner);
-    session.link =
-        Some(Box::new(Link { process, connection, window, window_bytes, start, bound: start, identity, receive_max }));
+    let skips_held_ids = cx.data.rules.skips_held_ids;
+    session.link = Some(Box::new(Link {
+        process,
+        connection,
+        window,
+        window_bytes,
+        start,
+        bound: start,
+        identity,
+        receive_max,
+        skips_held_ids,
+    }));
     for id in session.shares.iter() {
         if let Some(share) = cx.data.shares.edit().get_mut(id) {
             share.note_login(&session);

@@ -33,6 +33,12 @@ pub(crate) fn change_group(cx: &mut Apply<'_>, key: &SubscriptionKey, change: &G
             Ok(id.map_or(Reply::NOT_FOUND, |id| work::handle_failed(cx, id, *state, *action, places)))
         }
         (GroupChange::Adopt(origins), id) => Ok(id.map_or(Reply::NOT_FOUND, |id| work::adopt(cx, id, origins))),
+        (GroupChange::ResumeLanes(lanes), id) => {
+            Ok(id.map_or(Reply::NOT_FOUND, |id| work::resume_lanes(cx, id, lanes)))
+        }
+        (GroupChange::EmptyLane(lane, places), id) => {
+            Ok(id.map_or(Reply::NOT_FOUND, |id| work::empty_lane(cx, id, *lane, places)))
+        }
         (GroupChange::Delete, Some(id)) => Ok(Reply::discarded(delete(cx, id))),
         (GroupChange::Delete, None) if forget_group(cx, key) => Ok(Reply::discarded(0)),
         (GroupChange::Delete, None) => Ok(Reply::NOT_FOUND),

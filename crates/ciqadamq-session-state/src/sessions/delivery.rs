@@ -52,6 +52,7 @@ pub(crate) fn acknowledge(cx: &mut Apply<'_>, id: SessionId, acks: &[(u64, Ack)]
     }
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
     let mut jobs = Vec::new();
+    let mut oldest_job = None;
     for &(position, ack) in acks {
         match ack {
             Ack::Received => {
@@ -59,7 +60,10 @@ pub(crate) fn acknowledge(cx: &mut Apply<'_>, id: SessionId, acks: &[(u64, Ack)]
                 cx.out.wake(session);
             }
             Ack::Settled => match session.window.settle(position) {
-                Some(sent) if sent.job().is_some() => jobs.push(sent),
+                Some(sent) if sent.job().is_some() => {
+                    oldest_job = oldest_job.into_iter().chain([position]).min();
+                    jobs.push(sent);
+                }
                 sent => cx.out.unused.extend(sent.map(|sent| sent.payload)),
             },
         }
@@ -68,6 +72,7 @@ pub(crate) fn acknowledge(cx: &mut Apply<'_>, id: SessionId, acks: &[(u64, Ack)]
         let left = work::finish(cx, id, sent, Attempt::Succeeded);
         cx.out.unused.extend(left.map(|sent| sent.payload));
     }
+    work::note_progress(cx, id, oldest_job);
     refill(cx, id);
 }
 
@@ -78,8 +83,9 @@ pub(crate) fn decline(cx: &mut Apply<'_>, id: SessionId, declined: &[(u64, Nack)
             Nack::Return => Attempt::Excused,
             Nack::Fail(reason) => Attempt::Failed(reason),
         };
-        let declined = take_from_window(cx, id, position);
-        let Some(delivery) = declined.and_then(|delivery| work::finish(cx, id, delivery, attempt)) else { continue };
+        let Some(declined) = take_from_window(cx, id, position) else { continue };
+        work::note_progress(cx, id, declined.job().map(|_| position));
+        let Some(delivery) = work::finish(cx, id, declined, attempt) else { continue };
         if delivery.leaves_gap(cx.now) && (decline == Nack::Discard || !delivery.is_shared()) {
             gaps::note(cx, id);
         }
@@ -91,6 +97,18 @@ pub(crate) fn decline(cx: &mut Apply<'_>, id: SessionId, declined: &[(u64, Nack)
         }
     }
     refill(cx, id);
+}
+
+/// Adapts the connected sessions to `Rules::skips_held_ids`. Some may have waited for a Packet Identifier.
+pub(crate) fn begin_skipping_ids(cx: &mut Apply<'_>) {
+    for id in cx.index.connections.values().copied().collect::<Vec<_>>() {
+        let Some(session) = cx.data.sessions.edit().get_mut(&id) else { continue };
+        let has_waited = !session.has_free_id();
+        session.link.iter_mut().for_each(|link| link.skips_held_ids = true);
+        if has_waited {
+            refill(cx, id);
+        }
+    }
 }
 
 /// A window has at most a fair share of the store.
@@ -241,6 +259,9 @@ impl Output {
     pub(crate) fn offer(&mut self, session: &mut Session, delivery: Delivery, now: Millis) {
         if delivery.expires_at <= now {
             return self.discard(Some(&session.client_id), [delivery], DropReason::Expired);
+        }
+        if self.rules.skips_held_ids {
+            session.window.skip_held_ids();
         }
         session.window.push(delivery);
         self.wake(session);

@@ -221,6 +221,12 @@ impl Session {
 
     pub(crate) fn has_room(&self) -> bool {
         self.link.as_ref().is_some_and(|link| self.window.has_room(link.window, link.window_bytes))
+            && self.has_free_id()
+    }
+
+    pub(crate) fn has_free_id(&self) -> bool {
+        let skips_held_ids = self.link.as_ref().is_some_and(|link| link.skips_held_ids);
+        if skips_held_ids { self.window.has_unused_id() } else { self.window.is_within_cycle() }
     }
 
     /// Whether a group may give it another message. A message that its client could not take yet should go to another
@@ -260,6 +266,9 @@ pub(crate) struct Link {
     /// Known from version 3 on, which encodes it apart from the other fields.
     #[serde(skip)]
     pub(crate) receive_max: Option<NonZeroU16>,
+    /// A copy of `Rules::skips_held_ids`.
+    #[serde(skip)]
+    pub(crate) skips_held_ids: bool,
 }
 
 impl Link {

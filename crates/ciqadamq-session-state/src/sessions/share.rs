@@ -92,6 +92,9 @@ impl Share {
         self.online.extend(member.link.as_ref().map(|_| member.id));
         self.note_role(member);
         self.schedule_member(member.id);
+        if let Some(work) = &mut self.work {
+            work.scheduler.introduce(member.id, &member.client_id);
+        }
     }
 
     /// A work queue gives its messages to the connected members that can acknowledge them.

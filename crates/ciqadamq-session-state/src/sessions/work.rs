@@ -6,6 +6,8 @@ mod adoption;
 mod declaration;
 mod failed;
 mod lanes;
+mod senders;
+mod timeouts;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,11 +18,14 @@ use serde::{Deserialize, Serialize};
 pub use self::adoption::{Adoption, Origin};
 pub(super) use self::adoption::{adopt, take_back};
 pub(super) use self::declaration::configure;
-pub(crate) use self::declaration::restore_work;
+pub(crate) use self::declaration::{begin_judging, restore_work};
 pub(super) use self::failed::handle_failed;
 pub use self::lanes::WorkLanes;
+pub use self::senders::{LaneStatus, lane_of_sender};
+pub(super) use self::senders::{empty_lane, resume_lanes};
+pub use self::timeouts::FailingMember;
+pub(super) use self::timeouts::{disconnect_overdue, note_progress};
 use super::discards::discard_shared;
-use super::lifecycle::{check_deadlines, close_overdue};
 use super::share::Share;
 use crate::amqp::Order;
 use crate::apply::Apply;
@@ -29,7 +34,7 @@ use crate::scheduler::{Attempt, LaneId, Place, Scheduler};
 use crate::state::Data;
 use crate::store::user_key;
 use crate::types::UniqueId;
-use crate::{Delivery, PayloadId, QoS, Recipient, Session, SessionId, ShareId, StreamNotice, store};
+use crate::{Delivery, Millis, PayloadId, QoS, Recipient, Session, SessionId, ShareId, store};
 
 /// The lane of a message that a backup has caught before its adoption.
 const UNKNOWN_LANE: LaneId = 0;
@@ -81,6 +86,7 @@ pub(super) fn forget(cx: &mut Apply<'_>, id: ShareId, delivery: &Delivery) {
     if let Some(job) = delivery.job()
         && let Some(scheduler) = scheduler(cx.data, id)
     {
+        scheduler.note_loss(job.lane, job.place, job.sender.as_ref());
         scheduler.remove(job.lane, job.place);
     }
 }
@@ -92,7 +98,10 @@ pub(super) fn take_excess(group: &mut Share) -> Option<Delivery> {
         Some(place) => group.backlog.take(order_of(place))?,
         None => group.backlog.pop()?,
     };
-    victim.job().inspect(|job| work.scheduler.remove(job.lane, job.place));
+    if let Some(job) = victim.job() {
+        work.scheduler.note_loss(job.lane, job.place, job.sender.as_ref());
+        work.scheduler.remove(job.lane, job.place);
+    }
     Some(victim)
 }
 
@@ -101,7 +110,7 @@ pub(super) fn take_excess(group: &mut Share) -> Option<Delivery> {
 pub(super) fn finish(cx: &mut Apply<'_>, member: SessionId, delivery: Delivery, attempt: Attempt) -> Option<Delivery> {
     let Some((job, source)) = delivery.job().zip(delivery.source()) else { return Some(delivery) };
     let scheduler = scheduler(cx.data, source.share);
-    match scheduler.and_then(|scheduler| scheduler.finish(member, job.place, attempt, cx.now)) {
+    match scheduler.and_then(|scheduler| end_attempt(scheduler, member, job, attempt, cx.now)) {
         Some(true) => keep(cx, source.share, delivery.with(source.qos, source.retain, &[])),
         Some(false) => cx.out.unused.push(delivery.payload),
         None => return Some(delivery),
@@ -119,27 +128,22 @@ pub(super) fn dispatch(cx: &mut Apply<'_>, id: ShareId) {
     }
 }
 
-/// Disconnects the members that have not acknowledged in time.
-pub(super) fn disconnect_overdue(cx: &mut Apply<'_>, id: ShareId) {
-    for member in scheduler(cx.data, id).map(|scheduler| scheduler.overdue(cx.now)).unwrap_or_default() {
-        let connection = cx.data.sessions.get(&member).and_then(Session::connection);
-        cx.out
-            .stream_notices
-            .extend(connection.map(|(process, connection)| (process, StreamNotice::Overdue(connection))));
-        close_overdue(cx, member);
-        check_deadlines(cx, member);
-    }
-}
-
 /// Returns `false` if the budget was not enough.
 fn end_waits(cx: &mut Apply<'_>, id: ShareId) -> bool {
-    while scheduler(cx.data, id).is_some_and(|scheduler| scheduler.end_wait(cx.now)) {
+    while end_wait(cx, id) {
         cx.spend(1);
         if cx.budget == 0 {
             return false;
         }
     }
     true
+}
+
+/// Returns whether a wait was due, or due for a review.
+fn end_wait(cx: &mut Apply<'_>, id: ShareId) -> bool {
+    let Some(Share { work: Some(work), backlog, .. }) = cx.data.shares.edit().get_mut(&id) else { return false };
+    let expiry_of = |place| Some(backlog.items().get(order_of(place))?.expires_at);
+    work.scheduler.end_wait(cx.now) || work.scheduler.review_vacancy(expiry_of)
 }
 
 /// Returns `false` if the budget was not enough. Only expired messages spend it, because the windows limit the others.
@@ -169,21 +173,26 @@ fn take_next(cx: &mut Apply<'_>, id: ShareId) -> Option<(Recipient, Delivery)> {
     let scheduler = &mut work.as_mut()?.scheduler;
     // A member's other subscriptions may fill its window for good, so its first message from here needs no room.
     let has_room = |member, held| {
-        sessions
-            .get(&member)
-            .is_some_and(|session| session.has_room_for_shared() || held == 0 && session.window.has_free_id())
+        sessions.get(&member).is_some_and(|session| session.has_room_for_shared() || held == 0 && session.has_free_id())
     };
     // The count of bytes can visit all that a reader holds, so it is made only if it matters.
-    let counts_bytes = scheduler.is_for_reader() && scheduler.next_retry(&has_room).is_some();
+    let counts_bytes = scheduler.is_for_reader() && scheduler.next_retry(cx.now, &has_room).is_some();
     let mut readers = members.keys().filter_map(|member| sessions.get(member));
     let allows_retry = !counts_bytes || readers.all(|reader| has_bytes_for_retry(reader, scheduler));
     let (member, place) = scheduler.next(cx.now, allows_retry, has_room)?;
     // A QoS 0 message needs an acknowledgement too. Otherwise the next message would fail for the crash that it causes.
     let delivery = Delivery { qos: QoS::AtLeastOnce, ..backlog.take(order_of(place))? };
-    if delivery.expires_at <= cx.now {
-        scheduler.finish(member, place, Attempt::Discarded, cx.now);
+    if let Some(job) = delivery.job().filter(|_| delivery.expires_at <= cx.now) {
+        end_attempt(scheduler, member, job, Attempt::Discarded, cx.now);
     }
     Some((Recipient::new(member, members.get(&member)?), delivery))
+}
+
+fn end_attempt(scheduler: &mut Scheduler, member: SessionId, job: &Job, attempt: Attempt, now: Millis) -> Option<bool> {
+    if attempt == Attempt::Discarded {
+        scheduler.note_loss(job.lane, job.place, job.sender.as_ref());
+    }
+    scheduler.finish(member, job.place, attempt, now)
 }
 
 /// Failing lanes get half of a reader's window, in bytes too.

@@ -46,6 +46,7 @@ impl Parts {
         self.sessions.uncounted().for_each_mut(|_, session| {
             if let Some(link) = &mut session.link {
                 link.identity = SessionIdentity::new(&session.client_id, &session.owner);
+                link.skips_held_ids = data.rules.skips_held_ids;
             }
             session.derive_user_key();
             session.window.count_shared();

@@ -6,7 +6,7 @@ use crate::amqp::DeadLetter;
 use crate::apply::{Apply, Outcome};
 use crate::delayed::DelayedMessage;
 use crate::sessions::Role;
-use crate::store::{Demand, Quota, Room};
+use crate::store::{Demand, Payer, Quota, Room};
 use crate::{
     BackupId, Delayed, Delivery, Epoch, Millis, Owner, PayloadId, Refusal, Reply, Restore, RestoreProgress, Saved,
     SavedCreation, SavedExtra, SavedLetters, SavedSession, Session, SessionId, ShareId, Usage, amqp, delayed, events,
@@ -106,6 +106,10 @@ pub(crate) fn restore_extra(cx: &mut Apply<'_>, backup: BackupId, number: u64, e
 
 fn restore_delayed(cx: &mut Apply<'_>, topic: Box<str>, delivery: &Delivery, owner: Option<Owner>) {
     let delayed = Delayed { due_at: delivery.expires_at, payload: delivery.payload };
+    if cx.data.rules.restores_delayed_senders {
+        let userid = owner.as_ref().and_then(|owner| owner.userid.clone());
+        store::defer_sender(cx, delayed.payload, userid.map(|userid| Payer { key: store::user_key(&userid), userid }));
+    }
     delayed::add_delayed(cx, delayed, DelayedMessage { topic, size: delivery.size, owner: owner.map(Box::new) });
 }
 

@@ -13,6 +13,7 @@ use super::io::ReadFlavor;
 use super::owned;
 use super::rebuild::Parts;
 use crate::amqp::Extension;
+use crate::gaps::Gaps;
 use crate::queue::{Backlog, Compact};
 use crate::rules::Rules;
 use crate::sessions::{Share, Standing};
@@ -65,6 +66,9 @@ impl Serialize for Body<'_> {
         if data.rules.has_work_queues {
             parts.serialize_element(&version_8(data))?;
         }
+        if data.rules.has_judgements {
+            parts.serialize_element(&version_9(data))?;
+        }
         parts.end()
     }
 }
@@ -103,6 +107,9 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
     }
     if data.rules.has_work_queues {
         read_version_8(&mut reader, &mut data, &mut parts)?;
+    }
+    if data.rules.has_judgements {
+        read_version_9(&mut reader, &mut data, &mut parts)?;
     }
     if reader.0.finalize()? {
         return Err(EncodingError::Damaged("trailing bytes"));
@@ -307,6 +314,22 @@ fn read_version_8(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
     data.unfinished_work = reader.next()?;
     data.keys = reader.next()?;
     data.gaps = reader.next()?;
+    Ok(())
+}
+
+fn version_9(data: &Data) -> impl Serialize {
+    let queues = data.shares.iter().filter_map(|(id, group)| Some((id, &group.work.as_ref()?.scheduler.judgement)));
+    (queues.collect::<Vec<_>>(), data.gaps.renewal)
+}
+
+fn read_version_9(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) -> Result<(), EncodingError> {
+    for (id, judgement) in reader.next::<Vec<(ShareId, _)>>()? {
+        let work = parts.shares.uncounted().get_mut(&id).and_then(|group| group.work.as_mut());
+        work.ok_or(DISAGREEMENT)?.scheduler.judgement = judgement;
+    }
+    let mut gaps = Gaps::clone(&data.gaps);
+    gaps.renewal = reader.next()?;
+    data.gaps = owned(gaps);
     Ok(())
 }
 

@@ -166,10 +166,12 @@ impl Operation {
                 let version = match **change {
                     GroupChange::Declare(_) | GroupChange::Delete => 7,
                     GroupChange::DeclareWork(..) | GroupChange::HandleFailed(..) | GroupChange::Adopt(_) => 8,
+                    GroupChange::ResumeLanes(_) | GroupChange::EmptyLane(..) => 9,
                 };
                 (version, Action::ChangeGroup(key, change))
             }
             Self::ChangeUserid(userid, change) => (7, Action::ChangeUserid(userid, change)),
+            Self::RenewEpochs => (9, Action::RenewEpochs),
         }
     }
 }

@@ -177,7 +177,7 @@ impl Change {
                 Operation::Purge(_) | Operation::ReportLoss(..) | Operation::Suspend(..) => {}
                 Operation::PurgeGroup(_) | Operation::ChangeGroup(..) | Operation::ChangeUserid(..) => {}
                 Operation::ForgetPresence(_) | Operation::Resolve(..) | Operation::SetPolicy(..) => {}
-                Operation::PublishOnce(..) | Operation::Restore(_) => {}
+                Operation::PublishOnce(..) | Operation::Restore(_) | Operation::RenewEpochs => {}
             },
             _ => {}
         }

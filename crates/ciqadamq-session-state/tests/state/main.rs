@@ -5,6 +5,7 @@ mod cluster;
 mod greed;
 mod model;
 mod month;
+mod packet_ids;
 mod reroutes;
 mod rig;
 mod rooms;

@@ -1,7 +1,9 @@
-//! The features of version 8, one behaviour at a time.
+//! Work queues, idempotency keys and epochs, one behaviour at a time.
 
 mod epochs;
 mod keys;
+mod lanes;
+mod members;
 mod mixture;
 mod urgency;
 mod work;
@@ -88,6 +90,22 @@ impl Rig {
 
     fn failed(&self, state: FailedState) -> Vec<u64> {
         self.state().failed_messages(self.state().share(&key()).unwrap(), state, 0).map(|(id, _)| id).collect()
+    }
+
+    fn empty_lane(&mut self, sender: &str) -> Option<usize> {
+        let lane = lane_of_sender(sender);
+        let numbers = self.state().messages_of_lane(self.state().share(&key()).unwrap(), lane).collect();
+        self.change_work(GroupChange::EmptyLane(lane, numbers)).handled_messages()
+    }
+
+    /// The worker takes what it can get, and its connection ends. Returns whether it had a message.
+    fn crash_on_job(&mut self, client_id: &str) -> bool {
+        let has_job = !self.take_jobs(client_id).is_empty();
+        if has_job {
+            self.disconnect(client_id);
+            self.connect(worker(client_id), 100);
+        }
+        has_job
     }
 
     fn handle_all(&mut self, state: FailedState, action: FailedAction) -> Option<usize> {

@@ -26,6 +26,31 @@ fn the_lower_of_both_levels_is_delivered() {
 }
 
 #[test]
+fn a_session_goes_on_when_its_client_never_completes_one_exchange() {
+    const PACKET_IDS: usize = 49_151;
+    const BURST: usize = 1000;
+    let broker = Broker::start_default();
+    let root = broker.superuser("root");
+    let login = root.connect(Version::V5, "phone").persistent(600).keep_alive(0);
+    let mut backend = broker.client(&root, Version::V5, "backend");
+    let mut phone = broker.connect(&login).accepted().0;
+    phone.auto_ack = false;
+    assert_eq!(phone.try_subscribe(&[("inbox", 2)]), [2]);
+    backend.publish_ok("inbox", "old", 2);
+    let held = phone.expect("inbox", "old").packet_id.unwrap();
+    phone.ack(kind::PUBREC, held);
+    phone.expect_ack(kind::PUBREL, held);
+    phone.cut();
+
+    let mut phone = broker.connect(&login).accepted().0;
+    phone.expect_ack(kind::PUBREL, held);
+    for _ in 0..PACKET_IDS.div_ceil(BURST) {
+        backend.publish_burst(vec![Publish::new("inbox", "", 1); BURST]);
+        (0..BURST).for_each(|_| assert_ne!(phone.message().packet_id, Some(held)));
+    }
+}
+
+#[test]
 fn a_qos_2_message_sent_twice_is_delivered_once() {
     let broker = Broker::start_default();
     let mut watcher = broker.watch();

@@ -11,8 +11,8 @@ use super::{BridgeConsumer, BridgeError, BridgeMessage};
 use crate::base::failure::Failure;
 use crate::replica::Replica;
 
-/// A session gets no message while its oldest is a whole cycle of Packet Identifiers behind. So a job that this many have
-/// passed returns to the queue, and gets a new identifier.
+/// Before cluster version 9, a session gets no message while its oldest is a whole cycle of Packet Identifiers behind. So a
+/// job that this many have passed returns to the queue, and gets a new identifier.
 const PASSED_BY_MAX: u64 = PACKET_IDS as u64 / 4;
 
 /// This node's exclusive use of a work queue. Dropping it returns the unfinished messages, and counts as no failure.

@@ -24,6 +24,7 @@ pub enum Verdict {
 pub struct Sent {
     pub user: LaneId,
     pub at: Millis,
+    pub expires_at: Millis,
     /// What every worker does with it, unless the scenario says otherwise.
     pub verdict: Verdict,
 }
@@ -34,6 +35,9 @@ pub struct Worker {
     inbox: VecDeque<Place>,
     starts_at: Millis,
     is_hung: bool,
+    /// Whether it has a new Client Identifier after each start.
+    pub changes_name: bool,
+    pub attempts: usize,
     pub handled: usize,
 }
 
@@ -47,6 +51,7 @@ pub struct World {
     pub delay_max: Millis,
     pub crashes: usize,
     by_user: BTreeMap<LaneId, VecDeque<Place>>,
+    expiring: Vec<Place>,
     last_id: u64,
 }
 
@@ -54,7 +59,7 @@ impl World {
     pub fn new(seed: u64, workers: usize, settings: WorkSettings) -> Self {
         println!("seed {seed}");
         Self {
-            scheduler: Scheduler { settings, ..Scheduler::default() },
+            scheduler: Scheduler { settings, judgement: Some(Box::default()), ..Scheduler::default() },
             rng: StdRng::seed_from_u64(seed),
             now: seed.cast_signed(),
             workers: std::iter::repeat_with(Worker::default).take(workers).collect(),
@@ -62,13 +67,23 @@ impl World {
             delay_max: 0,
             crashes: 0,
             by_user: BTreeMap::new(),
+            expiring: Vec::new(),
             last_id: 1_000_000,
         }
     }
 
     pub fn send(&mut self, user: LaneId, verdict: Verdict) -> Place {
+        self.send_for(Millis::MAX, user, verdict)
+    }
+
+    /// The message expires after this time.
+    pub fn send_for(&mut self, lifetime: Millis, user: LaneId, verdict: Verdict) -> Place {
         self.last_id += 1;
-        self.open.insert(self.last_id, Sent { user, at: self.now, verdict });
+        self.open
+            .insert(self.last_id, Sent { user, at: self.now, expires_at: self.now.saturating_add(lifetime), verdict });
+        if lifetime < Millis::MAX {
+            self.expiring.push(self.last_id);
+        }
         self.by_user.entry(user).or_default().push_back(self.last_id);
         self.scheduler.add(user, self.last_id);
         self.last_id
@@ -119,6 +134,7 @@ impl World {
     pub fn expire(&mut self, place: Place) {
         let user = self.open.remove(&place).unwrap().user;
         self.by_user.get_mut(&user).unwrap().retain(|own| *own != place);
+        self.scheduler.note_loss(user, place, None);
         self.scheduler.remove(user, place);
     }
 
@@ -127,11 +143,9 @@ impl World {
     }
 
     fn dispatch(&mut self) {
-        for worker in self.workers.iter_mut().filter(|worker| worker.session.is_none() && worker.starts_at <= self.now)
-        {
-            self.last_id += 1;
-            self.scheduler.join(*worker.session.insert(SessionId(self.last_id)));
-        }
+        self.start_workers();
+        self.expire_waiting();
+        while self.scheduler.review_vacancy(|place| Some(self.open[&place].expires_at)) {}
         if self.scheduler.deadline() <= self.now {
             for session in self.scheduler.overdue(self.now) {
                 self.stop(self.worker_of(session), Attempt::Returned);
@@ -147,8 +161,34 @@ impl World {
             let at = self.worker_of(session);
             let inbox = &mut self.workers[at].inbox;
             inbox.push_back(place);
-            let retries = inbox.iter().filter(|held| self.scheduler.failing.get(*held).is_some()).count();
-            assert!(inbox.len() <= USUAL_MAX && (retries <= 1 || !self.scheduler.settings.is_ordered));
+            assert!(inbox.len() <= USUAL_MAX);
+            let retries: Vec<_> = inbox.iter().filter_map(|held| self.scheduler.failing.get(held)).collect();
+            let is_alone = retries.len() == 1 || retries.iter().all(|record| record.returns == 0);
+            assert!(is_alone || !self.scheduler.settings.is_ordered, "a message that has returned has company");
+            self.workers[at].attempts += 1;
+        }
+    }
+
+    fn start_workers(&mut self) {
+        for (at, worker) in self.workers.iter_mut().enumerate() {
+            if worker.session.is_none() && worker.starts_at <= self.now {
+                self.last_id += 1;
+                let session = *worker.session.insert(SessionId(self.last_id));
+                let name = if worker.changes_name { self.last_id } else { at as u64 };
+                self.scheduler.join(session);
+                self.scheduler.introduce(session, &name.to_string());
+            }
+        }
+    }
+
+    fn expire_waiting(&mut self) {
+        for place in std::mem::take(&mut self.expiring) {
+            let is_held = self.workers.iter().any(|worker| worker.inbox.contains(&place));
+            match self.open.get(&place) {
+                Some(sent) if sent.expires_at <= self.now && !is_held => self.expire(place),
+                Some(_) => self.expiring.push(place),
+                None => {}
+            }
         }
     }
 

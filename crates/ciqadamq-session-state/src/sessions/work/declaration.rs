@@ -4,7 +4,9 @@ use ciqadamq_core::{WorkFailure, WorkSettings};
 
 use super::{adoption, append};
 use crate::apply::Apply;
+use crate::sessions::Share;
 use crate::sessions::declared::{return_waiting, set_declaration};
+use crate::state::Data;
 use crate::{Delivery, GroupDeclaration, ShareId, SubscriptionKey};
 
 /// With `None`, the group's failing and parked messages become ordinary ones.
@@ -32,6 +34,14 @@ pub(crate) fn restore_work(
     }
 }
 
+/// Adapts the existing work queues to `Rules::judges_members`.
+pub(crate) fn begin_judging(cx: &mut Apply<'_>) {
+    let queues = cx.data.shares.iter().filter(|(_, group)| group.work.is_some());
+    for id in queues.map(|(id, _)| *id).collect::<Vec<_>>() {
+        begin_judging_in(cx, id);
+    }
+}
+
 fn create(cx: &mut Apply<'_>, id: ShareId, settings: WorkSettings) {
     let online = cx.data.shares.get(&id).map(|group| group.online.clone()).unwrap_or_default();
     online.iter().for_each(|member| return_waiting(cx, *member, id));
@@ -39,5 +49,17 @@ fn create(cx: &mut Apply<'_>, id: ShareId, settings: WorkSettings) {
     group.work.insert(Box::default()).scheduler.configure(settings);
     group.pins.clear();
     online.iter().for_each(|member| group.schedule_member(*member));
+    if cx.data.rules.judges_members {
+        begin_judging_in(cx, id);
+    }
     adoption::begin(cx, id);
+}
+
+fn begin_judging_in(cx: &mut Apply<'_>, id: ShareId) {
+    let Data { sessions, shares, .. } = &mut *cx.data;
+    let Some(Share { work: Some(work), online, .. }) = shares.edit().get_mut(&id) else { return };
+    work.scheduler.begin_judging();
+    for member in online.iter().filter_map(|member| sessions.get(member)) {
+        work.scheduler.introduce(member.id, &member.client_id);
+    }
 }

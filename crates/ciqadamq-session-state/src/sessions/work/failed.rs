@@ -5,6 +5,7 @@ use ciqadamq_core::{FailedAction, FailedState, WorkFailure, WorkStatus};
 use super::{order_of, scheduler};
 use crate::apply::Apply;
 use crate::sessions::discards::trace_shared;
+use crate::state::Data;
 use crate::{Delivery, DiscardCause, Reply, ShareId, State, SubscriptionKey, store};
 
 impl State {
@@ -26,12 +27,7 @@ impl State {
 
     /// A message of a work queue by its number. It [is shared](Delivery::is_shared) if a member holds it.
     pub fn work_message(&self, id: ShareId, number: u64) -> Option<Delivery> {
-        let group = self.data.shares.get(&id)?;
-        group.backlog.items().get(order_of(number)).or_else(|| {
-            let (member, _) = group.work.as_ref()?.scheduler.held().find(|(_, place)| *place == number)?;
-            let mut held = self.session_by_id(member)?.in_flight().map(|(_, delivery)| delivery);
-            held.find(|delivery| delivery.job().is_some_and(|job| job.place == number)).cloned()
-        })
+        message_at(&self.data, id, number)
     }
 
     /// Whether a message that a member holds has failed before, or comes from a failing lane.
@@ -67,6 +63,15 @@ impl State {
     }
 }
 
+pub(super) fn message_at(data: &Data, id: ShareId, number: u64) -> Option<Delivery> {
+    let group = data.shares.get(&id)?;
+    group.backlog.items().get(order_of(number)).or_else(|| {
+        let (member, _) = group.work.as_ref()?.scheduler.held().find(|(_, place)| *place == number)?;
+        let mut held = data.sessions.get(&member)?.in_flight().map(|(_, delivery)| delivery);
+        held.find(|delivery| delivery.job().is_some_and(|job| job.place == number)).cloned()
+    })
+}
+
 pub(in crate::sessions) fn handle_failed(
     cx: &mut Apply<'_>,
     id: ShareId,
@@ -79,10 +84,15 @@ pub(in crate::sessions) fn handle_failed(
     if action == FailedAction::Retry {
         return Reply::handled(places.iter().filter(|place| scheduler.retry(state, **place)).count());
     }
-    let deleted: Vec<_> = places.iter().filter(|place| scheduler.delete(state, **place)).collect();
-    for place in &deleted {
+    let deleted: Vec<_> = places.iter().copied().filter(|place| scheduler.delete(state, *place)).collect();
+    remove_deleted(cx, id, &deleted)
+}
+
+/// Takes the messages that the scheduler has deleted out of the backlog.
+pub(super) fn remove_deleted(cx: &mut Apply<'_>, id: ShareId, deleted: &[u64]) -> Reply {
+    for place in deleted {
         if let Some(delivery) =
-            cx.data.shares.edit().get_mut(&id).and_then(|group| group.backlog.take(order_of(**place)))
+            cx.data.shares.edit().get_mut(&id).and_then(|group| group.backlog.take(order_of(*place)))
         {
             store::forget_input(cx, id, &delivery);
             cx.out.unused.push(delivery.payload);

@@ -86,3 +86,15 @@ fn a_restore_keeps_the_subscription_and_no_message_reaches_it() {
         assert_eq!(rig.publish(lasting(EPOCH_TOPIC, "")), Ok(Reply::Published(0)));
     }));
 }
+
+#[test]
+fn a_renewal_changes_it_each_time() {
+    let renew = |rig: &mut Rig| assert_eq!(rig.operate(Operation::RenewEpochs), Ok(Reply::Done));
+    assert!(changes(|rig| {
+        let first = value(rig);
+        renew(rig);
+        let second = value(rig);
+        renew(rig);
+        assert!(![first, second].contains(&value(rig)));
+    }));
+}

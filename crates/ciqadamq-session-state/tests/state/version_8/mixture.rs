@@ -27,7 +27,8 @@ fn step(rig: &mut Rig, rng: &mut StdRng) {
     let name = ["u", "v", "w"][rng.random_range(0..3)];
     let state = [FailedState::Failing, FailedState::Parked][rng.random_range(0..2)];
     match rng.random_range(0..100) {
-        0..28 => send_some(rig, rng),
+        0..25 => send_some(rig, rng),
+        25..28 => change_lane(rig, rng),
         28..35 => drop(rig.adopt(rng.random_range(1..200))),
         35..45 => rig.advance(rng.random_range(0..4000)),
         45..51 => redeclare(rig, rng),
@@ -57,6 +58,15 @@ fn send_some(rig: &mut Rig, rng: &mut StdRng) {
     }
     rig.settle();
     rig.events.clear();
+}
+
+fn change_lane(rig: &mut Rig, rng: &mut StdRng) {
+    let user = format!("user{}", rng.random_range(0..8));
+    if rng.random() {
+        rig.empty_lane(&user);
+    } else {
+        rig.change_work(GroupChange::ResumeLanes(vec![lane_of_sender(&user)]));
+    }
 }
 
 /// A member may leave while the backlog is being adopted.

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn queue(texts: &[&str]) -> Rig {
+pub(super) fn queue(texts: &[&str]) -> Rig {
     let mut rig = rig(Overflow::Refuse, ROOMY);
     rig.declare_work();
     rig.send_texts(texts);
@@ -10,10 +10,14 @@ fn queue(texts: &[&str]) -> Rig {
     rig
 }
 
-fn with_parked_message() -> Rig {
+pub(super) fn with_parked_message() -> Rig {
     let mut rig = queue(&["a!", "a2", "b1"]);
     assert_eq!(rig.work("w"), ["b1"]);
-    rig.advance(3_600_000);
+    for _ in 0..3 {
+        rig.advance(900_000);
+        assert!(rig.work("w").is_empty());
+    }
+    rig.advance(900_000);
     assert_eq!(rig.work("w"), ["a2"]);
     assert_eq!(rig.failed(FailedState::Parked).len(), 1);
     rig
@@ -306,16 +310,27 @@ fn each_push_event_of_a_room_has_its_own_lane_and_id() {
     assert!(first.payload == second.payload && first.work_id() != second.work_id() && first.sender().is_none());
 }
 
-#[test]
-fn a_waiting_message_takes_at_most_50_bytes_more_than_in_a_plain_group() {
-    const MESSAGES: usize = 30_000;
+/// The bytes that a work queue needs for each message beyond those of a plain group.
+fn further_memory(senders: usize, messages: usize) -> usize {
     let [plain, work] = [None, Some(WorkSettings::default())].map(|settings| {
         let mut rig = rig(Overflow::Refuse, Limits { store_messages: 0, store_bytes: 0, ..ROOMY });
         rig.checks_entries = false;
         rig.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), settings));
-        (0..MESSAGES).for_each(|number| _ = rig.send_as(&format!("{:036}", number % 100), lasting("in", "")).unwrap());
-        crate::rooms::allocator::memory_of(rig.store.state) / MESSAGES
+        for number in 0..messages {
+            rig.send_as(&format!("{:036}", number % senders), lasting("in", "")).unwrap();
+        }
+        crate::rooms::allocator::memory_of(rig.store.state) / messages
     });
     println!("{plain} and {work} bytes");
-    assert!(work <= plain + 50);
+    work - plain
+}
+
+#[test]
+fn a_waiting_message_takes_at_most_50_bytes_more_than_in_a_plain_group() {
+    assert!(further_memory(100, 30_000) <= 50);
+}
+
+#[test]
+fn a_lane_takes_at_most_200_bytes() {
+    assert!(further_memory(5000, 5000) <= 50 + 200);
 }

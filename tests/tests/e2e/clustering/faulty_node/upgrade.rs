@@ -15,7 +15,7 @@ use self::work_queue::Backlog;
 use super::site::PATIENCE;
 use crate::clustering::replication::devices::Devices;
 
-const LATEST: i64 = 8;
+const LATEST: i64 = 9;
 
 /// Makes a stopped node the old or the new version.
 type Install<'a> = &'a dyn Fn(&mut Broker);

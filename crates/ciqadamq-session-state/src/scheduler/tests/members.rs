@@ -1,0 +1,135 @@
+//! Members that are broken, and retries after a repair.
+
+use super::*;
+
+fn names_of_broken(world: &World) -> Vec<&str> {
+    world.scheduler.streaks().filter(|(.., is_broken)| *is_broken).map(|(name, ..)| name).collect()
+}
+
+fn run_with_broken_first(world: &mut World, secs: Millis, rate: f64, verdict: world::Verdict) {
+    world.workers.iter_mut().for_each(|worker| worker.attempts = 0);
+    world.run(secs, rate, |_, worker, _| (worker == 0).then_some(verdict));
+}
+
+#[test]
+fn a_broken_worker_of_three_gets_under_2_percent_and_is_named() {
+    for verdict in [Refuse, Crash, Hang] {
+        for rate in [5.0, 50.0] {
+            for mut world in worlds(3) {
+                run_with_broken_first(&mut world, 600, rate, verdict);
+                let attempts: Vec<_> = world.workers.iter().map(|worker| worker.attempts).collect();
+                assert!(attempts[0] * 50 < attempts.iter().sum(), "{verdict:?} at {rate}: {attempts:?}");
+                assert_eq!(names_of_broken(&world), ["0"]);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_repaired_worker_gets_its_share_again_also_on_a_quiet_site() {
+    for (rate, secs) in [(50.0, 5), (0.2, 120)] {
+        for mut world in worlds(3) {
+            run_with_broken_first(&mut world, 300, rate, Refuse);
+            assert_eq!(names_of_broken(&world), ["0"]);
+            world.run_well(secs, rate);
+            assert_eq!(world.scheduler.streaks().count(), 0);
+            world.workers[0].attempts = 0;
+            world.run_well((300.0 / rate) as Millis, rate);
+            assert!(world.workers[0].attempts > 60);
+        }
+    }
+}
+
+#[test]
+fn a_throttled_worker_takes_over_at_once_when_the_others_leave() {
+    for mut world in worlds(2) {
+        run_with_broken_first(&mut world, 10, 20.0, Refuse);
+        world.stop(1, Attempt::Excused);
+        world.workers.pop();
+        (1..=20).for_each(|user| _ = world.send(user, Acknowledge));
+        assert_recovers(&mut world, 2);
+    }
+}
+
+#[test]
+fn no_worker_is_named_for_bad_messages_or_for_a_total_outage() {
+    for verdict in [Refuse, Crash, Hang] {
+        for mut world in worlds(3) {
+            world.send(BAD_USER, verdict);
+            for _ in 0..1800 {
+                world.run_well(1, 0.01);
+                assert!(world.scheduler.streaks().all(|(_, streak, is_broken)| !is_broken && streak.timeouts < 2));
+            }
+            for _ in 0..300 {
+                world.run(1, 5.0, |_, _, _| Some(verdict));
+                assert_eq!(names_of_broken(&world), [""; 0], "{verdict:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn workers_that_fail_a_fifth_at_random_are_not_throttled() {
+    for mut world in worlds(3) {
+        for _ in 0..300 {
+            world.run(1, 20.0, |rng, _, _| rng.random_bool(0.2).then_some(Refuse));
+            assert_eq!(names_of_broken(&world), [""; 0]);
+        }
+    }
+}
+
+#[test]
+fn the_timeouts_of_a_lone_worker_count_across_its_connections() {
+    for mut world in worlds(1) {
+        world.send(1, Acknowledge);
+        world.run(200, 0.0, |_, _, _| Some(Hang));
+        let timeouts: Vec<_> = world.scheduler.streaks().map(|(name, streak, _)| (name, streak.timeouts)).collect();
+        assert_eq!(timeouts, [("0", 3)]);
+    }
+}
+
+/// The time that three workers need for one message from each of 3,000 senders. They take 100 ms for all that they hold.
+fn time_to_drain(seed: u64, refusing_secs: Millis) -> Millis {
+    const ROUND: Millis = 100;
+    let mut scheduler = Scheduler::default();
+    scheduler.begin_judging();
+    for member in (1..=3).map(SessionId) {
+        scheduler.join(member);
+        scheduler.introduce(member, &member.0.to_string());
+    }
+    (1..=3000).for_each(|place| scheduler.add(crate::types::mix(place + (seed << 32)), place));
+    let repaired_at = refusing_secs * 1000;
+    let mut now = 0;
+    while scheduler.has_lanes() {
+        while scheduler.end_wait(now) {}
+        let held: Vec<_> = std::iter::from_fn(|| scheduler.next(now, true, |_, _| true)).collect();
+        let is_repaired = now >= repaired_at;
+        now += if is_repaired { ROUND } else { 2 };
+        let attempt = if is_repaired { Attempt::Succeeded } else { Attempt::Failed(FailureReason::FailureCode(0x80)) };
+        held.into_iter().for_each(|(member, place)| _ = scheduler.finish(member, place, attempt, now));
+    }
+    now - repaired_at
+}
+
+#[test]
+fn a_queue_drains_after_failure_codes_within_twice_its_time_after_a_stop() {
+    for seed in 0..3 {
+        let after_stop = time_to_drain(seed, 0);
+        for secs in [3, 10, 20, 45, 300] {
+            let after_failures = time_to_drain(seed, secs);
+            println!("seed {seed}: {after_failures} ms after {secs} s of failures, and {after_stop} ms after a stop");
+            assert!(after_failures <= 2 * after_stop);
+        }
+    }
+}
+
+#[test]
+fn a_workers_restart_after_many_failure_codes_costs_its_messages_a_short_wait() {
+    for mut world in worlds(1) {
+        world.send(1, Acknowledge);
+        world.run(600, 0.0, |_, _, _| Some(Refuse));
+        world.run(31, 0.0, |_, _, _| Some(Hang));
+        world.stop(0, Attempt::Returned);
+        assert_recovers(&mut world, 3);
+    }
+}
