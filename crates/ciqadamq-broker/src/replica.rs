@@ -7,6 +7,7 @@ pub(crate) mod content;
 mod driver;
 pub(crate) mod ended_groups;
 pub(crate) mod notices;
+mod rewinds;
 mod schedule;
 pub(crate) mod streams;
 pub(crate) mod view;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use ciqadamq_session_state::Millis;
 
 use crate::error::damaged;
+use crate::rewinds::mark_rewound;
 use crate::store::{CORRUPT, DISCARDED, Remains, set_aside};
 use crate::{LogConfig, OpenError};
 
@@ -51,6 +52,7 @@ pub fn salvage(config: &LogConfig) -> Result<(Findings, PathBuf), OpenError> {
         let _lock = remains.copy_to(&new)?;
         #[cfg(unix)]
         give_to_owner(&new.path, &std::fs::metadata(&config.path)?)?;
+        mark_rewound(&config.path)?;
         let aside = set_aside(&config.path, CORRUPT)?;
         std::fs::rename(&new.path, &config.path)?;
         Ok((findings, aside))

@@ -19,6 +19,7 @@ mod pipeline;
 mod protocol;
 mod replica;
 mod reroutes;
+mod rewinds;
 mod status;
 mod stopwatch;
 mod store;
@@ -37,4 +38,5 @@ pub use lease::Availability;
 pub use log::{LogStatus, SessionLog};
 #[doc(hidden)]
 pub use pacing::Lockstep;
+pub use rewinds::Rewind;
 pub use store::Payload;

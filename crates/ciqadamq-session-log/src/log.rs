@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::copies::{CLUSTER_WAIT_MAX, WAIT_MAX};
 use crate::group::Group;
+use crate::rewinds::Rewind;
 use crate::{
     Availability, ClusterDeps, Driver, Durability, Fault, LogConfig, LogOptions, OpenError, Payload, Policies,
 };
@@ -277,6 +278,21 @@ impl SessionLog {
     pub fn register_metrics(self: &Arc<Self>, registry: &Registry) -> prometheus::Result<()> {
         crate::metrics::register(&self.group, registry)?;
         registry.register(Box::new(RaftGauges::new("sessions", self.clone())?))
+    }
+
+    /// `Some` if the log may have lost entries that this node had applied, as after a salvage or a divergence.
+    ///
+    /// It stays so across restarts, until the driver has dealt with it and calls [`Self::forget_rewind`].
+    pub fn rewind(&self) -> Option<Rewind> {
+        self.group.rewinds.pending()
+    }
+
+    /// See [`Self::rewind`].
+    pub async fn forget_rewind(&self, rewind: Rewind) {
+        let rewinds = self.group.rewinds.clone();
+        if let Err(error) = ciqadamq_consensus::runtime::blocking(move || rewinds.forget(rewind)).await {
+            tracing::warn!(%error, "the mark of a rewound session log stays, so the next start renews the epochs again");
+        }
     }
 
     /// Prepares a stop: this node no longer stands for election, and hands over the leadership if it leads. Takes at

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
+use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_consensus::tasks::Host as _;
 use ciqadamq_consensus::{Membership, is_quorum};
 use ciqadamq_core::{NodeId, PeerError};
@@ -117,6 +118,10 @@ impl Group {
         survey.require_responses(false)?;
         if can_return || survey.holders(lineage).any(|other| (other.last, other.node) > (own.last, own.node)) {
             return Ok(false);
+        }
+        if !is_renumbered {
+            let rewinds = self.rewinds.clone();
+            blocking(move || rewinds.note()).await.map_err(|error| error.to_string())?;
         }
         self.continue_alone(survey).await?;
         if !is_renumbered {

@@ -208,6 +208,9 @@ impl Group {
             Discard::Diverged(_) => DIVERGED,
             Discard::Foreign | Discard::Outdated => "replaced",
         };
+        if matches!(reason, Discard::Diverged(_)) {
+            self.rewinds.note()?;
+        }
         let moved = store.disk.as_ref().map(|disk| {
             disk.close();
             set_aside(&disk.path, label)

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::erasure::Erasure;
 use super::retention::Retention;
 use super::{Group, TICK};
+use crate::Durability;
 use crate::error::is_damage;
 use crate::store::payloads::{Space, compact};
 use crate::store::{Allocation, Cause, SEGMENT_BYTES, Store};
@@ -56,6 +57,7 @@ impl Group {
                     group.parts.lock().drop_abandoned();
                     result = result.and(store.trim()).and(group.drop_abandoned_transfer(&store));
                     store.measure();
+                    group.note_unsynced(&store);
                 }
                 result
             });
@@ -63,6 +65,18 @@ impl Group {
                 // A failed write is already reported as a fault.
                 tracing::debug!(%error, "maintenance of the session log failed");
             }
+        }
+    }
+
+    /// Records whether a crash could now lose entries that a client has been told about. Blocks for the disk.
+    pub(super) fn note_unsynced(&self, store: &Store) {
+        let is_behind = self.config.durability == Durability::Interval || store.faults.has(Cause::Write);
+        let is_unsynced = is_behind && !self.config.is_clustered;
+        if !self.is_closed.load(Relaxed)
+            && let Err(error) = self.rewinds.set_unsynced(is_unsynced)
+        {
+            // The disk's fault is reported by itself, and the next check tries again.
+            tracing::debug!(%error, "the session log could not mark itself as unsynced");
         }
     }
 

@@ -61,6 +61,7 @@ use crate::error::is_damage;
 use crate::metrics::Counters;
 use crate::protocol::{Call, Link};
 use crate::replica::Replica;
+use crate::rewinds::Rewinds;
 use crate::stopwatch::Stopwatch;
 use crate::store::{CORRUPT, Opening, Store, set_aside};
 use crate::types::{Raft, Vote};
@@ -83,6 +84,7 @@ pub(crate) struct Group {
     pub(crate) clock: Clock,
     pub(crate) counters: Counters,
     pub(crate) options: LogOptions,
+    pub(crate) rewinds: Arc<Rewinds>,
     /// This node's settings. They start as those of `options`, and a reload can change them.
     settings: Mutex<Arc<ClusterSettings>>,
     health: Arc<Health>,
@@ -144,6 +146,7 @@ impl Group {
             }
             opened => opened?,
         };
+        let rewinds = Arc::new(Rewinds::open(&config)?);
         let clock = Clock::new(options.wall_clock.clone());
         if !config.is_clustered {
             clock.advance_to(clock.wall());
@@ -156,6 +159,7 @@ impl Group {
             counters,
             settings: Mutex::new(Arc::new(options.cluster_settings())),
             options,
+            rewinds,
             health,
             store: RwLock::new(store),
             cluster: OnceLock::new(),
@@ -187,6 +191,7 @@ impl Group {
             is_expiry_enabled: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         };
+        group.note_unsynced(&group.store());
         group.set_problem(Some("the session log is starting".into()));
         Ok(group)
     }
@@ -219,7 +224,8 @@ impl Group {
         self.replica.lease.changed.notify_waiters();
         let (_stopped, store) = (self.stop_raft().await, self.store());
         self.replica.driver.write().take();
-        if let Err(error) = blocking(move || store.close()).await {
+        let rewinds = self.rewinds.clone();
+        if let Err(error) = blocking(move || store.close().and_then(|()| rewinds.set_unsynced(false))).await {
             tracing::error!(%error, "the session log could not be synced before it closed");
         }
     }

@@ -385,7 +385,7 @@ fn options() -> OpenOptions {
     options
 }
 
-fn sync_dir(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
     // Other systems cannot open a directory.
     if cfg!(unix) { runtime::sync(|| File::open(path)?.sync_all()) } else { Ok(()) }
 }

@@ -27,7 +27,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::checkpoint::Image;
 use self::disk::Faults;
-pub(crate) use self::disk::{CORRUPT, Cause, DISCARDED, DIVERGED, Disk, Divergence, INCOMING, set_aside};
+pub(crate) use self::disk::{CORRUPT, Cause, DISCARDED, DIVERGED, Disk, Divergence, INCOMING, set_aside, sync_dir};
 use self::entries::{Entries, Slot};
 use self::frames::Frame;
 pub(crate) use self::outdated::OldLog;

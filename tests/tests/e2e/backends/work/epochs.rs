@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::WAIT;
 use ciqadamq_tests::mqtt::id;
+use ciqadamq_tests::{Connect, WAIT};
 
 use super::*;
 
@@ -29,6 +29,25 @@ fn the_value_survives_a_crash_and_is_new_for_a_new_or_restored_session() {
     for version in Version::COMMON.repeat(2) {
         assert!(seen.insert(subscribe(&mut broker.client(&bob, version, &format!("{version:?}")))));
     }
+}
+
+#[test]
+fn the_value_changes_after_a_crash_that_may_have_lost_entries_and_for_a_marked_copy() {
+    let mut broker = Broker::start(BrokerOptions::new().set("mqtt.durability", "interval"));
+    let login = broker.user("bob").connect(Version::V5, "phone").persistent(3600);
+    let first = subscribe(&mut broker.connect(&login).accepted().0);
+    broker.restart();
+    assert_eq!(value(&broker.connect_when_available(&login).0.message()), first);
+
+    broker.kill9();
+    broker.start_again();
+    let second = wait_for_other_value(&broker, &login, &first);
+    assert_eq!(broker.sigterm().code, Some(0));
+    std::fs::write(broker.dir().join("data/sessions/raft-rewound"), "").unwrap();
+    broker.start_again();
+    let third = wait_for_other_value(&broker, &login, &second);
+    broker.restart();
+    assert_eq!(value(&broker.connect_when_available(&login).0.message()), third);
 }
 
 #[test]
@@ -78,6 +97,19 @@ fn the_subscription_gets_no_published_message_and_can_be_ended() {
 pub fn subscribe(device: &mut Client) -> String {
     assert!(device.may_subscribe(EPOCH));
     value(&device.message())
+}
+
+/// Resumes the session until it has another value, and acknowledges none of its messages.
+#[track_caller]
+pub fn wait_for_other_value(node: &Broker, login: &Connect, old: &str) -> String {
+    eventually("the session has a new epoch", || {
+        let (mut device, connack) = node.connect_when_available(login);
+        assert!(connack.session_present);
+        device.auto_ack = false;
+        let told = std::iter::repeat_with(|| device.message()).find(|message| message.topic == EPOCH)?;
+        device.disconnect();
+        Some(value(&told)).filter(|value| value != old)
+    })
 }
 
 #[track_caller]

@@ -41,6 +41,20 @@ fn single_node_with_a_damaged_log_refuses_to_start_until_it_is_salvaged() {
 }
 
 #[test]
+fn a_device_learns_of_the_messages_that_a_salvage_has_lost() {
+    let mut broker = Broker::start(store::options());
+    let queue = Queue::create(&broker);
+    let epoch = queue.watch_epoch(&broker);
+    Queue::publish(&mut queue.backend(&broker), 0..20);
+    assert_eq!(broker.sigterm().code, Some(0));
+    store::find(&broker, "log", 5).unwrap().flip_bit();
+    assert_command(&broker, "salvage", 0);
+    broker.start_again();
+    queue.expect_new_epoch(&broker, &epoch);
+    assert_eq!(queue.read(&broker), Vec::from_iter(0..5));
+}
+
+#[test]
 fn single_node_with_a_damaged_checkpoint_refuses_to_start_until_it_is_discarded() {
     let (mut broker, queue) = stopped_node();
     Place::middle_of(store::path(&broker, "checkpoint")).flip_bit();

@@ -35,6 +35,7 @@ fn node_with_a_damaged_log_tail_does_not_vote_and_nothing_is_lost() {
 fn rewound_majority_makes_the_old_leader_report_the_loss_and_rejoin() {
     let (mut site, nodes @ [a, b, c]) = Site::start(BrokerOptions::new());
     let queue = Queue::create(&site.cluster[a]);
+    let epoch = queue.watch_epoch(&site.cluster[a]);
     site.assert_one_state();
     store::back_up(&site.cluster, b);
     let starts = site.host(a).starts();
@@ -53,6 +54,7 @@ fn rewound_majority_makes_the_old_leader_report_the_loss_and_rejoin() {
     for node in nodes {
         assert_eq!(queue.read(&site.cluster[node]), [0; 0], "node {node}");
     }
+    queue.expect_new_epoch(&site.cluster[c], &epoch);
     site.assert_one_state();
     assert_eq!(site.diverged(), [a]);
     let kept = store::set_aside(&site.cluster[a], "raft.diverged-");

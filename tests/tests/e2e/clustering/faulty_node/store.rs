@@ -11,6 +11,7 @@ use ciqadamq_tests::{
 };
 
 use super::site::PATIENCE;
+use crate::backends::work::epochs;
 
 const TOPIC: &str = "queue";
 const CHECKPOINT_BYTES: i64 = 1 << 20;
@@ -77,6 +78,21 @@ impl Queue {
         device.disconnect();
         node.rest.wait_offline("queue");
         Self { root, session }
+    }
+
+    /// Subscribes to the session's epoch, and returns its value. The queue must be empty.
+    #[track_caller]
+    pub fn watch_epoch(&self, node: &Broker) -> String {
+        let (mut device, _) = node.connect_when_available(&self.session);
+        let value = epochs::subscribe(&mut device);
+        device.disconnect();
+        node.rest.wait_offline("queue");
+        value
+    }
+
+    #[track_caller]
+    pub fn expect_new_epoch(&self, node: &Broker, old: &str) {
+        epochs::wait_for_other_value(node, &self.session, old);
     }
 
     #[track_caller]
