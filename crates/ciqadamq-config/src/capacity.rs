@@ -32,9 +32,10 @@ const ENTRY_CHARGE: f64 = 48.0;
 /// The peak during a snapshot, a backup or a restore, relative to the memory at rest.
 const PEAK: f64 = 1.5;
 const DEVICES: f64 = 3.0;
-/// The further memory of an entry in a work queue, and the memory of an idempotency key. The tests of version 8 in
-/// `ciqadamq-session-state` check both.
+/// The further memory of an entry in a work queue, of a lane, and of an idempotency key. The tests of version 8 in
+/// `ciqadamq-session-state` check all three.
 const WORK_MEMORY: f64 = 50.0;
+const LANE_MEMORY: f64 = 200.0;
 const KEY_MEMORY: f64 = 48.0;
 /// The part of the store that the backend's queues can fill.
 const BACKEND_SHARE: f64 = 0.75;
@@ -87,6 +88,10 @@ pub fn describe_additions(config: &Config) -> String {
     if idempotency_keys > 0 {
         text += &format!(", and {} for idempotency keys", show_bytes(key_memory(idempotency_keys)));
     }
+    text += &format!(
+        "\n  add {} in each work queue for each 100,000 users whose messages or events wait there",
+        show_bytes(PEAK * LANE_MEMORY * 1e5)
+    );
     if !config.http_groups.is_empty() {
         text += &format!(
             "\n  add up to {} for the messages that HTTP groups are sending",
