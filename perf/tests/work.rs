@@ -23,6 +23,9 @@ fn work_queues_and_keys_are_compared_with_a_plain_group() {
     assert!(value(["backlog", "work-queue", "allowed_mb"]) > value(["backlog", "plain", "allowed_mb"]));
     assert!(value(["backlog", "work-queue", "peak_mb"]) > 0.0);
     assert!(value(["key_memory", "keys", "added_bytes_each"]).is_finite());
+    assert!(value(["broken", "work-queue", "broken_percent"]) > 0.0);
+    let repair = |figure| value(["repair", "work-queue", figure]);
+    assert!(repair("after_stop_s") >= 0.1 && repair("after_failures_s") >= 0.1);
     let http = |figure| value(["http", "http-group", figure]);
     assert!((http("allowed_ratio") - http("messages_per_s") / 800.0).abs() < 0.01);
     assert!(http("backend_ms") >= 20.0);

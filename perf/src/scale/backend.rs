@@ -46,23 +46,29 @@ impl<'a> Message<'a> {
     }
 }
 
+/// Logs in with MQTT 5 and a clean session. The broker assigns the Client Identifier.
+pub async fn log_in(addr: SocketAddr, login: &Login) -> anyhow::Result<Connection> {
+    let mut body = Vec::new();
+    mqtt::put(&mut body, b"MQTT");
+    // Version 5, a user name, a password and Clean Start, no Keep Alive, no properties.
+    body.extend_from_slice(&[5, 0xC2, 0, 0, 0]);
+    for text in ["", &login.username, &login.password] {
+        mqtt::put(&mut body, text.as_bytes());
+    }
+    let mut packet = Vec::new();
+    mqtt::frame(0x10, &body, &mut packet);
+    let mut connection = Connection::new(within(ANSWER, Stream::connect(addr, Transport::Tcp)).await?);
+    within(ANSWER, connection.send(&packet)).await?;
+    let connack = within(ANSWER, connection.next()).await.context("the backend cannot log in")?;
+    let is_accepted = connack.kind() == mqtt::CONNACK && connack.body.get(1) == Some(&0);
+    ensure!(is_accepted, "the backend's CONNECT was answered with type {}, {:?}", connack.kind(), connack.body);
+    Ok(connection)
+}
+
 impl Backend {
-    /// Logs in. The broker assigns the Client Identifier.
+    /// See [`log_in`].
     pub async fn connect(addr: SocketAddr, login: &Login) -> anyhow::Result<Self> {
-        let mut body = Vec::new();
-        mqtt::put(&mut body, b"MQTT");
-        // Version 5, a user name, a password and Clean Start, no Keep Alive, no properties.
-        body.extend_from_slice(&[5, 0xC2, 0, 0, 0]);
-        for text in ["", &login.username, &login.password] {
-            mqtt::put(&mut body, text.as_bytes());
-        }
-        let mut packet = Vec::new();
-        mqtt::frame(0x10, &body, &mut packet);
-        let mut connection = Connection::new(within(ANSWER, Stream::connect(addr, Transport::Tcp)).await?);
-        within(ANSWER, connection.send(&packet)).await?;
-        let connack = within(ANSWER, connection.next()).await.context("the backend cannot log in")?;
-        let is_accepted = connack.kind() == mqtt::CONNACK && connack.body.get(1) == Some(&0);
-        ensure!(is_accepted, "the backend's CONNECT was answered with type {}, {:?}", connack.kind(), connack.body);
+        let connection = log_in(addr, login).await?;
         Ok(Self { connection, unsent: Vec::new(), unacknowledged: 0, packet_id: 0, refused: None })
     }
 

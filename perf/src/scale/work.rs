@@ -1,8 +1,9 @@
 //! `cargo xtask perf-work`: a work queue beside a plain declared group, and publishes with and without idempotency keys.
 //!
 //! The [`load`] is the same for our [`own`] broker and for [`nats`]. Each measurement has a fresh server.
-//! The scenario [`http`] measures an HTTP group.
+//! The scenario [`http`] measures an HTTP group, and [`failures`] has those with failing workers.
 
+mod failures;
 mod http;
 mod load;
 mod nats;
@@ -42,7 +43,7 @@ pub struct Args {
     #[arg(long, env = "PERF_NATS", value_name = "PROGRAM")]
     nats: Option<PathBuf>,
     /// The scenarios, separated by commas
-    #[arg(long, value_delimiter = ',', default_value = "senders,backlog,keys,key-memory,http")]
+    #[arg(long, value_delimiter = ',', default_value = "senders,backlog,keys,key-memory,http,broken,repair")]
     scenarios: Vec<Scenario>,
     /// Rounds in which the variants take turns; key-memory has one
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u8).range(1..))]
@@ -79,6 +80,10 @@ enum Scenario {
     KeyMemory,
     /// the senders publish while the broker posts to a slow backend
     Http,
+    /// one worker refuses every message
+    Broken,
+    /// a queue drains after a stop, and after failure codes
+    Repair,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -149,6 +154,8 @@ impl Scenario {
             Self::Keys => "keys",
             Self::KeyMemory => "key_memory",
             Self::Http => "http",
+            Self::Broken => "broken",
+            Self::Repair => "repair",
         }
     }
 
@@ -157,13 +164,14 @@ impl Scenario {
             Self::Senders | Self::Backlog => &[PLAIN, WORK, NATS_IDS],
             Self::Keys | Self::KeyMemory => &[PLAIN, KEYS, NATS, NATS_IDS],
             Self::Http => &[HTTP],
+            Self::Broken | Self::Repair => &[WORK],
         }
     }
 }
 
 impl Series {
     fn enter(&self, args: &Args, scenario: Scenario, results: &mut Results) {
-        let has_senders = matches!(scenario, Scenario::Senders | Scenario::Backlog | Scenario::Http);
+        let has_senders = !matches!(scenario, Scenario::Keys | Scenario::KeyMemory);
         let size = Size { sessions: if has_senders { args.senders.into() } else { 1 }, nodes: 1 };
         results.begin(Subject { broker: self.variant.name, version: self.version.clone(), size });
         results.enter(scenario.name());
@@ -178,7 +186,11 @@ impl Series {
         } else {
             let mut own = Own::start(args, scenario, self.variant, results).await?;
             self.version.clone_from(&own.site.broker.version);
-            let measured = load::measure(&mut own, args, scenario, results).await;
+            let measured = match scenario {
+                Scenario::Broken => failures::share_of_broken(&own, args).await,
+                Scenario::Repair => failures::time_to_drain(&own, args).await,
+                _ => load::measure(&mut own, args, scenario, results).await,
+            };
             let mut figures = measured.inspect_err(|_| results.print(&own.site.broker.last_log_lines()))?;
             if scenario == Scenario::Backlog {
                 figures.insert("allowed_mb", own.allowed_bytes(args)? / MB);

@@ -81,6 +81,7 @@ pub async fn measure(
         Scenario::Senders => send_to_workers(server, args).await,
         Scenario::Backlog => read_backlog(server, args, results).await,
         Scenario::Http => server.web_backend().context("the server has no HTTP group")?.measure(server, args).await,
+        Scenario::Broken | Scenario::Repair => bail!("only our own broker has failure codes"),
         Scenario::Keys => publish(server, |_, secs| secs < args.secs).await,
         Scenario::KeyMemory => {
             publish(server, |sent, _| sent < args.messages as usize).await?;

@@ -18,7 +18,7 @@ use crate::scale::results::Results;
 use crate::scale::site::{DEVICES, Site, userid};
 use crate::transport::Transport;
 
-const FILTER: &str = "$share/workers/chatsync/+";
+pub const FILTER: &str = "$share/workers/chatsync/+";
 const GROUP_PATH: &str = "/api/v1/groups/workers%2Fchatsync%2F%2B";
 /// No timed scenario fills this store.
 const LARGE_STORE_MESSAGES: u32 = 50_000_000;
