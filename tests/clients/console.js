@@ -274,6 +274,7 @@ async function operateWorkQueue () {
   })
   await worker.subscribeAsync('$share/tasks/tasks/#', { qos: 1 })
   await publish(Array.from({ length: 13 }, (_, n) => ({ topic: `tasks/${n}/${MARKUP}`, payload: `${n} ${MARKUP}`, qos: 1 })))
+  await resumeAndEmptyLane()
   await inspectAndParkFailing()
   await readParkedWithoutRights()
   await retryAndDeleteParked(worker)
@@ -315,6 +316,18 @@ async function confirmIn (within, action) {
   await press(action, within)
   await press(action, page.getByRole('dialog'))
   await page.getByRole('dialog').waitFor({ state: 'detached' })
+}
+
+async function resumeAndEmptyLane () {
+  const list = 'Waiting senders'
+  await publish([{ topic: `tasks/13/${MARKUP}`, payload: 'unwanted', qos: 1 }])
+  await see('1 to 10 of 14', region('Failing messages'))
+  await confirmIn(region(list), 'Resume all')
+  // The lanes are sorted by a hash, and the second page has the rest.
+  const isOnFirstPage = await task(list, 13).count() > 0
+  if (!isOnFirstPage) await follow('Next page', region(list))
+  await confirmIn(task(list, 13), 'Empty')
+  await task(list, 13).waitFor({ state: 'detached' })
 }
 
 async function inspectAndParkFailing () {

@@ -32,7 +32,7 @@ pub struct UseridDetails {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[salvo(schema(name = UseridWarning))]
 pub struct UseridWarning {
-    /// `login_name`, `in_memory` or `logged_out`
+    /// `login_name`, `in_memory`, `logged_out` or `waiting_messages`
     pub kind: String,
     pub message: String,
 }
@@ -44,6 +44,8 @@ impl UseridWarning {
     pub const IN_MEMORY: &str = "in_memory";
     /// The logout outlasts the lifted ban.
     pub const LOGGED_OUT: &str = "logged_out";
+    /// A work queue still has messages from a userid that is banned or logged out.
+    pub const WAITING_MESSAGES: &str = "waiting_messages";
 }
 
 #[derive(Debug, Serialize, ToSchema)]

@@ -1,8 +1,8 @@
-//! Work queues, and their failing and parked messages.
+//! Work queues, their lanes, and their failing and parked messages.
 
 use std::num::NonZeroU32;
 
-use ciqadamq_core::{FailedPage, QueueQuery, WorkStatus};
+use ciqadamq_core::{FailedPage, Page, QueueQuery, WorkLane, WorkStatus};
 use salvo::oapi::ToSchema;
 use serde::{Deserialize, Serialize};
 
@@ -85,6 +85,41 @@ pub struct Retried {
     pub retried: usize,
 }
 
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[salvo(schema(name = Lane))]
+pub struct Lane {
+    pub id: String,
+    /// the userid whose messages it has; null for the lane of a topic, and if it is not known
+    #[salvo(schema(required))]
+    pub sender: Option<String>,
+    /// of its first message; null if the sender is known, or the lane is empty
+    #[salvo(schema(required))]
+    pub topic: Option<String>,
+    /// those that wait or are in flight; the parked ones have left the lane
+    pub messages: usize,
+    /// the end of its wait, in Unix milliseconds; null if it does not wait now
+    #[salvo(schema(required))]
+    pub retry_at: Option<i64>,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[salvo(schema(name = LaneList))]
+pub struct LaneList {
+    /// sorted by id
+    pub lanes: Vec<Lane>,
+    /// the value of `after` for the next page, if there is one
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(value_type = String, required = false))]
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[salvo(schema(name = Resumed))]
+pub struct Resumed {
+    /// the number of lanes whose wait has ended now
+    pub resumed: usize,
+}
+
 impl DeclareWork {
     /// `None` for a plain group.
     pub fn settings(self) -> Option<ciqadamq_core::WorkSettings> {
@@ -144,5 +179,18 @@ impl From<ciqadamq_core::FailedMessage> for FailedMessage {
             last_failed_at: failure.last_at,
             message: message.into(),
         }
+    }
+}
+
+impl From<Page<WorkLane>> for LaneList {
+    fn from(Page { items, next, .. }: Page<WorkLane>) -> Self {
+        let describe = |WorkLane { id, sender, topic, messages, retry_at, .. }| Lane {
+            id: WorkLane::name(id),
+            sender,
+            topic,
+            messages,
+            retry_at,
+        };
+        Self { lanes: items.into_iter().map(describe).collect(), next }
     }
 }

@@ -283,6 +283,7 @@ impl Start {
         tasks.spawn("the log's messages to clean sessions", dispatcher.clone().deliver_published());
         tasks.spawn("new work queues", adopt_messages(replica.clone(), broker.owners().clone()));
         tasks.spawn("retries after a memory alarm", retry_after_alarms(env.clone(), replica.clone()));
+        tasks.spawn("epochs after a rewind", replica.clone().renew_epochs_after_rewinds());
         tasks.spawn("revocation", broker.owners().clone().follow_users());
         tasks.spawn("the order of client events", self.events.clone().sweep());
         tasks.spawn("statistics", responder.timeline().clone().record());

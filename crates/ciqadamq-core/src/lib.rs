@@ -78,6 +78,7 @@ mod retained;
 mod secret;
 mod secrets;
 mod sessions;
+mod shell;
 mod sparkplug;
 mod store;
 mod tasks;
@@ -167,6 +168,7 @@ pub use retained::RetainedQuota;
 pub use secret::Secret;
 pub use secrets::{LookedAgain, SecretName, SecretRefresh, SecretSource};
 pub use sessions::{HashError, PasswordHashing, PasswordLogins, SessionControl, SessionInfo, SessionQuery};
+pub use shell::shell_word;
 pub use sparkplug::{escape_sparkplug, unescape_sparkplug};
 pub use store::{DelayedId, DelayedMessage, DelayedQuery, StoreAccount, StoreStatus, StoredQueue};
 pub use tasks::{TASKS_CONDITION, watched, watched_thread};
@@ -186,5 +188,6 @@ pub use user_list::{
 };
 pub use userids::{ExternalLogin, UseridStatus, Userids};
 pub use work::{
-    FailedAction, FailedMessage, FailedPage, FailedState, FailureReason, WorkFailure, WorkSettings, WorkStatus,
+    FailedAction, FailedMessage, FailedPage, FailedState, FailureReason, LaneChoice, WorkFailure, WorkLane,
+    WorkSettings, WorkStatus,
 };

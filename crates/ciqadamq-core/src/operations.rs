@@ -175,6 +175,38 @@ pub trait Operations: Send + Sync {
         Err(unsupported("work queues"))
     }
 
+    /// Reads one lane of a work queue, or else those after `after` that a failure delays. `None` if there is no such work queue.
+    async fn read_lanes(
+        &self,
+        _name: &str,
+        _filter: &str,
+        _only: Option<&crate::LaneChoice>,
+        _after: Option<u64>,
+        _limit: usize,
+    ) -> Result<Option<Page<crate::WorkLane>>, OperationError> {
+        Err(unsupported("lanes"))
+    }
+
+    /// Ends the wait of one lane or of all, and returns how many were waiting. `None` if there is no such work queue.
+    async fn resume_lanes(
+        &self,
+        _name: &str,
+        _filter: &str,
+        _only: Option<&crate::LaneChoice>,
+    ) -> Result<Option<usize>, OperationError> {
+        Err(unsupported("lanes"))
+    }
+
+    /// Deletes the messages of a lane in any state, and returns their number. `None` if there is no such work queue.
+    async fn empty_lane(
+        &self,
+        _name: &str,
+        _filter: &str,
+        _lane: &crate::LaneChoice,
+    ) -> Result<Option<usize>, OperationError> {
+        Err(unsupported("lanes"))
+    }
+
     /// Ends a group and its members' subscriptions, and returns the number of discarded messages. `None` if there is no
     /// such group.
     async fn delete_group(&self, _name: &str, _filter: &str) -> Result<Option<usize>, OperationError> {

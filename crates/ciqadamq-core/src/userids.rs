@@ -24,6 +24,11 @@ pub trait Userids: Send + Sync {
     /// Up to `limit` undeclared groups that would end with the sessions of a userid.
     fn groups_ending_with_userid(&self, userid: &str, limit: usize) -> Vec<SharedGroup>;
 
+    /// The work queues that still have messages from a userid, each as `NAME/FILTER` with their number.
+    fn queues_with_sender(&self, _userid: &str) -> Vec<(String, usize)> {
+        Vec::new()
+    }
+
     /// The latest login of an external user who has a session. The session with `client_id` takes precedence.
     fn external_login(&self, username: &str, client_id: &str) -> Option<ExternalLogin>;
 

@@ -105,6 +105,38 @@ pub struct FailedPage {
     pub messages: Vec<FailedMessage>,
 }
 
+/// The messages of one sender in a work queue. Events and the backend's messages have a lane for each topic.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkLane {
+    /// A hash of the userid or the topic.
+    pub id: u64,
+    /// The userid, if that is known.
+    pub sender: Option<String>,
+    /// The topic of its first message, unless the sender is known.
+    pub topic: Option<String>,
+    /// The messages that wait or are in flight. The parked ones have left the lane.
+    pub messages: usize,
+    /// The Unix time at which its wait ends, in milliseconds. `None` if it does not wait.
+    pub retry_at: Option<i64>,
+}
+
+/// Names one lane of a work queue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LaneChoice {
+    /// By its [`WorkLane::id`].
+    Id(u64),
+    /// By the userid of its sender.
+    Sender(String),
+}
+
+impl WorkLane {
+    /// An id as the API shows it.
+    pub fn name(id: u64) -> String {
+        format!("{id:016x}")
+    }
+}
+
 impl Default for WorkSettings {
     fn default() -> Self {
         Self { is_ordered: true, ack_wait_secs: 60, park_after_secs: 3600, fixed_window: None }

@@ -19,6 +19,7 @@ import {
   table,
 } from "./dom.js";
 import { confirmed, dialog, input } from "./forms.js";
+import { laneList, loadLanes } from "./lanes.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
 import { consumerList, GROUP, loadQueue, lossList, queue } from "./queue.js";
 import { failedList, loadFailed, readWork, workBadge, workCard, workFields, workWarnings } from "./work.js";
@@ -55,7 +56,8 @@ export const group = (params, signal) => {
   const { group = "", after } = params;
   async function load() {
     const [use, page] = await Promise.all([call("GET groups/{}", { name: group }), loadQueue(group, after, GROUP)]);
-    return { use, page, failed: await loadFailed(params, use.work) };
+    const [failed, lanes] = await Promise.all([loadFailed(params, use.work), use.work && loadLanes(params)]);
+    return { use, page, failed, lanes };
   }
   return [
     heading(group),
@@ -64,11 +66,12 @@ export const group = (params, signal) => {
       () => load().catch(orMissing),
       (found) => {
         if (!found) return [endedCard(group)];
-        const { use, page, failed } = found;
+        const { use, page, failed, lanes } = found;
         return [
           declarationCard(group, use),
           use.work && workCard(use.work),
           ...failed.map((list) => failedList(params, list)),
+          lanes && laneList(params, lanes),
           box("columns", consumerList("Members", use), lossList(use)),
           queue(group, after, page, GROUP),
         ];

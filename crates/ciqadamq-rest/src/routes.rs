@@ -13,6 +13,7 @@ mod failed_messages;
 mod groups;
 mod import;
 mod internal;
+mod lanes;
 mod listing;
 mod members;
 mod node;
@@ -118,6 +119,14 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
             "/api/v1/groups/{group}/failed/retry",
             [post(failed_messages::retry_failed_messages).query(&["state", "id"])],
         ),
+        Route::new(
+            "/api/v1/groups/{group}/lanes",
+            [
+                get(lanes::list_lanes).query(&["sender", "id", "after", "limit"]).readable(),
+                delete(lanes::empty_lane).query(&["sender", "id"]),
+            ],
+        ),
+        Route::new("/api/v1/groups/{group}/lanes/resume", [post(lanes::resume_lanes).query(&["sender", "id"])]),
         Route::new("/api/v1/problems", [get(problems::list_problems).readable()]),
         Route::new("/api/v1/store", [get(store::show_store).query(&["limit", "userid"]).readable()]),
         Route::new("/api/v1/delayed", [get(delayed::list_delayed).query(&["username", "after", "limit"]).readable()]),

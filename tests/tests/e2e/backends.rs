@@ -5,4 +5,4 @@ pub mod chat;
 pub mod declared;
 pub mod http_groups;
 mod rooms;
-mod work;
+pub mod work;

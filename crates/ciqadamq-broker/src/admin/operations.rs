@@ -6,6 +6,7 @@ mod diagnosis;
 pub(crate) mod exchanges;
 pub(crate) mod failed;
 mod groups;
+mod lanes;
 pub(crate) mod listing;
 pub(crate) mod named_queues;
 mod policies;
@@ -21,9 +22,10 @@ mod userids;
 use async_trait::async_trait;
 use ciqadamq_core::{
     ApplicationMessage, DeclareOutcome, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedAction, FailedLogin,
-    FailedLogins, FailedPage, FailedState, GroupDeclaration, Inspection, OperationError, Operations, Page, Problems,
-    PublishRequest, PublishResult, QueueDetails, QueuePage, QueueQuery, RetainedInfo, SessionDetails, SessionQuery,
-    SharedGroup, Statistics, StoreAccount, StoreStatus, Timeline, Trace, TraceBatch, UserPresence, WorkSettings,
+    FailedLogins, FailedPage, FailedState, GroupDeclaration, Inspection, LaneChoice, OperationError, Operations, Page,
+    Problems, PublishRequest, PublishResult, QueueDetails, QueuePage, QueueQuery, RetainedInfo, SessionDetails,
+    SessionQuery, SharedGroup, Statistics, StoreAccount, StoreStatus, Timeline, Trace, TraceBatch, UserPresence,
+    WorkLane, WorkSettings,
 };
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{Feature, GroupChange};
@@ -148,6 +150,30 @@ impl Operations for Connections {
         action: FailedAction,
     ) -> Result<Option<usize>, OperationError> {
         failed::handle(self.started()?.replica(), &groups::key(name, filter), state, id, action).await
+    }
+
+    async fn read_lanes(
+        &self,
+        name: &str,
+        filter: &str,
+        only: Option<&LaneChoice>,
+        after: Option<u64>,
+        limit: usize,
+    ) -> Result<Option<Page<WorkLane>>, OperationError> {
+        lanes::read(self, &groups::key(name, filter), only, (after, limit)).await
+    }
+
+    async fn resume_lanes(
+        &self,
+        name: &str,
+        filter: &str,
+        only: Option<&LaneChoice>,
+    ) -> Result<Option<usize>, OperationError> {
+        lanes::resume(self.started()?.replica(), &groups::key(name, filter), only).await
+    }
+
+    async fn empty_lane(&self, name: &str, filter: &str, lane: &LaneChoice) -> Result<Option<usize>, OperationError> {
+        lanes::empty(self, &groups::key(name, filter), lane).await
     }
 
     async fn delete_group(&self, name: &str, filter: &str) -> Result<Option<usize>, OperationError> {

@@ -11,6 +11,7 @@ use clap::Subcommand;
 use serde_json::Value;
 
 use super::api::{Api, encode, read};
+use super::lanes::{self, LanesArgs};
 use super::pages::Listing;
 use super::table::align;
 use super::text::{cell, messages};
@@ -41,6 +42,8 @@ pub enum GroupsCommand {
     Failing(FailedArgs),
     /// List, retry or delete the messages that a work queue has parked
     Parked(FailedArgs),
+    /// List the senders that wait in a work queue, resume them, or delete one sender's messages
+    Lanes(LanesArgs),
     /// Delete a group with its messages; its members lose their subscriptions and are disconnected
     Delete {
         /// NAME/FILTER
@@ -58,6 +61,7 @@ pub(super) async fn run(api: &Api, command: &GroupsCommand, as_json: bool) -> Re
         }
         GroupsCommand::Failing(args) => work::run(api, FailedState::Failing, args).await?,
         GroupsCommand::Parked(args) => work::run(api, FailedState::Parked, args).await?,
+        GroupsCommand::Lanes(args) => lanes::run(api, args).await?,
         GroupsCommand::Delete { group } => {
             let body = api.delete(&group_path(group)?).await?;
             let Purged { purged } = read(&body)?;

@@ -10,6 +10,7 @@ mod health;
 mod import;
 mod input;
 mod kubernetes;
+mod lanes;
 mod output;
 mod pages;
 mod password;

@@ -38,6 +38,7 @@ pages! {
     DelayedList.delayed: DelayedMessage,
     FailedMessageList.messages: FailedMessage,
     GroupList.groups: Group,
+    LaneList.lanes: Lane,
     QueueList.queues: Queue,
     QueuedMessageList.messages: QueuedMessage,
     SessionList.sessions: SessionView,

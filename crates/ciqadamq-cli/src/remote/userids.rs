@@ -72,7 +72,7 @@ pub(super) async fn run(api: &Api, command: &UseridsCommand, as_json: bool) -> R
 async fn log_out(api: &Api, args: &EndArgs) -> Result<Report, Failure> {
     let path = confirmed_path(api, args, "the logout").await?;
     let body = api.post(&format!("{path}/logout"), &json!({})).await?;
-    warn_if_in_memory(&read(&body)?);
+    warn_of_remains(&read(&body)?);
     eprintln!("A password or a new token logs in again. To refuse all logins, run `ciqadamq userids ban`.");
     Ok((format!("logged out {}", args.userid), body))
 }
@@ -89,7 +89,7 @@ async fn clear_logout(api: &Api, userid: &str) -> Result<Report, Failure> {
 async fn ban(api: &Api, args: &EndArgs) -> Result<Report, Failure> {
     let path = confirmed_path(api, args, "the ban").await?;
     let body = api.patch(&path, &ChangeUserid { disabled: true }).await?;
-    warn_if_in_memory(&read(&body)?);
+    warn_of_remains(&read(&body)?);
     Ok((format!("banned {}", args.userid), body))
 }
 
@@ -110,7 +110,7 @@ async fn erase(api: &Api, args: &EndArgs) -> Result<Report, Failure> {
     let path = confirmed_path(api, args, "the erasure").await?;
     let body = api.delete(&path).await?;
     let details = look_up::<UseridDetails>(api, &path).await;
-    details.iter().for_each(warn_if_in_memory);
+    details.iter().for_each(warn_of_remains);
     let is_banned = details.is_some_and(|details| details.state.disabled);
     Ok((format!("erased {}{}", args.userid, if is_banned { ", which stays banned" } else { "" }), body))
 }
@@ -159,8 +159,10 @@ async fn warn_if_mistaken(api: &Api, userid: &str) {
     }
 }
 
-fn warn_if_in_memory(details: &UseridDetails) {
-    details.warnings.iter().filter(|warning| warning.kind == UseridWarning::IN_MEMORY).for_each(warn);
+/// Says what a logout, a ban or an erasure has not achieved.
+fn warn_of_remains(details: &UseridDetails) {
+    let kinds = [UseridWarning::IN_MEMORY, UseridWarning::WAITING_MESSAGES];
+    details.warnings.iter().filter(|warning| kinds.contains(&warning.kind.as_str())).for_each(warn);
 }
 
 fn warn_of_login_name(details: &UseridDetails) {

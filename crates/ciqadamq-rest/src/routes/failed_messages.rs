@@ -108,6 +108,6 @@ fn read_state(query: &mut Query) -> Result<FailedState, ApiError> {
     }
 }
 
-fn no_such_queue() -> ApiError {
+pub(super) fn no_such_queue() -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, "no such work queue; name it as NAME/FILTER")
 }

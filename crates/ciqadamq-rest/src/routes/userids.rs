@@ -46,8 +46,8 @@ pub(crate) async fn list_bans(req: &mut Request, depot: &mut Depot) -> Answer {
 
 /// Read the ban and the logout of a userid
 ///
-/// The broker need not know the userid. `warnings` says if it is the name of a login with another userid, and if a restart
-/// ends bans and logouts. The responses to a logout and a ban say so too.
+/// The broker need not know the userid. `warnings` says if it is the name of a login with another userid, if a restart ends
+/// bans and logouts, and how many of its messages wait in work queues after one. The responses to a logout and a ban say so too.
 #[endpoint(
     operation_id = "read_userid", tags("users"),
     parameters(("userid" = String, Path, description = "1 to 64 of `A-Za-z0-9_-`")),
@@ -158,7 +158,8 @@ fn status(call: &Call) -> Result<UseridStatus, ApiError> {
 
 fn details(call: &Call, status: UseridStatus) -> api::UseridDetails {
     let warnings = [warnings::login_name(call, &status.userid), warnings::in_memory(&status)];
-    api::UseridDetails { state: status.into(), warnings: warnings.into_iter().flatten().collect() }
+    let warnings = warnings.into_iter().flatten().chain(warnings::waiting_messages(call, &status)).collect();
+    api::UseridDetails { state: status.into(), warnings }
 }
 
 fn show(call: &Call) -> Answer {

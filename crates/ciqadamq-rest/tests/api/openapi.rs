@@ -22,6 +22,8 @@ pub const PATHS: &[(&str, &[&str])] = &[
     ("/api/v1/groups/{group}", &["delete", "get", "put"]),
     ("/api/v1/groups/{group}/failed", &["delete", "get"]),
     ("/api/v1/groups/{group}/failed/retry", &["post"]),
+    ("/api/v1/groups/{group}/lanes", &["delete", "get"]),
+    ("/api/v1/groups/{group}/lanes/resume", &["post"]),
     ("/api/v1/groups/{group}/messages", &["delete", "get"]),
     ("/api/v1/problems", &["get"]),
     ("/api/v1/store", &["get"]),

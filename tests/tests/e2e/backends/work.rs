@@ -2,11 +2,13 @@
 
 mod cluster;
 mod declarations;
-mod epochs;
+pub mod epochs;
 mod failures;
 mod key_refusals;
 mod keys;
+mod lanes;
 mod libraries;
+mod members;
 mod opt_in;
 
 use ciqadamq_tests::mqtt::{Publish, kind, packet};
@@ -48,7 +50,13 @@ fn join(mut client: Client) -> Client {
 /// Receives this message of the group, and sends PUBACK with a Reason Code.
 #[track_caller]
 fn respond(worker: &mut Client, text: &str, code: u8) {
-    let [high, low] = worker.expect(TOPIC, text).packet_id.unwrap().to_be_bytes();
+    let message = worker.expect(TOPIC, text);
+    respond_to(worker, &message, code);
+}
+
+#[track_caller]
+fn respond_to(worker: &mut Client, message: &Message, code: u8) {
+    let [high, low] = message.packet_id.unwrap().to_be_bytes();
     worker.send(&packet(kind::PUBACK, 0, &[high, low, code]));
 }
 

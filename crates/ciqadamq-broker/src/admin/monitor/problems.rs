@@ -8,6 +8,7 @@ mod members;
 mod queues;
 mod words;
 mod work;
+mod workers;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -28,10 +29,12 @@ use crate::sessions::access::owners::Owners;
 const PROBLEMS_MAX: usize = 100;
 
 /// Problems of the same severity keep this order.
-const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 15] = [
+const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 17] = [
     banned_backends,
     bridge_faults,
+    workers::failing_members,
     work::failed,
+    workers::waiting_senders,
     queues::unserved,
     queues::hung,
     incidents::recent,

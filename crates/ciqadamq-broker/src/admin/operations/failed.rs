@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{FailedAction, FailedMessage, FailedPage, FailedState, OperationError, QueueQuery};
-use ciqadamq_session_state::{GroupChange, Operation, State, SubscriptionKey};
+use ciqadamq_session_state::{Feature, GroupChange, GroupSummary, Operation, State, SubscriptionKey};
 use ciqadamq_ticks::sleep_to_tick;
 use tracing::warn;
 
 use super::groups::commit;
+use super::lanes;
 use super::queues::{load_page, to_read};
 use crate::admin::connections::Connections;
 use crate::base::env::Env;
@@ -82,13 +83,26 @@ pub(crate) async fn retry_after_alarms(env: Arc<Env>, replica: Arc<Replica>) {
             }
         }
         let keys: Vec<_> = replica.read(|state| {
-            let failing = state.groups_after(None).filter(|group| group.work.is_some_and(|work| work.failing > 0));
-            failing.map(|group| group.key.clone()).collect()
+            let is_delayed = |group: &GroupSummary<'_>| {
+                let has_lane =
+                    || state.share(group.key).is_some_and(|id| state.delayed_lanes(id, None).next().is_some());
+                group.work.is_some_and(|work| work.failing > 0 || has_lane())
+            };
+            state.groups_after(None).filter(is_delayed).map(|group| group.key.clone()).collect()
         });
         for key in keys {
-            if let Err(error) = handle(&replica, &key, FailedState::Failing, None, FailedAction::Retry).await {
+            if let Err(error) = retry_all(&replica, &key).await {
                 warn!(%error, "a work queue's failing messages keep their waits after the memory alarm");
             }
         }
     }
+}
+
+/// A lane may also wait for messages that have expired.
+async fn retry_all(replica: &Replica, key: &SubscriptionKey) -> Result<(), OperationError> {
+    handle(replica, key, FailedState::Failing, None, FailedAction::Retry).await?;
+    if Feature::LaneChanges.is_in(replica.log.version()) {
+        lanes::resume(replica, key, None).await?;
+    }
+    Ok(())
 }

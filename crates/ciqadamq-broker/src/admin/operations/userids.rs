@@ -10,7 +10,7 @@ use ciqadamq_session_log::Durability;
 use ciqadamq_session_state::{BANS_MAX, Operation, Refusal, Session, State, UseridChange};
 use tokio::time::{sleep, timeout};
 
-use super::{groups, retained, unavailable};
+use super::{groups, lanes, retained, unavailable};
 use crate::admin::connections::Connections;
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::replica::Replica;
@@ -45,6 +45,10 @@ impl Userids for Connections {
         let is_own = |session: &Session| session.owner.userid.as_deref() == Some(userid);
         let replica = self.sessions().replica();
         replica.read(|state| groups::ending_with_sessions(state, state.sessions_with_userid(userid), is_own, limit))
+    }
+
+    fn queues_with_sender(&self, userid: &str) -> Vec<(String, usize)> {
+        self.sessions().replica().read(|state| lanes::queues_with_sender(state, userid))
     }
 
     fn external_login(&self, username: &str, client_id: &str) -> Option<ExternalLogin> {

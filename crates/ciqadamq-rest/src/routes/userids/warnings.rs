@@ -1,7 +1,7 @@
 //! What a request about a userid does not do, although its operator may expect it.
 
 use ciqadamq_api::UseridWarning;
-use ciqadamq_core::{ApiScope, UseridStatus};
+use ciqadamq_core::{ApiScope, UseridStatus, shell_word};
 
 use crate::app::Call;
 
@@ -30,6 +30,24 @@ pub(super) fn logged_out(status: &UseridStatus) -> Option<UseridWarning> {
         status.userid
     );
     status.logged_out_at.map(|_| warning(UseridWarning::LOGGED_OUT, message))
+}
+
+/// The workers go on getting those messages, also the ones that crash them.
+pub(super) fn waiting_messages(call: &Call, status: &UseridStatus) -> Vec<UseridWarning> {
+    let is_out = status.banned_at.or(status.logged_out_at).is_some();
+    let userids = call.userids().ok().filter(|_| is_out);
+    let queues = userids.map(|userids| userids.queues_with_sender(&status.userid)).unwrap_or_default();
+    let describe = |(group, count): (String, usize)| {
+        let group = shell_word(&group);
+        let messages = if count == 1 { "message" } else { "messages" };
+        let message = format!(
+            "The work queue {group} still has {count} {messages} from {userid}, and goes on delivering. \
+             To delete them, run `ciqadamq groups lanes {group} --sender={userid} --delete`.",
+            userid = status.userid
+        );
+        warning(UseridWarning::WAITING_MESSAGES, message)
+    };
+    queues.into_iter().map(describe).collect()
 }
 
 fn warning(kind: &str, message: String) -> UseridWarning {

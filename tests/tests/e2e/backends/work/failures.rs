@@ -160,7 +160,7 @@ fn wait_for_gauge(broker: &Broker, state: &str, count: f64) {
 }
 
 #[track_caller]
-fn expect_output(broker: &Broker, command: &str, code: i32, parts: &[&str]) {
+pub fn expect_output(broker: &Broker, command: &str, code: i32, parts: &[&str]) {
     let said = run(broker, command, code);
     assert!(parts.iter().all(|part| said.contains(part)), "{command}: {said}");
 }

@@ -15,6 +15,7 @@ pub(super) enum Kind {
     BannedBackend,
     Bridge,
     RemovedBridge,
+    BrokenConsumer,
     Failing,
     NoConsumer,
     HungConsumer,
@@ -47,6 +48,7 @@ impl Kind {
             Self::BannedBackend => "banned_backend",
             Self::Bridge => "bridge",
             Self::RemovedBridge => "removed_bridge",
+            Self::BrokenConsumer => "broken_consumer",
             Self::NoConsumer => "no_consumer",
             Self::Failing => "failing_messages",
             Self::Parked => "parked_messages",
@@ -70,6 +72,7 @@ impl Kind {
             | Self::Discarded
             | Self::Refused => ProblemSeverity::Critical,
             Self::RemovedBridge
+            | Self::BrokenConsumer
             | Self::Failing
             | Self::Parked
             | Self::OldBacklog

@@ -2,16 +2,14 @@
 
 use std::cmp::Reverse;
 
-use ciqadamq_core::excerpt;
+use ciqadamq_core::{excerpt, shell_word};
 use ciqadamq_session_state::{DiscardCause, HolderKind, QueueHolder};
 
 use super::Facts;
 use super::findings::{Finding, Kind};
 use super::limits::filler_of_store;
 use super::members::of_failure_codes;
-use super::words::{
-    ADD_CONSUMERS, CHECK_SENDER, SERVE_LARGEST, duration, percent, place, protection, shell_word, times,
-};
+use super::words::{ADD_CONSUMERS, CHECK_SENDER, SERVE_LARGEST, duration, percent, place, protection, times};
 use crate::base::limits::discards::{FAILURE_CODE, NO_BACKEND, NO_SUBSCRIBER};
 use crate::base::limits::holder::Holder;
 use crate::base::limits::incidents::{Incident, Severity};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use ciqadamq_core::excerpt;
+use ciqadamq_core::{excerpt, shell_word};
 use ciqadamq_session_state::{NodeId, State};
 
 use super::Facts;
 use super::findings::{Finding, Kind};
-use super::words::{duration, shell_word, times};
+use super::words::{duration, times};
 use crate::base::limits::incidents::{Incident, KEPT_FOR};
 use crate::base::limits::suspects::TOO_MANY_SESSIONS;
 

@@ -53,12 +53,6 @@ pub(super) fn times(count: u64) -> String {
     if count == 1 { "once".into() } else { format!("{count} times") }
 }
 
-/// Makes a name one word for a shell. Clients choose the names, and the operator may paste a remedy's command.
-pub(super) fn shell_word(name: &str) -> String {
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@/+:".contains(&byte));
-    if is_plain { name.into() } else { format!("'{}'", name.replace('\'', r"'\''")) }
-}
-
 pub(super) fn percent(ratio: f64) -> String {
     format!("{:.0} %", ratio * 100.0)
 }
@@ -69,16 +63,5 @@ pub(super) fn duration(secs: u64) -> String {
         120..7200 => format!("{} min", secs / 60),
         7200..172_800 => format!("{} h", secs / 3600),
         _ => format!("{} days", secs / 86_400),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_is_quoted_unless_a_shell_takes_it_literally() {
-        let words = ["ann@example.com", "auth0|7", "a'; reboot"].map(shell_word);
-        assert_eq!(words, ["ann@example.com", "'auth0|7'", r"'a'\''; reboot'"]);
     }
 }

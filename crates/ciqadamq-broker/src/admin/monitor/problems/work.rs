@@ -1,10 +1,10 @@
 //! Finds the failing and the parked messages of work queues, and idempotency keys that do not last.
 
-use ciqadamq_core::{FailedState, FailureReason, excerpt};
+use ciqadamq_core::{FailedState, FailureReason, excerpt, shell_word};
 
 use super::Facts;
 use super::findings::{Finding, Kind};
-use super::words::{duration, label, shell_word};
+use super::words::{duration, label};
 use crate::admin::monitor::backlogs::QueueSample;
 use crate::base::limits::count_messages;
 use crate::base::limits::holder::Holder;
