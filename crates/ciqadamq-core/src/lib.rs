@@ -46,6 +46,7 @@ mod compat;
 mod credentials;
 mod directory;
 mod event_keys;
+mod event_kind;
 mod excerpt;
 mod exchanges;
 mod filter_cache;
@@ -117,6 +118,7 @@ pub use command::{Applied, Command, Decision, Rejection, UserPatch, decide};
 pub use compat::*;
 pub use directory::{DirectoryError, DirectoryStatus, ExecuteError, UserDirectory, UserObserver, UserPage, UserQuery};
 pub use event_keys::{is_reserved_topic, names_event};
+pub use event_kind::EventKind;
 pub use excerpt::excerpt;
 pub use exchanges::{
     ALTERNATE_EXCHANGE, Address, BINDING_ARGUMENTS_BYTES_MAX, Binding, Destination, ExchangeKind, ExchangeName,

@@ -2,6 +2,7 @@
 
 use ciqadamq_api::{Encoding, HttpGroupRequest, Properties};
 use ciqadamq_broker::{BridgeMessage, Job};
+use ciqadamq_core::EventKind;
 use ciqadamq_session_state::EVENT_PREFIX;
 use rmqtt::codec::v5::PublishProperties;
 
@@ -95,13 +96,12 @@ fn of_event(message: &BridgeMessage, id: &str) -> Option<HttpGroupRequest> {
     let id = id.to_owned();
     let topic = publish.topic.to_string();
     let event = serde_json::from_slice(&publish.payload).ok()?;
-    match kind {
-        "offline" => Some(HttpGroupRequest::Offline { id, topic, event }),
-        "delivered" => Some(HttpGroupRequest::Delivered { id, topic, event }),
-        "presence" => Some(HttpGroupRequest::Presence { id, topic, event }),
-        "dropped" => Some(HttpGroupRequest::Dropped { id, topic, event }),
-        _ => None,
-    }
+    Some(match EventKind::named(kind)? {
+        EventKind::Offline => HttpGroupRequest::Offline { id, topic, event },
+        EventKind::Delivered => HttpGroupRequest::Delivered { id, topic, event },
+        EventKind::Presence => HttpGroupRequest::Presence { id, topic, event },
+        EventKind::Dropped => HttpGroupRequest::Dropped { id, topic, event },
+    })
 }
 
 fn properties(all: &PublishProperties) -> Properties {

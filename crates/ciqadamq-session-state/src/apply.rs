@@ -9,8 +9,10 @@ mod upgrade;
 use std::collections::{BTreeSet, VecDeque};
 
 pub(crate) use self::output::{Output, cause_of};
+use ciqadamq_core::EventKind;
+
 use crate::amqp::LegacyDeadLetters;
-use crate::events::{EventTopic, Losses, PendingEvent};
+use crate::events::{Losses, PendingEvent};
 use crate::state::{Data, Index};
 use crate::store::{Counts, Payer, Sender};
 use crate::types::UniqueId;
@@ -182,7 +184,7 @@ impl Apply<'_> {
     /// Applies one change, and completes the work that it leaves.
     fn change(&mut self, change: impl FnOnce(&mut Self)) {
         self.out.origin = self.leader;
-        let reports_losses = self.data.rules.reports_losses && self.index.has_takers_of(EventTopic::Dropped);
+        let reports_losses = self.data.rules.reports_losses && self.index.has_takers_of(EventKind::Dropped);
         self.out.losses = reports_losses.then(Losses::default);
         self.out.gaps = self.data.gaps.are_watched().then(Vec::new);
         change(self);

@@ -13,8 +13,8 @@ mod stub;
 mod user_event;
 mod watch;
 
-pub(crate) use self::event::{EventTopic, Reports, WatchKey};
 pub use self::event::{LossReason, MessageEvent, MessageEventKind, PushReason};
+pub(crate) use self::event::{Reports, WatchKey};
 pub(crate) use self::legacy::{absent_users, publish_offline_events};
 pub(crate) use self::losses::{
     Losses, audit_streams, check_stream_loss, note_loss, note_losses, publish_losses, renew_loss_report,

@@ -7,7 +7,7 @@ mod unacknowledged;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ciqadamq_core::Revision;
+use ciqadamq_core::{EventKind, Revision};
 
 pub use self::inspection::{SenderLoad, SharedQueue};
 pub use self::invariants::Violation;
@@ -17,7 +17,7 @@ use crate::amqp::{Bindings, ByAmqp, DeadLetters, ExchangeIndex, Exchanges, Outgo
 use crate::collections::{Owned, Table, Tracked};
 use crate::delayed::{ByDelayed, DelayedMessage};
 use crate::entry::History;
-use crate::events::{Absence, ByEvents, EventTopic, PresenceIndex, Reports, WatchKey};
+use crate::events::{Absence, ByEvents, PresenceIndex, Reports, WatchKey};
 use crate::gaps::{ByGaps, Gaps};
 use crate::idempotency::{ByIdempotency, KeyIndex, Keys};
 use crate::queue::Backlog;
@@ -169,7 +169,7 @@ impl State {
 
     /// Whether a large message should come with a stub. See [`crate::Message::attach_stub`].
     pub fn wants_stubs(&self) -> bool {
-        self.data.rules.keeps_stubs && self.index.has_takers_of(EventTopic::Delivered)
+        self.data.rules.keeps_stubs && self.index.has_takers_of(EventKind::Delivered)
     }
 
     /// Whether work is left that the next entry continues. The leader then writes one, which may be empty.

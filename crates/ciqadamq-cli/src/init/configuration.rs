@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use ciqadamq_core::EventKind;
 use toml_edit::{DocumentMut, Item, Table, Value};
 
 use super::site::{
@@ -11,8 +12,7 @@ use super::site::{
 
 const HEADER: &str = "# Written by `ciqadamq init`. The manual's configuration reference describes every key.\n\
     # After an edit, run `ciqadamq check-config --production` with this file.\n\n";
-const FILTERS: [&str; 5] =
-    ["chatsync/+", "$events/offline/+", "$events/delivered/+", "$events/presence/+", "$events/dropped/+"];
+const INPUT_FILTER: &str = "chatsync/+";
 
 pub fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<String> {
     let mut document: DocumentMut = CHAT.parse()?;
@@ -99,7 +99,8 @@ fn backend(root: &mut Section<'_>, site: &Site<'_>) {
         let mut groups = root.section(&format!("http_groups.{BACKEND}"));
         let end = if site.args.batches { "a response lists its id" } else { "the response is 2xx" };
         groups.explain("url", url, &format!("The broker posts each message and event here, until {end}."));
-        groups.set("filters", Value::from_iter(FILTERS));
+        let event_filters = EventKind::ALL.iter().map(|kind| kind.topic("+"));
+        groups.set("filters", Value::from_iter([INPUT_FILTER.to_owned()].into_iter().chain(event_filters)));
         if site.args.batches {
             groups.explain(
                 "batches",

@@ -5,7 +5,7 @@ mod secrets;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use ciqadamq_core::{Secret, is_valid_filter, split_prefix};
+use ciqadamq_core::{EventKind, Secret, is_valid_filter, split_prefix};
 use ciqadamq_secrets::headers::ConfiguredHeaders;
 use ciqadamq_session_state::{EVENT_PREFIX, UserEvent};
 use toml_edit::Value;
@@ -167,7 +167,8 @@ fn check_filters(filters: &[String]) -> Result<(), ValueError> {
             return Err(invalid("+ in place of {userid}", filter));
         }
         if filter.starts_with(EVENT_PREFIX) && !matches_events(filter) {
-            return Err(invalid("$events/offline/+, or the same with delivered, presence or dropped", filter));
+            let filters: Vec<_> = EventKind::ALL.iter().map(|kind| kind.topic("+")).collect();
+            return Err(invalid(format!("one of {}", filters.join(", ")), filter));
         }
         if filters[..position].contains(filter) {
             return Err(invalid("each filter only once", filter));

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use ciqadamq_core::EventKind;
 use serde::{Deserialize, Serialize};
 
 use super::receipts::Receipts;
 use super::watch::Watch;
 use crate::collections::{PagedMap, Table};
-use crate::{EVENT_PREFIX, Millis, PayloadId, SessionId};
+use crate::{Millis, PayloadId, SessionId};
 
 /// An event about one message. It refers to the message's content, and has none of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,15 +68,6 @@ pub enum LossReason {
     TooLarge,
 }
 
-/// The second level of an event's topic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EventTopic {
-    Presence,
-    Offline,
-    Delivered,
-    Dropped,
-}
-
 /// A loss whose event is not published yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Loss {
@@ -92,8 +84,8 @@ impl MessageEvent {
     /// Its Topic Name.
     pub fn topic(&self) -> String {
         match self.kind {
-            MessageEventKind::Push(_) => EventTopic::Offline.of(&self.userid),
-            MessageEventKind::Delivered => EventTopic::Delivered.of(&self.userid),
+            MessageEventKind::Push(_) => EventKind::Offline.topic(&self.userid),
+            MessageEventKind::Delivered => EventKind::Delivered.topic(&self.userid),
         }
     }
 }
@@ -120,23 +112,6 @@ impl LossReason {
             Self::SessionExpired => "session_expired",
             Self::TooLarge => "too_large",
         }
-    }
-}
-
-impl EventTopic {
-    pub(crate) const ALL: [Self; 4] = [Self::Presence, Self::Offline, Self::Delivered, Self::Dropped];
-
-    pub(crate) fn level(self) -> &'static str {
-        match self {
-            Self::Presence => "presence",
-            Self::Offline => "offline",
-            Self::Delivered => "delivered",
-            Self::Dropped => "dropped",
-        }
-    }
-
-    pub(crate) fn of(self, userid: &str) -> String {
-        [EVENT_PREFIX, self.level(), "/", userid].concat()
     }
 }
 

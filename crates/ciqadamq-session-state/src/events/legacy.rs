@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::event::EventTopic;
+use ciqadamq_core::EventKind;
+
 use super::publication::{is_reported, publish_user_event};
 use crate::apply::Apply;
 use crate::store::{Demand, Quota};
@@ -18,7 +19,7 @@ pub(crate) fn absent_users(cx: &Apply<'_>, message: &Message, matches: &Matches)
     let ids = matches.route.recipients.iter().map(|recipient| &recipient.session).chain(readers);
     let userids = ids.filter_map(|id| cx.data.sessions.get(id)?.owner.userid.as_deref());
     let absent: BTreeSet<&str> = userids.filter(|userid| !cx.index.presence.has_device(userid)).collect();
-    let wanted = absent.into_iter().filter(|userid| cx.index.has_match(&EventTopic::Offline.of(userid)));
+    let wanted = absent.into_iter().filter(|userid| cx.index.has_match(&EventKind::Offline.topic(userid)));
     wanted.map(Into::into).collect()
 }
 

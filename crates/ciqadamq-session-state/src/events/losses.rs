@@ -2,7 +2,9 @@
 //!
 //! A loss waits in the state until its event finds room, so reporting it never drops anything.
 
-use super::event::{EventTopic, Loss};
+use ciqadamq_core::EventKind;
+
+use super::event::Loss;
 use super::publication::{event_message, publish_user_event};
 use crate::apply::Apply;
 use crate::store::{COPY_BYTES, Demand, Quota};
@@ -55,7 +57,7 @@ pub(crate) fn note_losses(cx: &mut Apply<'_>) {
 pub(crate) fn note_loss(cx: &mut Apply<'_>, id: SessionId, reason: LossReason) {
     let session = cx.data.sessions.get(&id).filter(|session| !session.standing.has_lost);
     let Some(session) = session.filter(|_| cx.out.losses.is_some()) else { return };
-    let is_wanted = |userid: &&str| cx.index.has_match(&EventTopic::Dropped.of(userid));
+    let is_wanted = |userid: &&str| cx.index.has_match(&EventKind::Dropped.topic(userid));
     let Some(userid) = session.owner.userid.as_deref().filter(is_wanted) else { return };
     let loss = Loss { userid: userid.into(), client_id: session.client_id.clone(), reason, at: cx.now };
     let losses = &mut cx.data.reports.edit().losses;

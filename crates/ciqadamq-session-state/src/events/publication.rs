@@ -2,7 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use super::event::EventTopic;
+use ciqadamq_core::EventKind;
+
 use super::legacy::admit_event_by_itself;
 use crate::amqp::Entering;
 use crate::apply::Apply;
@@ -109,9 +110,9 @@ impl Index {
     }
 
     /// Whether an event of this kind may have a subscriber or a queue.
-    pub(crate) fn has_takers_of(&self, topic: EventTopic) -> bool {
+    pub(crate) fn has_takers_of(&self, kind: EventKind) -> bool {
         let first_word = EVENT_PREFIX.trim_end_matches('/');
         self.has_event_takers()
-            && (self.routes.has_event_filter(topic.level()) || self.may_bind_under(first_word, topic.level()))
+            && (self.routes.has_event_filter(kind.as_str()) || self.may_bind_under(first_word, kind.as_str()))
     }
 }

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::Included;
 
+use ciqadamq_core::EventKind;
+
 use super::devices::{Device, Devices, devices_of, group_of_one_user};
-use super::event::{EventTopic, WatchKey};
+use super::event::WatchKey;
 use super::publication::{is_reported, report};
 use super::watch::{Push, Watch};
 use crate::apply::Apply;
@@ -31,18 +33,18 @@ pub(crate) fn await_acknowledgements(
     if !cx.data.rules.follows_acknowledgements || !is_reported(cx, message) {
         return;
     }
-    let has_pushes = cx.index.has_takers_of(EventTopic::Offline);
-    let has_receipts = cx.index.has_takers_of(EventTopic::Delivered);
+    let has_pushes = cx.index.has_takers_of(EventKind::Offline);
+    let has_receipts = cx.index.has_takers_of(EventKind::Delivered);
     if !has_pushes && !has_receipts {
         return;
     }
     let mut receipts = Vec::new();
     let mut pushes = Vec::new();
     for (user, devices) in devices_of(cx, message, matches) {
-        if has_receipts && devices.can_acknowledge && cx.index.has_match(&EventTopic::Delivered.of(devices.userid)) {
+        if has_receipts && devices.can_acknowledge && cx.index.has_match(&EventKind::Delivered.topic(devices.userid)) {
             receipts.push((delivery.payload, user));
         }
-        if has_pushes && cx.index.has_match(&EventTopic::Offline.of(devices.userid)) {
+        if has_pushes && cx.index.has_match(&EventKind::Offline.topic(devices.userid)) {
             pushes.extend(pushes_for(cx, message, delivery, user, &devices));
         }
     }
@@ -68,7 +70,7 @@ pub(crate) fn await_acknowledgements(
 
 /// Whether the backend takes the push events that this message causes for a user.
 pub(crate) fn wants_push(cx: &Apply<'_>, message: &Message, userid: &str) -> bool {
-    is_reported(cx, message) && cx.index.has_match(&EventTopic::Offline.of(userid))
+    is_reported(cx, message) && cx.index.has_match(&EventKind::Offline.topic(userid))
 }
 
 /// Publishes the push event for the user of a list whose copy this is.

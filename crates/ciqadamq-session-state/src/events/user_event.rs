@@ -1,8 +1,8 @@
 //! The presence of users, and the events that tell a backend about them.
 
+use ciqadamq_core::EventKind;
 use serde::{Deserialize, Serialize};
 
-use super::event::EventTopic;
 use crate::types::after;
 use crate::{Blob, Delivery, LossReason, Millis, State};
 
@@ -86,9 +86,9 @@ impl UserEvent {
     /// Its Topic Name.
     pub fn topic(&self) -> String {
         match self {
-            Self::Presence { userid, .. } => EventTopic::Presence.of(userid),
-            Self::Offline { userid, .. } => EventTopic::Offline.of(userid),
-            Self::Dropped { userid, .. } => EventTopic::Dropped.of(userid),
+            Self::Presence { userid, .. } => EventKind::Presence.topic(userid),
+            Self::Offline { userid, .. } => EventKind::Offline.topic(userid),
+            Self::Dropped { userid, .. } => EventKind::Dropped.topic(userid),
             Self::About(delivery) => delivery.event().map(crate::MessageEvent::topic).unwrap_or_default(),
         }
     }
@@ -98,7 +98,7 @@ impl UserEvent {
         let Some(level) = filter.strip_prefix(EVENT_PREFIX).and_then(|rest| rest.split('/').next()) else {
             return false;
         };
-        matches!(level, "+" | "#") || EventTopic::ALL.iter().any(|topic| topic.level() == level)
+        matches!(level, "+" | "#") || EventKind::named(level).is_some()
     }
 
     pub(crate) fn encode(&self) -> Option<Blob> {

@@ -1,7 +1,8 @@
 //! The facts that a connection reports to the log, because events depend on them. Before version 4 these calls do
 //! nothing.
 
-use crate::events::EventTopic;
+use ciqadamq_core::EventKind;
+
 use crate::{ConnectionId, LossReason, Node, Operation, State};
 
 impl Node {
@@ -32,7 +33,7 @@ impl Node {
         let Some(connection) = self.connections.get_mut(&id).filter(|connection| !connection.has_reported_loss) else {
             return;
         };
-        if state.data.rules.proposes_reports && state.index.has_takers_of(EventTopic::Dropped) {
+        if state.data.rules.proposes_reports && state.index.has_takers_of(EventKind::Dropped) {
             connection.has_reported_loss = true;
             self.proposer.push_for(connection.session(), |handle| Operation::ReportLoss(handle, reason));
         }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ciqadamq_core::EventKind;
+
 use crate::amqp::{Entering, NamedQueue};
 use crate::apply::Apply;
-use crate::events::EventTopic;
 use crate::sessions::Share;
 use crate::store::{Cost, Quota, Room, Sender};
 use crate::{
@@ -101,7 +102,7 @@ pub(super) fn abandoned_queues(cx: &Apply<'_>, matches: &Matches) -> Missed {
 fn check_sender(cx: &mut Apply<'_>, message: &Message, matches: &Matches) -> Result<(), Refusal> {
     let Some(sender) = cx.sender.as_ref().filter(|sender| sender.is_over_quota) else { return Ok(()) };
     let has_devices = !matches.route.recipients.is_empty() || matches.readers > 0;
-    let may_push = has_devices && events::is_reported(cx, message) && cx.index.has_takers_of(EventTopic::Offline);
+    let may_push = has_devices && events::is_reported(cx, message) && cx.index.has_takers_of(EventKind::Offline);
     let is_over_quota = shares_of(cx, matches).any(|(id, share)| store::is_over_quota_in(cx, id, share));
     if is_over_quota || may_push && !cx.data.rules.limits_senders_per_queue {
         cx.out.refuse(HolderKind::User, &sender.payer.userid, DiscardCause::InputQuota);
