@@ -44,6 +44,7 @@ mod command;
 #[cfg(feature = "compat")]
 mod compat;
 mod credentials;
+mod directives;
 mod directory;
 mod event_keys;
 mod event_kind;
@@ -74,6 +75,7 @@ mod principal;
 mod problems;
 mod profile;
 mod publishing;
+mod purpose;
 mod queues;
 mod retained;
 mod secret;
@@ -116,6 +118,7 @@ pub use command::{Applied, Command, Decision, Rejection, UserPatch, decide};
 #[cfg(feature = "compat")]
 #[allow(deprecated)]
 pub use compat::*;
+pub use directives::directive_names;
 pub use directory::{DirectoryError, DirectoryStatus, ExecuteError, UserDirectory, UserObserver, UserPage, UserQuery};
 pub use event_keys::{is_reserved_topic, names_event};
 pub use event_kind::EventKind;
@@ -158,6 +161,7 @@ pub use principal::{Principal, Principals, TooManySessions};
 pub use problems::{Problem, ProblemSeverity, Problems};
 pub use profile::{MQTT_EXCHANGE, PROFILE_BYTES_MAX, Profile, ResourcePermissions, TopicPermissions};
 pub use publishing::{MessageProperties, PublishRequest, PublishResult, RESERVED_TOPIC};
+pub use purpose::{AllowedEvents, EVENTS_PROPERTY, ONLINE_ONLY_PROPERTY, PURPOSE_PROPERTIES, Purpose, PurposeFault};
 pub use queues::{
     AMQP_PROTOCOL, AnnexReader, AppliedPolicies, Assignment, ConsumerRank, DeadLettering, Death, DeathReason,
     POLICIES_MAX, PolicyDefinition, PolicyName, PolicyScope, PolicyValue, Provenance, Publication, PublishOutcome,

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use crate::{ApplicationMessage, UserId, UserList};
+use crate::{AllowedEvents, ApplicationMessage, UserId, UserList};
 
 /// The reason of the [`crate::OperationError::Invalid`] that refuses a request with
 /// [`PublishRequest::excludes_reserved_topics`].
@@ -21,6 +21,10 @@ pub struct PublishRequest {
     pub excludes_reserved_topics: bool,
     /// Makes the message do nothing if one with this key, topic and list has been accepted.
     pub idempotency_key: Option<String>,
+    /// The events that it may cause. This has precedence over [`crate::EVENTS_PROPERTY`].
+    pub events: Option<AllowedEvents>,
+    /// Whether it goes only to the connected subscribers. This has precedence over [`crate::ONLINE_ONLY_PROPERTY`].
+    pub online_only: Option<bool>,
 }
 
 /// The properties of an MQTT 5 message.
@@ -61,6 +65,8 @@ impl From<ApplicationMessage> for PublishRequest {
             list: None,
             excludes_reserved_topics: false,
             idempotency_key: None,
+            events: None,
+            online_only: None,
         }
     }
 }

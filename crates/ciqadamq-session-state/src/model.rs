@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
-use ciqadamq_core::{ConsumerRank, DeathReason, PolicyName, QueuePolicy, Revision, Routing};
+use ciqadamq_core::{AllowedEvents, ConsumerRank, DeathReason, PolicyName, QueuePolicy, Revision, Routing};
 
 pub use self::class::{Class, SyncNeed};
 pub use self::settings::ClusterSettings;
@@ -102,6 +102,7 @@ pub(crate) struct Publish<'a> {
     /// How long a message from AMQP may wait in a named queue.
     pub(crate) expiry_millis: Option<u64>,
     pub(crate) idempotency: Option<&'a Idempotency>,
+    pub(crate) events: AllowedEvents,
 }
 
 /// How a message finds its named queues.

@@ -77,11 +77,12 @@ fn publish_new(cx: &mut Apply<'_>, publish: &Publish<'_>, quota: Quota) -> Outco
     if !publish.users.is_empty() {
         return publish_to_users(cx, publish, quota);
     }
-    let Publish { message, expiry_millis, reaches_sessions, has_direct_recipients, .. } = *publish;
+    let Publish { message, expiry_millis, reaches_sessions, has_direct_recipients, events, .. } = *publish;
     let entering = Entering {
         expiry_millis,
         reaches_sessions,
         may_have_direct_recipients: has_direct_recipients,
+        events,
         ..Entering::PLAIN
     };
     match publish.way {

@@ -2,7 +2,7 @@
 //!
 //! `sessions::dispatch` hands them to consumers, as it does for a group.
 
-use ciqadamq_core::{Address, DeathReason, ExchangeName, Headers, QUEUE_NAME_BYTES_MAX, QueueTraffic};
+use ciqadamq_core::{Address, AllowedEvents, DeathReason, ExchangeName, Headers, QUEUE_NAME_BYTES_MAX, QueueTraffic};
 
 use super::commands::delete_queue;
 use super::creators::keep_routing_headers;
@@ -30,6 +30,8 @@ pub(crate) struct Entering<'a> {
     pub(crate) may_have_direct_recipients: bool,
     /// `None` for a message from MQTT, and before version 4.
     pub(crate) route: Option<&'a ExchangeRoute<'a>>,
+    /// The events that its copies in sessions may cause.
+    pub(crate) events: AllowedEvents,
 }
 
 impl Entering<'_> {
@@ -40,6 +42,7 @@ impl Entering<'_> {
         reaches_sessions: true,
         may_have_direct_recipients: true,
         route: None,
+        events: AllowedEvents::ALL,
     };
 }
 

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU16;
 
-use ciqadamq_core::{FailureReason, PolicyName, QueuePolicy, Routing};
+use ciqadamq_core::{AllowedEvents, FailureReason, PolicyName, QueuePolicy, Routing};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -82,6 +82,8 @@ pub enum Operation {
     /// Gives all sessions a new [`crate::SessionEpoch`], because the log may have lost entries. This and the following
     /// operations need version 9.
     RenewEpochs,
+    /// [`Self::PublishOnce`] with [`Publication::events`], and an optional key.
+    PublishWithEvents(Option<Handle>, Box<(Publication, Option<Idempotency>, bool, AllowedEvents)>),
 }
 
 /// The facts about a client that [`Attach`] lacks.
@@ -215,6 +217,10 @@ pub struct Publication {
     /// Makes a repeat of this message do nothing. Only [`crate::Node::propose_message`] reads this.
     #[serde(skip)]
     pub idempotency: Option<Idempotency>,
+    /// The events that it may cause. Only [`crate::Node::propose_message`] reads this, and only with
+    /// [`crate::Feature::Purposes`].
+    #[serde(skip)]
+    pub events: AllowedEvents,
 }
 
 /// The idempotency key of a [`Publication`]. A repeat gets [`crate::Reply::Duplicate`].
@@ -290,6 +296,7 @@ impl Publication {
             has_direct_recipients: true,
             skips_sessions: false,
             idempotency: None,
+            events: AllowedEvents::ALL,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::Included;
 
-use ciqadamq_core::EventKind;
+use ciqadamq_core::{AllowedEvents, EventKind};
 
 use super::devices::{Device, Devices, devices_of, group_of_one_user};
 use super::event::WatchKey;
@@ -23,18 +23,21 @@ pub(crate) fn awaits_acknowledgements(cx: &Apply<'_>) -> bool {
 }
 
 /// Publishes the push events of a new message for offline users, and notes which acknowledgements matter.
+///
+/// Every later event starts from a watch or a pending receipt that is made here, so `allowed` need not be stored.
 pub(crate) fn await_acknowledgements(
     cx: &mut Apply<'_>,
     message: &Message,
     stub: Option<&Blob>,
     delivery: &Delivery,
     matches: &Matches,
+    allowed: AllowedEvents,
 ) {
     if !cx.data.rules.follows_acknowledgements || !is_reported(cx, message) {
         return;
     }
-    let has_pushes = cx.index.has_takers_of(EventKind::Offline);
-    let has_receipts = cx.index.has_takers_of(EventKind::Delivered);
+    let has_pushes = allowed.offline && cx.index.has_takers_of(EventKind::Offline);
+    let has_receipts = allowed.delivered && cx.index.has_takers_of(EventKind::Delivered);
     if !has_pushes && !has_receipts {
         return;
     }

@@ -147,7 +147,7 @@ fn demand(cx: &Apply<'_>, quota: Quota, further: Usage, legs: &[Leg<'_>]) -> Dem
 
 fn deliver(cx: &mut Apply<'_>, leg: &mut Leg<'_>, stub: Option<&Blob>, delivery: &Delivery, room: &Room) {
     let message = leg.message;
-    events::await_acknowledgements(cx, message, stub, delivery, &leg.matches);
+    events::await_acknowledgements(cx, message, stub, delivery, &leg.matches, leg.entering.events);
     if leg.is_unreached {
         events::push_without_session(cx, message, delivery);
     }

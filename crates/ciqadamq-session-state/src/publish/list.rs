@@ -58,7 +58,7 @@ pub(super) fn publish_to_users(cx: &mut Apply<'_>, publication: &Publish<'_>, qu
     let mut legs = Vec::with_capacity(copies.len());
     for (UserCopy { user, message, .. }, route) in copies.iter().zip(&routes) {
         let mut matches = private_recipients(cx, &message.topic, &message.publisher);
-        let mut entering = from_mqtt(cx, message, quota, Entering::PLAIN);
+        let mut entering = from_mqtt(cx, message, quota, Entering { events: publication.events, ..Entering::PLAIN });
         if let Some(route) = route {
             matches.queues = route.reach.queues.keys().copied().collect();
             entering = Entering {
@@ -68,7 +68,8 @@ pub(super) fn publish_to_users(cx: &mut Apply<'_>, publication: &Publish<'_>, qu
                 ..entering
             };
         }
-        let is_unreached = !user.is_reached_directly
+        let is_unreached = publication.events.offline
+            && !user.is_reached_directly
             && !includes_user(cx.data, &matches, &user.userid)
             && events::wants_push(cx, message, &user.userid)
             && !has_subscriber(cx.data, cx.index, &user.userid, &message.topic);

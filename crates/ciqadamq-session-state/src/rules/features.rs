@@ -58,6 +58,8 @@ pub enum Feature {
     LaneChanges,
     /// The log takes [`crate::Operation::RenewEpochs`].
     EpochRenewal,
+    /// A [`crate::Publication`] can restrict its events, and a frame between nodes can be for connected subscribers only.
+    Purposes,
 }
 
 impl Feature {
@@ -77,7 +79,7 @@ impl Feature {
             Self::BackendPolicy | Self::UserLists | Self::RefusalBySoleQueue | Self::Management => 6,
             Self::DeclaredGroups | Self::ExpiryBySource => 7,
             Self::WorkQueues | Self::IdempotencyKeys | Self::SessionEpochs => 8,
-            Self::LaneChanges | Self::EpochRenewal => 9,
+            Self::LaneChanges | Self::EpochRenewal | Self::Purposes => 9,
         }
     }
 

@@ -3,6 +3,8 @@
 //! The forms of version 1 are always inlined. Otherwise each level copies the whole model for every message.
 #![deny(clippy::wildcard_enum_match_arm)]
 
+use ciqadamq_core::AllowedEvents;
+
 use super::SettingsPart;
 use crate::model::{Action, Connect, Manage, Publish, SessionAction, Settle, Step, Target, Way};
 use crate::sessions::Role;
@@ -122,6 +124,16 @@ impl Operation {
                 };
                 (8, Action::Publish(*handle, publish))
             }
+            Self::PublishWithEvents(handle, details) => {
+                let (publication, idempotency, skips_sessions, events) = &**details;
+                let publish = Publish {
+                    idempotency: idempotency.as_ref(),
+                    reaches_sessions: !skips_sessions,
+                    events: *events,
+                    ..published(publication)
+                };
+                (9, Action::Publish(*handle, publish))
+            }
 
             Self::Yield(handle, detach, unsent) => {
                 let leave = Leave { has_successor: true, ..Leave::new(*detach, *unsent) };
@@ -197,6 +209,7 @@ fn plain(message: &Message) -> Publish<'_> {
         way: Way::Topic,
         expiry_millis: None,
         idempotency: None,
+        events: AllowedEvents::ALL,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Encodes the model for a cluster version. A detail that the version cannot carry is left out.
 
-use ciqadamq_core::ExchangeName;
+use ciqadamq_core::{AllowedEvents, ExchangeName};
 
 use crate::rules::Rules;
 use crate::{
@@ -76,7 +76,13 @@ impl Publication {
     }
 
     /// A plain message keeps the form of version 1, which is the shortest.
-    pub(crate) fn encode(self, version: u16, handle: Option<Handle>) -> Encoded {
+    pub(crate) fn encode(mut self, version: u16, handle: Option<Handle>) -> Encoded {
+        let events = std::mem::take(&mut self.events);
+        if events != AllowedEvents::ALL && Feature::Purposes.is_in(version) {
+            let idempotency = self.idempotency.take();
+            let skips_sessions = std::mem::take(&mut self.skips_sessions);
+            return Operation::PublishWithEvents(handle, Box::new((self, idempotency, skips_sessions, events))).into();
+        }
         if let Some(idempotency) = self.idempotency {
             let skips_sessions = self.skips_sessions;
             let publication = Self { idempotency: None, skips_sessions: false, ..self };
@@ -177,7 +183,8 @@ impl Change {
                 Operation::Purge(_) | Operation::ReportLoss(..) | Operation::Suspend(..) => {}
                 Operation::PurgeGroup(_) | Operation::ChangeGroup(..) | Operation::ChangeUserid(..) => {}
                 Operation::ForgetPresence(_) | Operation::Resolve(..) | Operation::SetPolicy(..) => {}
-                Operation::PublishOnce(..) | Operation::Restore(_) | Operation::RenewEpochs => {}
+                Operation::RenewEpochs => {}
+                Operation::PublishOnce(..) | Operation::PublishWithEvents(..) | Operation::Restore(_) => {}
             },
             _ => {}
         }

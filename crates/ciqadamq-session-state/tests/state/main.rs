@@ -1,6 +1,7 @@
 //! Tests of the state machine and the node logic, through the public interface.
 #![allow(clippy::unwrap_used, reason = "test support code")]
 
+mod allowed_events;
 mod cluster;
 mod greed;
 mod model;
