@@ -372,6 +372,7 @@ impl AmqpClient {
             let exchanges = self.server.exchanges()?;
             let list = mapping::take_list(&mut published, &**session)?;
             let idempotency_key = mapping::take_key(&mut published, &**session)?;
+            let purpose = mapping::take_purpose(&mut published, &**session);
             let mut routing = mapping::routing(&published, exchanges)?;
             // Repeat until nothing is removed. Removing a header can change the route through a headers exchange, and
             // the route decides which headers may stay.
@@ -385,8 +386,8 @@ impl AmqpClient {
             if let Some(list) = &list {
                 mapping::attach_list(&mut publication, list)?;
             }
-            if let Some(key) = idempotency_key {
-                mapping::attach_key(&mut publication, key);
+            for (name, value) in idempotency_key.into_iter().chain(purpose) {
+                mapping::attach_directive(&mut publication, name, value);
             }
             self.access.check_publish(&**session, &publication, &routing).await?;
             session.publish_with_priority(publication, routing, priority).await

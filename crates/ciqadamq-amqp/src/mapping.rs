@@ -7,6 +7,7 @@ mod broker_headers;
 mod dead_letters;
 mod history;
 mod idempotency;
+mod purpose;
 mod user_list;
 
 use std::num::NonZeroU32;
@@ -15,8 +16,8 @@ use amq_protocol::protocol::basic::{AMQPProperties, gen_properties};
 use amq_protocol::types::{AMQPValue, FieldTable, ShortString};
 use bytes::Bytes;
 use ciqadamq_core::{
-    Address, ExchangeName, Exchanges, Headers, IDEMPOTENCY_PROPERTY, Publication, QUEUE_NAME_BYTES_MAX, QueueError,
-    Routing, StoredMessage, USERIDS_PROPERTY, has_malformed_properties, topic_name_fault,
+    Address, ExchangeName, Exchanges, Headers, Publication, QUEUE_NAME_BYTES_MAX, QueueError, Routing, StoredMessage,
+    directive_names, has_malformed_properties, topic_name_fault,
 };
 use rmqtt::codec::v5::PublishProperties;
 use rmqtt::types::{CodecPublish, Publish, QoS};
@@ -25,7 +26,8 @@ use self::broker_headers::is_broker_header;
 pub(crate) use self::broker_headers::{KeptHeaders, has_broker_headers, remove_broker_headers};
 pub use self::dead_letters::StoredMessages;
 pub(crate) use self::history::add_history;
-pub(crate) use self::idempotency::{attach_key, take_key};
+pub(crate) use self::idempotency::take_key;
+pub(crate) use self::purpose::take_purpose;
 pub(crate) use self::user_list::{attach_list, take_list};
 use crate::protocol::{
     COPY_HEADERS, Content, Property, Published, RawProperties, SESSION_PREFIX, header_value, integer, is_masked,
@@ -80,8 +82,14 @@ pub(crate) fn to_mqtt(published: Published, routing: &Routing) -> Result<Publica
     Ok(Publication { message, reaches_mqtt, key, is_direct, expiry_millis, annex, is_confirmed })
 }
 
-/// Converts a stored message for an AMQP consumer. A message from AMQP is restored as it was published, but without a
-/// list of users, and with `has_keys` without an idempotency key.
+/// Puts a header that instructs the broker into the User Property in which the broker finds an MQTT client's.
+pub(crate) fn attach_directive(publication: &mut Publication<Publish>, name: &'static str, value: String) {
+    let properties = publication.message.properties.get_or_insert_default();
+    properties.user_properties.push((name.into(), value.into()));
+}
+
+/// Converts a stored message for an AMQP consumer. A message from AMQP is restored as it was published, but without the
+/// headers that instruct the broker. With `has_keys`, an idempotency key is one of those.
 pub(crate) fn to_amqp(StoredMessage { message, annex }: StoredMessage<Publish>, has_keys: bool) -> Content {
     let (exchange, key, properties) = annex::split(&annex).unwrap_or_else(|| {
         let key = ShortString::truncated(message.topic.replace('/', "."));
@@ -110,7 +118,7 @@ pub(crate) fn fit(content: &mut Content, properties_max: usize) {
 /// Removes the headers that the broker acts on, so that a backend cannot forward a user's as its own.
 fn without_directives(encoded: Vec<u8>, has_keys: bool) -> Vec<u8> {
     let Some(mut properties) = RawProperties::split(&encoded) else { return encoded };
-    let names: &[&str] = if has_keys { &[USERIDS_PROPERTY, IDEMPOTENCY_PROPERTY] } else { &[USERIDS_PROPERTY] };
+    let names = directive_names(has_keys);
     if !names.iter().any(|name| properties.has_header(name)) {
         return encoded;
     }

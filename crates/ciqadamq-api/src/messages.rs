@@ -41,6 +41,15 @@ pub struct NewMessage {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(value_type = String))]
     pub idempotency_key: Option<String>,
+    /// the events that the message may cause: `offline`, `delivered`, both or none; default both
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(value_type = Vec<String>))]
+    pub events: Option<Vec<String>>,
+    /// only connected subscribers get the message, and it is stored nowhere; needs QoS 0, and excludes `retain` and
+    /// `idempotency_key`; default false
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(value_type = bool))]
+    pub online_only: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(value_type = Properties))]
     pub properties: Option<Properties>,
@@ -83,6 +92,7 @@ pub struct Properties {
 #[derive(Serialize, ToSchema)]
 #[serde(untagged)]
 #[salvo(schema(name = PublishRequest))]
+#[allow(clippy::large_enum_variant, reason = "the type only describes a request, and no collection holds it")]
 pub enum PublishRequest {
     One(NewMessage),
     /// A batch.
@@ -109,7 +119,7 @@ pub struct Published {
     pub duplicates: Vec<usize>,
 }
 
-/// A user who did not get a message, and has a push event with the reason `no_session` instead.
+/// A user who did not get a message. If that may cause a push event, the user has one with the reason `no_session`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[salvo(schema(name = Unsubscribed))]
 pub struct Unsubscribed {

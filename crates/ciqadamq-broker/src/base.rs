@@ -3,11 +3,11 @@
 pub(crate) mod caller;
 pub(crate) mod close;
 pub(crate) mod control_characters;
+pub(crate) mod directives;
 pub(crate) mod dollar_levels;
 pub(crate) mod env;
 pub(crate) mod failure;
 pub(crate) mod limits;
-pub(crate) mod list_property;
 pub(crate) mod mailbox;
 pub(crate) mod message;
 pub(crate) mod metrics;

@@ -32,7 +32,7 @@ use crate::base::mailbox::retained::Cursor;
 use crate::base::message::{Delivery, DropCause, Message, seconds};
 use crate::delivery::backlog::Backlog;
 use crate::delivery::cluster::Cluster;
-use crate::delivery::cluster::remote::{Header, Remote, decode_frame};
+use crate::delivery::cluster::remote::{Header, OnlineRecipients, Remote, decode_frame};
 use crate::delivery::routing::{Plan, Routed, Routing, Target};
 use crate::replica::{Commit, Flush, Published, Replica, content};
 
@@ -161,6 +161,10 @@ impl Dispatcher {
                     self.deliver_to_subscribers(&message.share_with(&copy.userid), copy.msg_id).await;
                 }
             }
+            Some((Header::DeliverOnline { barrier, recipients }, message)) => {
+                self.replica.reach(barrier).await;
+                Box::pin(self.deliver_online_only(&message, recipients)).await;
+            }
             Some((Header::Retain { msg_id, expiry }, message)) => {
                 let retained = engine::Retain { msg_id, from: message.from.clone(), publish: message.publish.clone() };
                 if let Err(error) =
@@ -177,6 +181,17 @@ impl Dispatcher {
         }
     }
 
+    async fn deliver_online_only(&self, message: &Arc<Message>, recipients: OnlineRecipients) {
+        let OnlineRecipients { to_subscribers, copies, targets } = recipients;
+        if to_subscribers {
+            self.deliver_to_subscribers(message, None).await;
+        }
+        for copy in copies {
+            self.deliver_to_subscribers(&message.share_with(&copy.userid), None).await;
+        }
+        self.deliver_to(message, targets.into_iter().map(Target::from).collect()).await;
+    }
+
     /// Hands another node's message to the clean sessions here that have subscribed to it.
     async fn deliver_to_subscribers(&self, message: &Arc<Message>, msg_id: Option<engine::MsgID>) {
         let subscribers = self.routing.local_subscribers(message).await;
@@ -188,15 +203,23 @@ impl Dispatcher {
     }
 
     /// Hands a message to connections of this node. If a connection has ended, a QoS 0 message is queued for its
-    /// session through the log instead.
+    /// session through the log instead, unless it is online-only.
     async fn deliver_to(&self, message: &Arc<Message>, targets: Vec<Target>) {
-        let (template, mut all) = (message.delivery(self.env.listener().message_expiry_interval), Vec::new());
-        for Target { session, connection: (process, id), qos, retain, subscription_ids: ids, identity } in targets {
+        let expiry_max = self.env.listener().message_expiry_interval;
+        let template = message.delivery(expiry_max);
+        let mut all = Vec::new();
+        for target in targets {
+            let Target { session, connection: (process, id), qos, retain, subscription_ids: ids, identity, userid } =
+                target;
+            let copy = match userid {
+                Some(userid) => message.share_with(&userid).delivery(expiry_max),
+                None => template.clone(),
+            };
             let delivery = Delivery {
                 qos: from_qos(qos),
                 retain,
                 subscription_ids: (!ids.is_empty()).then(|| ids.into()),
-                ..template.clone()
+                ..copy
             };
             match self.replica.mailbox(id).filter(|_| process == self.replica.log.process()) {
                 Some((_, found)) if identity.is_some_and(|meant| meant != found) => {
@@ -210,6 +233,7 @@ impl Dispatcher {
                     }
                     all.push((mailbox, delivery));
                 }
+                None if message.purpose.is_online_only => {}
                 None if delivery.qos == QoS::AtMostOnce => drop(self.queue_in_log(session, identity, &delivery).await),
                 // Only a clean session gets a message above QoS 0 directly, and that session has ended with its
                 // connection.

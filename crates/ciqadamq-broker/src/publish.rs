@@ -11,12 +11,14 @@
 mod api_requests;
 mod complete;
 pub(crate) mod delays;
+mod directives;
 pub(crate) mod idempotency;
 mod list;
 mod missed;
 mod origin;
 mod pipeline;
 mod plugin;
+pub(crate) mod purpose;
 mod refusal;
 pub(crate) mod shortcuts;
 mod stage;

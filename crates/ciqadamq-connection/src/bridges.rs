@@ -145,7 +145,9 @@ impl BridgePublisher {
     /// Checks a message, and removes the User Properties that MQTT cannot carry. Call it once [`Self::is_available`].
     pub fn prepare(&self, publish: Publish) -> Result<Publish, Unpublishable> {
         self.0.prepare(publish).map_err(|fault| match fault {
-            broker::Unpublishable::Topic | broker::Unpublishable::List(_) => Unpublishable::Topic,
+            broker::Unpublishable::Topic | broker::Unpublishable::List(_) | broker::Unpublishable::Purpose(_) => {
+                Unpublishable::Topic
+            }
             broker::Unpublishable::Size => Unpublishable::Size,
         })
     }

@@ -6,6 +6,7 @@ use ciqadamq_core::{
 };
 use rmqtt::types::Publish;
 
+use super::attach_directive;
 use crate::protocol::{Published, integer};
 
 /// Removes the list from the backend's message for the MQTT exchange, because no recipient may see it.
@@ -37,13 +38,12 @@ pub(crate) fn take_list(
     Ok(Some(list))
 }
 
-/// Puts the list into the User Property in which the broker finds an MQTT client's list.
+/// Attaches the list to a message that reaches an MQTT topic, and refuses any other.
 pub(crate) fn attach_list(publication: &mut Publication<Publish>, list: &UserList) -> Result<(), QueueError> {
     if !publication.reaches_mqtt {
         return Err(not_dotted());
     }
-    let properties = publication.message.properties.get_or_insert_default();
-    properties.user_properties.push((USERIDS_PROPERTY.into(), list.to_value().into()));
+    attach_directive(publication, USERIDS_PROPERTY, list.to_value());
     Ok(())
 }
 

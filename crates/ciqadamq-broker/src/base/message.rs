@@ -6,12 +6,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ciqadamq_core::{TopicNameFault, USER_PROPERTIES_MAX, has_malformed_properties, topic_name_fault, topic_of_user};
+use ciqadamq_core::{
+    Purpose, TopicNameFault, USER_PROPERTIES_MAX, has_malformed_properties, topic_name_fault, topic_of_user,
+};
 use ciqadamq_protocol::{Violation, code, has_control_characters};
 use ciqadamq_session_log::Bookmark;
 use ciqadamq_session_state::{LossReason, Millis};
 use rmqtt::types::{CodecPublish, From, Id, Publish, QoS, Reason, Subscribe};
 use rmqtt::utils::timestamp_millis;
+
+use crate::base::directives::Directives;
 
 /// Approximate memory of a queued message, apart from its content.
 pub(crate) const MESSAGE_OVERHEAD: usize = 384;
@@ -28,6 +32,8 @@ pub(crate) struct Message {
     pub(crate) bookmark: Option<Arc<Bookmark>>,
     /// Only the publisher's node has it.
     pub(crate) idempotency_key: Option<Box<str>>,
+    /// Other nodes learn only `is_online_only`, from the header of their frame.
+    pub(crate) purpose: Purpose,
     charge: OnceLock<Charge>,
     /// For a user's copy in a queue: the message with the list, whose references count the copies that share its payload.
     original: Option<Arc<Self>>,
@@ -47,7 +53,15 @@ impl Drop for Charge {
 
 impl Message {
     pub(crate) fn new(from: From, publish: Publish) -> Self {
-        Self { from, publish, bookmark: None, idempotency_key: None, charge: OnceLock::new(), original: None }
+        Self {
+            from,
+            publish,
+            bookmark: None,
+            idempotency_key: None,
+            purpose: Purpose::default(),
+            charge: OnceLock::new(),
+            original: None,
+        }
     }
 
     /// An empty message, for a hook that needs a message whose content is gone.
@@ -71,7 +85,7 @@ impl Message {
         if let Some(topic) = topic_of_user(&publish.topic, userid) {
             publish.topic = topic.into();
         }
-        Self::new(self.from.clone(), publish)
+        Self { purpose: self.purpose, ..Self::new(self.from.clone(), publish) }
     }
 
     /// Like [`Self::for_user`], for a copy that may wait in a queue of direct messages.
@@ -89,8 +103,10 @@ impl Message {
         Arc::new(Self { original: Some(self.clone()), ..Self::new(self.from.clone(), publish) })
     }
 
-    pub(crate) fn with_key(self, idempotency_key: Option<Box<str>>) -> Self {
-        Self { idempotency_key, ..self }
+    pub(crate) fn with_directives(self, Directives { key, mut purpose }: Directives) -> Self {
+        // A hook may have raised the QoS or set RETAIN since the purpose was checked. Such a message must be stored.
+        purpose.is_online_only &= self.publish.qos == QoS::AtMostOnce && !self.publish.retain;
+        Self { idempotency_key: key, purpose, ..self }
     }
 
     /// The part of the payload that the other users' copies account for.

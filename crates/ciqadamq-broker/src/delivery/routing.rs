@@ -42,7 +42,7 @@ pub(crate) struct Routed {
     pub(crate) has_groups: bool,
     /// The groups in the log that `count` leaves out.
     further_groups: usize,
-    /// How many of `count` are offline readers of streams. They cause no work.
+    /// How many of `count` are offline readers of streams, or miss an online-only message. They cause no work.
     idle_readers: usize,
     /// An earlier QoS 0 message may be on its way to one of the targets through the log.
     pub(crate) must_follow_log: bool,
@@ -95,12 +95,14 @@ impl Routed {
         Self { listed: Some(Box::new(Listed { without_session, ..Listed::default() })), ..Self::nowhere(message) }
     }
 
-    /// Adds the recipients of one user's topic. The log serves all but the clean subscribers.
+    /// Adds the recipients of one user's topic. The log serves all but the clean subscribers, unless the message is
+    /// online-only.
     pub(crate) fn add_user(&mut self, userid: &str, mut leg: Self) {
         self.count += leg.count;
         self.further_groups += leg.further_groups;
         self.idle_readers += leg.idle_readers;
         self.local.append(&mut leg.local);
+        self.targets.extend(leg.targets.into_iter().map(|target| Target { userid: Some(userid.into()), ..target }));
         for node in leg.nodes {
             let copies = self.listed.get_or_insert_default().by_node.entry(node).or_default();
             self.nodes.extend(copies.is_empty().then_some(node));
@@ -141,6 +143,9 @@ pub(crate) struct Target {
     /// `None` under cluster version 1, whose frames have no room for it.
     #[serde(skip)]
     pub(crate) identity: Option<SessionIdentity>,
+    /// The user whose topic the connection gets, if an online-only message has a list.
+    #[serde(skip)]
+    pub(crate) userid: Option<Box<str>>,
 }
 
 /// The part of a message's delivery that goes through the log.
@@ -175,6 +180,8 @@ pub(crate) enum Logging {
     Will,
     /// The same holds for a message with an idempotency key.
     Keyed,
+    /// The message is online-only. Offline sessions, named queues and work queues miss it.
+    Never,
 }
 
 impl Logging {
@@ -207,6 +214,8 @@ struct Found {
     /// The named queues in `count`.
     queues: usize,
     idle_readers: usize,
+    /// Whether the message must stay out of the log.
+    is_online_only: bool,
     is_logged: bool,
     is_durable: bool,
     addressee: Option<(SessionId, SessionIdentity)>,
@@ -324,6 +333,11 @@ impl Routing {
         } else {
             Box::pin(self.choose_members(&routed.message, &mut found)).await
         };
+        if logging == Logging::Never {
+            routed.idle_readers += found.offline.len();
+            routed.targets = found.online;
+            return (routed, None);
+        }
         let plan = self.plan(&mut routed, found, choices);
         (routed, plan)
     }
@@ -417,6 +431,7 @@ fn find(state: &State, log: &SessionLog, message: &Message, logging: Logging, wi
     let Message { from, publish, .. } = message;
     let is_forced = logging.is_forced();
     let mut found = Found { last_id: state.last_id(), is_logged: is_forced, is_durable: is_forced, ..Found::default() };
+    found.is_online_only = logging == Logging::Never;
     found.names_targets = Feature::TargetIdentities.is_in(state.version());
     let route = match publish.target_clientid.as_ref().map(|client_id| state.session(client_id)) {
         None => {
@@ -461,7 +476,7 @@ fn find(state: &State, log: &SessionLog, message: &Message, logging: Logging, wi
         }
         if state.work_status(key).is_some() {
             // Like a named queue, a work queue gets every message through the log.
-            found.is_logged |= can_log(state, log);
+            found.is_logged |= found.can_log(state, log);
             continue;
         }
         let members = state.online_members(id).filter_map(|member| {
@@ -486,17 +501,20 @@ fn find(state: &State, log: &SessionLog, message: &Message, logging: Logging, wi
     found
 }
 
-/// Whether the log would take a QoS 0 message.
-fn can_log(state: &State, log: &SessionLog) -> bool {
-    log.availability() == Availability::Leased && log.fault().is_none() && !state.is_full(&log.config().limits)
-}
-
 impl Found {
+    /// Whether the message may enter the log, and the log would take it at QoS 0.
+    fn can_log(&self, state: &State, log: &SessionLog) -> bool {
+        !self.is_online_only
+            && log.availability() == Availability::Leased
+            && log.fault().is_none()
+            && !state.is_full(&log.config().limits)
+    }
+
     /// Counts the matching named queues. A named queue gets every message through the log, so it misses a QoS 0 message
     /// that the log cannot take.
     fn add_queues(&mut self, state: &State, log: &SessionLog, queues: usize, publish: &rmqtt::types::Publish) {
         let is_acknowledged = publish.qos != QoS::AtMostOnce;
-        if queues > 0 && (is_acknowledged || can_log(state, log)) {
+        if queues > 0 && (is_acknowledged || self.can_log(state, log)) {
             self.count += queues;
             self.queues = queues;
             self.is_durable |= is_acknowledged;
@@ -520,7 +538,7 @@ impl Found {
             return route;
         }
         self.is_durable |= publish.qos != QoS::AtMostOnce;
-        self.is_logged |= self.is_durable || can_log(state, log);
+        self.is_logged |= self.is_durable || self.can_log(state, log);
         if self.is_logged && with_names {
             return state.route(&publish.topic, &from.client_id);
         }
@@ -528,6 +546,10 @@ impl Found {
             self.count += readers;
             self.idle_readers = readers.saturating_sub(state.online_reader_count(&streams));
         } else {
+            if self.is_online_only {
+                self.idle_readers = readers.saturating_sub(state.online_reader_count(&streams));
+                self.count += self.idle_readers;
+            }
             let online = state.online_readers(&streams);
             route.recipients.extend(online.flat_map(|session| session.recipients(&publish.topic, &from.client_id)));
         }
@@ -551,6 +573,7 @@ impl Found {
             retain,
             subscription_ids: recipient.subscription_ids,
             identity: self.names_targets.then(|| session.identity()),
+            userid: None,
         })
     }
 }

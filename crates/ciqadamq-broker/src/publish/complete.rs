@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ciqadamq_core::Purpose;
 use ciqadamq_session_state::{Feature, Refusal, Reply, State};
 use rmqtt::types::{Publish, QoS};
 
@@ -108,7 +109,13 @@ impl Publisher {
 
     /// Whether the log could deliver this message before the sender's earlier direct messages. If so, the caller must
     /// complete those first.
-    pub(crate) fn could_overtake<R>(&self, publish: &Publish, has_list: bool, pipeline: &Pipeline<R>) -> bool {
+    pub(crate) fn could_overtake<R>(
+        &self,
+        publish: &Publish,
+        purpose: Purpose,
+        has_list: bool,
+        pipeline: &Pipeline<R>,
+    ) -> bool {
         if publish.retain && self.retention.logs_retained() {
             return true;
         }
@@ -120,6 +127,7 @@ impl Publisher {
         };
         let may_be_logged = || self.replica.log.estimate(&publish.topic).is_none_or(|estimate| estimate.shared > 0);
         publish.qos == QoS::AtMostOnce
+            && !purpose.is_online_only
             && pipeline.has_targeted_messages()
             && (has_list || may_be_logged() && self.replica.read(is_logged))
     }

@@ -5,25 +5,17 @@ use std::collections::BTreeSet;
 use ciqadamq_core::{
     ExchangeName, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_PROPERTY, KeyFault, USER_PROPERTIES_MAX, UserId, UserList,
 };
-use ciqadamq_protocol::code;
 use ciqadamq_session_state::{Idempotency, IdempotencyKey};
 use rmqtt::types::Publish;
 
-use super::{Origin, Publisher, Refused};
+use super::{Origin, Publisher};
 use crate::base::message::Message;
 use crate::delivery::routing::Routed;
 
-impl Refused {
-    pub(crate) fn key(fault: KeyFault) -> Self {
-        Self { reason_string: Some(fault.as_str()), ..Self::new(code::IMPLEMENTATION_SPECIFIC_ERROR, fault.as_str()) }
-    }
-}
-
 impl Publisher {
-    /// While keys are on, removes their property from a message, and returns the key of a trusted sender. Call it before the
-    /// hooks, in which bridges deliver the message to other systems.
+    /// While keys are on, removes their property from a message, and returns the key of a trusted sender.
     #[inline]
-    pub(crate) fn take_key(&self, publish: &mut Publish, is_trusted: bool) -> Result<Option<Box<str>>, KeyFault> {
+    pub(super) fn take_key(&self, publish: &mut Publish, is_trusted: bool) -> Result<Option<Box<str>>, KeyFault> {
         if self.replica.log.has_idempotency_keys() { take_property(publish, is_trusted) } else { Ok(None) }
     }
 

@@ -1,4 +1,5 @@
 //! A message that the backend sends to a list of users. The log stores it once, and serves all persistent sessions.
+//! An online-only message bypasses the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,8 +11,8 @@ use futures::future::join_all;
 use rmqtt::types::{Publish, QoS};
 
 use super::{Origin, Publisher, Refused, Staged};
+use crate::base::directives::{PROPERTIES_WITH_LIST_MAX, remove_list};
 use crate::base::failure::Failure;
-use crate::base::list_property::{PROPERTIES_WITH_LIST_MAX, remove_list};
 use crate::base::message::Message;
 use crate::delivery::routing::{Logging, Plan, Routed};
 use crate::replica::Flush;
@@ -67,6 +68,9 @@ impl Publisher {
         if list.userids().is_empty() {
             return Ok(Staged::unrouted(message.clone(), None));
         }
+        if message.purpose.is_online_only {
+            return Ok(self.stage_for_connected(message, list, &origin).await);
+        }
         let (without_session, reached_directly) = self.find_unsubscribed(message, list).await;
         let mut routed = Routed::to_list(message.clone(), without_session);
         let is_repeat = self.is_repeat(message, key);
@@ -91,6 +95,24 @@ impl Publisher {
         let mut staged = Staged::new(routed, &origin);
         self.add_commit(&mut staged, origin, Retain::No, plan).await?;
         Ok(staged)
+    }
+
+    /// Routes an online-only message to the connected subscribers of each user's topic.
+    async fn stage_for_connected(&self, message: &Arc<Message>, list: &UserList, origin: &Origin<'_>) -> Box<Staged> {
+        // The search may ask other nodes, and only the API's response needs its result.
+        let without_session = match origin {
+            Origin::Api(_) => self.find_unsubscribed(message, list).await.0,
+            Origin::Mqtt { .. } | Origin::Amqp { .. } | Origin::Plugin(_) => Vec::new(),
+        };
+        let mut routed = Routed::to_list(message.clone(), without_session);
+        for userid in list.userids().iter().map(UserId::as_str) {
+            let (leg, _) = self.routing.route(message.share_with(userid), None, Logging::Never).await;
+            if leg.count == 0 {
+                self.report_unrouted(&leg.message).await;
+            }
+            routed.add_user(userid, leg);
+        }
+        Staged::new(routed, origin)
     }
 
     /// Looks at the users whose userid has no subscription to their topic in the log. Returns those without any

@@ -166,6 +166,7 @@ impl Publisher {
     /// Gives a message to rmqtt-message-storage if its origin calls for that, and returns its id there.
     pub(super) async fn archive_for(&self, origin: &Origin<'_>, message: &Message) -> Option<MsgID> {
         match origin {
+            _ if message.purpose.is_online_only => None,
             Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => None,
             Origin::Mqtt { engine, .. } | Origin::Amqp { engine, .. } | Origin::Api(engine) => {
                 self.archive(engine, message).await
@@ -176,6 +177,7 @@ impl Publisher {
 
     fn logging(&self, message: &Message, origin: &Origin<'_>, retain: &Retain, follows_commit: bool) -> Logging {
         match origin {
+            _ if message.purpose.is_online_only => Logging::Never,
             _ if matches!(retain, Retain::Set { .. } | Retain::Clear) => Logging::Retained,
             _ if message.idempotency_key.is_some() => Logging::Keyed,
             Origin::Mqtt { inbound: Some(_), .. } => Logging::Always,
@@ -214,8 +216,9 @@ impl Publisher {
     /// Attaches a copy of a large message without its payload, so that a receipt need not keep the payload in the
     /// store.
     fn attach_stub(&self, message: &Message, encoded: &mut state::Message) -> Result<(), Failure> {
-        let Message { from, publish, .. } = message;
-        if publish.payload.len() >= STUBBED_BYTES_MIN && publish.qos != QoS::AtMostOnce && self.replica.wants_stubs() {
+        let Message { from, publish, purpose, .. } = message;
+        let may_cause_receipt = publish.qos != QoS::AtMostOnce && purpose.events.delivered;
+        if publish.payload.len() >= STUBBED_BYTES_MIN && may_cause_receipt && self.replica.wants_stubs() {
             let mut stub = publish.clone();
             stub.payload = Default::default();
             encoded.attach_stub(&encode_message(from, &stub).map_err(Failure::other)?);
@@ -258,6 +261,7 @@ impl Publisher {
         }
         publication.users = users;
         publication.idempotency = idempotency;
+        publication.events = message.purpose.events;
         publication.has_direct_recipients = !is_for_one_queue;
         match origin {
             Origin::Mqtt { inbound, .. } => publication.inbound = inbound,

@@ -10,8 +10,8 @@ use rmqtt::types::{From, Publish};
 use tracing::error;
 
 use super::Publisher;
+use crate::base::directives::disregard_list;
 use crate::base::env::{Env, guarded};
-use crate::base::list_property::disregard_list;
 use crate::base::message::Message;
 use crate::replica::view::View;
 use crate::replica::{Flush, content};
@@ -53,7 +53,7 @@ impl Wills {
         let will = Publish::try_from(engine.connect_info().await.ok()?.last_will()?).ok()?;
         let mut will = will.create_time(self.sessions.replica().log.now());
         disregard_list(&mut will);
-        self.publisher.take_key(&mut will, false).ok()?;
+        self.publisher.take_directives(&mut will, false).ok()?;
         let from = From::from_lastwill(engine.id.clone());
         let publish = self
             .env

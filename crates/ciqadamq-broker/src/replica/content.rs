@@ -21,8 +21,8 @@ use tokio::time::timeout;
 use self::large::{LargeMessages, Loaded};
 pub(crate) use self::reader::Reader;
 use self::reader::Reads;
+use crate::base::directives::for_recipient;
 use crate::base::failure::{COMMIT_WAIT, Failure};
-use crate::base::list_property::for_recipient;
 use crate::base::mailbox::Mailbox;
 use crate::base::message::{Delivery, Message};
 

@@ -34,6 +34,12 @@ pub struct PublishArgs {
     /// Send it to the topic of each of these userids, separated by commas. One level of the topic is {userid}
     #[arg(long, value_name = "USERIDS", value_delimiter = ',', conflicts_with = "retain")]
     to: Vec<String>,
+    /// The events that it may cause, separated by commas: offline, delivered, or '' for none. The default is both
+    #[arg(long, value_name = "EVENTS", value_delimiter = ',')]
+    events: Option<Vec<String>>,
+    /// Send it only to connected subscribers, and store it nowhere. It needs QoS 0
+    #[arg(long, conflicts_with = "retain")]
+    online_only: bool,
 }
 
 pub async fn run(api: &Api, args: &PublishArgs, as_json: bool) -> Result<Done, Failure> {
@@ -41,16 +47,17 @@ pub async fn run(api: &Api, args: &PublishArgs, as_json: bool) -> Result<Done, F
         Some(file) => read_payload(file).map_err(|error| bad_file(file, error))?,
         None => args.payload.clone().unwrap_or_default().into_bytes(),
     };
-    let userids = args.to.iter().map(|userid| userid.trim().to_owned()).filter(|userid| !userid.is_empty());
     let message = NewMessage {
         topic: args.topic.clone(),
         payload: STANDARD.encode(&payload),
         encoding: Encoding::Base64,
         qos: args.qos,
         retain: args.retain,
-        userids: (!args.to.is_empty()).then(|| userids.collect()),
+        userids: (!args.to.is_empty()).then(|| entries(&args.to)),
         properties: None,
         idempotency_key: None,
+        events: args.events.as_deref().map(entries),
+        online_only: args.online_only.then_some(true),
     };
     let json = api.post("/api/v1/publish", &message).await?;
     if as_json {
@@ -67,6 +74,11 @@ pub async fn run(api: &Api, args: &PublishArgs, as_json: bool) -> Result<Done, F
         text += &format!("\nno session has subscribed for: {}", userids.join(", "));
     }
     Ok(text.into())
+}
+
+/// The entries of a list with commas, without spaces and empty ones.
+fn entries(list: &[String]) -> Vec<String> {
+    list.iter().map(|entry| entry.trim().to_owned()).filter(|entry| !entry.is_empty()).collect()
 }
 
 fn read_payload(file: &Path) -> io::Result<Vec<u8>> {

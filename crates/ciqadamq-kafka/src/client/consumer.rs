@@ -212,6 +212,7 @@ impl Reader {
                 Unpublishable::Topic => Skip::Topic,
                 Unpublishable::Size => Skip::Size,
                 Unpublishable::List(fault) => Skip::List(fault),
+                Unpublishable::Purpose(fault) => Skip::Purpose(fault),
             };
             Ok((from, self.publisher.prepare(publish).map_err(skip)?))
         });
@@ -307,11 +308,15 @@ fn report_skip(worker: &Worker, Place { topic, partition, offset }: &Place, skip
         Skip::Topic => worker.report_skipped(1, "no valid topic", "the records' keys and the entry's local.topic"),
         Skip::Size => worker.report_skipped(1, "too large", "mqtt.max_packet_size"),
         Skip::List(_) => worker.report_skipped(1, "invalid list of users", "the records' header x-userids"),
+        Skip::Purpose(_) => {
+            worker.report_skipped(1, "invalid x-ciqadamq header", "the records' QoS and x-ciqadamq headers")
+        }
     }
     let reason = match skip {
         Skip::Topic => "its key makes no valid topic, or one under $",
         Skip::Size => "it is larger than mqtt.max_packet_size",
         Skip::List(fault) => fault.as_str(),
+        Skip::Purpose(fault) => fault.as_str(),
     };
     if let Some(suppressed) = worker.log.spend_for(reason) {
         warn!(bridge = worker.bridge, topic, partition, offset, reason, suppressed, "a Kafka record is skipped");

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use ciqadamq_core::{ListFault, USERIDS_PROPERTY};
+use ciqadamq_core::{ListFault, PurposeFault, directive_names};
 use rmqtt::types::{CodecPublish, From, Id, Publish, QoS};
 
 use super::Target;
@@ -31,6 +31,8 @@ pub enum Skip {
     Size,
     /// Its list of userids is invalid.
     List(ListFault),
+    /// Its events or its online-only flag are invalid.
+    Purpose(PurposeFault),
 }
 
 impl Target {
@@ -41,8 +43,8 @@ impl Target {
         let mut pairs = Vec::new();
         for (name, value) in &record.headers {
             let text = String::from_utf8_lossy(value);
-            // A binary list stays, so that it is refused. Without it, the record would silently reach nobody.
-            if matches!(text, Cow::Owned(_)) && *name != USERIDS_PROPERTY {
+            // A binary list or purpose stays, so that it is refused. Without its list, a record would silently reach nobody.
+            if matches!(text, Cow::Owned(_)) && !directive_names(false).contains(name) {
                 continue;
             }
             let value = &*text;

@@ -6,8 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ciqadamq_api::{self as api, Encoding};
 use ciqadamq_core::{
-    ApiScope, ApplicationMessage, ListFault, OperationError, PublishRequest, RESERVED_TOPIC, USERIDS_PROPERTY,
-    UserList, topic_of_user,
+    AllowedEvents, ApiScope, ApplicationMessage, ListFault, OperationError, PublishRequest, RESERVED_TOPIC,
+    USERIDS_PROPERTY, UserList, topic_of_user,
 };
 use salvo::Depot;
 use salvo::http::Request;
@@ -81,6 +81,11 @@ fn read_message(mut object: Object) -> Result<PublishRequest, ApiError> {
         retain: object.boolean("retain")?.unwrap_or(false),
     });
     request.idempotency_key = object.string("idempotency_key")?;
+    request.online_only = object.boolean("online_only")?;
+    if let Some(names) = object.strings("events")? {
+        let refuse = |fault| ApiError::invalid(object.path_of("events"), &format!("is refused: {fault}"));
+        request.events = Some(AllowedEvents::new(names.iter().map(String::as_str)).map_err(refuse)?);
+    }
     if let Some(userids) = object.strings("userids")? {
         let list = UserList::new(userids.iter().map(String::as_str));
         request.list = Some(list.map_err(|fault| refuse_list(object.path_of("userids"), fault))?);
@@ -144,6 +149,8 @@ mod tests {
         };
         let message = api::NewMessage {
             idempotency_key: Some("k".into()),
+            events: Some(Vec::new()),
+            online_only: Some(false),
             topic: "chat/{userid}".into(),
             payload: "aGk=".into(),
             encoding: Encoding::Base64,
@@ -155,6 +162,8 @@ mod tests {
         let body = serde_json::to_vec(&api::PublishRequest::Batch { messages: vec![message] }).unwrap();
         let (requests, is_batch) = read_body(parse_object(&body).unwrap()).unwrap();
         assert!(is_batch && requests[0].list.is_some());
+        assert_eq!(requests[0].events, Some(AllowedEvents::NONE));
+        assert_eq!(requests[0].online_only, Some(false));
         assert_eq!(requests[0].message.payload, b"hi");
         assert_eq!(requests[0].properties.correlation_data.as_deref(), Some(&b"id"[..]));
     }

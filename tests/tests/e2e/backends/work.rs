@@ -93,7 +93,7 @@ fn is_duplicate(node: &Broker, message: &Value) -> bool {
 
 /// Restores a backup of this broker into a new one.
 #[track_caller]
-fn restored_copy(old: &Broker, options: BrokerOptions) -> Broker {
+pub fn restored_copy(old: &Broker, options: BrokerOptions) -> Broker {
     run(old, "backup saved", 0);
     let new = Broker::start(options);
     std::fs::copy(old.dir().join("saved"), new.dir().join("saved")).unwrap();

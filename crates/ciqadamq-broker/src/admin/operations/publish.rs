@@ -10,6 +10,7 @@ use rmqtt::types::{From, Id, Publish};
 
 use self::validation::Fault;
 use super::unavailable;
+use crate::base::directives::Directives;
 use crate::base::failure::Failure;
 use crate::base::message::Message;
 use crate::front::broker::Broker;
@@ -23,7 +24,7 @@ const PUBLISHER: &str = "ciqadamq-rest";
 /// A valid message.
 struct Packet {
     publish: Publish,
-    key: Option<Box<str>>,
+    directives: Directives,
     /// Whether the hooks have run already.
     is_rewritten: bool,
 }
@@ -32,14 +33,13 @@ pub(super) async fn all(broker: &Broker, messages: Vec<PublishRequest>) -> Resul
     let (total, can_retain) = (messages.len(), broker.scx().extends.retain().await.enable());
     let mut packets = Vec::new();
     let mut restricted = Vec::new();
-    for (index, mut message) in messages.into_iter().enumerate() {
+    for (index, message) in messages.into_iter().enumerate() {
         if message.excludes_reserved_topics {
             refuse_reserved(&message.message.topic, index)?;
             restricted.push(index);
         }
-        let key = validation::take_key(broker, &mut message).map_err(|fault| fault.at(index))?;
-        let publish = validation::check(broker, message, can_retain).map_err(|fault| fault.at(index))?;
-        packets.push(Packet { publish, key, is_rewritten: false });
+        let (publish, directives) = validation::check(broker, message, can_retain).map_err(|fault| fault.at(index))?;
+        packets.push(Packet { publish, directives, is_rewritten: false });
     }
     // Run these hooks before any message is staged, so that a refused request delivers nothing.
     for index in restricted {
@@ -86,7 +86,8 @@ async fn send(broker: &Broker, packets: Vec<Packet>, results: &mut Vec<PublishRe
     let mut pipeline = Pipeline::new(0);
     for packet in packets {
         let has_list = broker.publisher().read_list(&packet.publish, None).is_ok_and(|list| list.is_some());
-        if packet.key.is_some() || broker.publisher().could_overtake(&packet.publish, has_list, &pipeline) {
+        let Directives { key, purpose } = &packet.directives;
+        if key.is_some() || broker.publisher().could_overtake(&packet.publish, *purpose, has_list, &pipeline) {
             if pipeline.has_overtakable_messages() {
                 complete(broker, &mut pipeline, results).await?;
             }
@@ -113,7 +114,7 @@ async fn stage(
     let (from, mut publish) = (publisher(broker), packet.publish);
     // The list was validated earlier, so this fails only if a hook has changed it.
     let list = broker.publisher().take_list(&mut publish, None).map_err(Failure::other)?;
-    let message = Arc::new(Message::new(from, publish).with_key(packet.key));
+    let message = Arc::new(Message::new(from, publish).with_directives(packet.directives));
     let follows_commit = pipeline.has_uncommitted_messages();
     match broker.publisher().stage(&message, list.as_ref(), Origin::Api(engine), follows_commit).await {
         Ok(staged) => {

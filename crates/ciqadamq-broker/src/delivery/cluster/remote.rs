@@ -31,6 +31,38 @@ pub(crate) enum Header {
     Identities(Vec<SessionIdentity>),
     /// From cluster version 6 on: a message with a list of userids, for the clean subscribers of these users' topics.
     DeliverToUsers { barrier: u64, copies: Vec<ListedCopy> },
+    /// From cluster version 9 on: an online-only message, with or without a list of userids.
+    DeliverOnline { barrier: u64, recipients: OnlineRecipients },
+}
+
+/// The recipients of an online-only message on one node.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct OnlineRecipients {
+    /// Whether the clean subscribers of its own topic get it.
+    pub(crate) to_subscribers: bool,
+    /// The users whose topics may have clean subscribers.
+    pub(crate) copies: Vec<ListedCopy>,
+    pub(crate) targets: Vec<OnlineTarget>,
+}
+
+/// A [`Target`], with the fields that its own encoding leaves out.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct OnlineTarget {
+    identity: Option<SessionIdentity>,
+    userid: Option<Box<str>>,
+    target: Target,
+}
+
+impl From<Target> for OnlineTarget {
+    fn from(mut target: Target) -> Self {
+        Self { identity: target.identity, userid: target.userid.take(), target }
+    }
+}
+
+impl From<OnlineTarget> for Target {
+    fn from(OnlineTarget { identity, userid, target }: OnlineTarget) -> Self {
+        Self { identity, userid, ..target }
+    }
 }
 
 impl Header {
@@ -72,6 +104,9 @@ impl Remote {
     }
 
     pub(crate) async fn send_to_nodes(&self, routed: Routed, barrier: u64) {
+        if routed.message.purpose.is_online_only {
+            return self.send_online_only(routed, barrier).await;
+        }
         let Routed { message, msg_id, nodes, targets, listed, .. } = routed;
         if let Some(listed) = listed {
             let header = |(node, copies)| (node, Header::DeliverToUsers { barrier, copies });
@@ -84,6 +119,25 @@ impl Remote {
         let header = |(node, targets)| {
             (node, Header::Deliver { barrier, msg_id, to_subscribers: nodes.contains(&node), targets })
         };
+        self.send_frames(&message, by_node.into_iter().map(header).collect()).await;
+    }
+
+    /// Sends one frame to each node, however many users of a list are connected there.
+    async fn send_online_only(&self, routed: Routed, barrier: u64) {
+        let Routed { message, nodes, targets, listed, .. } = routed;
+        let mut by_node = BTreeMap::<NodeId, OnlineRecipients>::new();
+        match listed {
+            Some(listed) => {
+                for (node, copies) in listed.by_node {
+                    by_node.entry(node).or_default().copies = copies;
+                }
+            }
+            None => nodes.into_iter().for_each(|node| by_node.entry(node).or_default().to_subscribers = true),
+        }
+        for target in targets {
+            by_node.entry(target.connection.0.node).or_default().targets.push(target.into());
+        }
+        let header = |(node, recipients)| (node, Header::DeliverOnline { barrier, recipients });
         self.send_frames(&message, by_node.into_iter().map(header).collect()).await;
     }
 
@@ -134,5 +188,7 @@ impl Remote {
 /// `None` if the frame is malformed.
 pub(crate) fn decode_frame(frame: &[u8]) -> Option<(Header, Arc<Message>)> {
     let (header, rest) = Header::decode(frame)?;
-    Some((header, Arc::new(content::decode(rest)?)))
+    let mut message = content::decode(rest)?;
+    message.purpose.is_online_only = matches!(header, Header::DeliverOnline { .. });
+    Some((header, Arc::new(message)))
 }

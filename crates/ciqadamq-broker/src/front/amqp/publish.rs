@@ -3,15 +3,17 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use ciqadamq_core::{ExchangeName, Publication, PublishOutcome, QueueError, Routing, ServiceRefusal, UserList};
+use ciqadamq_core::{
+    ExchangeName, Publication, PublishOutcome, PurposeFault, QueueError, Routing, ServiceRefusal, UserList,
+};
 use ciqadamq_protocol::code;
 use rmqtt::codec::v5::PublishAckReason;
 use rmqtt::types::{ClientId, From, Publish};
 use tokio::time::Instant;
 
 use super::QueueClient;
+use crate::base::directives::{Directives, disregard_list};
 use crate::base::failure::Failure;
-use crate::base::list_property::disregard_list;
 use crate::base::message::{Message, validate};
 use crate::front::mqtt::THROTTLE_MAX;
 use crate::front::topology::queue_changes::unavailable;
@@ -32,11 +34,11 @@ impl QueueClient {
         let from = From::from_custom(self.session.engine.id.clone());
         let addressee = message.target_clientid.clone();
         let mut publish = message.create_time(replica.log.now());
-        let key = match broker.publisher().take_key(&mut publish, self.session.caller.is_trusted()) {
-            Ok(key) => key,
-            Err(fault) => {
-                broker.publisher().refuse(&Message::new(from, publish), &Refused::key(fault)).await;
-                return Err(QueueError::Invalid(fault.to_string()));
+        let directives = match self.take_directives(&mut publish, reaches_mqtt) {
+            Ok(directives) => directives,
+            Err(reason) => {
+                broker.publisher().refuse(&Message::new(from, publish), &Refused::directive(reason)).await;
+                return Err(QueueError::Invalid(reason.into()));
             }
         };
         let is_for_mqtt_exchange = reaches_mqtt && routing.address.exchange == ExchangeName::Mqtt;
@@ -48,7 +50,7 @@ impl QueueClient {
             publish = self.hooks.message_publish(from.clone(), &publish).await.unwrap_or(publish);
         }
         let list = may_have_list.then(|| broker.publisher().take_list(&mut publish, Some(&routing.address.key)));
-        let message = Arc::new(Message::new(from, publish).with_key(key));
+        let message = Arc::new(Message::new(from, publish).with_directives(directives));
         let list = match list.unwrap_or(Ok(None)) {
             Ok(list) => list,
             Err(fault) => {
@@ -76,6 +78,15 @@ impl QueueClient {
             None => self.submit(message, envelope).await,
         }
         Ok(())
+    }
+
+    /// Also refuses an online-only message that could reach only queues, because it would silently be lost.
+    fn take_directives(&self, publish: &mut Publish, reaches_mqtt: bool) -> Result<Directives, &'static str> {
+        let directives = self.broker.publisher().take_directives(publish, self.session.caller.is_trusted())?;
+        if directives.purpose.is_online_only && !reaches_mqtt {
+            return Err(PurposeFault::OnlyForQueues.as_str());
+        }
+        Ok(directives)
     }
 
     /// Waits for an election in progress to end, and fails if the connection may not publish.

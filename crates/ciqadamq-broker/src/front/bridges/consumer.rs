@@ -11,8 +11,8 @@ use ciqadamq_session_state::{ConnectionId, Detach, Outbound, PayloadId, QoS, Sta
 use rmqtt::types::{From, Publish};
 
 use super::BridgeError;
+use crate::base::directives::for_recipient;
 use crate::base::failure::Failure;
-use crate::base::list_property::for_recipient;
 use crate::base::mailbox::Mailbox;
 use crate::base::message::{Delivery, Message};
 use crate::front::bridges::queue::{WINDOW, WINDOW_BYTES};

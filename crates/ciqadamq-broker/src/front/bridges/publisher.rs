@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{
-    ListFault, USER_PROPERTIES_MAX, USERID_LEVEL, USERIDS_PROPERTY, UserList, has_malformed_properties, topic_of_user,
+    ListFault, PURPOSE_PROPERTIES, PurposeFault, USER_PROPERTIES_MAX, USERID_LEVEL, USERIDS_PROPERTY, UserList,
+    has_malformed_properties, topic_of_user,
 };
 use ciqadamq_protocol::has_control_characters;
 use ciqadamq_session_log::Availability;
@@ -15,10 +16,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{BridgeError, Phase, expiry};
+use crate::base::directives::Directives;
 use crate::base::failure::Failure;
 use crate::base::message::{Message, validate};
 use crate::front::bridges::headroom::{Headroom, has_nearly_full_queue};
 use crate::front::broker::{Broker, Restored};
+use crate::publish::purpose::check_purpose;
 use crate::publish::{Entry, Origin, Outcome, Pipeline, Refused};
 use crate::sessions::session::EngineSession;
 
@@ -46,6 +49,8 @@ pub enum Unpublishable {
     Size,
     /// Its list of userids is invalid.
     List(ListFault),
+    /// Its events or its online-only flag are invalid.
+    Purpose(PurposeFault),
 }
 
 impl BridgePublisher {
@@ -73,7 +78,8 @@ impl BridgePublisher {
 
     /// Checks a message, and removes the User Properties that MQTT cannot carry. Call it once [`Self::is_available`].
     ///
-    /// `x-userids` is a list of users if the topic has `{userid}`, and is otherwise removed.
+    /// `x-userids` is a list of users if the topic has `{userid}`, and is otherwise removed. The properties of a
+    /// purpose count as those of a trusted login.
     pub fn prepare(&self, mut publish: Publish) -> Result<Publish, Unpublishable> {
         let Ok(broker) = self.restored.get() else { return Ok(publish) };
         let allows_controls = broker.settings().backend_may_use_control_characters();
@@ -82,6 +88,9 @@ impl BridgePublisher {
             return Err(Unpublishable::Topic);
         }
         let lists: Vec<_> = pairs.extract_if(.., |(name, _)| &**name == USERIDS_PROPERTY).collect();
+        let of_purpose: Vec<_> = pairs.extract_if(.., |(name, _)| PURPOSE_PROPERTIES.contains(&&**name)).collect();
+        let purpose = broker.publisher().read_purpose(&of_purpose).map_err(Unpublishable::Purpose)?;
+        check_purpose(purpose, &publish, false).map_err(Unpublishable::Purpose)?;
         let mut probe = Message::placeholder().publish.clone();
         pairs.retain(|(name, value)| {
             [name, value].into_iter().all(|text| {
@@ -102,9 +111,13 @@ impl BridgePublisher {
         }
         publish.properties = Some(pairs.into());
         match broker.publisher().read_list(&publish, None) {
-            Ok(_) | Err(ListFault::OldCluster) => Ok(publish),
-            Err(fault) => Err(Unpublishable::List(fault)),
+            Ok(_) | Err(ListFault::OldCluster) => {}
+            Err(fault) => return Err(Unpublishable::List(fault)),
         }
+        // The purpose comes last, because it counts against no limit.
+        let pairs = &mut publish.properties.get_or_insert_default().user_properties;
+        pairs.extend(purpose.to_properties().map(|(name, value)| (name.into(), value.into())));
+        Ok(publish)
     }
 
     /// Publishes prepared messages in order, until one fails. Returns how many are durable and delivered, and why the next
@@ -135,9 +148,12 @@ impl BridgePublisher {
         let mut headroom = Headroom::default();
         let mut ahead = Usage::default();
         for (from, publish) in messages {
+            let mut publish = publish.clone();
+            // `prepare` has refused an invalid purpose.
+            let purpose = broker.publisher().take_purpose(&mut publish, true).unwrap_or_default();
             let mut publish = run_hooks(&broker, from, publish).await;
             let list = broker.publisher().take_list(&mut publish, None);
-            let message = without_owner(from, publish);
+            let message = Arc::new(without_owner(from, publish).with_directives(Directives { key: None, purpose }));
             let list = match list {
                 Ok(list) => list,
                 Err(fault) => {
@@ -147,7 +163,7 @@ impl BridgePublisher {
                     continue;
                 }
             };
-            if broker.publisher().could_overtake(&message.publish, list.is_some(), &self.pipeline) {
+            if broker.publisher().could_overtake(&message.publish, purpose, list.is_some(), &self.pipeline) {
                 if self.pipeline.has_overtakable_messages() {
                     self.complete(&broker, published).await?;
                 }
@@ -209,8 +225,8 @@ impl BridgePublisher {
     }
 }
 
-async fn run_hooks(broker: &Broker, from: &From, publish: &Publish) -> Publish {
-    let publish = publish.clone().create_time(broker.replica().log.now());
+async fn run_hooks(broker: &Broker, from: &From, publish: Publish) -> Publish {
+    let publish = publish.create_time(broker.replica().log.now());
     broker.scx().extends.hook_mgr().message_publish(None, from.clone(), &publish).await.unwrap_or(publish)
 }
 
@@ -231,12 +247,12 @@ fn topics<'a>(topic: &'a str, list: Option<&'a UserList>) -> impl Iterator<Item 
     list.is_none().then_some(Cow::Borrowed(topic)).into_iter().chain(of_users)
 }
 
-fn without_owner(from: &From, publish: Publish) -> Arc<Message> {
+fn without_owner(from: &From, publish: Publish) -> Message {
     if !publish.retain || from.username.is_none() {
-        return Arc::new(Message::new(from.clone(), publish));
+        return Message::new(from.clone(), publish);
     }
     // Remove the user name. A user of that name would otherwise own the Retained Message, and that user's limit would
     // then stop the bridge.
     let id = Id::new(from.node_id, from.lid, from.local_addr, from.remote_addr, from.client_id.clone(), None);
-    Arc::new(Message::new(From::from_bridge(id), publish))
+    Message::new(From::from_bridge(id), publish)
 }

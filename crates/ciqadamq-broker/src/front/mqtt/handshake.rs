@@ -12,8 +12,8 @@ use rmqtt::types::{ConnectAckReason, ConnectInfo, Id, Publish, Reason};
 
 use super::{Client, Flow};
 use crate::base::close::Close;
+use crate::base::directives::DECODED_PROPERTIES_MAX;
 use crate::base::env::{OTHER_LISTENER, TCP_LISTENER};
-use crate::base::list_property::DECODED_PROPERTIES_MAX;
 use crate::base::message::validate;
 use crate::delivery::subscriptions::Changes;
 use crate::front::broker::Broker;

@@ -13,8 +13,8 @@ use rmqtt::types::{CodecPublish, From, Publish, QoS};
 
 use super::{Client, Flow};
 use crate::base::close::Close;
+use crate::base::directives::{Directives, disregard_list};
 use crate::base::failure::Failure;
-use crate::base::list_property::disregard_list;
 use crate::base::message::Message;
 use crate::delivery::routing::Plan;
 use crate::front::mqtt::responses::{Ack, Response};
@@ -44,7 +44,7 @@ impl Client {
                 publish = delayed.parse(publish).map_err(|error| Close::new(code::TOPIC_NAME_INVALID, error.into()))?;
             }
         }
-        let key = self.take_key(&mut publish);
+        let directives = self.take_directives(&mut publish);
         let may_send_list = self.session.caller.may_send_list(&publish.topic);
         if !may_send_list {
             disregard_list(&mut publish);
@@ -56,19 +56,21 @@ impl Client {
             publish = rewritten;
         }
         let list = if may_send_list { self.take_list(&mut publish) } else { Ok(None) };
-        let (key, list) = match key {
-            Ok(key) => (key, list),
-            Err(refused) => (None, Err(refused)),
+        let (directives, list) = match directives {
+            Ok(directives) => (directives, list),
+            Err(refused) => (Directives::default(), Err(refused)),
         };
         let (list, within_limit) = match list {
             Ok(None) if publish.delay_interval.is_some() => (None, Box::pin(self.limit_delay(&mut publish)).await?),
             Ok(list) => (list, Ok(())),
             Err(refused) => (None, Err(refused)),
         };
-        if key.is_some() || self.broker.publisher().could_overtake(&publish, list.is_some(), &self.pipeline) {
+        if directives.key.is_some()
+            || self.broker.publisher().could_overtake(&publish, directives.purpose, list.is_some(), &self.pipeline)
+        {
             Box::pin(self.complete_direct_messages()).await?;
         }
-        let message = Arc::new(Message::new(from, publish).with_key(key));
+        let message = Arc::new(Message::new(from, publish).with_directives(directives));
         let sender = Sender { id: &self.engine.id, hooks: &*self.hooks, caller: &self.session.caller };
         let response =
             match self.broker.publisher().authorize(sender, &message.publish, list.as_ref()).await.and(within_limit) {
@@ -124,11 +126,12 @@ impl Client {
         list.map_err(|fault| Refused { disconnect, ..Refused::list(fault) })
     }
 
-    /// The same for an idempotency key.
+    /// The same for an idempotency key and a purpose.
     #[inline]
-    fn take_key(&self, publish: &mut Publish) -> Result<Option<Box<str>>, Refused> {
-        let key = self.broker.publisher().take_key(publish, self.session.caller.is_trusted());
-        key.map_err(|fault| Refused { disconnect: publish.qos == QoS::AtMostOnce, ..Refused::key(fault) })
+    fn take_directives(&self, publish: &mut Publish) -> Result<Directives, Refused> {
+        let directives = self.broker.publisher().take_directives(publish, self.session.caller.is_trusted());
+        directives
+            .map_err(|reason| Refused { disconnect: publish.qos == QoS::AtMostOnce, ..Refused::directive(reason) })
     }
 
     async fn stage(

@@ -12,7 +12,7 @@ use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
 use super::Client;
 use super::socket::Body;
 use crate::base::control_characters::without_controls;
-use crate::base::list_property::for_recipient;
+use crate::base::directives::for_recipient;
 use crate::base::mailbox::queue::Outbound;
 use crate::base::message::{Delivery, DropCause, seconds, tie};
 use crate::replica::SKEW_TOLERATED;

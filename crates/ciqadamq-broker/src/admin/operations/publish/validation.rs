@@ -1,7 +1,8 @@
 //! Checks a message of a REST request as the decoder checks a PUBLISH, and builds that PUBLISH.
 
 use ciqadamq_core::{
-    ApplicationMessage, IDEMPOTENCY_PROPERTY, KeyFault, ListFault, MessageProperties, OperationError, PublishRequest,
+    ApplicationMessage, EVENTS_PROPERTY, IDEMPOTENCY_PROPERTY, KeyFault, ListFault, MessageProperties,
+    ONLINE_ONLY_PROPERTY, OperationError, PURPOSE_PROPERTIES, PublishRequest, Purpose, PurposeFault,
     USER_PROPERTIES_MAX, USERIDS_PROPERTY, topic_name_fault,
 };
 use ciqadamq_protocol::has_control_characters;
@@ -9,11 +10,12 @@ use ciqadamq_session_state::Feature;
 use rmqtt::codec::v5::PublishProperties;
 use rmqtt::types::{CodecPublish, Publish, QoS};
 
+use crate::base::directives::{Directives, for_recipient};
 use crate::base::failure::Failure;
-use crate::base::list_property::for_recipient;
 use crate::base::message::{is_too_deep, validate};
 use crate::front::broker::Broker;
 use crate::publish::idempotency::check_key;
+use crate::publish::purpose::check_purpose;
 
 /// The most that a PUBLISH without properties adds to its topic and payload.
 const HEADER_BYTES: usize = 10;
@@ -28,6 +30,7 @@ pub(super) enum Fault {
     Field(&'static str, &'static str),
     List(ListFault),
     Key(KeyFault),
+    Purpose(PurposeFault),
     /// The message has an idempotency key, and the cluster cannot act on it.
     NoKeys(String),
 }
@@ -40,6 +43,10 @@ impl Fault {
             Self::Key(fault) => {
                 OperationError::Invalid { index, field: "idempotency_key", reason: format!("is refused: {fault}") }
             }
+            Self::Purpose(fault) => {
+                let field = if fault == PurposeFault::UnknownEvent { "events" } else { "online_only" };
+                OperationError::Invalid { index, field, reason: format!("is refused: {fault}") }
+            }
             Self::NoKeys(reason) => OperationError::Unavailable(format!("idempotency_key is refused: {reason}")),
             Self::List(fault @ ListFault::OldCluster) => OperationError::Unavailable(fault.to_string()),
             Self::List(fault) => {
@@ -49,10 +56,38 @@ impl Fault {
     }
 }
 
+pub(super) fn check(
+    broker: &Broker,
+    mut request: PublishRequest,
+    can_retain: bool,
+) -> Result<(Publish, Directives), Fault> {
+    let key = take_key(broker, &mut request)?;
+    let purpose = take_purpose(broker, &mut request).map_err(Fault::Purpose)?;
+    let publish = to_publish(broker, request, can_retain)?;
+    // The fields are checked under every cluster version, so that the end of an upgrade refuses no further request.
+    check_purpose(purpose, &publish, key.is_some()).map_err(Fault::Purpose)?;
+    let purpose = if broker.replica().has(Feature::Purposes) { purpose } else { Purpose::default() };
+    Ok((publish, Directives { key, purpose }))
+}
+
+/// Each field has precedence over its User Property.
+fn take_purpose(broker: &Broker, request: &mut PublishRequest) -> Result<Purpose, PurposeFault> {
+    let PublishRequest { events, online_only, ref mut properties, .. } = *request;
+    let has_field = |name: &str| {
+        name == EVENTS_PROPERTY && events.is_some() || name == ONLINE_ONLY_PROPERTY && online_only.is_some()
+    };
+    let pairs = properties.user_properties.extract_if(.., |(name, _)| PURPOSE_PROPERTIES.contains(&name.as_str()));
+    let pairs: Vec<_> = pairs.filter(|(name, _)| !has_field(name)).collect();
+    let mut purpose = broker.publisher().read_purpose(&pairs)?;
+    purpose.events = events.unwrap_or(purpose.events);
+    purpose.is_online_only = online_only.unwrap_or(purpose.is_online_only);
+    Ok(purpose)
+}
+
 /// The field has precedence over the User Property. While keys are off, that is an ordinary property.
 ///
 /// The lack of keys is no fault of the message. A worker must keep the message, and not discard it as invalid.
-pub(super) fn take_key(broker: &Broker, request: &mut PublishRequest) -> Result<Option<Box<str>>, Fault> {
+fn take_key(broker: &Broker, request: &mut PublishRequest) -> Result<Option<Box<str>>, Fault> {
     let field = request.idempotency_key.take().map(|key| check_key(&key)).transpose().map_err(Fault::Key)?;
     if !broker.replica().log.has_idempotency_keys() {
         return match field {
@@ -72,7 +107,7 @@ pub(super) fn take_key(broker: &Broker, request: &mut PublishRequest) -> Result<
     }
 }
 
-pub(super) fn check(broker: &Broker, request: PublishRequest, can_retain: bool) -> Result<Publish, Fault> {
+fn to_publish(broker: &Broker, request: PublishRequest, can_retain: bool) -> Result<Publish, Fault> {
     let PublishRequest { message, mut properties, list, .. } = request;
     let ApplicationMessage { topic, payload, qos, retain } = message;
     let qos = QoS::try_from(qos).map_err(|_| Fault::Field("qos", "must be 0, 1 or 2"))?;

@@ -11,8 +11,11 @@ use super::{
     INGRESS, Kafka, WAIT, repeats_in, sample, start, start_cluster, start_nodes, wait_for_count, wait_for_log,
     wait_for_problem,
 };
+use crate::backends::chat::{event, leave_session, resume};
+use crate::backends::rooms::user_properties;
 use crate::overload::resources::alarm;
 use crate::process::official_plugins::backend;
+use crate::storage::store::texts_until;
 
 const HAS_LEFT: &str = "has left the Kafka consumer group";
 
@@ -99,6 +102,34 @@ fn a_record_with_userids_reaches_each_user_if_its_topic_has_a_place_for_them() {
     wait_for_count(&broker, "skipped", 4);
     wait_for_problem(&broker, "4 messages (invalid list of users)");
     wait_for_count(&broker, "records", 2);
+}
+
+#[test]
+fn a_record_chooses_its_events_and_can_be_online_only() {
+    let kafka = Kafka::start();
+    let edits = [("fanout/${kafka.key}", "chat/${kafka.key}/room"), ("local.qos = 1", "")];
+    let broker = start(BrokerOptions::new(), INGRESS, &kafka, &edits);
+    let user = broker.user("ua");
+    leave_session(&broker, &user, "asleep", &["chat/ua/#"]);
+    let mut tab = broker.client(&user, Version::V5, "tab");
+    tab.subscribe(&["chat/ua/#"]);
+    let mut backend = backend(&broker);
+    backend.subscribe(&["$events/offline/+"]);
+    kafka.wait_for_offsets(4, 0);
+    let record = |value, headers: &str| Record { headers: headers.into(), ..Record::new(0, "{userid}", value) };
+    kafka.write([
+        record("unknown", "x-userids=ua x-ciqadamq-events=read"),
+        record("acknowledged", "x-userids=ua x-ciqadamq-online-only=true"),
+        record("quiet", "x-userids=ua x-ciqadamq-events="),
+        record("typing", "x-userids=ua x-ciqadamq-online-only=true qos=0"),
+        record("pushed", "x-userids=ua x-ciqadamq-events=offline"),
+    ]);
+    for text in ["quiet", "typing", "pushed"] {
+        assert!(!format!("{:?}", user_properties(&tab.expect("chat/ua/room", text))).contains("x-ciqadamq"));
+    }
+    assert_eq!(event("offline", &backend.message())["payload"], "pushed");
+    assert_eq!(texts_until(&mut resume(&broker, &user, "asleep"), "chat/ua/room", "pushed"), ["quiet"]);
+    wait_for_problem(&broker, "2 messages (invalid x-ciqadamq header)");
 }
 
 #[test]

@@ -1,24 +1,33 @@
-//! Removes the User Properties that hold a list of users or an idempotency key.
+//! The User Properties that instruct the broker: a list of users, an idempotency key, and a purpose.
 //!
-//! No recipient gets a list. A backend that forwards a user's properties would otherwise send to the user's list,
-//! or be refused for it. It is removed on delivery, because a stored message or one from an older node may still have it.
+//! No recipient gets them. A backend that forwards a user's properties would otherwise follow the user's instructions,
+//! or be refused for them. They are removed on delivery too, because a stored message or one from an older node may
+//! still have them.
 
 use std::borrow::Cow;
 
-use ciqadamq_core::{IDEMPOTENCY_PROPERTY, USER_PROPERTIES_MAX, USERIDS_PROPERTY};
+use ciqadamq_core::{PURPOSE_PROPERTIES, Purpose, USER_PROPERTIES_MAX, USERIDS_PROPERTY, directive_names};
 use rmqtt::types::Publish;
 
 /// The most User Properties of a message that has a list. The list does not count against the usual limit, so that a
 /// backend can forward all properties of a user.
 pub(crate) const PROPERTIES_WITH_LIST_MAX: usize = USER_PROPERTIES_MAX + 1;
 
-/// The most User Properties that are decoded. An idempotency key does not count against the limit either.
-pub(crate) const DECODED_PROPERTIES_MAX: usize = PROPERTIES_WITH_LIST_MAX + 1;
+/// The most User Properties that are decoded. An idempotency key and a purpose do not count against the limit either.
+pub(crate) const DECODED_PROPERTIES_MAX: usize = PROPERTIES_WITH_LIST_MAX + 1 + PURPOSE_PROPERTIES.len();
+
+/// The backend's instructions for one message, apart from its list of users.
+#[derive(Default)]
+pub(crate) struct Directives {
+    /// The idempotency key.
+    pub(crate) key: Option<Box<str>>,
+    pub(crate) purpose: Purpose,
+}
 
 /// The message as a recipient gets it. `has_keys` says that idempotency keys are on.
 #[inline]
 pub(crate) fn for_recipient(publish: &Publish, has_keys: bool) -> Cow<'_, Publish> {
-    let is_hidden = |name: &str| name == USERIDS_PROPERTY || has_keys && name == IDEMPOTENCY_PROPERTY;
+    let is_hidden = |name: &str| directive_names(has_keys).contains(&name);
     let mut pairs = publish.properties.iter().flat_map(|properties| &properties.user_properties);
     let mut publish = Cow::Borrowed(publish);
     if pairs.any(|(name, _)| is_hidden(name))
