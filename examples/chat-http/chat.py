@@ -18,7 +18,7 @@ from people import CONTACTS, ROOMS
 ID = re.compile(r"[A-Za-z0-9_-]{1,64}")
 # A forwarded message must fit `mqtt.max_packet_size`, and JSON takes up to twelve bytes for a character.
 TEXT_LENGTH_MAX = 50_000
-# Old presence is useless, so it must not wait in the queues of offline devices.
+# Old presence is useless, so it must not wait for a slow device.
 PRESENCE_SECS = 10
 
 log = logging.getLogger("backend")
@@ -105,23 +105,24 @@ def route(text: Text) -> list[Json]:
     # Receipts and push events repeat these properties.
     properties = {"properties": {"correlation_data": body["id"], "user_properties": [["from", body["from"]]]}}
     if "room" in body:
-        return [envelope(text.recipients, "room", body, key) | properties]
+        return [envelope(text.recipients, "room", body, key, events=("offline",)) | properties]
+    inbox = envelope([body["to"]], "inbox", body, key, events=("offline", "delivered")) | properties
     # The sender's copy goes first, so that its tick cannot overtake it.
-    return [envelope([body["from"]], "sent", body, key), envelope([body["to"]], "inbox", body, key) | properties]
+    return [envelope([body["from"]], "sent", body, key), inbox]
 
 
 def tick(receipt: Json) -> list[Json]:
     """Tells a text's sender that a device of the recipient has acknowledged it."""
     sender = dict(receipt.get("user_properties", [])).get("from")
     text_id = receipt.get("correlation_data")
-    # The senders' copies and the ticks themselves have receipts too.
+    # Other publishers' messages have receipts too, as all messages do until cluster version 9 is in force.
     if receipt["topic"] == f"chat/{receipt['userid']}/inbox" and sender and text_id:
         return [envelope([sender], "delivered", {"id": text_id}, key_of(sender, text_id))]
     return []
 
 
 def forward_presence(event: Json) -> list[Json]:
-    """QoS 0 displaces no queued message and causes no push. The devices ignore a repeat by its `at`."""
+    """An offline device gets nothing, and asks when it connects. The devices ignore a repeat by its `at`."""
     contacts = CONTACTS.get(event["userid"])
     if not contacts:
         return []
@@ -130,19 +131,24 @@ def forward_presence(event: Json) -> list[Json]:
         "userids": contacts,
         "payload": json.dumps(event),
         "qos": 0,
+        "online_only": True,
         "properties": {"message_expiry_secs": PRESENCE_SECS},
     }
     return [notice]
 
 
-def envelope(userids: list[str], kind: str, body: Json, key: str) -> Json:
-    """The broker puts each userid in place of `{userid}`, and reports a push even for a user without a session."""
+def envelope(userids: list[str], kind: str, body: Json, key: str, events: tuple[str, ...] = ()) -> Json:
+    """The broker puts each userid in place of `{userid}`, and reports a push even for a user without a session.
+
+    The message causes only the named events.
+    """
     return {
         "topic": "chat/{userid}/" + kind,
         "userids": userids,
         "payload": json.dumps(body),
         "qos": 2,
         "idempotency_key": key,
+        "events": events,
     }
 
 

@@ -18,13 +18,16 @@ const DEVICES = ["phone", "laptop"];
 const ID = /^[\w-]{1,64}$/;
 /** A forwarded message must fit `mqtt.max_packet_size`, and JSON takes up to six bytes for a character. */
 const TEXT_LENGTH_MAX = 100_000;
-/** Old presence is useless, so it must not wait in the queues of offline devices. */
+/** Old presence is useless, so it must not wait for a slow device. */
 const PRESENCE_SECS = 10;
 /** The second level is the backend's userid, so no user may read these topics. */
 const PUSH_RETRIES = "push-retries/backend";
 const DAY_SECS = 24 * 3600;
 /** A notification is useless after a day. It is tried until then, and never parked. */
 const PUSH_QUEUE = { age_max_secs: DAY_SECS, work: { park_after_secs: 2 * DAY_SECS } };
+/** A message without one of these User Properties causes both a push event and a receipt. */
+const NO_EVENTS = { "x-ciqadamq-events": "" };
+const ONLY_PUSH = { "x-ciqadamq-events": "offline" };
 const QUOTA_EXCEEDED = 0x97;
 const ALREADY_EXISTS = 409;
 
@@ -82,9 +85,10 @@ async function routeToPerson(sender, { id, from, text }, to) {
   if (!CONTACTS.get(from)?.includes(to)) throw new PermanentError("the recipient is no contact of the sender");
   // A receipt has no payload, but it repeats these properties.
   const properties = { correlationData: Buffer.from(id), userProperties: { from, ...keyOf(from, id) } };
+  const ofOwnCopy = { userProperties: { ...NO_EVENTS, ...keyOf(from, id) } };
   await Promise.all([
     publish(sender, `chat/${to}/inbox`, { id, from, to, text }, properties),
-    publish(sender, `chat/${from}/sent`, { id, from, to, text }, { userProperties: keyOf(from, id) }),
+    publish(sender, `chat/${from}/sent`, { id, from, to, text }, ofOwnCopy),
   ]);
 }
 
@@ -98,7 +102,7 @@ async function routeToRoom(sender, { id, from, text }, room) {
   // These rooms never change. If yours do, store the members with the message: a retry for other userids is a new message.
   const members = ROOMS.get(room);
   if (!members?.includes(from)) throw new PermanentError("the sender is no member of the room");
-  const properties = { userProperties: { "x-userids": members.join(","), ...keyOf(from, id) } };
+  const properties = { userProperties: { "x-userids": members.join(","), ...ONLY_PUSH, ...keyOf(from, id) } };
   await publish(sender, "chat/{userid}/room", { id, from, room, text }, properties);
 }
 
@@ -109,9 +113,9 @@ async function routeToRoom(sender, { id, from, text }, room) {
  */
 async function tick(sender, { userid, topic, correlation_data: id, user_properties }) {
   const from = new Map(user_properties).get("from");
-  // The senders' copies and the ticks themselves have receipts too.
+  // Other publishers' messages have receipts too, as all messages do until cluster version 9 is in force.
   if (topic !== `chat/${userid}/inbox` || !from || !id) return;
-  await publish(sender, `chat/${from}/delivered`, { id }, { userProperties: keyOf(from, id) });
+  await publish(sender, `chat/${from}/delivered`, { id }, { userProperties: { ...NO_EVENTS, ...keyOf(from, id) } });
 }
 
 /**

@@ -100,7 +100,7 @@ async function publish(client, topic, body, properties) {
 }
 
 /**
- * Publishes JSON at QoS 0, which displaces no queued message and causes no push notification.
+ * Publishes JSON at QoS 0 to the connected devices. The broker stores nothing, and causes no push notification.
  * It uses the API, because MQTT does not confirm such a message.
  * @param {Broker} broker
  * @param {string} topic
@@ -109,7 +109,8 @@ async function publish(client, topic, body, properties) {
  */
 async function publishNotice(broker, topic, body, expirySecs) {
   const properties = { message_expiry_secs: expirySecs };
-  await call(broker, "POST", "publish", { topic, payload: JSON.stringify(body), qos: 0, properties });
+  const message = { topic, payload: JSON.stringify(body), qos: 0, online_only: true, properties };
+  await call(broker, "POST", "publish", message);
 }
 
 /**

@@ -162,15 +162,21 @@ const STORIES = {
     assert.deepEqual(texts, ["one", "two"]);
   },
 
-  async "typing displaces no text"(first, second) {
+  async "typing displaces no text, and does not wait for an offline phone"(first, second) {
     await second.client.endAsync();
     await say(first, "kept");
     await see(first, "kept");
     const typing = setInterval(guide.sendTyping, 50, first.client, "u1", room);
     await until(() => received(first, "typing").length >= UPDATES);
     clearInterval(typing);
+    // The backend handles one sender's messages in order, so no update is still on its way after this edit.
+    await send(first, { kind: "edit", target: "none", text: "flush" });
+    await see(first, "flush");
     const returned = await open(second.login);
-    await see(returned, "kept");
+    await say(first, "later");
+    await see(returned, "later");
+    const texts = returned.messages.map((message) => message.text ?? message.kind);
+    assert.deepEqual(texts, ["kept", "flush", "later"]);
     assert.equal(returned.epoch, second.epoch);
   },
 

@@ -8,15 +8,18 @@ import os
 import time
 from pathlib import Path
 
+import chat
 import people
 import push
 from broker import Broker, Json
+from database import Database
 from output import say
 
 # All servers of an account would share this socket's path.
 control_socket_disable = True
 
 post = Broker.post
+handle = chat.handle
 call_push_service = push.call_push_service
 
 
@@ -24,6 +27,13 @@ def post_aloud(broker: Broker, path: str, body: Json) -> Json:
     response = post(broker, path, body)
     say(f"published {len(body['messages'])} messages")
     return response
+
+
+def handle_aloud(database: Database, broker: Broker, items: list[Json]) -> list[str]:
+    for item in items:
+        if item["type"] in ("offline", "delivered"):
+            say(f"event {item['type']} {item['event'].get('topic')}")
+    return handle(database, broker, items)
 
 
 def hang_and_push(userid: str, reason: str, line: str) -> None:
@@ -38,4 +48,5 @@ def hang_and_push(userid: str, reason: str, line: str) -> None:
 
 people.ROOMS.update(json.loads(os.environ["ROOMS"]))
 Broker.post = post_aloud
+chat.handle = handle_aloud
 push.call_push_service = hang_and_push

@@ -147,6 +147,50 @@ fn the_senders_own_text_and_an_old_event_cause_no_push() {
 }
 
 #[test]
+fn the_backend_gets_no_event_that_it_ignores_apart_from_a_rooms_sender() {
+    let operator = operator_with_example();
+    let trial = start(&operator, &json!({}));
+    let mut sender = trial.device("u1");
+    let account = trial.broker.user("u2");
+    let mut recipient = trial.device_of(&account);
+    sender.send(&to_person("u3", "stranger"));
+    sender.expect("refused", "stranger");
+    sender.send(&to_room("lobby", "public"));
+    sender.expect("room", "public");
+    recipient.expect("room", "public");
+    sender.send(&to_person("u2", "private"));
+    sender.expect("sent", "private");
+    recipient.expect("inbox", "private");
+    sender.expect("delivered", "private");
+    trial.disconnect(sender);
+    trial.disconnect(recipient);
+
+    let missed = [to_person("u3", "refused"), to_room("lobby", "room"), to_person("u2", "inbox")];
+    assert_eq!(trial.post_list(&missed.map(|body| item("u1", &body))), json!(["refused", "room", "inbox"]));
+    let mut recipient = trial.device_of(&account);
+    recipient.expect("room", "room");
+    recipient.expect("inbox", "inbox");
+    trial.disconnect(recipient);
+
+    eventually("the backend has handled all events", || {
+        let groups = trial.broker.rest.get("/api/v1/groups").json()["groups"].take();
+        groups.as_array()?.iter().all(|group| group["backlog"] == 0).then_some(())
+    });
+    let mut events = trial.printed("event ");
+    events.sort();
+    let expected = [
+        "event delivered chat/u2/inbox",
+        "event delivered chat/u2/inbox",
+        "event offline chat/u1/room",
+        "event offline chat/u2/inbox",
+        "event offline chat/u2/room",
+        "event offline chat/u3/room",
+        "event offline chat/u3/room",
+    ];
+    assert_eq!(events, expected);
+}
+
+#[test]
 fn a_push_service_that_hangs_holds_no_text_and_no_other_push() {
     let operator = operator_with_example();
     let trial = start(&operator, &json!({}));

@@ -7,7 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ciqadamq_tests::programs::script;
-use ciqadamq_tests::{Broker, Client, Response, Server, eventually, eventually_within, free_addresses, request};
+use ciqadamq_tests::{
+    Account, Broker, Client, Response, Server, eventually, eventually_within, free_addresses, request,
+};
 use hmac::{Hmac, Mac as _};
 use serde_json::{Value, json};
 use sha2::Sha256;
@@ -61,9 +63,20 @@ impl<'a> Trial<'a> {
 
     /// Connects the only device of a new user.
     pub fn device(&self, userid: &str) -> Device {
-        let mut client = resume(&self.broker, &self.broker.user(userid), userid);
-        client.subscribe(&[&format!("chat/{userid}/#")]);
-        Device { client, userid: userid.into() }
+        self.device_of(&self.broker.user(userid))
+    }
+
+    /// Connects a user's only device, and resumes its session if it has one.
+    pub fn device_of(&self, user: &Account) -> Device {
+        let mut client = resume(&self.broker, user, &user.userid);
+        client.subscribe(&[&format!("chat/{}/#", user.userid)]);
+        Device { client, userid: user.userid.clone() }
+    }
+
+    /// Returns when the broker has the device's last acknowledgement.
+    pub fn disconnect(&self, device: Device) {
+        device.client.disconnect();
+        self.broker.rest.wait_offline(&device.userid);
     }
 
     /// Signs a request as the broker does.
