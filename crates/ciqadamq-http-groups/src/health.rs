@@ -9,6 +9,7 @@ mod lines;
 mod outage;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -45,8 +46,6 @@ pub(crate) struct Health<T> {
     limits: Limits,
     /// The failures since the latest success.
     outage: Option<Outage>,
-    /// The lists that have timed out since a message was last done. A successful probe does not end this.
-    stall: Option<Outage>,
     /// Whether the latest request of this node has had a valid response. Only then may a batch go.
     is_confirmed: bool,
     has_other_nodes: bool,
@@ -120,7 +119,6 @@ impl<T> Health<T> {
             lines: Lines::default(),
             limits: Limits::new(rules),
             outage: None,
-            stall: None,
             is_confirmed: false,
             has_other_nodes: false,
             open: Open::default(),
@@ -134,7 +132,6 @@ impl<T> Health<T> {
         self.rules = rules;
         self.limits = Limits::new(rules);
         self.outage = None;
-        self.stall = None;
         self.is_confirmed = false;
     }
 
@@ -158,7 +155,7 @@ impl<T> Health<T> {
             let is_due = is_needed && !self.is_pausing(now) && !self.open.has_empty_probe;
             return is_due.then(|| self.open(Vec::new(), Purpose::Confirm, true, now));
         }
-        while self.has_room() {
+        while self.has_room(now) {
             let is_probe = self.is_down() && !self.lets_fresh_pass();
             let Some(line) = self.next_line(is_probe, now) else { break };
             let items = self.lines.take(line, self.limits.list(), &mut admit, &mut self.effects.verdicts);
@@ -215,6 +212,7 @@ impl<T> Health<T> {
     /// Forgets the messages and the open requests, because this node has lost the queue or gives it up.
     pub(crate) fn release(&mut self) {
         self.lines.release();
+        self.limits.timeouts.end_stall();
         self.open = Open::default();
         self.is_confirmed = false;
         self.effects = Effects::default();
@@ -233,12 +231,11 @@ impl<T> Health<T> {
 
     /// Whether all lists time out, as when a service behind the backend hangs. Their messages would take long to fail one by one.
     pub(crate) fn is_stalled(&mut self, now: Instant) -> bool {
-        self.stall.take_if(|stall| stall.is_stale(now));
-        self.stall.as_ref().is_some_and(|stall| stall.affects_all_lanes() && stall.is_lasting(false))
+        self.rules.has_batches && self.limits.timeouts.is_stalled(now)
     }
 
-    fn has_room(&self) -> bool {
-        self.limits.takes_request(self.open.all - usize::from(self.open.has_empty_probe), self.open.suspect)
+    fn has_room(&self, now: Instant) -> bool {
+        self.limits.takes_request(self.open.all - usize::from(self.open.has_empty_probe), self.open.suspect, now)
     }
 
     fn line_in_turn(&self, now: Instant) -> Option<Line> {
@@ -296,7 +293,7 @@ impl<T> Health<T> {
         }
         let is_long = line == Line::Fresh && items.len() >= self.limits.list();
         let request = self.open(items, Purpose::Send(line), is_probe, now);
-        let is_full = is_long && !self.has_room() || self.lines.has(line);
+        let is_full = is_long && !self.has_room(now) || self.lines.has(line);
         if let Some(headroom) = &mut self.limits.headroom {
             headroom.note_start(is_full, request.is_first, now);
         }
@@ -319,12 +316,11 @@ impl<T> Health<T> {
         self.is_confirmed = true;
         // Ending the waits of all lanes would turn a message that crashes the backend into a loop.
         self.effects.resumed.extend(take(&mut self.probes));
-        if self.limits.is_silent {
+        if self.limits.timeouts.is_silent() {
             // The backend has got over a stall, and the retry that caused it may cause the next.
             self.lines.postpone_limited();
         }
         let has_done = request.items.iter().any(|item| valid.acknowledges(item.id));
-        self.stall.take_if(|_| has_done);
         self.limits.note_success(&request, has_done, load, now);
         let failed = Verdict::Failed(FailureReason::HttpStatus(valid.status));
         for item in request.items {
@@ -336,11 +332,6 @@ impl<T> Health<T> {
     fn fail(&mut self, request: Request<T>, error: RequestError, load: &Load, now: Instant) {
         self.limits.note_failure(&request, &error, load, now);
         self.note_in_outage(&request, &error, now);
-        if request.is_batch && !request.items.is_empty() && error.is_timeout() {
-            let stall = self.stall.get_or_insert_with(|| Outage::begin(error.clone(), now));
-            stall.note_lanes(&request.items);
-            stall.note_failure(error.clone(), request.began, now);
-        }
         self.is_confirmed = false;
         let Some(reason) = error.failure_reason() else {
             return self.lines.put_back(request.items);
@@ -348,7 +339,7 @@ impl<T> Health<T> {
         let is_alone = request.items.len() == 1;
         for item in request.items {
             if request.is_batch && !(is_alone && item.is_suspect()) {
-                self.lines.add_doubted(item);
+                self.lines.add_doubted(item, error.is_timeout());
                 continue;
             }
             if request.is_probe && self.probes.len() < PROBES_REMEMBERED {

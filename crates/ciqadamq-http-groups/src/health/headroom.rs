@@ -16,8 +16,6 @@ const JITTER: Duration = Duration::from_millis(20);
 const REST: Duration = Duration::from_secs(1);
 /// After this time without a request, the provider may have begun to hang. A lane's next event comes sooner.
 const LULL: Duration = Duration::from_millis(100);
-/// The first attempts of this many requests in a row time out only if the provider hangs, and not one event.
-const TIMEOUTS_OF_PROVIDER: u8 = 2;
 
 pub(super) struct Headroom {
     requests: f64,
@@ -26,8 +24,6 @@ pub(super) struct Headroom {
     /// The time of the latest request that has done some work.
     work_time: Duration,
     worked_at: Option<Instant>,
-    /// The first attempts that have timed out since then.
-    timeouts: u8,
     /// Its line, until a probe follows. Each further request needs a success, or requests that hang would take all workers.
     working: Option<Line>,
     /// When a probe is due, if messages of that line wait.
@@ -43,7 +39,6 @@ impl Headroom {
             fastest_probe: Duration::MAX,
             work_time: Duration::ZERO,
             worked_at: None,
-            timeouts: 0,
             // The very first event may be one that hangs.
             working: Some(Line::Fresh),
             probe_at: None,
@@ -53,12 +48,6 @@ impl Headroom {
 
     pub(super) fn requests(&self) -> usize {
         self.requests as usize
-    }
-
-    /// The repeats that do not count as [`Self::requests`], so that one event that hangs does not take the only request.
-    /// An abandoned request still holds its worker, so there are none while all events hang.
-    pub(super) fn spare_requests(&self) -> usize {
-        usize::from(self.timeouts < TIMEOUTS_OF_PROVIDER)
     }
 
     /// The line that may get another request, and the time of its probe.
@@ -81,7 +70,6 @@ impl Headroom {
         self.working = Some(line);
         self.work_time = time;
         self.worked_at = Some(now);
-        self.timeouts = 0;
         if !is_full {
             self.change(-0.5 / self.requests.floor());
         }
@@ -90,10 +78,6 @@ impl Headroom {
     pub(super) fn note_failure(&mut self) {
         self.working = None;
         self.change(-1.0);
-    }
-
-    pub(super) fn note_timeout_of_first_attempt(&mut self) {
-        self.timeouts = self.timeouts.saturating_add(1);
     }
 
     pub(super) fn note_probe(&mut self, time: Duration) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::headroom::Headroom;
+use super::timeouts::Timeouts;
 use super::{Item, Purpose, Request, Rules};
 use crate::response::RequestError;
 
@@ -41,8 +42,7 @@ pub(super) struct Limits {
     time_for_one: Option<Duration>,
     /// The time after which a request is abandoned, by the broker or by a proxy.
     patience: Duration,
-    /// Whether a request has timed out since a message was last done.
-    pub(super) is_silent: bool,
+    pub(super) timeouts: Timeouts,
     /// Whether a request has been refused since the latest valid response.
     is_refusing: bool,
     /// The valid responses with nothing done since a message was last done.
@@ -60,15 +60,15 @@ impl Limits {
             list: 1,
             time_for_one: None,
             patience: rules.timeout,
-            is_silent: false,
+            timeouts: Timeouts::default(),
             is_refusing: false,
             fruitless: 0,
             retries_rest_until: None,
         }
     }
 
-    pub(super) fn takes_request(&self, open: usize, open_repeats: usize) -> bool {
-        let spare = self.headroom.as_ref().map_or(0, Headroom::spare_requests);
+    pub(super) fn takes_request(&self, open: usize, open_repeats: usize, now: Instant) -> bool {
+        let spare = self.spare_requests(now);
         open < self.bearable as usize && open - open_repeats.min(spare) < self.requests()
     }
 
@@ -76,9 +76,8 @@ impl Limits {
         if self.rules.has_batches { self.list } else { 1 }
     }
 
-    /// A backend that has stalled gives no response until it has worked off the abandoned requests, so retries must not add to those.
     pub(super) fn takes_retry(&self, open_retries: usize, now: Instant) -> bool {
-        let retries_max = if self.is_silent { 1 } else { (self.requests() / 2).max(1) };
+        let retries_max = (self.requests() / 2).max(self.spare_requests(now)).clamp(1, self.timeouts.retries_max(now));
         open_retries < retries_max && self.retries_rest_until.is_none_or(|end| end <= now)
     }
 
@@ -100,10 +99,13 @@ impl Limits {
             }
         }
         if request.items.is_empty() {
+            if time > self.quick() {
+                self.timeouts.note_slow_probe();
+            }
             return;
         }
         if has_done {
-            self.is_silent = false;
+            self.timeouts.note_done(request);
             self.fruitless = 0;
             self.retries_rest_until = None;
             self.grow_list(request, time);
@@ -117,7 +119,7 @@ impl Limits {
     pub(super) fn note_failure<T>(&mut self, request: &Request<T>, error: &RequestError, load: &Load, now: Instant) {
         let time = now - request.began;
         if error.is_timeout() {
-            self.is_silent = true;
+            self.timeouts.note_timeout(request, error, now);
             // Such a message may hold its worker for as long again. In a mere stall, a rest would delay the recovery.
             let hangs = request.items.iter().any(Item::has_failed_repeatedly);
             self.retries_rest_until = self.retries_rest_until.max(hangs.then_some(now + time));
@@ -138,14 +140,15 @@ impl Limits {
         }
         if let Some(headroom) = &mut self.headroom {
             headroom.note_failure();
-            if error.is_timeout() && !request.is_suspect() {
-                headroom.note_timeout_of_first_attempt();
-            }
         }
     }
 
     fn requests(&self) -> usize {
         self.headroom.as_ref().map_or(usize::MAX, Headroom::requests).min(self.bearable as usize)
+    }
+
+    fn spare_requests(&self, now: Instant) -> usize {
+        if self.headroom.is_some() { self.timeouts.spare_requests(now) } else { 0 }
     }
 
     fn grow_list<T>(&mut self, request: &Request<T>, time: Duration) {

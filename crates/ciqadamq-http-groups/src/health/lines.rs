@@ -6,7 +6,7 @@ use std::mem::take;
 use ciqadamq_broker::Verdict;
 use ciqadamq_core::{FailureReason, WorkFailure};
 
-/// A message goes alone after this many requests without a valid response.
+/// A message goes alone after this many requests without a valid response, or after one timeout.
 const DOUBTS_MAX: u8 = 2;
 /// Retries with fewer failures go first, up to this number. An outage can give a good message many.
 const FAILURES_RANKED: u32 = 8;
@@ -26,7 +26,7 @@ pub(crate) struct Item<T> {
     pub(crate) failure: Option<WorkFailure>,
     /// The size of its payload.
     pub(crate) bytes: usize,
-    /// Its requests without a valid response that have not counted as failures. It begins at 0.
+    /// Its requests without a valid response that have not counted as failures. It begins at 0, and a timeout counts twice.
     pub(crate) doubts: u8,
 }
 
@@ -128,8 +128,9 @@ impl<T> Lines<T> {
         }
     }
 
-    pub(super) fn add_doubted(&mut self, mut item: Item<T>) {
-        item.doubts = item.doubts.saturating_add(1);
+    /// After a timeout it goes alone at once. In another list, a message that hangs would hold the others as long again.
+    pub(super) fn add_doubted(&mut self, mut item: Item<T>, has_timed_out: bool) {
+        item.doubts = if has_timed_out { DOUBTS_MAX } else { item.doubts.saturating_add(1) };
         self.add(item);
     }
 

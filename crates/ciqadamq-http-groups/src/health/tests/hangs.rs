@@ -1,6 +1,183 @@
 //! Lists that time out although the backend responds to probes.
 
+use super::site::TIMEOUT;
 use super::*;
+
+const MEMBERS: u64 = 40;
+/// The lanes of the room come after all others.
+const FIRST_MEMBER: u64 = 10_000;
+/// The room's messages are published then.
+const BEGIN: f64 = 10.2;
+const SMALL_BURST: u64 = 40;
+const LARGE_BURST: u64 = 2000;
+const TIMEOUT_SECS: f64 = TIMEOUT.as_secs_f64();
+
+#[derive(Debug, Clone, Copy)]
+enum Place {
+    Front,
+    Middle,
+    End,
+    Spread,
+}
+
+const PLACES: [Place; 4] = [Place::Front, Place::Middle, Place::End, Place::Spread];
+
+/// One message for each member, of which some hang, beside healthy texts and pushes of other lanes.
+#[derive(Debug, Clone, Copy)]
+struct Room {
+    kind: Kind,
+    hanging: u64,
+    place: Place,
+    /// The size of an earlier burst, which has lengthened the lists.
+    burst: u64,
+}
+
+impl Room {
+    fn hangs(&self, member: u64) -> bool {
+        let healthy = MEMBERS - self.hanging;
+        match self.place {
+            Place::Front => member < self.hanging,
+            Place::Middle => (healthy / 2..healthy / 2 + self.hanging).contains(&member),
+            Place::End => member >= healthy,
+            Place::Spread => member * self.hanging % MEMBERS < self.hanging,
+        }
+    }
+
+    fn publish(&self, site: &mut Site, until_secs: u64) {
+        let message = |kind, lane, at_secs| Message { kind, ..Message::text(lane, at_secs) };
+        site.publish_all((0..self.burst).map(|lane| message(self.kind, 1000 + lane, 0.0)));
+        site.publish_all((0..MEMBERS).map(|member| Message {
+            harm: self.hangs(member).then_some(Harm::Hangs),
+            ..message(self.kind, FIRST_MEMBER + member, BEGIN)
+        }));
+        for kind in [Kind::Text, Kind::Push] {
+            site.publish_all((22..2 * until_secs).map(|lane| message(kind, lane, lane as f64 / 2.0)));
+        }
+    }
+}
+
+impl Site {
+    fn healthy_members(&self) -> impl Iterator<Item = &Message> {
+        self.messages.iter().filter(|message| message.lane >= FIRST_MEMBER && message.harm.is_none())
+    }
+
+    fn longest_delay_in_room(&self) -> f64 {
+        self.healthy_members().map(Message::delay).fold(0.0, f64::max)
+    }
+
+    /// The longest delay outside the room, among the messages that are published so long after it, or later.
+    fn longest_fresh_delay(&self, kind: Kind, after_secs: f64) -> f64 {
+        let is_late = |message: &&Message| message.at.as_secs_f64() >= BEGIN + after_secs;
+        let fresh = self.messages.iter().filter(|message| message.kind == kind && message.lane < FIRST_MEMBER);
+        fresh.filter(is_late).map(Message::delay).fold(0.0, f64::max)
+    }
+}
+
+/// Runs the room with its hanging messages at each place, after each burst.
+fn simulate_room(kind: Kind, hanging: u64, check: impl Fn(&Site)) {
+    for place in PLACES {
+        for burst in [SMALL_BURST, LARGE_BURST] {
+            let room = Room { kind, hanging, place, burst };
+            println!("{room:?}");
+            simulate(BATCHES, Server::default, |site| {
+                room.publish(site, 90 + 20 * hanging.min(12));
+                site.run_until(600.0);
+                check(site);
+            });
+        }
+    }
+}
+
+#[track_caller]
+fn expect_one_timeout_and_one_repeat(site: &Site) {
+    at_most("the room", site.longest_delay_in_room(), TIMEOUT_SECS + 1.0);
+    assert!(site.healthy_members().all(|message| message.times_handled <= 2));
+    at_most("a fresh text", site.longest_fresh_delay(Kind::Text, 0.0), 0.2);
+    at_most("a fresh push", site.longest_fresh_delay(Kind::Push, 0.0), 1.0);
+}
+
+#[test]
+fn a_message_that_hangs_costs_the_others_in_its_list_one_timeout_and_one_repeat() {
+    for kind in [Kind::Text, Kind::Push] {
+        simulate_room(kind, 1, expect_one_timeout_and_one_repeat);
+    }
+}
+
+/// Each retry takes another worker for good, so the site lasts only for a minute.
+#[test]
+fn the_others_in_a_list_need_no_worker_to_be_killed() {
+    for kind in [Kind::Text, Kind::Push] {
+        for place in PLACES {
+            simulate(
+                BATCHES,
+                || Server { worker_timeout: 1000.0, ..Server::default() },
+                |site| {
+                    Room { kind, hanging: 1, place, burst: LARGE_BURST }.publish(site, 55);
+                    site.run_until(60.0);
+                    expect_one_timeout_and_one_repeat(site);
+                },
+            );
+        }
+    }
+}
+
+#[test]
+fn one_message_that_hangs_is_no_stall() {
+    for kind in [Kind::Text, Kind::Push] {
+        simulate(BATCHES, Server::default, |site| {
+            Room { kind, hanging: 1, place: Place::Front, burst: LARGE_BURST }.publish(site, 0);
+            for secs in 1..120 {
+                site.run_until(secs.into());
+                assert!(!site.is_stalled(kind), "reported after {secs} s");
+            }
+        });
+    }
+}
+
+#[test]
+fn many_pushes_that_hang_delay_no_text_and_only_their_first_attempts_delay_a_push() {
+    for hanging in [3, 10, 30] {
+        simulate_room(Kind::Push, hanging, |site| {
+            at_most("a fresh text", site.longest_fresh_delay(Kind::Text, 0.0), 0.2);
+            at_most("a fresh push", site.longest_fresh_delay(Kind::Push, 0.0), TIMEOUT_SECS);
+            at_most("a later push", site.longest_fresh_delay(Kind::Push, 2.0 * TIMEOUT_SECS), 1.0);
+            at_most("the room", site.longest_delay_in_room(), hanging as f64 * TIMEOUT_SECS + 1.0);
+            assert!(site.healthy_members().all(|message| message.times_handled <= 2));
+        });
+    }
+}
+
+/// The first attempts go in several lists at once, which take all workers if enough of them hang.
+#[test]
+fn the_retries_of_many_texts_that_hang_leave_workers_to_the_others() {
+    for hanging in [3, 10, 30] {
+        simulate_room(Kind::Text, hanging, |site| {
+            let (longest, calm_after) = if hanging < 5 { (0.2, 0.0) } else { (100.0, 240.0) };
+            at_most("a fresh text", site.longest_fresh_delay(Kind::Text, 0.0), longest);
+            at_most("a later text", site.longest_fresh_delay(Kind::Text, calm_after), 0.2);
+            at_most("a later push", site.longest_fresh_delay(Kind::Push, calm_after), 0.2);
+            at_most("the room", site.longest_delay_in_room(), (1.5 * hanging as f64 + 1.0) * TIMEOUT_SECS);
+        });
+    }
+}
+
+#[test]
+fn the_items_of_full_lists_that_have_timed_out_get_more_and_more_requests() {
+    simulate(
+        BATCHES,
+        || Server::concurrent(0.1),
+        |site| {
+            site.publish_all((0..6000).map(|lane| Message::text(lane, 0.0)));
+            site.run_until(10.0);
+            site.server.per_text = 1000.0;
+            site.publish_all((0..1600).map(|lane| Message::text(lane, 10.0)));
+            site.run_until(20.0);
+            site.server.per_text = 0.0001;
+            site.run_until(100.0);
+            at_most("delay", site.longest_delay(), 3.0 * TIMEOUT_SECS);
+        },
+    );
+}
 
 #[test]
 fn a_provider_that_hangs_is_reported_from_the_second_timeout_until_it_recovers() {

@@ -111,3 +111,17 @@ fn expired_messages_and_retries_beyond_half_of_the_bytes_leave_the_window() {
     health.tidy(|number| [0, 13].contains(number));
     assert_eq!(health.take_effects().verdicts, [13, 0, 10, 11].map(|number| (number, Verdict::Returned)));
 }
+
+#[test]
+fn a_node_that_gives_up_the_queue_reports_no_stall() {
+    let mut health = warm();
+    let mut now = Instant::now();
+    for result in [Err(RequestError::Timeout), Ok(Valid { status: 200, done: None }), Err(RequestError::Timeout)] {
+        let request = health.start(now, |_| Admission::Admitted).unwrap();
+        now += if result.is_err() { RULES.timeout } else { Duration::ZERO };
+        health.finish(request, result, &mut Load::default(), now);
+    }
+    assert!(health.is_stalled(now));
+    health.release();
+    assert!(!health.is_stalled(now));
+}

@@ -9,9 +9,6 @@ use super::message::{Harm, Kind, Message, Number};
 use super::site::{CallId, Event, Site, TIMEOUT};
 use crate::response::{RequestError, Valid};
 
-/// A worker is killed after this time in one request.
-const WORKER_TIMEOUT_SECS: f64 = 30.0;
-
 /// Decides whether the proxy responds in the application's place.
 pub type Gate = Box<dyn FnMut(&mut Arrival<'_>) -> Option<RequestError>>;
 
@@ -26,6 +23,8 @@ pub struct Server {
     /// From this time on, the application gives up each push after the second value.
     pub pushes_fail: Option<(f64, f64)>,
     pub proxy_timeout: f64,
+    /// A worker is killed after this time in one request.
+    pub worker_timeout: f64,
     pub restart: f64,
     pub gate: Gate,
     pub backlog: VecDeque<CallId>,
@@ -57,6 +56,7 @@ impl Default for Server {
             provider: |_, _| 0.0,
             pushes_fail: None,
             proxy_timeout: 60.0,
+            worker_timeout: 30.0,
             restart: 3.0,
             gate: Box::new(|_| None),
             backlog: VecDeque::new(),
@@ -152,7 +152,7 @@ impl Site {
             && let Some(id) = self.server.backlog.pop_front()
         {
             self.server.working.insert(id);
-            self.after(WORKER_TIMEOUT_SECS, Event::Kill(id));
+            self.after(self.server.worker_timeout, Event::Kill(id));
             let pushes = self.calls[id].items.iter().filter(|number| self.messages[**number].kind == Kind::Push);
             let provider = (self.server.provider)(&mut self.random, pushes.count());
             self.after_about(self.server.per_request + provider, Event::Step(id, None));
