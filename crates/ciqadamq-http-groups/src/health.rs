@@ -19,9 +19,9 @@ use ciqadamq_broker::Verdict;
 use ciqadamq_core::FailureReason;
 use tokio::time::Instant;
 
-use self::limits::Limits;
 pub(crate) use self::limits::{LIST_MAX, Load};
-pub(crate) use self::lines::{Admission, Item};
+use self::limits::{Limits, is_abandoned};
+pub(crate) use self::lines::{Admission, History, Item};
 use self::lines::{Line, Lines};
 use self::outage::Outage;
 use crate::response::{RequestError, Valid};
@@ -89,7 +89,8 @@ enum Purpose {
 #[derive(Default)]
 struct Open {
     all: usize,
-    limited: usize,
+    retries: usize,
+    timed_out: usize,
     suspect: usize,
     has_empty_probe: bool,
 }
@@ -101,9 +102,8 @@ impl<T> Default for Effects<T> {
 }
 
 impl<T> Request<T> {
-    /// Whether it counts against the limit for retries.
-    fn is_limited(&self) -> bool {
-        self.purpose == Purpose::Send(Line::Limited)
+    fn is_from(&self, line: Line) -> bool {
+        self.purpose == Purpose::Send(line)
     }
 
     /// Whether it has a message that has been sent in vain before.
@@ -141,7 +141,7 @@ impl<T> Health<T> {
 
     /// Takes a message that the queue has assigned to this node.
     pub(crate) fn hold(&mut self, item: Item<T>) {
-        self.lines.add(item);
+        self.lines.receive(item);
     }
 
     /// Begins the next request, if one is due. `admit` sees each message before it joins the request.
@@ -176,7 +176,8 @@ impl<T> Health<T> {
         now: Instant,
     ) {
         self.open.all -= 1;
-        self.open.limited -= usize::from(request.is_limited());
+        self.open.retries -= usize::from(request.is_from(Line::Retry));
+        self.open.timed_out -= usize::from(request.is_from(Line::TimedOut));
         self.open.suspect -= usize::from(request.is_suspect());
         self.open.has_empty_probe &= !request.items.is_empty();
         match result {
@@ -191,8 +192,9 @@ impl<T> Health<T> {
 
     /// When [`Self::start`] may have a request although nothing else has happened.
     pub(crate) fn wake_at(&self, now: Instant) -> Option<Instant> {
-        let times = [self.next_probe(), self.next_search_for_worker(), self.limits.retries_rest_until];
-        times.into_iter().flatten().filter(|at| *at > now).min()
+        let probes = [self.next_probe(), self.next_search_for_worker()];
+        let rests = [self.limits.retries_rest_until, self.limits.timeouts.rest_until];
+        probes.into_iter().chain(rests).flatten().filter(|at| *at > now).min()
     }
 
     /// Frees the window of these messages, and of too many bytes of retries. Call it about once a second.
@@ -212,7 +214,7 @@ impl<T> Health<T> {
     /// Forgets the messages and the open requests, because this node has lost the queue or gives it up.
     pub(crate) fn release(&mut self) {
         self.lines.release();
-        self.limits.timeouts.end_stall();
+        self.limits.timeouts.end_reports();
         self.open = Open::default();
         self.is_confirmed = false;
         self.effects = Effects::default();
@@ -234,12 +236,19 @@ impl<T> Health<T> {
         self.rules.has_batches && self.limits.timeouts.is_stalled(now)
     }
 
+    /// Whether several messages have timed out in a list and alone, and the queue does not name them yet.
+    /// It does so after a second failure, which comes only when all items of those lists have gone alone.
+    pub(crate) fn has_hanging_messages(&self, now: Instant) -> bool {
+        let has_some_left = self.open.timed_out > 0 || self.lines.has(Line::TimedOut);
+        self.rules.has_batches && has_some_left && self.limits.timeouts.keep_recurring(now)
+    }
+
     fn has_room(&self, now: Instant) -> bool {
         self.limits.takes_request(self.open.all - usize::from(self.open.has_empty_probe), self.open.suspect, now)
     }
 
     fn line_in_turn(&self, now: Instant) -> Option<Line> {
-        self.lines.in_turn(self.limits.takes_retry(self.open.limited, now))
+        self.lines.in_turn(|line| self.limits.allows(line, &self.open, now))
     }
 
     fn next_line(&mut self, is_probe: bool, now: Instant) -> Option<Line> {
@@ -305,7 +314,8 @@ impl<T> Health<T> {
         let request =
             Request { items, is_batch, began, purpose, is_probe, is_full: false, is_first: self.open.all == 0 };
         self.open.all += 1;
-        self.open.limited += usize::from(request.is_limited());
+        self.open.retries += usize::from(request.is_from(Line::Retry));
+        self.open.timed_out += usize::from(request.is_from(Line::TimedOut));
         self.open.suspect += usize::from(request.is_suspect());
         self.open.has_empty_probe |= request.items.is_empty();
         request
@@ -318,14 +328,16 @@ impl<T> Health<T> {
         self.effects.resumed.extend(take(&mut self.probes));
         if self.limits.timeouts.is_silent() {
             // The backend has got over a stall, and the retry that caused it may cause the next.
-            self.lines.postpone_limited();
+            self.lines.postpone_timed_out();
         }
         let has_done = request.items.iter().any(|item| valid.acknowledges(item.id));
         self.limits.note_success(&request, has_done, load, now);
-        let failed = Verdict::Failed(FailureReason::HttpStatus(valid.status));
         for item in request.items {
-            let verdict = if valid.acknowledges(item.id) { Verdict::Done } else { failed };
-            self.effects.verdicts.push((item.message, verdict));
+            if valid.acknowledges(item.id) {
+                self.effects.verdicts.push((item.message, Verdict::Done));
+            } else {
+                self.fail_item(item, FailureReason::HttpStatus(valid.status));
+            }
         }
     }
 
@@ -337,16 +349,24 @@ impl<T> Health<T> {
             return self.lines.put_back(request.items);
         };
         let is_alone = request.items.len() == 1;
-        for item in request.items {
+        let has_timed_out = is_abandoned(&error, now - request.began);
+        for mut item in request.items {
+            item.history.timeouts = item.history.timeouts.saturating_add(has_timed_out.into());
             if request.is_batch && !(is_alone && item.is_suspect()) {
-                self.lines.add_doubted(item, error.is_timeout());
+                item.history.doubts = item.history.doubts.saturating_add(1);
+                self.lines.add(item);
                 continue;
             }
             if request.is_probe && self.probes.len() < PROBES_REMEMBERED {
                 self.probes.insert(item.number);
             }
-            self.effects.verdicts.push((item.message, Verdict::Failed(reason)));
+            self.fail_item(item, reason);
         }
+    }
+
+    fn fail_item(&mut self, item: Item<T>, reason: FailureReason) {
+        self.lines.remember(&item, Some(reason));
+        self.effects.verdicts.push((item.message, Verdict::Failed(reason)));
     }
 
     fn note_in_outage(&mut self, request: &Request<T>, error: &RequestError, now: Instant) {

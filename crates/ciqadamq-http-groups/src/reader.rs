@@ -18,7 +18,7 @@ use tracing::{debug, warn};
 use crate::backend::Backend;
 use crate::body::Body;
 use crate::credentials::{Credentials, Missing};
-use crate::health::{Admission, Effects, Health, Item};
+use crate::health::{Admission, Effects, Health, History, Item};
 use crate::metrics::{Metrics, QueueMetrics};
 use crate::requests::{Attempt, Requests};
 use crate::response::RequestError;
@@ -153,7 +153,7 @@ impl Reader {
                 is_retry: job.is_retry,
                 failure: job.failure,
                 bytes: job.message.publish().payload.len(),
-                doubts: 0,
+                history: History::default(),
                 message: job,
             });
         }

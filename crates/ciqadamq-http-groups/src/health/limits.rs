@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::headroom::Headroom;
 use super::timeouts::Timeouts;
-use super::{Item, Purpose, Request, Rules};
+use super::{Line, Open, Purpose, Request, Rules};
 use crate::response::RequestError;
 
 /// The most items of a list.
@@ -19,7 +19,7 @@ pub(super) const QUICK: Duration = Duration::from_millis(500);
 const SLOWER: f64 = 1.5;
 /// One of these is for the lanes that do not fail.
 const REQUESTS_MIN: f64 = 2.0;
-/// A 504 that comes sooner says nothing about the proxy's timeout.
+/// A 504 that comes sooner is no timeout. The proxy has not reached the application, as with a 502.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 /// Each response with nothing done lengthens the rest of the retries by this time.
 const REST_STEP: Duration = Duration::from_millis(100);
@@ -76,9 +76,17 @@ impl Limits {
         if self.rules.has_batches { self.list } else { 1 }
     }
 
-    pub(super) fn takes_retry(&self, open_retries: usize, now: Instant) -> bool {
-        let retries_max = (self.requests() / 2).max(self.spare_requests(now)).clamp(1, self.timeouts.retries_max(now));
-        open_retries < retries_max && self.retries_rest_until.is_none_or(|end| end <= now)
+    /// Whether this line may have the next request.
+    pub(super) fn allows(&self, line: Line, open: &Open, now: Instant) -> bool {
+        let share = (self.requests() / 2).max(self.spare_requests(now)).max(1);
+        let is_within_share = open.retries + open.timed_out < share;
+        let is_rested = self.retries_rest_until.is_none_or(|end| end <= now);
+        match line {
+            Line::Fresh | Line::FirstRetry => true,
+            // Messages that hang may hold a small share entirely.
+            Line::Retry => is_rested && (is_within_share || open.retries == 0),
+            Line::TimedOut => is_rested && is_within_share && open.timed_out < self.timeouts.requests_max(now),
+        }
     }
 
     pub(super) fn note_success<T>(&mut self, request: &Request<T>, has_done: bool, load: &mut Load, now: Instant) {
@@ -118,16 +126,15 @@ impl Limits {
 
     pub(super) fn note_failure<T>(&mut self, request: &Request<T>, error: &RequestError, load: &Load, now: Instant) {
         let time = now - request.began;
-        if error.is_timeout() {
+        let has_timed_out = is_abandoned(error, time);
+        if has_timed_out {
             self.timeouts.note_timeout(request, error, now);
-            // Such a message may hold its worker for as long again. In a mere stall, a rest would delay the recovery.
-            let hangs = request.items.iter().any(Item::has_failed_repeatedly);
-            self.retries_rest_until = self.retries_rest_until.max(hangs.then_some(now + time));
             self.patience = time.max(PATIENCE_MIN).min(self.rules.timeout);
         }
+        let is_early_504 = error.is_timeout() && !has_timed_out;
         // A message that has failed before is probably refused for its own sake.
-        let is_refusal = error.is_refusal() && !request.items.iter().any(|item| item.is_retry);
-        if (error.is_timeout() || is_refusal) && (self.is_refusing || self.is_near_timeout(load.0)) {
+        let is_refusal = (error.is_refusal() || is_early_504) && !request.items.iter().any(|item| item.is_retry);
+        if (has_timed_out || is_refusal) && (self.is_refusing || self.is_near_timeout(load.0)) {
             self.bearable = (self.bearable / 2.0).max(REQUESTS_MIN).min(self.requests_max());
         }
         // Without batches, an application also fails single messages with 502 and 503, however idle it is.
@@ -182,4 +189,9 @@ impl Limits {
     fn requests_max(&self) -> f64 {
         self.rules.requests_max.into()
     }
+}
+
+/// Whether a request that has failed after this time may still hold a worker.
+pub(super) fn is_abandoned(error: &RequestError, time: Duration) -> bool {
+    matches!(error, RequestError::Timeout) || error.is_timeout() && time >= PATIENCE_MIN
 }

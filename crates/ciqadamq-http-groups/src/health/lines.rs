@@ -8,7 +8,7 @@ use ciqadamq_core::{FailureReason, WorkFailure};
 
 /// A message goes alone after this many requests without a valid response, or after one timeout.
 const DOUBTS_MAX: u8 = 2;
-/// Retries with fewer failures go first, up to this number. An outage can give a good message many.
+/// Retries with fewer failures or timeouts go first, up to this number. An outage can give a good message many.
 const FAILURES_RANKED: u32 = 8;
 /// Half of a reader's window. Large messages that hang the backend would otherwise keep all others out of it.
 const RETRY_BYTES_MAX: usize = 8 << 20;
@@ -26,8 +26,16 @@ pub(crate) struct Item<T> {
     pub(crate) failure: Option<WorkFailure>,
     /// The size of its payload.
     pub(crate) bytes: usize,
-    /// Its requests without a valid response that have not counted as failures. It begins at 0, and a timeout counts twice.
-    pub(crate) doubts: u8,
+    pub(crate) history: History,
+}
+
+/// What this node knows about a message, and the queue does not record. It begins with the default.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct History {
+    /// Its requests without a valid response that have not counted as failures.
+    pub(super) doubts: u8,
+    /// Its requests that have timed out. The queue keeps only the latest reason, which an outage overwrites.
+    pub(super) timeouts: u32,
 }
 
 /// Whether a message may join a request.
@@ -45,32 +53,36 @@ pub(super) enum Line {
     Fresh,
     /// Messages that have had one quick failure. Most are good, so they go alone but wait for no other retry.
     FirstRetry,
-    /// Messages that may hang or crash the backend. They go alone, and get only some of the requests.
-    Limited,
+    /// The other retries that have never timed out. They may crash the backend, so they go alone and get half of the requests.
+    Retry,
+    /// Messages that may hang the backend. They go alone, and get only a few requests of that half.
+    TimedOut,
 }
 
 /// Messages of different lines go in the order of these numbers.
 type Turn = u64;
+/// A line in the order of [`Item::rank`], so that no message waits behind the hopeless ones.
+type Ranked<T> = BTreeMap<(u32, Turn), Item<T>>;
 
 pub(super) struct Lines<T> {
     fresh: VecDeque<(Turn, Item<T>)>,
     first_retries: VecDeque<(Turn, Item<T>)>,
-    /// By the number of failures, so that no message waits behind the hopeless ones.
-    limited: BTreeMap<(u32, Turn), Item<T>>,
+    retries: Ranked<T>,
+    timed_out: Ranked<T>,
     next_turn: Turn,
-    /// The limited messages go after this turn at the earliest.
-    limited_after: Turn,
+    /// The messages that have timed out go after this turn at the earliest.
+    timed_out_after: Turn,
     /// The line of the latest request.
     latest: Line,
-    /// The doubts about the messages that have returned to the queue. A message that crashes a backend with a slow
+    /// The history of the messages that have returned to the queue. A message that crashes a backend with a slow
     /// start causes a handover each time, and must fail all the same.
-    remembered: HashMap<u128, u8>,
+    remembered: HashMap<u128, History>,
 }
 
 impl<T> Item<T> {
     /// Whether a request that has only this message counts for it.
     pub(super) fn is_suspect(&self) -> bool {
-        self.is_retry || self.doubts > 0
+        self.is_retry || self.history.doubts > 0
     }
 
     pub(super) fn has_failed_repeatedly(&self) -> bool {
@@ -78,20 +90,31 @@ impl<T> Item<T> {
     }
 
     fn line(&self) -> Line {
-        let is_quick = |reason| !matches!(reason, FailureReason::NoResponse | FailureReason::HttpStatus(504));
         match self.failure {
-            _ if !self.is_retry && self.doubts < DOUBTS_MAX => Line::Fresh,
-            Some(WorkFailure { count: 1, reason, .. }) if is_quick(reason) => Line::FirstRetry,
-            _ => Line::Limited,
+            // In another list, a message that hangs would hold the others as long again.
+            _ if self.history.timeouts > 0 => Line::TimedOut,
+            _ if !self.is_retry && self.history.doubts < DOUBTS_MAX => Line::Fresh,
+            Some(WorkFailure { count: 1, reason, .. }) if reason != FailureReason::NoResponse => Line::FirstRetry,
+            _ => Line::Retry,
         }
     }
 
     fn rank(&self) -> u32 {
-        match self.failure {
-            Some(failure) => failure.count.min(FAILURES_RANKED),
+        let setbacks = match self.failure {
+            _ if self.history.timeouts > 0 => self.history.timeouts,
+            Some(failure) => failure.count,
             None if self.is_retry => FAILURES_RANKED,
             None => 0,
-        }
+        };
+        setbacks.min(FAILURES_RANKED)
+    }
+}
+
+impl History {
+    /// The history of a message that this node does not remember. Its failures may be those of another node.
+    fn presume(failure: Option<WorkFailure>) -> Self {
+        let timeouts = failure.filter(|failure| may_be_timeout(failure.reason)).map_or(0, |failure| failure.count);
+        Self { doubts: 0, timeouts }
     }
 }
 
@@ -100,9 +123,10 @@ impl<T> Default for Lines<T> {
         Self {
             fresh: VecDeque::new(),
             first_retries: VecDeque::new(),
-            limited: BTreeMap::new(),
+            retries: BTreeMap::new(),
+            timed_out: BTreeMap::new(),
             next_turn: 0,
-            limited_after: 0,
+            timed_out_after: 0,
             latest: Line::Fresh,
             remembered: HashMap::new(),
         }
@@ -118,20 +142,31 @@ impl<T> Lines<T> {
         self.heads().any(|(line, _)| line == wanted)
     }
 
-    pub(super) fn add(&mut self, mut item: Item<T>) {
-        item.doubts = self.remembered.remove(&item.id).unwrap_or(item.doubts);
+    /// Adds a message that comes from the queue.
+    pub(super) fn receive(&mut self, mut item: Item<T>) {
+        item.history = self.remembered.remove(&item.id).unwrap_or_else(|| History::presume(item.failure));
+        self.add(item);
+    }
+
+    pub(super) fn add(&mut self, item: Item<T>) {
         self.next_turn += 1;
         match item.line() {
             Line::Fresh => self.fresh.push_back((self.next_turn, item)),
             Line::FirstRetry => self.first_retries.push_back((self.next_turn, item)),
-            Line::Limited => drop(self.limited.insert((item.rank(), self.next_turn), item)),
+            Line::Retry => drop(self.retries.insert((item.rank(), self.next_turn), item)),
+            Line::TimedOut => drop(self.timed_out.insert((item.rank(), self.next_turn), item)),
         }
     }
 
-    /// After a timeout it goes alone at once. In another list, a message that hangs would hold the others as long again.
-    pub(super) fn add_doubted(&mut self, mut item: Item<T>, has_timed_out: bool) {
-        item.doubts = if has_timed_out { DOUBTS_MAX } else { item.doubts.saturating_add(1) };
-        self.add(item);
+    /// Keeps the history of a message that returns to the queue, whose latest failure has this reason.
+    pub(super) fn remember(&mut self, item: &Item<T>, reason: Option<FailureReason>) {
+        // Some messages never return to this node.
+        if self.remembered.len() > REMEMBERED_MAX {
+            self.remembered.clear();
+        }
+        if item.history != History::default() || reason.is_some_and(may_be_timeout) {
+            self.remembered.insert(item.id, item.history);
+        }
     }
 
     /// Takes back messages that the backend has not seen. Fresh ones keep their place at the front.
@@ -139,14 +174,14 @@ impl<T> Lines<T> {
         for item in items.into_iter().rev() {
             match item.line() {
                 Line::Fresh => self.fresh.push_front((0, item)),
-                Line::FirstRetry | Line::Limited => self.add(item),
+                Line::FirstRetry | Line::Retry | Line::TimedOut => self.add(item),
             }
         }
     }
 
-    /// Puts the limited messages behind all others that wait now.
-    pub(super) fn postpone_limited(&mut self) {
-        self.limited_after = self.next_turn + 1;
+    /// Puts the messages that have timed out behind all others that wait now.
+    pub(super) fn postpone_timed_out(&mut self) {
+        self.timed_out_after = self.next_turn + 1;
     }
 
     pub(super) fn put_newest_first(&mut self) {
@@ -154,11 +189,11 @@ impl<T> Lines<T> {
     }
 
     /// The line whose first message has waited longest. Fresh messages get at least every second request.
-    pub(super) fn in_turn(&self, takes_limited: bool) -> Option<Line> {
+    pub(super) fn in_turn(&self, is_allowed: impl Fn(Line) -> bool) -> Option<Line> {
         if self.latest != Line::Fresh && !self.fresh.is_empty() {
             return Some(Line::Fresh);
         }
-        let allowed = self.heads().filter(|(line, _)| takes_limited || *line != Line::Limited);
+        let allowed = self.heads().filter(|(line, _)| is_allowed(*line));
         allowed.min_by_key(|(_, turn)| *turn).map(|(line, _)| line)
     }
 
@@ -204,40 +239,46 @@ impl<T> Lines<T> {
                 *line = kept;
             }
         }
-        removed.extend(self.limited.extract_if(.., |_, item| matches(&item.message)).map(|(_, item)| item));
-        self.remember(&removed);
+        for line in [&mut self.retries, &mut self.timed_out] {
+            removed.extend(line.extract_if(.., |_, item| matches(&item.message)).map(|(_, item)| item));
+        }
+        self.remember_unsent(&removed);
         removed
     }
 
     /// Removes the retries that would go last, beyond their share of the window's bytes.
     pub(super) fn remove_excess_retries(&mut self) -> Vec<Item<T>> {
         let mut bytes_before = 0;
-        let is_excess = |_: &(u32, Turn), item: &mut Item<T>| {
+        let mut is_excess = |_: &(u32, Turn), item: &mut Item<T>| {
             let is_beyond = bytes_before > RETRY_BYTES_MAX;
             bytes_before += item.bytes;
             is_beyond && item.is_retry
         };
-        self.limited.extract_if(.., is_excess).map(|(_, item)| item).collect()
+        let mut removed = Vec::new();
+        for line in [&mut self.retries, &mut self.timed_out] {
+            removed.extend(line.extract_if(.., &mut is_excess).map(|(_, item)| item));
+        }
+        self.remember_unsent(&removed);
+        removed
     }
 
-    /// Drops all messages, and remembers the doubts about them.
+    /// Drops all messages, and remembers their history.
     pub(super) fn release(&mut self) {
         self.remove(|_| true);
     }
 
-    fn remember(&mut self, items: &[Item<T>]) {
-        // Some messages never return to this node.
-        if self.remembered.len() > REMEMBERED_MAX {
-            self.remembered.clear();
+    fn remember_unsent(&mut self, items: &[Item<T>]) {
+        for item in items {
+            self.remember(item, item.failure.map(|failure| failure.reason));
         }
-        self.remembered.extend(items.iter().filter(|item| item.doubts > 0).map(|item| (item.id, item.doubts)));
     }
 
     fn heads(&self) -> impl Iterator<Item = (Line, Turn)> {
         let heads = [
             self.fresh.front().map(|(turn, _)| (Line::Fresh, *turn)),
             self.first_retries.front().map(|(turn, _)| (Line::FirstRetry, *turn)),
-            self.limited.keys().next().map(|(_, turn)| (Line::Limited, self.limited_after.max(*turn))),
+            self.retries.keys().next().map(|(_, turn)| (Line::Retry, *turn)),
+            self.timed_out.keys().next().map(|(_, turn)| (Line::TimedOut, self.timed_out_after.max(*turn))),
         ];
         heads.into_iter().flatten()
     }
@@ -246,7 +287,13 @@ impl<T> Lines<T> {
         match line {
             Line::Fresh => self.fresh.pop_front(),
             Line::FirstRetry => self.first_retries.pop_front(),
-            Line::Limited => self.limited.pop_first().map(|((_, turn), item)| (turn, item)),
+            Line::Retry => self.retries.pop_first().map(|((_, turn), item)| (turn, item)),
+            Line::TimedOut => self.timed_out.pop_first().map(|((_, turn), item)| (turn, item)),
         }
     }
+}
+
+/// The queue records a broken connection as it does a timeout, and a 504 without its time.
+fn may_be_timeout(reason: FailureReason) -> bool {
+    matches!(reason, FailureReason::NoResponse | FailureReason::HttpStatus(504))
 }

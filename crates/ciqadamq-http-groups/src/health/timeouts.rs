@@ -1,28 +1,35 @@
 //! What a queue has learnt from its requests that have timed out.
 //!
-//! An abandoned request still holds its worker. So the retries get only a few workers, and those requests count among them.
+//! An abandoned request still holds its worker. So the messages that have timed out get only a few workers, and those
+//! requests count among them.
 
 use tokio::time::Instant;
 
-use super::Request;
 use super::outage::Outage;
+use super::{Item, Line, Request};
 use crate::response::RequestError;
 
-/// The workers for the retries: one for the list that has timed out, one for its item that hangs, and one for the others.
+/// The workers for those messages: one for the list that has timed out, one for its item that hangs, and one for the others.
 const WORKERS: usize = 3;
-/// This many retries that are done earn one more worker. A stall leaves many good messages to go alone.
+/// This many of them that are done earn one more worker. A stall leaves many good messages to go alone.
 const DONE_PER_WORKER: usize = 32;
 /// An abandoned request may hold its worker for as long again, and the worker must then restart.
 const HOLD_FACTOR: f64 = 1.25;
 /// The first attempts of this many requests in a row time out only if the provider hangs, and not one event.
 const TIMEOUTS_OF_PROVIDER: usize = 2;
+/// One message that hangs holds up no other after its list, and the queue soon names it.
+const HANGING_REPORTED: usize = 2;
 
 #[derive(Default)]
 pub(super) struct Timeouts {
     /// For each abandoned request, when its worker is probably free.
     held_until: Vec<Instant>,
-    /// The retries that are done since the latest timeout, if there has been one.
+    /// The messages that have timed out and are done since the latest timeout, if there has been one.
     retries_done: Option<usize>,
+    /// The messages that have timed out wait until then, or until any message is done.
+    pub(super) rest_until: Option<Instant>,
+    /// The messages whose first failure is a repeated timeout, since such a message has last had its next attempt.
+    hanging: usize,
     stall: Option<Stall>,
 }
 
@@ -43,6 +50,13 @@ impl Timeouts {
         self.held_until.retain(|end| *end > now);
         self.held_until.push(now + time.mul_f64(HOLD_FACTOR));
         self.retries_done = Some(0);
+        if request.items.iter().any(Item::has_failed_repeatedly) {
+            // Such a message may hold its worker for as long again. In a mere stall, a rest would delay the recovery.
+            self.rest_until = self.rest_until.max(Some(now + time));
+        }
+        if request.is_from(Line::TimedOut) {
+            self.hanging = if has_failed_before(request) { 0 } else { self.hanging + 1 };
+        }
         let begin = || Stall {
             failures: Outage::begin(error.clone(), now),
             first_attempts: 0,
@@ -61,12 +75,19 @@ impl Timeouts {
     }
 
     pub(super) fn note_done<T>(&mut self, request: &Request<T>) {
-        self.end_stall();
-        self.retries_done = self.retries_done.map(|done| done + usize::from(request.is_limited()));
+        self.stall = None;
+        self.rest_until = None;
+        if request.is_from(Line::TimedOut) {
+            self.retries_done = self.retries_done.map(|done| done + 1);
+            if has_failed_before(request) {
+                self.hanging = 0;
+            }
+        }
     }
 
-    pub(super) fn end_stall(&mut self) {
+    pub(super) fn end_reports(&mut self) {
         self.stall = None;
+        self.hanging = 0;
     }
 
     /// Whether a request has timed out since a message was last done.
@@ -79,8 +100,18 @@ impl Timeouts {
         self.stall.as_ref().is_some_and(|stall| stall.failures.affects_all_lanes() && stall.failures.is_lasting(false))
     }
 
-    /// One retry may always go, because waiting for the workers would delay the recovery from a stall.
-    pub(super) fn retries_max(&self, now: Instant) -> usize {
+    /// Whether one message after another times out alone, although others may succeed in between.
+    pub(super) fn keep_recurring(&self, now: Instant) -> bool {
+        let has_recovered = self.held(now) == 0 && self.retries_done >= Some(DONE_PER_WORKER);
+        self.hanging >= HANGING_REPORTED && !has_recovered
+    }
+
+    /// The requests for the messages that have timed out. Except in a rest they get one, because waiting for the
+    /// workers would delay the recovery from a stall.
+    pub(super) fn requests_max(&self, now: Instant) -> usize {
+        if self.rest_until.is_some_and(|end| now < end) {
+            return 0;
+        }
         if self.stall.as_ref().is_some_and(|stall| !stall.has_free_worker) {
             return 1;
         }
@@ -100,4 +131,8 @@ impl Timeouts {
     fn held(&self, now: Instant) -> usize {
         self.held_until.iter().filter(|end| **end > now).count()
     }
+}
+
+fn has_failed_before<T>(request: &Request<T>) -> bool {
+    request.items.iter().any(|item| item.failure.is_some())
 }

@@ -38,18 +38,21 @@ impl Reader {
             }
             self.reporter.set_fault(&fact, &remedy);
         } else if is_stalled {
-            self.report_stall();
+            self.report_timeouts("cannot deliver", &format!("every list for {} times out", self.filter));
+        } else if self.health.has_hanging_messages(now) {
+            let cause = format!("several messages for {} have timed out in a list and alone", self.filter);
+            self.report_timeouts("cannot deliver some messages", &cause);
         } else {
             self.reporter.clear_fault();
         }
     }
 
-    fn report_stall(&mut self) {
+    fn report_timeouts(&self, effect: &str, cause: &str) {
         let origin = self.backend.origin();
         let node = self.queue.node().unwrap_or_default();
         let name = &self.backend.settings.name;
         self.reporter.set_fault(
-            &format!("cannot deliver from node {node} to {origin}: every list for {} times out", self.filter),
+            &format!("{effect} from node {node} to {origin}: {cause}"),
             &format!(
                 "Find what the backend waits for, such as a push service, and give that call a timeout. If it only \
                 needs longer, raise timeout_secs in [http_groups.{name}] and the timeout of its proxy."

@@ -65,6 +65,13 @@ impl Site {
         self.healthy_members().map(Message::delay).fold(0.0, f64::max)
     }
 
+    /// Whether `ciqadamq status` has a problem. The queue itself names a message after its second failure.
+    fn has_problem(&mut self, kind: Kind) -> bool {
+        let is_named = |message: &Message| message.end.is_none() && message.failure.is_some_and(|last| last.count > 1);
+        let is_failing = self.messages.iter().any(is_named);
+        is_failing || self.is_reported() || self.is_stalled(kind) || self.has_hanging_messages(kind)
+    }
+
     /// The longest delay outside the room, among the messages that are published so long after it, or later.
     fn longest_fresh_delay(&self, kind: Kind, after_secs: f64) -> f64 {
         let is_late = |message: &&Message| message.at.as_secs_f64() >= BEGIN + after_secs;
@@ -128,9 +135,85 @@ fn one_message_that_hangs_is_no_stall() {
             Room { kind, hanging: 1, place: Place::Front, burst: LARGE_BURST }.publish(site, 0);
             for secs in 1..120 {
                 site.run_until(secs.into());
-                assert!(!site.is_stalled(kind), "reported after {secs} s");
+                assert!(!site.is_stalled(kind) && !site.has_hanging_messages(kind), "reported after {secs} s");
             }
         });
+    }
+}
+
+#[test]
+fn several_messages_that_hang_are_reported_until_the_queue_names_them() {
+    for (kind, workers) in [(Kind::Text, 5), (Kind::Text, 80), (Kind::Push, 5)] {
+        for (hanging, place) in [(3, Place::Front), (10, Place::Spread), (30, Place::End), (30, Place::Spread)] {
+            let room = Room { kind, hanging, place, burst: LARGE_BURST };
+            println!("{room:?}, {workers} workers");
+            simulate(
+                BATCHES,
+                || Server { workers, ..Server::default() },
+                |site| {
+                    room.publish(site, 300);
+                    let mut reported_at = 70.0;
+                    for secs in (75..300).step_by(5).map(f64::from) {
+                        site.run_until(secs);
+                        if site.has_problem(kind) {
+                            reported_at = secs;
+                        }
+                        // After a handover, the next node must see the timeouts for itself.
+                        let has_moved = site.calls.iter().any(|call| call.node == 2);
+                        let silence_max = if has_moved { 3.0 * TIMEOUT_SECS } else { 0.0 };
+                        assert!(secs - reported_at <= silence_max, "not reported after {secs} s");
+                    }
+                    site.run_until(700.0);
+                    assert!(site.has_problem(kind) && !site.has_hanging_messages(kind));
+                },
+            );
+        }
+    }
+}
+
+#[test]
+fn a_stall_that_passes_leaves_no_report() {
+    for stall_secs in [20.0, 40.0, 70.0] {
+        simulate(
+            BATCHES,
+            || Server { per_text: 0.05, ..Server::concurrent(0.002) },
+            |site| {
+                site.chat(400, 20.0, 150.0, 0);
+                site.run_until(10.0);
+                site.server.per_text = 1000.0;
+                site.run_until(10.0 + stall_secs);
+                site.server.per_text = 0.05;
+                for secs in 20..60 {
+                    site.run_until(10.0 + stall_secs + f64::from(secs));
+                    assert!(!site.has_problem(Kind::Text), "reported {secs} s after a stall of {stall_secs} s");
+                }
+            },
+        );
+    }
+}
+
+#[test]
+fn texts_that_hang_do_not_delay_the_recovery_from_an_outage() {
+    for (hanging, workers) in [(1, 5), (6, 80), (20, 80)] {
+        for end in [54.0, 61.0] {
+            println!("{hanging} hang, {workers} workers, until {end} s");
+            simulate(
+                BOTH_FORMS,
+                || Server { workers, ..Server::default() },
+                |site| {
+                    let hangs = |lane| Message { harm: Some(Harm::Hangs), ..Message::text(FIRST_MEMBER + lane, 2.0) };
+                    site.publish_all((0..hanging).map(hangs));
+                    site.publish_all((80..480).map(|number| Message::text(number % 20, number as f64 / 4.0)));
+                    site.run_until(42.0);
+                    site.server.fails_all = true;
+                    site.run_until(end);
+                    site.server.fails_all = false;
+                    site.run_until(200.0);
+                    // A lane's own wait is as long as its failures have lasted, at most.
+                    at_most("delay", site.longest_delay(), 2.0 * (end - 42.0) + 2.0);
+                },
+            );
+        }
     }
 }
 

@@ -90,6 +90,21 @@ fn without_batches_the_probes_of_an_outage_do_not_wait_after_it() {
 }
 
 #[test]
+fn a_gateway_that_responds_with_504_at_once_does_not_slow_the_recovery() {
+    const END: f64 = BEGIN + 3.0;
+    simulate(
+        BOTH_FORMS,
+        || Server { workers: 40, per_request: 0.002, per_text: 0.5, ..down_until(END, &status(504)) },
+        |site| {
+            site.chat(100, 1.0, 60.0, 0);
+            site.publish_all((100..500).map(|lane| Message::text(lane, BEGIN)));
+            site.run_until(END + 100.0);
+            at_most("resumption", resumption(site, END), if site.has_batches { 17.0 } else { 28.0 });
+        },
+    );
+}
+
+#[test]
 fn probes_follow_retry_after_for_up_to_a_minute() {
     const END: f64 = BEGIN + 600.0;
     for (asked, waited) in [(30, 30.0), (86_400, 60.0)] {

@@ -7,7 +7,7 @@ use ciqadamq_core::{FailureReason, WorkFailure};
 use tokio::time::Instant;
 
 use super::status;
-use crate::health::{Admission, Health, Item, Load, Request, Rules};
+use crate::health::{Admission, Health, History, Item, Load, Request, Rules};
 use crate::response::{RequestError, Valid};
 
 const RULES: Rules = Rules { has_batches: true, has_events: false, requests_max: 1, timeout: Duration::from_secs(15) };
@@ -21,7 +21,7 @@ fn item(number: u64) -> Item<u64> {
         is_retry: false,
         failure: None,
         bytes: 0,
-        doubts: 0,
+        history: History::default(),
     }
 }
 

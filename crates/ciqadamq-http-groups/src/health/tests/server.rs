@@ -22,6 +22,8 @@ pub struct Server {
     pub provider: fn(&mut StdRng, usize) -> f64,
     /// From this time on, the application gives up each push after the second value.
     pub pushes_fail: Option<(f64, f64)>,
+    /// Whether the application fails every item at once, even one that would hang.
+    pub fails_all: bool,
     pub proxy_timeout: f64,
     /// A worker is killed after this time in one request.
     pub worker_timeout: f64,
@@ -55,6 +57,7 @@ impl Default for Server {
             per_push: 0.001,
             provider: |_, _| 0.0,
             pushes_fail: None,
+            fails_all: false,
             proxy_timeout: 60.0,
             worker_timeout: 30.0,
             restart: 3.0,
@@ -113,6 +116,7 @@ impl Site {
         let Message { kind, harm, .. } = self.messages[number];
         let failing = self.server.pushes_fail.filter(|(from, _)| kind == Kind::Push && self.now.as_secs_f64() >= *from);
         match (harm, failing) {
+            _ if self.server.fails_all => self.after(0.0, Event::Step(id, None)),
             (Some(Harm::Throws | Harm::ThrowsOnce), _) => {
                 self.messages[number].harm.take_if(|harm| *harm == Harm::ThrowsOnce);
                 self.end(id, Err(status(500)));

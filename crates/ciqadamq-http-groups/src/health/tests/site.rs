@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::message::{End, Kind, Message, Number};
 use super::queue::Queue;
 use super::server::{Call, Server, status};
-use crate::health::{Admission, Effects, Health, Item, LIST_MAX, Load, Request, Rules};
+use crate::health::{Admission, Effects, Health, History, Item, LIST_MAX, Load, Request, Rules};
 use crate::response::{RequestError, Valid};
 
 pub const TIMEOUT: Duration = Duration::from_secs(15);
@@ -137,6 +137,11 @@ impl Site {
         self.readers[kind as usize].nodes.iter_mut().any(|health| health.is_stalled(now))
     }
 
+    /// Whether some node reports that some messages of this kind time out.
+    pub fn has_hanging_messages(&self, kind: Kind) -> bool {
+        self.readers[kind as usize].nodes.iter().any(|health| health.has_hanging_messages(self.start + self.now))
+    }
+
     pub fn after(&mut self, secs: f64, event: Event) {
         self.at(self.now + Duration::from_secs_f64(secs), event);
     }
@@ -245,7 +250,7 @@ impl Site {
                 is_retry,
                 failure,
                 bytes: 0,
-                doubts: 0,
+                history: History::default(),
             });
         }
         let requests: Vec<_> = std::iter::from_fn(|| health.start(now, |_| Admission::Admitted)).collect();

@@ -94,11 +94,15 @@ fn a_full_quota_of_messages_that_get_404_holds_up_nobody_else() {
 #[test]
 fn failing_lanes_get_half_of_the_requests() {
     let app = Application::start();
-    let mut seen = BTreeSet::new();
-    // The first attempt of each other user times out at a proxy, and the second hangs.
-    app.respond(move |request| match request.json["sender"].as_str() {
-        Some("ann") => Some(200),
-        _ => seen.insert(request.id().to_owned()).then_some(504),
+    let mut attempts = BTreeMap::new();
+    // A first retry has no such limit, so each other user fails twice before the request hangs.
+    app.respond(move |request| {
+        let attempt = *attempts.entry(request.id().to_owned()).and_modify(|count| *count += 1).or_insert(1);
+        match (request.json["sender"].as_str(), attempt) {
+            (Some("ann"), _) => Some(200),
+            (_, 1 | 2) => Some(422),
+            _ => None,
+        }
     });
     let broker =
         Broker::start(options(&app).set("http_groups.app.max_requests", 4).set("http_groups.app.timeout_secs", 300));
@@ -120,7 +124,7 @@ fn a_first_retry_does_not_wait_behind_forty_senders_whose_requests_hang() {
         match (request.json["sender"].as_str(), attempt) {
             (Some("ann"), 1) => Some(500),
             (Some("ann"), _) => Some(200),
-            (_, 1) => Some(504),
+            (_, 1 | 2) => Some(422),
             _ => None,
         }
     });
