@@ -39,6 +39,8 @@ fn a_bookmark_follows_a_repair_and_ends_if_no_node_has_a_copy_any_more() {
         let bookmark = cluster[1].bookmark(topic);
         if is_released {
             (0..2).for_each(|_| assert!(cluster[1].put(topic, b"1")));
+            // A follower that is behind would still supply its copy.
+            cluster.check();
         }
         corrupt(&cluster.payload_dir(1), TEXT);
         eventually(|| bookmark.payload().is_none_or(|payload| payload.read().is_ok()));
