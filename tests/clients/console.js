@@ -602,7 +602,7 @@ async function readRequestSchemas () {
   await page.getByLabel('Token').fill(setup.token)
   await press('Load')
   await see('/api/v1/publish')
-  const withBody = { has: page.getByText(/^(POST|PUT|PATCH)$/), hasNotText: /\/logout|\/failed\/retry/ }
+  const withBody = { has: page.getByText(/^(POST|PUT|PATCH)$/), hasNotText: /\/logout|\/failed\/retry|\/lanes\/resume/ }
   for (const operation of await page.locator('details', withBody).all()) {
     await operation.locator('summary').click()
     await see('Request body', operation)

@@ -77,7 +77,7 @@ async fn the_document_describes_every_route_with_its_credential_and_the_error_sh
             let security = security.to_string();
             let content = operation["requestBody"]["content"].as_object();
             let has_schema = content.is_some_and(|types| types.values().any(|body| body["schema"].is_object()));
-            let is_action = path.ends_with("/logout") || path.ends_with("/retry");
+            let is_action = ["/logout", "/retry", "/resume"].iter().any(|action| path.ends_with(action));
             let takes_body = ["post", "put", "patch"].contains(method) && !is_action;
             assert_eq!(has_schema, takes_body, "{method} {path}");
             if let Some(body) = content.and_then(|types| types.get("application/json")) {
