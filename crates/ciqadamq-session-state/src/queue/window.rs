@@ -121,7 +121,8 @@ impl Window {
         loop {
             let slot = self.first_from(position)?;
             if slot.position == position {
-                return Some(slot);
+                // The identifiers of deliveries that bypass the log have no position.
+                return (slot.packet_id() == id).then_some(slot);
             }
             position = position_of(id, slot.position);
         }
