@@ -214,14 +214,18 @@ impl Scheduler {
         Some(!matches!(attempt, Attempt::Succeeded | Attempt::Discarded))
     }
 
-    /// When a wait ends, or a member becomes overdue.
+    /// When a wait or a rest ends, or a member becomes overdue.
     pub(crate) fn deadline(&self) -> Millis {
-        self.lanes.deadline().min(self.members.deadline(&self.settings))
+        let rest_end = self.judgement.as_ref().map_or(Millis::MAX, |judgement| judgement.conducts.deadline());
+        self.lanes.deadline().min(self.members.deadline(&self.settings)).min(rest_end)
     }
 
-    /// Ends one wait that is due, and returns whether there was one.
+    /// Ends one wait that is due, and returns whether there was one. Otherwise it ends the rests that are over.
     pub(crate) fn end_wait(&mut self, now: Millis) -> bool {
-        let Some(lane) = self.lanes.end_wait(now) else { return false };
+        let Some(lane) = self.lanes.end_wait(now) else {
+            self.judgement.iter_mut().for_each(|judgement| judgement.conducts.end_rests(now));
+            return false;
+        };
         self.update(lane);
         self.forget_vacancy(lane);
         true

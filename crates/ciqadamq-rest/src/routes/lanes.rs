@@ -113,6 +113,7 @@ fn audit(
 fn read_choice(query: &mut Query) -> Result<Option<LaneChoice>, ApiError> {
     match (query.take("sender"), read_id(query, "id")?) {
         (Some(_), Some(_)) => Err(ApiError::invalid("id".into(), "cannot be given with sender")),
+        (Some(sender), None) if sender.is_empty() => Err(ApiError::invalid("sender".into(), "is empty")),
         (Some(sender), None) => Ok(Some(LaneChoice::Sender(sender))),
         (None, id) => Ok(id.map(LaneChoice::Id)),
     }

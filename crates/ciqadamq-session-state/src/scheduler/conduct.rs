@@ -1,6 +1,7 @@
 //! What a work queue knows of each member's results, and which members it therefore throttles.
 //!
-//! A member's record follows its Client Identifier if the connection ends with a failure, as after a crash or a timeout.
+//! Failures alone prove nothing, because they may be those of an outage. A member is *broken* only if it fails again and
+//! again while a *witness* works: another member that has succeeded since those failures began, and has hardly failed since.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,22 +10,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Millis, SessionId};
 
-/// A member is *broken* once its first attempts in a row have failed with this weight. A member that fails a third of its
-/// messages at random hardly ever reaches it.
+/// The weight of the failed first attempts in a row. A member that fails a third of them at random hardly ever reaches it.
 const FAULTS_OF_BROKEN: u32 = 8;
+/// A witness may meet a bad message or two.
+const FAULTS_OF_WITNESS_MAX: u32 = 2;
 const FAULTS_PER_RETURN: u32 = 2;
 /// Each timeout has kept a user waiting for long.
 const FAULTS_PER_TIMEOUT: u32 = 4;
-/// After a failure, a member rests until the queue has assigned this many messages, or for [`REST_MAX`].
+/// A rest ends when the queue has assigned this many messages, or after half the time for which the member has been failing.
 const REST_MESSAGES: u64 = 100;
+const REST_MIN: Millis = 1000;
 const REST_MAX: Millis = 60_000;
-/// A member that gets a new Client Identifier at each start leaves a record each time.
 const DEPARTED_MAX: usize = 32;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Conducts {
     members: BTreeMap<SessionId, Conduct>,
-    /// Oldest first.
+    /// The members whose connections have ended with a failure, oldest first.
     departed: VecDeque<Conduct>,
     /// The number of all attempts.
     assigned: u64,
@@ -33,15 +35,26 @@ pub(super) struct Conducts {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Conduct {
     client_id: Box<str>,
-    succeeded_at: Millis,
-    /// The failures since then that count against the member.
+    /// `None` if it has never succeeded.
+    succeeded_at: Option<Millis>,
+    /// Whether that was its latest verdict.
+    is_working: bool,
     streak: Option<Streak>,
-    /// The value of [`Conducts::assigned`] and the time, of which the earlier ends its rest.
-    rest: (u64, Millis),
+    /// Whether it was broken at its latest failure.
+    was_broken: bool,
+    rest: Option<Rest>,
     /// The retries that it may hold beyond the first.
     further_retries: usize,
     /// Whether its latest retry may crash it, so that no other may join that one.
     has_lone_retry: bool,
+}
+
+/// The pause of a member that has failed while another works. The earlier of the two ends it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Rest {
+    /// A value of [`Conducts::assigned`].
+    assigned: u64,
+    at: Millis,
 }
 
 /// The failures of a member since its latest success. The retries of bad messages do not count.
@@ -58,11 +71,15 @@ pub(crate) struct Streak {
 
 impl Conducts {
     /// A known member stays as it is.
+    ///
+    /// Many workers get a new Client Identifier at each start. So a new one takes over the record of one that has never
+    /// succeeded. If that guess is wrong, its first success clears the record.
     pub(super) fn arrive(&mut self, id: SessionId, client_id: &str) {
         self.members.entry(id).or_insert_with(|| {
-            let earlier = self.departed.iter().position(|conduct| *conduct.client_id == *client_id);
+            let own = self.departed.iter().position(|conduct| *conduct.client_id == *client_id);
+            let earlier = own.or_else(|| self.departed.iter().rposition(|conduct| conduct.succeeded_at.is_none()));
             let earlier = earlier.and_then(|at| self.departed.remove(at));
-            earlier.unwrap_or_else(|| Conduct { client_id: client_id.into(), ..Conduct::default() })
+            Conduct { client_id: client_id.into(), ..earlier.unwrap_or_default() }
         });
     }
 
@@ -88,37 +105,54 @@ impl Conducts {
 
     pub(super) fn note_success(&mut self, id: SessionId, is_retry: bool, now: Millis) {
         let Some(conduct) = self.members.get_mut(&id) else { return };
-        conduct.succeeded_at = now;
+        conduct.succeeded_at = Some(now);
+        conduct.is_working = true;
         conduct.streak = None;
-        conduct.rest = Default::default();
+        conduct.was_broken = false;
+        conduct.rest = None;
         conduct.further_retries = conduct.further_retries.saturating_add(is_retry.into());
     }
 
     /// Call it once for all the messages that return together.
     pub(super) fn note_failure(&mut self, id: SessionId, reason: FailureReason, is_retry: bool, now: Millis) {
-        let has_substitute = self.has_substitute(id);
-        // A bad message times out on each member in turn. With one member, nothing tells the two apart.
+        let Some(earlier) = self.members.get(&id).map(|conduct| conduct.streak) else { return };
+        // A retry may be of a bad message. A sole member's timeouts are reported all the same, but are no faults.
         let counts = !is_retry || reason == FailureReason::Timeout && self.members.len() == 1;
+        let streak = if counts { Some(Streak::after(earlier, reason, is_retry, now)) } else { earlier };
+        let is_broken = streak.is_some_and(|streak| streak.faults >= FAULTS_OF_BROKEN && self.has_witness(streak));
+        let must_rest = is_broken || self.members.iter().any(|(other, conduct)| *other != id && conduct.is_working);
+        let failing_for = streak.map_or(0, |streak| now - streak.first_at);
+        let rest_end = now.saturating_add((failing_for / 2).clamp(REST_MIN, REST_MAX));
+        let rest = Rest { assigned: self.assigned + REST_MESSAGES, at: rest_end };
+
         let Some(conduct) = self.members.get_mut(&id) else { return };
+        conduct.is_working = false;
+        conduct.streak = streak;
+        conduct.was_broken = is_broken;
+        conduct.rest = must_rest.then_some(rest);
         conduct.further_retries = 0;
-        if has_substitute {
-            conduct.rest = (self.assigned + REST_MESSAGES, now.saturating_add(REST_MAX));
-        }
-        if counts {
-            conduct.streak = Some(Streak::after(conduct.streak, reason, now));
-        }
     }
 
-    /// Whether a member is broken while another is not. It then gets one message after each rest.
-    pub(super) fn is_throttled(&self, id: SessionId) -> bool {
-        self.members.get(&id).is_some_and(Conduct::is_broken) && self.has_substitute(id)
+    /// A broken member gets one message after each rest.
+    pub(super) fn is_broken(&self, id: SessionId) -> bool {
+        self.members.get(&id).is_some_and(|conduct| self.is_still_broken(conduct))
     }
 
     pub(super) fn has_rested(&self, id: SessionId, now: Millis) -> bool {
-        self.members.get(&id).is_none_or(|conduct| {
-            let (assigned, at) = conduct.rest;
-            assigned <= self.assigned || at <= now
-        })
+        let rest = self.members.get(&id).and_then(|conduct| conduct.rest);
+        rest.is_none_or(|rest| rest.assigned <= self.assigned || rest.at <= now)
+    }
+
+    /// When the rest of a broken member ends. Messages may wait for that, if the other members are busy or hang.
+    pub(super) fn deadline(&self) -> Millis {
+        let rests = self.members.values().filter(|conduct| conduct.was_broken).filter_map(|conduct| conduct.rest);
+        rests.map(|rest| rest.at).min().unwrap_or(Millis::MAX)
+    }
+
+    pub(super) fn end_rests(&mut self, now: Millis) {
+        for conduct in self.members.values_mut() {
+            conduct.rest.take_if(|rest| rest.at <= now);
+        }
     }
 
     /// Whether a member that holds so many retries may get another.
@@ -127,31 +161,31 @@ impl Conducts {
         held == 0 || !goes_alone && self.members.get(&id).is_some_and(has_room)
     }
 
-    /// The members with failures, connected or not. The flag says whether one is broken, and another has succeeded meanwhile.
+    /// The members with failures, connected or not. The flag says whether one is broken.
     pub(super) fn streaks(&self) -> impl Iterator<Item = (&str, Streak, bool)> {
-        self.members.values().chain(&self.departed).filter_map(|conduct| {
-            let streak = conduct.streak?;
-            let is_better = |other: &Conduct| other.streak.is_none() && other.succeeded_at >= streak.first_at;
-            Some((&*conduct.client_id, streak, conduct.is_broken() && self.members.values().any(is_better)))
+        let all = self.members.values().chain(&self.departed);
+        all.filter_map(|conduct| Some((&*conduct.client_id, conduct.streak?, self.is_still_broken(conduct))))
+    }
+
+    fn is_still_broken(&self, conduct: &Conduct) -> bool {
+        conduct.was_broken && conduct.streak.is_some_and(|streak| self.has_witness(streak))
+    }
+
+    /// No member is its own witness, because its success would have ended the streak.
+    fn has_witness(&self, streak: Streak) -> bool {
+        self.members.values().any(|other| {
+            let faults = other.streak.map_or(0, |streak| streak.faults);
+            other.succeeded_at > Some(streak.first_at) && faults <= FAULTS_OF_WITNESS_MAX
         })
-    }
-
-    fn has_substitute(&self, id: SessionId) -> bool {
-        self.members.iter().any(|(other, conduct)| *other != id && !conduct.is_broken())
-    }
-}
-
-impl Conduct {
-    fn is_broken(&self) -> bool {
-        self.streak.is_some_and(|streak| streak.faults >= FAULTS_OF_BROKEN)
     }
 }
 
 impl Streak {
-    fn after(earlier: Option<Self>, reason: FailureReason, now: Millis) -> Self {
+    fn after(earlier: Option<Self>, reason: FailureReason, is_retry: bool, now: Millis) -> Self {
         let earlier =
             earlier.unwrap_or(Self { failures: 0, timeouts: 0, reason, first_at: now, last_at: now, faults: 0 });
         let weight = match reason {
+            _ if is_retry => 0,
             FailureReason::Timeout => FAULTS_PER_TIMEOUT,
             FailureReason::Disconnected => FAULTS_PER_RETURN,
             _ => 1,

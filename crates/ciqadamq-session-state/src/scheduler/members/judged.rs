@@ -21,7 +21,7 @@ pub(in crate::scheduler) struct Candidates<'a, R> {
 impl<R: Fn(SessionId, usize) -> bool> Candidates<'_, R> {
     /// The member that holds fewest. One with a retry comes last, because that message may crash it.
     ///
-    /// A lane that is catching up prefers a member that works, because one with a new name at each start is never judged.
+    /// A lane that is catching up prefers a member that works, so that it does not serve as the trial of a broken one again.
     pub(in crate::scheduler) fn for_fresh(&self, is_catching_up: bool) -> Option<SessionId> {
         self.free().min_by_key(|(_, member)| member.rank_for_fresh(is_catching_up)).map(|(id, _)| id)
     }
@@ -29,7 +29,7 @@ impl<R: Fn(SessionId, usize) -> bool> Candidates<'_, R> {
     /// A retry waits for another member that works. If those are busy, a rested one may show that it works too.
     pub(in crate::scheduler) fn for_retry(&self, failed_by: Option<SessionId>, goes_alone: bool) -> Option<SessionId> {
         let rank = |id: SessionId, member: &Member| {
-            (member.takes_messages, !self.conducts.is_throttled(id), Some(id) != failed_by, member.is_working)
+            (member.takes_messages, !self.conducts.is_broken(id), Some(id) != failed_by, member.is_working)
         };
         let best @ (.., is_working) = self.members.all.iter().map(|(id, member)| rank(*id, member)).max()?;
         let takers = || self.free().filter(|(id, member)| self.conducts.takes_retry(*id, member.retries, goes_alone));
@@ -50,7 +50,7 @@ impl<R: Fn(SessionId, usize) -> bool> Candidates<'_, R> {
     fn free(&self) -> impl Iterator<Item = (SessionId, &Member)> {
         self.members.all.iter().map(|(id, member)| (*id, member)).filter(|&(id, member)| {
             let is_due = || member.held.is_empty() && self.conducts.has_rested(id, self.now);
-            let is_allowed = !self.conducts.is_throttled(id) || is_due();
+            let is_allowed = !self.conducts.is_broken(id) || is_due();
             is_allowed && member.has_room(self.settings) && (self.has_room)(id, member.held.len())
         })
     }

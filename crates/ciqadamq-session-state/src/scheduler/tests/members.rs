@@ -15,11 +15,12 @@ fn run_with_broken_first(world: &mut World, secs: Millis, rate: f64, verdict: wo
 fn a_broken_worker_of_three_gets_under_2_percent_and_is_named() {
     for verdict in [Refuse, Crash, Hang] {
         for rate in [5.0, 50.0] {
-            for mut world in worlds(3) {
+            for (number, mut world) in worlds(3).enumerate() {
+                world.workers[0].changes_name = number % 2 == 1;
                 run_with_broken_first(&mut world, 600, rate, verdict);
                 let attempts: Vec<_> = world.workers.iter().map(|worker| worker.attempts).collect();
                 assert!(attempts[0] * 50 < attempts.iter().sum(), "{verdict:?} at {rate}: {attempts:?}");
-                assert_eq!(names_of_broken(&world), ["0"]);
+                assert_eq!(names_of_broken(&world).len(), 1);
             }
         }
     }
@@ -41,6 +42,35 @@ fn a_repaired_worker_gets_its_share_again_also_on_a_quiet_site() {
 }
 
 #[test]
+fn a_worker_that_has_failed_briefly_soon_takes_over_from_one_that_then_hangs() {
+    for mut world in worlds(2) {
+        run_with_broken_first(&mut world, 8, 5.0, Refuse);
+        assert_eq!(names_of_broken(&world), ["0"]);
+        (100..200).for_each(|user| _ = world.send(user, Acknowledge));
+        let before = world.workers[0].handled;
+        world.run(6, 0.0, |_, worker, _| (worker == 1).then_some(Hang));
+        assert!(world.workers[0].handled > before + 50 && names_of_broken(&world).is_empty());
+    }
+}
+
+#[test]
+fn no_worker_is_named_or_rests_after_a_short_total_outage() {
+    for rate in [1.0, 3.0, 20.0] {
+        for mut world in worlds(3) {
+            world.run(7, rate, |_, _, _| Some(Refuse));
+            for _ in 0..20 {
+                world.run_well(1, 0.0);
+                assert_eq!(names_of_broken(&world), [""; 0], "{rate} a second");
+            }
+            world.workers.iter_mut().for_each(|worker| worker.attempts = 0);
+            (1..=3).for_each(|user| _ = world.send(user, Acknowledge));
+            assert_recovers(&mut world, 1);
+            assert!(world.workers.iter().all(|worker| worker.attempts == 1));
+        }
+    }
+}
+
+#[test]
 fn a_throttled_worker_takes_over_at_once_when_the_others_leave() {
     for mut world in worlds(2) {
         run_with_broken_first(&mut world, 10, 20.0, Refuse);
@@ -55,11 +85,13 @@ fn a_throttled_worker_takes_over_at_once_when_the_others_leave() {
 fn no_worker_is_named_for_bad_messages_or_for_a_total_outage() {
     for verdict in [Refuse, Crash, Hang] {
         for mut world in worlds(3) {
-            world.send(BAD_USER, verdict);
+            (0..5).for_each(|number| _ = world.send(BAD_USER + number, verdict));
             for _ in 0..1800 {
                 world.run_well(1, 0.01);
-                assert!(world.scheduler.streaks().all(|(_, streak, is_broken)| !is_broken && streak.timeouts < 2));
+                assert_eq!(names_of_broken(&world), [""; 0], "{verdict:?}");
             }
+        }
+        for mut world in worlds(3) {
             for _ in 0..300 {
                 world.run(1, 5.0, |_, _, _| Some(verdict));
                 assert_eq!(names_of_broken(&world), [""; 0], "{verdict:?}");

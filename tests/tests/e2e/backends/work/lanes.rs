@@ -117,7 +117,7 @@ fn a_request_that_names_no_lane_or_needs_version_9_deletes_nothing() {
     let broker = Broker::start(BrokerOptions::new().set("cluster.version_max", 8));
     eventually("version 8 starts", || (put(&broker, PATH, &json!({"work": {}})).status == 201).then_some(()));
     send(&mut clean_client(&broker, &broker.user("ann"), "phone"), 0..2);
-    for query in ["", "?id=ann", "?sender=ann&id=00000000000000ff"] {
+    for query in ["", "?sender=", "?id=ann", "?sender=ann&id=00000000000000ff"] {
         assert_eq!(broker.rest.delete(&format!("{PATH}/lanes{query}")).status, 400, "{query}");
     }
     let refused = broker.rest.delete(&format!("{PATH}/lanes?sender=ann"));

@@ -58,7 +58,9 @@ fn describe_member(facts: &Facts<'_>, queue: &QueueSample, member: FailingMember
         return None;
     }
     let worker = format!("The worker {} of the {}", excerpt(member.client_id), label(&queue.holder));
-    let (kind, fact, step) = if member.timeouts > 1 {
+    // If the others do no better, the messages may be at fault, and are reported themselves.
+    let is_alone = queue.consumers <= usize::from(is_connected);
+    let (kind, fact, step) = if member.timeouts > 1 && (member.is_broken || is_alone) {
         let fact = format!("{worker} has not acknowledged a message in time, {} times in a row.", member.timeouts);
         let step =
             "Restart that worker, and read its log. If its jobs take that long, raise the queue's ack_wait_secs.";
