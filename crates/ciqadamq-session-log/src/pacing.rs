@@ -28,9 +28,9 @@ pub(crate) const STEP: Duration = Duration::from_millis(1);
 const STEPS_MAX: u32 = 3;
 /// A cluster's commits take longer, so it leaves out the last step for a batch with this many messages.
 const CLUSTER_ENOUGH: usize = 4;
-/// A batch of this many changes is sent at once.
+/// A batch of this [`Load::size`] is sent at once.
 const BATCH_ENOUGH: usize = 32;
-/// A pause ends when the batch has this many changes. Each message brings a second change, its acknowledgement.
+/// A pause ends when the batch has this size. Each message brings a second change, its acknowledgement.
 const PAUSE_ENOUGH: usize = 128;
 /// Commits count as frequent while the average gap between them is below this.
 const FREQUENT: Duration = Duration::from_millis(2);
@@ -66,6 +66,11 @@ impl Load {
             self.awaited += usize::from(!class.may_wait);
             self.is_urgent |= !class.may_wait;
         }
+    }
+
+    /// All acknowledgements of a session share one change, so the changes alone understate a batch from workers.
+    fn size(self) -> usize {
+        self.changes.max(self.awaited)
     }
 }
 
@@ -115,7 +120,7 @@ impl Pacing {
     /// Judges a new batch. `None` means that it goes now.
     pub(crate) fn begin(&mut self, now: Instant, load: Load) -> Option<Pause> {
         self.lead = (self.lead + FREQUENT).saturating_sub(now - self.last_commit).min(LEAD_MAX);
-        if self.lead >= LEAD_MIN && self.trial.is_none() && load.changes < BATCH_ENOUGH && !load.is_urgent {
+        if self.lead >= LEAD_MIN && self.trial.is_none() && load.size() < BATCH_ENOUGH && !load.is_urgent {
             return Some(Pause { steps: 0, changes: load.changes, is_suspect: false });
         }
         self.note_batch(now, load);
@@ -126,7 +131,7 @@ impl Pacing {
     pub(crate) fn after_step(&mut self, now: Instant, pause: Pause, load: Load) -> Option<Pause> {
         let steps = pause.steps + 1;
         let is_silent = load.changes == pause.changes;
-        let must_go = load.is_urgent || load.changes >= PAUSE_ENOUGH;
+        let must_go = load.is_urgent || load.size() >= PAUSE_ENOUGH;
         // Clients that wait for each commit act in the first step, and are silent afterwards.
         let is_suspect = pause.is_suspect || is_silent || (must_go && steps == 1) || load.awaited > 0;
         let steps_max = STEPS_MAX - u32::from(self.is_clustered && load.messages >= CLUSTER_ENOUGH);

@@ -1,5 +1,10 @@
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use super::model::Client::{self, Backend, Crowd, Loop, Steady};
 use super::model::{Request, SECOND, Site, run};
+use super::{Load, Pacing};
 
 const SINGLE: Site = Site { commit: 400, is_clustered: false, has_pauses: true };
 const CLUSTERED: Site = Site { commit: 1200, is_clustered: true, has_pauses: true };
@@ -81,4 +86,21 @@ fn workers_and_logins_keep_their_rate_beside_other_traffic() {
 #[test]
 fn rare_commits_never_wait() {
     assert_keeps(1.0, &[Loop { request: Request::Response, window: 1, think: 5000 }]);
+}
+
+#[test]
+fn a_batch_with_many_awaited_acknowledgements_in_few_changes_never_waits() {
+    let pauses = |awaited| {
+        let start = Instant::now();
+        let mut pacing = Pacing::new(start, false);
+        let is_paused = |millis: &u64| {
+            let now = start + Duration::from_millis(*millis);
+            let pause = pacing.begin(now, Load { changes: 3, awaited, ..Load::default() });
+            pacing.committed(now);
+            pause.is_some()
+        };
+        (0..100).filter(is_paused).count()
+    };
+    assert_eq!(pauses(200), 0);
+    assert!(pauses(3) > 50);
 }
