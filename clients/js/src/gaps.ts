@@ -1,0 +1,55 @@
+// Has the application reload its history whenever the session's epoch differs from the stored one.
+
+import { backOff } from "./clock.js";
+import type { Context } from "./context.js";
+import { ClientError } from "./errors.js";
+import type { Delivery } from "./link.js";
+import { type ClientStorage, memoryStorage } from "./storage.js";
+
+export const EPOCH_TOPIC = "$session/epoch";
+
+export class Gaps {
+  readonly #context: Context;
+  readonly #storage: ClientStorage;
+  /** The newest epoch, until it is stored. Each link brings the epoch again, so it ends with its link. */
+  #latest: Delivery | undefined;
+  #isRunning = false;
+
+  constructor(context: Context) {
+    this.#context = context;
+    // A tab's session ends with the tab, and the other tabs have other epochs.
+    this.#storage = context.options.clientId === undefined ? memoryStorage() : context.storage;
+  }
+
+  push(delivery: Delivery): void {
+    this.#latest = delivery;
+    if (!this.#isRunning) void this.#run();
+  }
+
+  async #run(): Promise<void> {
+    const { clock, report } = this.#context;
+    this.#isRunning = true;
+    let failures = 0;
+    while (this.#latest && !this.#latest.ended.aborted) {
+      const delivery = this.#latest;
+      try {
+        await this.#catchUp(new TextDecoder().decode(delivery.payload));
+        if (this.#latest === delivery) this.#latest = undefined;
+        failures = 0;
+      } catch (cause) {
+        report(new ClientError("reload", "could not reload the history", { cause }));
+        failures += 1;
+        await backOff(clock, failures, delivery.ended);
+      }
+    }
+    this.#isRunning = false;
+  }
+
+  /** Stores the epoch that has started the reload. A later one may be for a loss that this reload has missed. */
+  async #catchUp(epoch: string): Promise<void> {
+    const { options } = this.#context;
+    if (epoch === (await this.#storage.getEpoch(options.userid))) return;
+    await options.onGap();
+    await this.#storage.setEpoch(options.userid, epoch);
+  }
+}

@@ -1,0 +1,45 @@
+// One Network Connection, as the rest of the client sees it. Nothing in it outlasts the connection.
+
+import type { Credentials, MqttOptions } from "./api.js";
+
+export const FIRST_FAILURE_CODE = 0x80;
+/** The Reason Codes of a node without a quorum, and of a full queue or store. */
+export const TEMPORARY_CODES = [0x80, 0x97];
+
+export interface LinkRequest extends Credentials {
+  url: string;
+  clientId: string;
+  sessionSecs: number;
+  mqtt: MqttOptions;
+  /** The link reads no further packet until `readOn` is called. */
+  receive(delivery: Delivery, readOn: () => void): void;
+}
+
+export interface Delivery {
+  topic: string;
+  payload: Uint8Array;
+  /** The signal of its link. */
+  ended: AbortSignal;
+  /** Does nothing once the link has ended. The broker then repeats the message. */
+  acknowledge(): void;
+}
+
+/** Its promises never reject. They resolve to `undefined` if the link ends first. */
+export interface Link {
+  /** Aborts when the link can carry no further packet. */
+  readonly ended: AbortSignal;
+  /** Resolves at a successful CONNACK. */
+  readonly accepted: Promise<{ maxPacketSize: number } | undefined>;
+  /** Resolves when the socket is closed. */
+  readonly closed: Promise<void>;
+  /** The Reason Code of the broker's refusal or DISCONNECT. */
+  readonly endCode: number | undefined;
+  /** The socket's error, if any. */
+  readonly cause: unknown;
+  /** Resolves to a Reason Code for each filter. */
+  subscribe(filters: string[]): Promise<number[] | undefined>;
+  /** Resolves to the Reason Code of PUBACK. */
+  publish(topic: string, payload: Uint8Array, isRepeat: boolean): Promise<number | undefined>;
+  publishTransient(topic: string, payload: Uint8Array): void;
+  disconnect(endsSession: boolean): void;
+}
