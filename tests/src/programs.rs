@@ -34,6 +34,18 @@ pub fn mqtt_js() -> Command {
     node
 }
 
+/// The `node_modules` directory in `CIQADAMQ_CLIENT_MODULES`, which has `ciqadamq-client` and MQTT.js.
+pub fn client_modules() -> PathBuf {
+    env::var_os("CIQADAMQ_CLIENT_MODULES").expect("`cargo xtask test` sets CIQADAMQ_CLIENT_MODULES").into()
+}
+
+/// Node.js with the [`client_modules`].
+pub fn client_js() -> Command {
+    let mut node = find("node");
+    node.env("NODE_PATH", client_modules());
+    node
+}
+
 /// Node.js with oidc-provider from `CIQADAMQ_OIDC_MODULES`, or else from its default module directories.
 pub fn oidc_provider() -> Command {
     let mut node = find("node");

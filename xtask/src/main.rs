@@ -7,6 +7,7 @@ mod api;
 mod cargo;
 mod changed;
 mod chat;
+mod client;
 mod cluster;
 mod cross;
 mod deny;

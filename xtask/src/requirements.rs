@@ -158,6 +158,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         Requirement::Tool(tools::BROWSER_MODULES),
         &["console::chromium_", "example::chromium_", INIT_CHAT_TESTS, MANUAL_TEST],
     ),
+    (Requirement::Tool(tools::CLIENT_MODULES), &["client_js_"]),
     (Requirement::Tool(tools::MDBOOK), &[MANUAL_TEST]),
     (Requirement::Programs(&["git"]), &[MANUAL_TEST]),
     (Requirement::Programs(&["git", "sha256sum"]), &["the_downloads_of_a_release_"]),
