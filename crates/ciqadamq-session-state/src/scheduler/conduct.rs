@@ -2,6 +2,9 @@
 //!
 //! Failures alone prove nothing, because they may be those of an outage. A member is *broken* only if it fails again and
 //! again while a *witness* works: another member that has succeeded since those failures began, and has hardly failed since.
+//!
+//! That verdict may be wrong or outdated. So it costs next to nothing: a broken member gets a *trial* within seconds
+//! whenever no other member is idle, and one success ends the verdict.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,10 +20,11 @@ const FAULTS_OF_WITNESS_MAX: u32 = 2;
 const FAULTS_PER_RETURN: u32 = 2;
 /// Each timeout has kept a user waiting for long.
 const FAULTS_PER_TIMEOUT: u32 = 4;
-/// A rest ends when the queue has assigned this many messages, or after half the time for which the member has been failing.
+/// A rest ends when the queue has assigned this many messages, or after a time.
 const REST_MESSAGES: u64 = 100;
-const REST_MIN: Millis = 1000;
-const REST_MAX: Millis = 60_000;
+const REST: Millis = 2000;
+/// The time before a trial that no message needs, because another member is idle.
+const REST_BESIDE_IDLE: Millis = 20_000;
 const DEPARTED_MAX: usize = 32;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,13 +39,14 @@ pub(super) struct Conducts {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Conduct {
     client_id: Box<str>,
+    /// The Client Identifier under which it has failed last, if the member has taken the record over since.
+    failed_as: Option<Box<str>>,
     /// `None` if it has never succeeded.
     succeeded_at: Option<Millis>,
-    /// Whether that was its latest verdict.
-    is_working: bool,
     streak: Option<Streak>,
     /// Whether it was broken at its latest failure.
     was_broken: bool,
+    /// It gets no retry during this rest, which follows any failure. The [`Streak`] decides on first attempts.
     rest: Option<Rest>,
     /// The retries that it may hold beyond the first.
     further_retries: usize,
@@ -64,23 +69,44 @@ pub(crate) struct Streak {
     pub(crate) timeouts: u32,
     /// The reason of the latest.
     pub(crate) reason: FailureReason,
-    pub(crate) first_at: Millis,
     pub(crate) last_at: Millis,
+    /// The value of [`Conducts::assigned`] at the latest.
+    last_assigned: u64,
+    first_at: Millis,
     faults: u32,
+}
+
+/// The end of one attempt.
+#[derive(Clone, Copy)]
+pub(super) struct Failure {
+    pub(super) reason: FailureReason,
+    pub(super) is_retry: bool,
+    pub(super) at: Millis,
+}
+
+/// A member with failures since its latest success.
+pub(crate) struct Failing<'a> {
+    pub(crate) client_id: &'a str,
+    pub(crate) streak: Streak,
+    pub(crate) is_broken: bool,
+    pub(crate) is_connected: bool,
 }
 
 impl Conducts {
     /// A known member stays as it is.
     ///
     /// Many workers get a new Client Identifier at each start. So a new one takes over the record of one that has never
-    /// succeeded. If that guess is wrong, its first success clears the record.
+    /// succeeded. If that guess is wrong, its first success clears the record, or the owner returns and takes it back.
     pub(super) fn arrive(&mut self, id: SessionId, client_id: &str) {
-        self.members.entry(id).or_insert_with(|| {
-            let own = self.departed.iter().position(|conduct| *conduct.client_id == *client_id);
-            let earlier = own.or_else(|| self.departed.iter().rposition(|conduct| conduct.succeeded_at.is_none()));
-            let earlier = earlier.and_then(|at| self.departed.remove(at));
-            Conduct { client_id: client_id.into(), ..earlier.unwrap_or_default() }
+        if self.members.contains_key(&id) {
+            return;
+        }
+        let earlier = self.take_own(client_id).or_else(|| {
+            let at = self.departed.iter().rposition(|conduct| conduct.succeeded_at.is_none())?;
+            self.departed.remove(at)
         });
+        let failed_as = earlier.as_ref().map(Conduct::name).filter(|name| *name != client_id).map(Box::from);
+        self.members.insert(id, Conduct { client_id: client_id.into(), failed_as, ..earlier.unwrap_or_default() });
     }
 
     /// A member that leaves without a failure may have been repaired, so it starts afresh.
@@ -106,36 +132,40 @@ impl Conducts {
     pub(super) fn note_success(&mut self, id: SessionId, is_retry: bool, now: Millis) {
         let Some(conduct) = self.members.get_mut(&id) else { return };
         conduct.succeeded_at = Some(now);
-        conduct.is_working = true;
+        conduct.failed_as = None;
         conduct.streak = None;
         conduct.was_broken = false;
         conduct.rest = None;
         conduct.further_retries = conduct.further_retries.saturating_add(is_retry.into());
     }
 
-    /// Call it once for all the messages that return together.
-    pub(super) fn note_failure(&mut self, id: SessionId, reason: FailureReason, is_retry: bool, now: Millis) {
+    /// Call it once for all the messages that return together. `is_beside_success` says that another member works.
+    pub(super) fn note_failure(&mut self, id: SessionId, failure: Failure, is_beside_success: bool) {
         let Some(earlier) = self.members.get(&id).map(|conduct| conduct.streak) else { return };
         // A retry may be of a bad message. A sole member's timeouts are reported all the same, but are no faults.
-        let counts = !is_retry || reason == FailureReason::Timeout && self.members.len() == 1;
-        let streak = if counts { Some(Streak::after(earlier, reason, is_retry, now)) } else { earlier };
+        let counts = !failure.is_retry || failure.reason == FailureReason::Timeout && self.members.len() == 1;
+        let streak = if counts { Some(Streak::after(earlier, failure, self.assigned)) } else { earlier };
         let is_broken = streak.is_some_and(|streak| streak.faults >= FAULTS_OF_BROKEN && self.has_witness(streak));
-        let must_rest = is_broken || self.members.iter().any(|(other, conduct)| *other != id && conduct.is_working);
-        let failing_for = streak.map_or(0, |streak| now - streak.first_at);
-        let rest_end = now.saturating_add((failing_for / 2).clamp(REST_MIN, REST_MAX));
-        let rest = Rest { assigned: self.assigned + REST_MESSAGES, at: rest_end };
+        let rest = Rest { assigned: self.assigned + REST_MESSAGES, at: failure.at.saturating_add(REST) };
 
         let Some(conduct) = self.members.get_mut(&id) else { return };
-        conduct.is_working = false;
+        conduct.failed_as.take_if(|_| counts);
         conduct.streak = streak;
         conduct.was_broken = is_broken;
-        conduct.rest = must_rest.then_some(rest);
+        conduct.rest = (is_broken || is_beside_success).then_some(rest);
         conduct.further_retries = 0;
     }
 
-    /// A broken member gets one message after each rest.
     pub(super) fn is_broken(&self, id: SessionId) -> bool {
         self.members.get(&id).is_some_and(|conduct| self.is_still_broken(conduct))
+    }
+
+    /// Whether a broken member may get a message. Its failed retries do not put that off, because those may be bad messages.
+    pub(super) fn is_trial_due(&self, id: SessionId, is_another_idle: bool, now: Millis) -> bool {
+        let rest = if is_another_idle { REST_BESIDE_IDLE } else { REST };
+        let streak = self.members.get(&id).and_then(|conduct| conduct.streak);
+        streak
+            .is_none_or(|streak| streak.last_assigned + REST_MESSAGES <= self.assigned || now - streak.last_at >= rest)
     }
 
     pub(super) fn has_rested(&self, id: SessionId, now: Millis) -> bool {
@@ -161,10 +191,24 @@ impl Conducts {
         held == 0 || !goes_alone && self.members.get(&id).is_some_and(has_room)
     }
 
-    /// The members with failures, connected or not. The flag says whether one is broken.
-    pub(super) fn streaks(&self) -> impl Iterator<Item = (&str, Streak, bool)> {
-        let all = self.members.values().chain(&self.departed);
-        all.filter_map(|conduct| Some((&*conduct.client_id, conduct.streak?, self.is_still_broken(conduct))))
+    pub(super) fn failing(&self) -> impl Iterator<Item = Failing<'_>> {
+        let connected = self.members.values().map(|conduct| (conduct, true));
+        let departed = self.departed.iter().map(|conduct| (conduct, false));
+        connected.chain(departed).filter_map(|(conduct, is_connected)| {
+            let is_broken = self.is_still_broken(conduct);
+            Some(Failing { client_id: conduct.name(), streak: conduct.streak?, is_broken, is_connected })
+        })
+    }
+
+    /// Takes the record of a Client Identifier from the departed, or from the member that has taken it over.
+    fn take_own(&mut self, client_id: &str) -> Option<Conduct> {
+        if let Some(at) = self.departed.iter().position(|conduct| conduct.name() == client_id) {
+            return self.departed.remove(at);
+        }
+        let heir = self.members.values_mut().find(|conduct| conduct.failed_as.as_deref() == Some(client_id))?;
+        let blank =
+            Conduct { client_id: heir.client_id.clone(), has_lone_retry: heir.has_lone_retry, ..Conduct::default() };
+        Some(std::mem::replace(heir, blank))
     }
 
     fn is_still_broken(&self, conduct: &Conduct) -> bool {
@@ -180,10 +224,17 @@ impl Conducts {
     }
 }
 
+impl Conduct {
+    fn name(&self) -> &str {
+        self.failed_as.as_ref().unwrap_or(&self.client_id)
+    }
+}
+
 impl Streak {
-    fn after(earlier: Option<Self>, reason: FailureReason, is_retry: bool, now: Millis) -> Self {
-        let earlier =
-            earlier.unwrap_or(Self { failures: 0, timeouts: 0, reason, first_at: now, last_at: now, faults: 0 });
+    fn after(earlier: Option<Self>, Failure { reason, is_retry, at }: Failure, assigned: u64) -> Self {
+        let none =
+            Self { failures: 0, timeouts: 0, reason, last_at: at, last_assigned: assigned, first_at: at, faults: 0 };
+        let earlier = earlier.unwrap_or(none);
         let weight = match reason {
             _ if is_retry => 0,
             FailureReason::Timeout => FAULTS_PER_TIMEOUT,
@@ -194,8 +245,9 @@ impl Streak {
             failures: earlier.failures.saturating_add(1),
             timeouts: earlier.timeouts.saturating_add((reason == FailureReason::Timeout).into()),
             reason,
+            last_at: at,
+            last_assigned: assigned,
             first_at: earlier.first_at,
-            last_at: now,
             faults: earlier.faults.saturating_add(weight),
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ciqadamq_core::FailureReason;
 use serde::{Deserialize, Serialize};
 
-use super::conduct::Conducts;
+use super::conduct::{Conducts, Failure};
 use super::members::Held;
 use super::silences::Silences;
 use super::vacancies::Vacancies;
@@ -108,7 +108,8 @@ impl Scheduler {
         }
         // The messages of a connection return newest first, and the oldest stands for all.
         if let Some(reason) = failure.filter(|_| attempt != Attempt::Returned || has_left) {
-            conducts.note_failure(member, reason, held.is_retry, now);
+            let failure = Failure { reason, is_retry: held.is_retry, at: now };
+            conducts.note_failure(member, failure, self.members.is_another_working(member));
         }
         if has_left {
             conducts.depart(member, attempt == Attempt::Returned);

@@ -63,6 +63,10 @@ impl Members {
         self.all.contains_key(&id)
     }
 
+    pub(super) fn is_another_working(&self, id: SessionId) -> bool {
+        self.all.iter().any(|(other, member)| *other != id && member.is_working)
+    }
+
     pub(super) fn extend_time(&mut self, id: SessionId, now: Millis) {
         if let Some(member) = self.all.get_mut(&id) {
             member.oldest_since = now;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::conduct::Streak;
+use super::conduct::Failing;
 use super::{LaneId, Place, Scheduler};
 use crate::{Millis, SessionId};
 
@@ -76,9 +76,8 @@ impl Scheduler {
         self.judgement.as_ref()?.vacancies.sender(lane)
     }
 
-    /// See [`super::conduct::Conducts::streaks`].
-    pub(crate) fn streaks(&self) -> impl Iterator<Item = (&str, Streak, bool)> {
-        self.conducts().into_iter().flat_map(|conducts| conducts.streaks())
+    pub(crate) fn failing_members(&self) -> impl Iterator<Item = Failing<'_>> {
+        self.conducts().into_iter().flat_map(|conducts| conducts.failing())
     }
 
     /// Whether a message waits for the end of an attempt in this lane.

@@ -49,9 +49,17 @@ impl<R: Fn(SessionId, usize) -> bool> Candidates<'_, R> {
     /// The members that may get a message now.
     fn free(&self) -> impl Iterator<Item = (SessionId, &Member)> {
         self.members.all.iter().map(|(id, member)| (*id, member)).filter(|&(id, member)| {
-            let is_due = || member.held.is_empty() && self.conducts.has_rested(id, self.now);
+            let is_due = || member.held.is_empty() && self.conducts.is_trial_due(id, self.has_idle(), self.now);
             let is_allowed = !self.conducts.is_broken(id) || is_due();
             is_allowed && member.has_room(self.settings) && (self.has_room)(id, member.held.len())
+        })
+    }
+
+    /// Whether a member that is not broken could begin with a message at once.
+    fn has_idle(&self) -> bool {
+        self.members.all.iter().any(|(id, member)| {
+            let is_idle = member.takes_messages && member.held.is_empty();
+            is_idle && (self.has_room)(*id, 0) && !self.conducts.is_broken(*id)
         })
     }
 }

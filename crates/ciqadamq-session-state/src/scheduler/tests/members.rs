@@ -1,9 +1,10 @@
 //! Members that are broken, and retries after a repair.
 
 use super::*;
+use crate::scheduler::conduct::{Conducts, Failure};
 
 fn names_of_broken(world: &World) -> Vec<&str> {
-    world.scheduler.streaks().filter(|(.., is_broken)| *is_broken).map(|(name, ..)| name).collect()
+    world.scheduler.failing_members().filter(|member| member.is_broken).map(|member| member.client_id).collect()
 }
 
 fn run_with_broken_first(world: &mut World, secs: Millis, rate: f64, verdict: world::Verdict) {
@@ -33,7 +34,7 @@ fn a_repaired_worker_gets_its_share_again_also_on_a_quiet_site() {
             run_with_broken_first(&mut world, 300, rate, Refuse);
             assert_eq!(names_of_broken(&world), ["0"]);
             world.run_well(secs, rate);
-            assert_eq!(world.scheduler.streaks().count(), 0);
+            assert_eq!(world.scheduler.failing_members().count(), 0);
             world.workers[0].attempts = 0;
             world.run_well((300.0 / rate) as Millis, rate);
             assert!(world.workers[0].attempts > 60);
@@ -51,6 +52,46 @@ fn a_worker_that_has_failed_briefly_soon_takes_over_from_one_that_then_hangs() {
         world.run(6, 0.0, |_, worker, _| (worker == 1).then_some(Hang));
         assert!(world.workers[0].handled > before + 50 && names_of_broken(&world).is_empty());
     }
+}
+
+#[test]
+fn a_worker_that_has_failed_for_long_works_again_within_seconds_if_the_others_are_busy() {
+    for verdict in [Refuse, Crash] {
+        for mut world in worlds(2) {
+            // The retries of these messages fail on every worker.
+            (0..20).for_each(|number| _ = world.send(BAD_USER + number, Refuse));
+            run_with_broken_first(&mut world, 300, 2.0, verdict);
+            assert_eq!(names_of_broken(&world), ["0"]);
+            let before = world.workers[0].handled;
+            world.run(4, 10.0, |_, worker, _| (worker == 1).then_some(Hang));
+            assert!(world.workers[0].handled > before && names_of_broken(&world).is_empty(), "{verdict:?}");
+        }
+    }
+}
+
+#[test]
+fn bad_messages_do_not_keep_a_repaired_worker_throttled() {
+    for mut world in worlds(3) {
+        (0..20).for_each(|number| _ = world.send(BAD_USER + number, Refuse));
+        run_with_broken_first(&mut world, 300, 2.0, Refuse);
+        world.run_well(25, 2.0);
+        assert_eq!(names_of_broken(&world), [""; 0]);
+    }
+}
+
+#[test]
+fn a_worker_that_restarts_beside_a_crashing_one_is_never_named_for_it() {
+    let mut conducts = Conducts::default();
+    let names = |conducts: &Conducts| conducts.failing().map(|member| member.client_id.to_owned()).collect::<Vec<_>>();
+    conducts.arrive(SessionId(1), "crashing");
+    conducts.note_failure(SessionId(1), Failure { reason: FailureReason::Disconnected, is_retry: false, at: 0 }, false);
+    conducts.depart(SessionId(1), true);
+
+    conducts.arrive(SessionId(2), "healthy");
+    assert_eq!(names(&conducts), ["crashing"]);
+    conducts.arrive(SessionId(3), "crashing");
+    conducts.note_success(SessionId(2), false, 1);
+    assert_eq!(names(&conducts), ["crashing"]);
 }
 
 #[test]
@@ -115,7 +156,8 @@ fn the_timeouts_of_a_lone_worker_count_across_its_connections() {
     for mut world in worlds(1) {
         world.send(1, Acknowledge);
         world.run(200, 0.0, |_, _, _| Some(Hang));
-        let timeouts: Vec<_> = world.scheduler.streaks().map(|(name, streak, _)| (name, streak.timeouts)).collect();
+        let timeouts: Vec<_> =
+            world.scheduler.failing_members().map(|member| (member.client_id, member.streak.timeouts)).collect();
         assert_eq!(timeouts, [("0", 3)]);
     }
 }

@@ -11,7 +11,7 @@ use crate::{Delivery, Millis, Session, SessionId, ShareId, State, StreamNotice};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FailingMember<'a> {
-    /// Its Client Identifier. It may be offline.
+    /// The Client Identifier of its latest failure.
     pub client_id: &'a str,
     /// The number of failures. Those of messages that have failed on another member do not count.
     pub failures: u32,
@@ -23,19 +23,22 @@ pub struct FailingMember<'a> {
     pub last_at: Millis,
     /// Whether the queue throttles it, while another member succeeds.
     pub is_broken: bool,
+    /// It may have another Client Identifier now.
+    pub is_connected: bool,
 }
 
 impl State {
     /// There are none before cluster version 9, and none in the queue of a reader inside the broker.
     pub fn failing_members(&self, id: ShareId) -> impl Iterator<Item = FailingMember<'_>> {
         let work = self.data.shares.get(&id).and_then(|group| group.work.as_ref());
-        work.into_iter().flat_map(|work| work.scheduler.streaks()).map(|(client_id, streak, is_broken)| FailingMember {
-            client_id,
-            failures: streak.failures,
-            timeouts: streak.timeouts,
-            reason: streak.reason,
-            last_at: streak.last_at,
-            is_broken,
+        work.into_iter().flat_map(|work| work.scheduler.failing_members()).map(|member| FailingMember {
+            client_id: member.client_id,
+            failures: member.streak.failures,
+            timeouts: member.streak.timeouts,
+            reason: member.streak.reason,
+            last_at: member.streak.last_at,
+            is_broken: member.is_broken,
+            is_connected: member.is_connected,
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the members of work queues that keep failing, and the senders that wait for messages which are gone.
 
-use ciqadamq_core::{excerpt, shell_word};
+use ciqadamq_core::{FailureReason, excerpt, shell_word};
 use ciqadamq_session_state::{FailingMember, Millis, ShareId};
 
 use super::Facts;
@@ -10,7 +10,9 @@ use crate::admin::monitor::backlogs::QueueSample;
 use crate::base::limits::count_messages;
 
 /// A member may have been repaired, and have had no message since.
-const CONNECTED_REPORT: Millis = 10 * 60_000;
+const CONNECTED_REPORT: Millis = 60_000;
+/// A member that hangs fails only once in each `ack_wait_secs`.
+const HUNG_REPORT: Millis = 10 * 60_000;
 /// A member that has not returned in this time is gone.
 const OFFLINE_REPORT: Millis = 30_000;
 /// A shorter wait is usual after a worker's restart.
@@ -53,13 +55,17 @@ fn work_queues<'a>(facts: &'a Facts<'_>) -> impl Iterator<Item = (&'a QueueSampl
 }
 
 fn describe_member(facts: &Facts<'_>, queue: &QueueSample, member: FailingMember<'_>) -> Option<Finding> {
-    let is_connected = facts.state.session(member.client_id).is_some_and(|session| session.connection().is_some());
-    if facts.now - member.last_at > if is_connected { CONNECTED_REPORT } else { OFFLINE_REPORT } {
+    let report_time = match (member.is_connected, member.reason) {
+        (false, _) => OFFLINE_REPORT,
+        (true, FailureReason::Timeout) => HUNG_REPORT,
+        (true, _) => CONNECTED_REPORT,
+    };
+    if facts.now - member.last_at > report_time {
         return None;
     }
     let worker = format!("The worker {} of the {}", excerpt(member.client_id), label(&queue.holder));
     // If the others do no better, the messages may be at fault, and are reported themselves.
-    let is_alone = queue.consumers <= usize::from(is_connected);
+    let is_alone = queue.consumers <= usize::from(member.is_connected);
     let (kind, fact, step) = if member.timeouts > 1 && (member.is_broken || is_alone) {
         let fact = format!("{worker} has not acknowledged a message in time, {} times in a row.", member.timeouts);
         let step =
