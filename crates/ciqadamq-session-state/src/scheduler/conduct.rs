@@ -160,7 +160,7 @@ impl Conducts {
         self.members.get(&id).is_some_and(|conduct| self.is_still_broken(conduct))
     }
 
-    /// Whether a broken member may get a message. Its failed retries do not put that off, because those may be bad messages.
+    /// Whether a broken member may get a first attempt.
     pub(super) fn is_trial_due(&self, id: SessionId, is_another_idle: bool, now: Millis) -> bool {
         let rest = if is_another_idle { REST_BESIDE_IDLE } else { REST };
         let streak = self.members.get(&id).and_then(|conduct| conduct.streak);

@@ -27,6 +27,7 @@ impl<R: Fn(SessionId, usize) -> bool> Candidates<'_, R> {
     }
 
     /// A retry waits for another member that works. If those are busy, a rested one may show that it works too.
+    /// That is never a broken one, and never with a message that has returned, whose next return would cost a long wait.
     pub(in crate::scheduler) fn for_retry(&self, failed_by: Option<SessionId>, goes_alone: bool) -> Option<SessionId> {
         let rank = |id: SessionId, member: &Member| {
             (member.takes_messages, !self.conducts.is_broken(id), Some(id) != failed_by, member.is_working)
@@ -41,7 +42,8 @@ impl<R: Fn(SessionId, usize) -> bool> Candidates<'_, R> {
             preferred.min_by_key(|(_, member)| member.heard)
         };
         let is_rested = |(id, member): &(SessionId, &Member)| {
-            Some(*id) != failed_by && !member.is_working && self.conducts.has_rested(*id, self.now)
+            let is_untried = Some(*id) != failed_by && !member.is_working && !self.conducts.is_broken(*id);
+            !goes_alone && is_untried && self.conducts.has_rested(*id, self.now)
         };
         chosen.or_else(|| takers().find(is_rested)).map(|(id, _)| id)
     }

@@ -70,6 +70,22 @@ fn a_worker_that_has_failed_for_long_works_again_within_seconds_if_the_others_ar
 }
 
 #[test]
+fn a_good_message_meets_a_broken_worker_only_once_beside_busy_healthy_ones() {
+    for (number, mut world) in worlds(3).enumerate() {
+        for worker in &mut world.workers[..2] {
+            worker.changes_name = number % 2 == 1;
+        }
+        world.workers[2].job = 3000;
+        for _ in 0..300 {
+            world.run(1, 0.3, |_, worker, _| (worker < 2).then_some(Crash));
+            let failures = world.scheduler.failed(FailedState::Failing, 0).map(|(_, failure)| failure.count);
+            // At first no worker is known to work.
+            assert!(world.now < 30_000 || failures.max() <= Some(1));
+        }
+    }
+}
+
+#[test]
 fn bad_messages_do_not_keep_a_repaired_worker_throttled() {
     for mut world in worlds(3) {
         (0..20).for_each(|number| _ = world.send(BAD_USER + number, Refuse));

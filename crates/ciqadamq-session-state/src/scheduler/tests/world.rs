@@ -35,6 +35,9 @@ pub struct Worker {
     inbox: VecDeque<Place>,
     starts_at: Millis,
     is_hung: bool,
+    /// The time that it needs for a message, if that is more than a tick.
+    pub job: Millis,
+    busy_for: Millis,
     /// Whether it has a new Client Identifier after each start.
     pub changes_name: bool,
     pub attempts: usize,
@@ -108,6 +111,12 @@ impl World {
             self.dispatch();
             for at in 0..self.workers.len() {
                 if let Some(&place) = self.workers[at].inbox.front().filter(|_| !self.workers[at].is_hung) {
+                    let worker = &mut self.workers[at];
+                    worker.busy_for += TICK;
+                    if worker.busy_for < worker.job {
+                        continue;
+                    }
+                    worker.busy_for = 0;
                     let Sent { user, verdict, .. } = self.open[&place];
                     let verdict = fault(&mut self.rng, at, user).unwrap_or(verdict);
                     self.handle(at, place, verdict);
