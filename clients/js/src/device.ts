@@ -194,7 +194,8 @@ export class Device<Message> implements Client {
     }
     // A call of `resume` on the lost link is no reason to hurry now.
     if (wasAccepted) this.#skipDelay = new AbortController();
-    this.#wasRefused = reasonCode !== undefined && REFUSED_LOGIN_CODES.includes(reasonCode);
+    // A DISCONNECT with such a code may be for a forbidden message. If the login has ended, the next CONNACK says so.
+    this.#wasRefused = !wasAccepted && reasonCode !== undefined && REFUSED_LOGIN_CODES.includes(reasonCode);
     this.#setState("connecting");
     const message = wasAccepted ? "the connection has ended" : "could not connect";
     this.#context.report(
