@@ -33,7 +33,7 @@ export class Gaps {
     while (this.#latest && !this.#latest.ended.aborted) {
       const delivery = this.#latest;
       try {
-        await this.#catchUp(new TextDecoder().decode(delivery.payload));
+        await this.#catchUp(delivery);
         if (this.#latest === delivery) this.#latest = undefined;
         failures = 0;
       } catch (cause) {
@@ -46,9 +46,12 @@ export class Gaps {
   }
 
   /** Stores the epoch that has started the reload. A later one may be for a loss that this reload has missed. */
-  async #catchUp(epoch: string): Promise<void> {
+  async #catchUp({ payload, ended }: Delivery): Promise<void> {
     const { options } = this.#context;
-    if (epoch === (await this.#storage.getEpoch(options.userid))) return;
+    const epoch = new TextDecoder().decode(payload);
+    const stored = await this.#storage.getEpoch(options.userid);
+    // The user may have signed out meanwhile.
+    if (epoch === stored || ended.aborted) return;
     await options.onGap();
     await this.#storage.setEpoch(options.userid, epoch);
   }
