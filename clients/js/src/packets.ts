@@ -18,9 +18,9 @@ export function toBytes(data: Uint8Array | string): Uint8Array {
   return typeof data === "string" ? new TextEncoder().encode(data) : data;
 }
 
-/** The size of a QoS 1 PUBLISH without properties (MQTT 5.0 §3.3). */
-export function publishSize(topic: string, payload: Uint8Array): number {
-  const variableHeader = 2 + toBytes(topic).length + 2 + 1;
+/** The size of a QoS 1 PUBLISH without properties (MQTT 5.0 §3.3), or of one whose header has `extraBytes` more. */
+export function publishSize(topic: string, payload: Uint8Array, extraBytes: number): number {
+  const variableHeader = 2 + toBytes(topic).length + 2 + 1 + extraBytes;
   const remainingLength = variableHeader + payload.length;
   const lengthBytes = Math.ceil(remainingLength.toString(2).length / 7);
   return 1 + lengthBytes + remainingLength;

@@ -105,7 +105,7 @@ export class Sender {
       throw new ClientError("invalid", "could not encode the message", { cause });
     }
     if (!ArrayBuffer.isView(payload)) throw new ClientError("invalid", "`encode` must return a string or a Uint8Array");
-    const size = publishSize(topic, payload) + extraBytes;
+    const size = publishSize(topic, payload, extraBytes);
     if (size > this.#maxPacketSize) {
       throw new ClientError("too-large", `the message has ${size} bytes, and the broker takes ${this.#maxPacketSize}`);
     }
