@@ -17,6 +17,7 @@ const NOT_YET = new Error("the application has yet to store the message");
 
 // MQTT.js can neither acknowledge later nor disconnect with a publish in flight, so the link writes these packets.
 const PUBACK = [0x40, 2];
+const PUBREC = [0x50, 2];
 const DISCONNECT = [0xe0, 0];
 /** Its Session Expiry Interval is 0. */
 const DISCONNECT_AND_END_SESSION = [0xe0, 7, 0, 5, 0x11, 0, 0, 0, 0];
@@ -63,7 +64,13 @@ export class MqttLink implements Link {
         resolve();
       };
     });
+    let qos = 0;
     client.on("packetreceive", (packet) => {
+      if (packet.cmd === "publish") {
+        qos = packet.qos;
+        // The session may have a subscription at QoS 2, where MQTT.js would acknowledge before the application stores.
+        if (qos === 2) packet.qos = 1;
+      }
       const isEnd = packet.cmd === "disconnect" || (packet.cmd === "connack" && packet.reasonCode !== 0);
       if (!isEnd) return;
       this.endCode = packet.reasonCode;
@@ -75,7 +82,7 @@ export class MqttLink implements Link {
     });
     client.on("close", this.#close);
     // MQTT.js reads nothing while this function waits, not even a ping response. So it does not wait for the application.
-    client.handleMessage = (packet, done) => this.#receive(request, packet, () => done(NOT_YET));
+    client.handleMessage = (packet, done) => this.#receive(request, packet, qos, () => done(NOT_YET));
   }
 
   subscribe(filters: string[]): Promise<number[] | undefined> {
@@ -115,13 +122,14 @@ export class MqttLink implements Link {
     void this.closed.then(() => clearTimeout(timer));
   }
 
-  #receive(request: LinkRequest, { topic, payload, qos, messageId = 0 }: IPublishPacket, readOn: () => void): void {
+  #receive(request: LinkRequest, packet: IPublishPacket, qos: number, readOn: () => void): void {
+    const { topic, payload, messageId = 0 } = packet;
     if (this.ended.aborted) {
       readOn();
       return;
     }
     const acknowledge = (): void => {
-      if (qos === 1) this.#write([...PUBACK, messageId >> 8, messageId & 0xff]);
+      if (qos > 0) this.#write([...(qos === 1 ? PUBACK : PUBREC), messageId >> 8, messageId & 0xff]);
     };
     request.receive({ topic, payload: payload as Uint8Array, ended: this.ended, acknowledge }, readOn);
   }
