@@ -41,7 +41,7 @@ export interface Options<Message = Body> {
   onGap(): unknown;
   /**
    * Reports a message of the outbox as pending, and later as sent or refused. The message stays in the outbox until this
-   * has returned, so the reports repeat after a kill.
+   * has returned, so the reports repeat after a kill. If this throws, the client reports the error and goes on.
    */
   onStatus?(message: Outgoing): unknown;
   onState?(state: State): void;
