@@ -51,6 +51,8 @@ export class Device<Message> implements Client {
     this.#clientId = options.clientId ?? `tab-${randomId()}`;
     this.#isTab = options.clientId === undefined;
     this.#urlIndex = Math.floor(clock.random() * options.urls.length);
+    // The client id's previous client may have been killed or closed during an attempt.
+    if (!this.#isTab) this.#unanswered.push(clock.now());
     if (this.#isTab) globalThis.addEventListener?.("pagehide", this.#leavePage);
     this.resume();
   }
