@@ -1,0 +1,158 @@
+// Attempts to connect, takeovers, and the end of a client.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { memoryStorage } from "../dist/storage.js";
+import { createWorld } from "./model/app.js";
+import { INBOX, TOPICS } from "./model/broker.js";
+
+/** After this time, the client no longer expects a late CONNECT. */
+const LATE_MS = 700_000;
+
+const credentials = () => ({ username: "u1", password: "0" });
+const delaysOf = ({ links }) => links.slice(1).map((link, index) => link.openedAt - links[index].endedAt);
+
+test("the delay between attempts grows to its limit, and differs between devices", async () => {
+  const { simulation, broker, start } = createWorld();
+  broker.outage = 0x80;
+  const apps = Array.from({ length: 20 }, (_, number) => start({ clientId: `phone ${number}`, credentials }));
+  await simulation.run(120_000);
+  for (const [attempt, longest] of [500, 1000, 2000, 4000, 8000, 15_000, 15_000, 15_000].entries()) {
+    const delays = apps.map((app) => delaysOf(app)[attempt]).sort((first, second) => first - second);
+    assert.ok(delays[0] >= longest / 2 && delays.at(-1) <= longest, `attempt ${attempt}: ${delays}`);
+    assert.ok(delays.at(-1) - delays[0] > longest / 4, `attempt ${attempt}: ${delays}`);
+  }
+  const firstUrls = new Set(apps.map(({ links }) => links[0].request.url));
+  assert.equal(firstUrls.size, 2);
+  assert.notEqual(apps[0].links[0].request.url, apps[0].links[1].request.url);
+});
+
+test("only a link that has lasted resets the delay", async () => {
+  const { simulation, broker, start } = createWorld();
+  broker.outage = 0x80;
+  const app = start({ credentials });
+  await simulation.run(60_000);
+  broker.outage = undefined;
+  app.client.resume();
+  await simulation.run(1000);
+  assert.equal(app.client.state, "connected");
+  for (const cutsAfterMs of [0, 30_000]) {
+    await simulation.run(cutsAfterMs);
+    app.links.at(-1).cut();
+  }
+  await simulation.run(1000);
+  const [afterBrief, afterLasting] = delaysOf(app).slice(-2);
+  assert.ok(afterBrief >= 7500 && afterLasting <= 500, `${afterBrief} and ${afterLasting}`);
+});
+
+test("after a takeover, the client stays away until resume", async () => {
+  const { simulation, start } = createWorld();
+  const first = start();
+  await simulation.run(1000);
+  const second = start();
+  await simulation.run(LATE_MS);
+  assert.deepEqual([first.client.state, second.client.state], ["taken-over", "connected"]);
+  first.client.resume();
+  await simulation.run(1000);
+  assert.deepEqual([first.client.state, second.client.state], ["connected", "taken-over"]);
+});
+
+test("a late CONNECT of its own does not stop the client, but a takeover after it does", async () => {
+  const { simulation, broker, start } = createWorld();
+  const app = start();
+  await simulation.run(LATE_MS);
+  broker.stalled = [];
+  app.links[0].cut();
+  await simulation.run(1000);
+  const [late] = broker.stalled;
+  broker.stalled = undefined;
+  await simulation.run(30_000);
+  broker.connect(late);
+  await simulation.run(5000);
+  assert.equal(app.links[2].endCode, 0x8e);
+  assert.equal(app.client.state, "connected");
+
+  start();
+  await simulation.run(5000);
+  assert.equal(app.client.state, "taken-over");
+});
+
+test("a late CONNECT of an app that was killed does not stop the next one", async () => {
+  const { simulation, broker, start } = createWorld();
+  broker.stalled = [];
+  const killed = start();
+  await simulation.run(1000);
+  killed.kill();
+  const [late] = broker.stalled;
+  broker.stalled = undefined;
+  const app = start();
+  await simulation.run(1000);
+  broker.connect(late);
+  await simulation.run(5000);
+  assert.equal(app.links[0].endCode, 0x8e);
+  assert.equal(app.client.state, "connected");
+});
+
+test("an old attempt without a response excuses no takeover", async () => {
+  const { simulation, broker, start } = createWorld();
+  broker.stalled = [];
+  const app = start();
+  await simulation.run(1000);
+  broker.stalled = undefined;
+  await simulation.run(LATE_MS);
+  start();
+  await simulation.run(5000);
+  assert.equal(app.client.state, "taken-over");
+});
+
+test("a forbidden filter is reported, and the others work", async () => {
+  const { simulation, broker, start } = createWorld();
+  const app = start({ filters: [TOPICS.forbidden, INBOX] });
+  await simulation.run(1000);
+  broker.say();
+  await simulation.run(60_000);
+  assert.deepEqual([...app.inbox.seen], [0]);
+  assert.deepEqual(
+    app.errors.map(({ code, reasonCode }) => [code, reasonCode]),
+    [["subscription", 0x87]],
+  );
+});
+
+test("close ends a tab's session, and keeps a phone's", async () => {
+  const { simulation, broker, start } = createWorld();
+  const apps = [start(), start({ clientId: undefined })];
+  await simulation.run(1000);
+  await Promise.all(apps.map(({ client }) => client.close()));
+  for (const { client } of apps) client.resume();
+  await simulation.run(1000);
+  assert.deepEqual([...broker.sessions.keys()], ["phone"]);
+  await assert.rejects(apps[0].client.send(TOPICS.allowed, {}), { code: "closed" });
+});
+
+test("no reload starts after close", async () => {
+  const { simulation, start } = createWorld();
+  const reads = [];
+  const storage = { ...memoryStorage(), getEpoch: () => new Promise((resolve) => reads.push(resolve)) };
+  let reloads = 0;
+  const { client } = start({ storage, onGap: () => reloads++ });
+  await simulation.run(1000);
+  await client.close();
+  reads[0](undefined);
+  await simulation.run(1000);
+  assert.equal(reloads, 0);
+});
+
+test("the link stops reading while 1,000 messages wait for the handler", async () => {
+  const { simulation, start } = createWorld();
+  const handlers = [];
+  const app = start({ onMessage: () => new Promise((resolve) => handlers.push(resolve)) });
+  await simulation.run(1000);
+  let read = 0;
+  app.noteDelivery = () => read++;
+  for (let count = 0; count < 2000; count++) app.links[0].deliver(INBOX, "{}");
+  await simulation.run(1000);
+  assert.equal(read, 1001);
+  handlers[0]();
+  await simulation.run(1000);
+  assert.equal(read, 1002);
+});
