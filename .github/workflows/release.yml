@@ -48,8 +48,24 @@ jobs:
           path: target/dist/ciqadamq*
           if-no-files-found: error
 
+  client:
+    needs: tag
+    # This job needs the runner's Node.js, so it has no container.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: cargo xtask dist --client
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages-client
+          path: target/dist/ciqadamq-client-*
+          if-no-files-found: error
+
   publish:
-    needs: [tests, packages]
+    needs: [tests, packages, client]
     # This job needs the runner's Docker and gh, so it has no container.
     runs-on: ubuntu-24.04
     timeout-minutes: 120

@@ -8,10 +8,25 @@ use std::process::Command;
 use anyhow::Context as _;
 
 use crate::cargo::{execute, is_there, root};
-use crate::tools::npm_install;
+use crate::dist;
+use crate::tools::{CLIENT_MODULES, npm_install};
+
+/// The file that has the package's version.
+pub const MANIFEST: &str = "clients/js/package.json";
+/// The package's name, with which the names of its downloads start.
+pub const PACKAGE: &str = "ciqadamq-client";
+/// The end of each download's name, and its file in the directory of [`install`].
+pub const DOWNLOADS: [(&str, &str); 3] = [
+    (".tgz", TARBALL),
+    (".min.js", "package/dist/ciqadamq-client.min.js"),
+    (".notices.txt", "package/dist/THIRD-PARTY-NOTICES"),
+];
 
 const SOURCE: &str = "clients/js";
-const PACKAGE: &str = "ciqadamq-client";
+/// The package gets these files from the root of the checkout.
+const LICENCES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
+/// The directory of the built package, beside the installation.
+const BUILD: &str = "package";
 /// The tarball has this name here, whatever its version.
 const TARBALL: &str = "ciqadamq-client.tgz";
 /// What a build in the checkout leaves there.
@@ -24,14 +39,14 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 /// Whether `modules` has the package as the checkout has it now.
 pub fn is_installed(modules: &Path) -> bool {
     let installed = files_in(&modules.with_file_name(INSTALLED_SOURCES)).ok();
-    let is_current = installed.is_some() && installed == files_in(&root().join(SOURCE)).ok();
+    let is_current = installed.is_some() && installed == sources().ok();
     is_current && is_there(Command::new("node").env("NODE_PATH", modules).args(["-e", "require('ciqadamq-client')"]))
 }
 
 /// Leaves the built package with its development tools in `dir/package`, and the tarball and its installation in `dir`.
 pub fn install(dir: &Path) -> anyhow::Result<()> {
-    let sources = files_in(&root().join(SOURCE))?;
-    let package = dir.join("package");
+    let sources = sources()?;
+    let package = dir.join(BUILD);
     for outdated in [dir.join(INSTALLED_SOURCES), dir.join("node_modules").join(PACKAGE), package.clone()] {
         if outdated.exists() {
             fs::remove_dir_all(&outdated).with_context(|| outdated.display().to_string())?;
@@ -43,15 +58,42 @@ pub fn install(dir: &Path) -> anyhow::Result<()> {
     execute(Command::new("npm").args(["pack", "--silent"]).current_dir(&package))?;
 
     let tarball = dir.join(TARBALL);
-    fs::rename(package.join(format!("{PACKAGE}-{}.tgz", version(&sources)?)), &tarball)?;
+    fs::rename(package.join(format!("{PACKAGE}-{}.tgz", version(root())?)), &tarball)?;
     npm_install(dir, &["--no-package-lock", &tarball.to_string_lossy()])?;
     write_files(&dir.join(INSTALLED_SOURCES), &sources)
 }
 
-fn version(sources: &Files) -> anyhow::Result<String> {
-    let manifest = sources.get(Path::new("package.json")).context("the client has no package.json")?;
-    let manifest: serde_json::Value = serde_json::from_slice(manifest)?;
-    manifest["version"].as_str().map(str::to_owned).context("the client's package.json has no version")
+/// Writes the package's downloads into `out`, and prints their paths.
+pub fn write_downloads(out: &Path) -> anyhow::Result<()> {
+    let modules = CLIENT_MODULES.provide()?;
+    let version = version(root())?;
+    for (ending, file) in DOWNLOADS {
+        let download = out.join(format!("{PACKAGE}-{version}{ending}"));
+        dist::copy(&modules.with_file_name(file), &download)?;
+        println!("{}", download.display());
+    }
+    Ok(())
+}
+
+/// Runs Biome and `tsc` on the copy that has the development tools.
+pub fn lint() -> anyhow::Result<()> {
+    let package = CLIENT_MODULES.provide()?.with_file_name(BUILD);
+    execute(Command::new("npm").args(["run", "--silent", "lint"]).current_dir(package))
+}
+
+/// The package's version in the checkout at `root`.
+pub fn version(root: &Path) -> anyhow::Result<String> {
+    let manifest = fs::read(root.join(MANIFEST)).context(MANIFEST)?;
+    let manifest: serde_json::Value = serde_json::from_slice(&manifest).context(MANIFEST)?;
+    manifest["version"].as_str().map(str::to_owned).with_context(|| format!("{MANIFEST} has no version"))
+}
+
+fn sources() -> anyhow::Result<Files> {
+    let mut sources = files_in(&root().join(SOURCE))?;
+    for name in LICENCES {
+        sources.insert(name.into(), fs::read(root().join(name)).context(name)?);
+    }
+    Ok(sources)
 }
 
 /// The files below a directory, by their relative paths.
@@ -81,4 +123,18 @@ fn write_files(top: &Path, files: &Files) -> anyhow::Result<()> {
         fs::write(&path, content).with_context(|| path.display().to_string())?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use toml_edit::DocumentMut;
+
+    use super::*;
+
+    #[test]
+    fn the_npm_package_has_the_version_of_the_broker() -> anyhow::Result<()> {
+        let broker: DocumentMut = fs::read_to_string(root().join("bin/Cargo.toml"))?.parse()?;
+        assert_eq!(Some(version(root())?.as_str()), broker["package"]["version"].as_str(), "update {MANIFEST}");
+        Ok(())
+    }
 }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 
 use crate::cargo::{broker_binary, cmake, execute, locate, portable_cargo, root, target_directory};
 use crate::cross::arm;
-use crate::notices;
+use crate::{client, notices};
 
 /// Git pathspecs of the documentation. It keeps its layout, so that relative links work.
 const DOCUMENTATION: &[&str] =
@@ -40,6 +40,9 @@ pub struct Args {
     /// Compress the tarball less, and the Debian package not at all
     #[arg(long)]
     fast: bool,
+    /// Build the JavaScript client's tarball and bundle instead of the broker's packages
+    #[arg(long, conflicts_with_all = ["binary", "target", "further", "no_deb", "fast"])]
+    client: bool,
     /// Write the packages here [default: target/dist]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -62,6 +65,10 @@ impl Features {
 
 /// Builds the packages and prints their paths.
 pub fn run(args: &Args) -> anyhow::Result<()> {
+    let out = path::absolute(args.out.clone().unwrap_or_else(|| root().join("target/dist")))?;
+    if args.client {
+        return client::write_downloads(&out);
+    }
     ensure!(args.no_deb || locate("dpkg-shlibdeps").is_some(), "the .deb needs dpkg-dev; install it or use --no-deb");
     let documents = documents()?;
     let binary = match &args.binary {
@@ -86,7 +93,6 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     copy(&binary, &stage.join("tree/bin/ciqadamq"))?;
     fill(&stage.join("tree"), &runnable, &documents)?;
     write(&stage.join("tree/share/doc/ciqadamq/THIRD-PARTY-NOTICES"), &notices::text(&args.features)?)?;
-    let out = path::absolute(args.out.clone().unwrap_or_else(|| root().join("target/dist")))?;
     fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
     tarball(&stage, version, &out, args)?;
     if !args.no_deb {

@@ -1,5 +1,5 @@
-//! `cargo xtask lint`: formatting, layers, clippy, the console, the test clients, the HTTP example, documentation,
-//! features, dependencies, workflows.
+//! `cargo xtask lint`: formatting, layers, clippy, the console, the JavaScript client, the test clients, the HTTP
+//! example, documentation, features, dependencies, workflows.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::cargo::{COMPAT, KAFKA, cargo, cmake, execute, locate, root, target_directory};
 use crate::phases::Phases;
 use crate::tools::Tool;
-use crate::{chat, deny, features, layers, perf, requirements, rustdoc, simulate, tools, wire_forms};
+use crate::{chat, client, deny, features, layers, perf, requirements, rustdoc, simulate, tools, wire_forms};
 
 /// The features that clippy and rustdoc add to each crate's default ones.
 pub const FEATURES: [&str; 2] = [COMPAT, KAFKA];
@@ -19,7 +19,7 @@ const HTTP_EXAMPLE: &str = "examples/chat-http";
 type Check = fn() -> anyhow::Result<()>;
 
 /// Each check with its name.
-pub const CHECKS: [(&str, Check); 13] = [
+pub const CHECKS: [(&str, Check); 14] = [
     ("formatting", formatting),
     ("layers", layers::check),
     ("wire forms", wire_forms::check),
@@ -27,6 +27,7 @@ pub const CHECKS: [(&str, Check); 13] = [
     ("clippy without compat", features::lint_broker),
     ("clippy on the simulation", simulate::lint),
     ("console", console),
+    ("JavaScript client", javascript_client),
     ("test clients", test_clients),
     ("HTTP example", http_example),
     ("documentation", documentation),
@@ -80,6 +81,16 @@ fn console() -> anyhow::Result<()> {
     let rest = root().join("crates/ciqadamq-rest");
     style(&root().join("tests/clients/manual"))?;
     style(&rest.join("console")).and(check(&rest.join("src/docs"))).and(check(&chat::install()?))
+}
+
+/// The lints, formatting and types of `clients/js`, and the lints and formatting of its end-to-end tests.
+fn javascript_client() -> anyhow::Result<()> {
+    if locate("npm").is_none() {
+        eprintln!("JavaScript client: skipped: npm is not installed");
+        return Ok(());
+    }
+    let mut biome = linter(&format!("{CLIENTS}/device"), &tools::CONSOLE_LINTERS.provide()?, "biome");
+    client::lint().and(execute(biome.args(["ci", "--error-on-warnings"])))
 }
 
 /// The lints and formatting of the backends in `tests/clients`, and the types of those for AMQP and for web servers.

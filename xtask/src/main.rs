@@ -62,7 +62,7 @@ enum Task {
     Test(test::Args),
     /// Build the manual with its search in target/manual/html, and check its links
     Docs,
-    /// Build a tarball and a Debian package in target/dist
+    /// Build a tarball and a Debian package, or the JavaScript client's downloads, in target/dist
     Dist(dist::Args),
     /// Build for 64-bit ARM Linux and run the quick start under QEMU; type-check for macOS and Windows
     Cross(cross::Args),

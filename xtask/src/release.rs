@@ -32,7 +32,7 @@ pub struct Args {
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Step {
-    /// Only compare the tag with the broker's version, the chart and the changelog, as every step does
+    /// Only compare the tag with the broker's version, the client, the chart and the changelog, as every step does
     Check,
     /// Add the chart, the SBOM and the checksums to the packages
     Assemble,
@@ -50,7 +50,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let dir = path::absolute(args.dir.clone().unwrap_or_else(|| root().join("target/dist")))?;
     match args.step {
         Step::Check => {
-            println!("{} matches the broker, the chart and the changelog", args.tag);
+            println!("{} matches the broker, the client, the chart and the changelog", args.tag);
             Ok(())
         }
         Step::Assemble => downloads::assemble(&dir, &release.version, &image),

@@ -1,4 +1,4 @@
-//! Packages the broker under test, unpacks both packages and runs their binaries.
+//! Packages the broker under test, unpacks both packages and runs their binaries. Packages the client too.
 
 use std::process::Command;
 
@@ -27,12 +27,33 @@ dpkg-deb --control ciqadamq_*.deb control
 for script in postinst prerm postrm; do test -x control/$script; done
 "#;
 
+const CLIENT_CHECKS: &str = r#"
+"$XTASK" dist --client --out .
+tar -xzf ciqadamq-client-*.tgz
+test "$(LC_ALL=C ls package | xargs)" = "LICENSE-APACHE LICENSE-MIT README.md dist package.json"
+cmp ciqadamq-client-*.min.js package/dist/ciqadamq-client.min.js
+cmp ciqadamq-client-*.notices.txt package/dist/THIRD-PARTY-NOTICES
+head -n 1 ciqadamq-client-*.min.js | grep -q THIRD-PARTY-NOTICES
+for part in mqtt mqtt-packet readable-stream @jspm/core ieee754; do
+  grep -q "^$part: " ciqadamq-client-*.notices.txt
+done
+"#;
+
 #[test]
 fn both_packages_hold_a_working_installation() -> anyhow::Result<()> {
     let broker = std::env::var_os("CIQADAMQ_BIN").context("set CIQADAMQ_BIN, or run `cargo xtask test`")?;
     let dir = tempfile::tempdir()?;
     let mut shell = Command::new("sh");
     shell.args(["-euxc", CHECKS]).env("BROKER", broker).env("XTASK", env!("CARGO_BIN_EXE_xtask"));
+    ensure!(shell.current_dir(dir.path()).status()?.success(), "the last command above failed");
+    Ok(())
+}
+
+#[test]
+fn client_js_downloads_have_their_licences() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut shell = Command::new("sh");
+    shell.args(["-euxc", CLIENT_CHECKS]).env("XTASK", env!("CARGO_BIN_EXE_xtask"));
     ensure!(shell.current_dir(dir.path()).status()?.success(), "the last command above failed");
     Ok(())
 }

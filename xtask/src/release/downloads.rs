@@ -1,4 +1,4 @@
-//! The files of a release: the packages, the Helm chart, the SBOM and their checksums.
+//! The files of a release: the packages, the JavaScript client, the Helm chart, the SBOM and their checksums.
 
 #[cfg(test)]
 mod tests;
@@ -12,7 +12,7 @@ use toml_edit::DocumentMut;
 
 use crate::cargo::{execute, output, root};
 use crate::dist::{self, Features};
-use crate::{notices, tools};
+use crate::{client, notices, tools};
 
 const CHECKSUMS: &str = "SHA256SUMS";
 
@@ -22,6 +22,10 @@ pub fn assemble(dir: &Path, version: &str, image: &str) -> anyhow::Result<()> {
     for kind in [".tar.gz", ".deb"] {
         let is_there = packages.iter().any(|name| name.ends_with(kind));
         ensure!(is_there, "{} has no {kind} of {version}; run `cargo xtask dist`", dir.display());
+    }
+    for (ending, _) in client::DOWNLOADS {
+        let name = format!("{}-{version}{ending}", client::PACKAGE);
+        ensure!(packages.contains(&name), "{} has no {name}; run `cargo xtask dist --client`", dir.display());
     }
     let stage = dir.join("stage");
     if stage.exists() {
@@ -45,7 +49,12 @@ pub fn verified(dir: &Path, version: &str) -> anyhow::Result<Vec<String>> {
 
 /// The sorted names of this version's files. The directory may hold other versions too.
 fn files(dir: &Path, version: &str) -> anyhow::Result<Vec<String>> {
-    let starts = [format!("ciqadamq-{version}-"), format!("ciqadamq-{version}."), format!("ciqadamq_{version}-")];
+    let starts = [
+        format!("ciqadamq-{version}-"),
+        format!("ciqadamq-{version}."),
+        format!("ciqadamq_{version}-"),
+        format!("{}-{version}.", client::PACKAGE),
+    ];
     let mut names = Vec::new();
     for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
         names.push(entry?.file_name().to_string_lossy().into_owned());

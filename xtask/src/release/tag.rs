@@ -6,6 +6,8 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use toml_edit::DocumentMut;
 
+use crate::client;
+
 const MANIFEST: &str = "bin/Cargo.toml";
 const CHART: &str = "deploy/helm/Chart.yaml";
 const CHANGELOG: &str = "CHANGELOG.md";
@@ -29,6 +31,7 @@ pub fn check(root: &Path, tag: &str) -> anyhow::Result<Release> {
     let manifest: DocumentMut = read(MANIFEST)?.parse().context(MANIFEST)?;
     let chart = read(CHART)?;
     let in_chart = |key: &str| chart.lines().find_map(|line| line.strip_prefix(key));
+    let client_version = client::version(root)?;
     let changelog = read(CHANGELOG)?;
     let (heading, notes) = changelog.split("\n## ").nth(1).and_then(|section| section.split_once('\n')).unzip();
     let notes = notes.unwrap_or_default().trim();
@@ -38,6 +41,7 @@ pub fn check(root: &Path, tag: &str) -> anyhow::Result<Release> {
         (MANIFEST, "version", manifest["package"]["version"].as_str()),
         (CHART, "version", in_chart("version: ")),
         (CHART, "appVersion", in_chart("appVersion: ")),
+        (client::MANIFEST, "version", Some(client_version.as_str())),
         (CHANGELOG, "first section", heading),
     ] {
         if found != Some(version) {
@@ -62,6 +66,7 @@ mod tests {
         for (path, text) in [
             (MANIFEST, "[package]\nversion = '1.2.3'\n"),
             (CHART, "apiVersion: v2\nversion: 1.2.3\nappVersion: 1.2.3\n"),
+            (client::MANIFEST, r#"{"version": "1.2.3"}"#),
             (CHANGELOG, "# Changelog\n\n## 1.2.3\n\n### Fixes\n\nNew.\n\n## 1.2.2\n\nOld.\n"),
         ] {
             write(&root.path().join(path), &text.replace(from, to))?;
@@ -82,6 +87,7 @@ mod tests {
             ("= '1", "= '9", "the version in bin/Cargo.toml is 9.2.3"),
             ("version: 1", "version: 9", "the version in deploy/helm/Chart.yaml is 9.2.3"),
             ("appVersion", "other", "the appVersion in deploy/helm/Chart.yaml is missing"),
+            (r#": "1"#, r#": "9"#, "the version in clients/js/package.json is 9.2.3"),
             ("## 1.2.3", "## 1.2.30", "the first section in CHANGELOG.md is 1.2.30"),
             ("New", UNRELEASED, "CHANGELOG.md says \"Not released yet\""),
         ] {

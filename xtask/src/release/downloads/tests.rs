@@ -1,4 +1,4 @@
-//! Assembles a release around two small files that stand for the packages.
+//! Assembles a release around small files that stand for the packages.
 
 use serde_json::Value;
 
@@ -12,14 +12,15 @@ fn the_downloads_of_a_release_are_complete_and_verifiable() -> anyhow::Result<()
     let dir = dir.path();
     let names = ["-@-x86_64-linux.tar.gz", "-@.cdx.json", "-@.tgz", "_@-1_amd64.deb"];
     let [tarball, sbom, chart, deb] = names.map(|name| format!("ciqadamq{}", name.replace('@', version)));
-    for name in [&tarball, &deb, "ciqadamq_1.0.0-1_amd64.deb"] {
+    let [bundle, notices, npm] = ["min.js", "notices.txt", "tgz"].map(|end| format!("ciqadamq-client-{version}.{end}"));
+    for name in [&tarball, &deb, &bundle, &notices, &npm, "ciqadamq_1.0.0-1_amd64.deb"] {
         fs::write(dir.join(name), name)?;
     }
 
     assemble(dir, version, "registry.example/broker")?;
-    assert_eq!(verified(dir, version)?, [&tarball, &sbom, &chart, &deb, CHECKSUMS]);
+    assert_eq!(verified(dir, version)?, [&tarball, &sbom, &chart, &bundle, &notices, &npm, &deb, CHECKSUMS]);
     let checked = output(Command::new("sha256sum").args(["--check", CHECKSUMS]).current_dir(dir))?;
-    assert_eq!(checked.lines().count(), 4);
+    assert_eq!(checked.lines().count(), 7);
 
     let mut helm = Command::new(tools::HELM.provide()?);
     let manifests = output(helm.args(["template", "--set=existingSecret=tokens"]).arg(dir.join(chart)))?;
@@ -44,5 +45,16 @@ fn a_release_without_its_debian_package_is_refused() -> anyhow::Result<()> {
     }
     let error = assemble(dir.path(), "1.2.3", "registry.example/broker").unwrap_err();
     assert!(error.to_string().contains("has no .deb of 1.2.3"), "{error}");
+    Ok(())
+}
+
+#[test]
+fn a_release_without_its_npm_package_is_refused() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    for name in ["ciqadamq-1.2.3-x86_64-linux.tar.gz", "ciqadamq_1.2.3-1_amd64.deb", "ciqadamq-client-1.2.30.tgz"] {
+        fs::write(dir.path().join(name), "")?;
+    }
+    let error = assemble(dir.path(), "1.2.3", "registry.example/broker").unwrap_err();
+    assert!(error.to_string().contains("has no ciqadamq-client-1.2.3.tgz"), "{error}");
     Ok(())
 }
