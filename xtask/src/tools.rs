@@ -187,6 +187,15 @@ pub const CLIENT_MODULES: Tool = Tool {
     install: |dir| client::install(&dir.join("client")),
 };
 
+/// A directory with `vite` and `tsc`, which build a project that uses the package in `clients/js`.
+pub const WEB_BUILDERS: Tool = Tool {
+    variable: "CIQADAMQ_WEB_BUILDERS",
+    program: None,
+    path: "web-builders/node_modules/.bin",
+    works: |bin| ["vite", "tsc"].iter().all(|name| is_there(Command::new(bin.join(name)).arg("--version"))),
+    install: |dir| npm_install(&dir.join("web-builders"), &["vite@8.4.6", TYPESCRIPT_PACKAGE]),
+};
+
 /// A `node_modules` directory with the OpenID Connect provider `oidc-provider`.
 pub const OIDC_MODULES: Tool = Tool {
     variable: "CIQADAMQ_OIDC_MODULES",

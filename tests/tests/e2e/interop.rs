@@ -2,6 +2,8 @@
 
 mod clients;
 #[cfg(unix)]
+mod device_client;
+#[cfg(unix)]
 mod devices;
 mod dollar_levels;
 mod leniency;

@@ -1,0 +1,190 @@
+// Checks the client's bundle in Chromium. Every page has `default-src 'self'` and no TLS. Usage: node pages.js STORY
+
+const assert = require("node:assert/strict");
+const path = require("node:path");
+const { killBrowser, startBrowser, startSite } = require("./browser.js");
+const support = require("./support.js");
+
+const { OUTBOX, SHORT_KEEP_ALIVE_SECS, api, distinct, ids, setup, startBackend, tell, until } = support;
+const BACKLOG = 300;
+const FILES = {
+  "/": path.join(__dirname, "page.html"),
+  "/page.js": path.join(__dirname, "page.js"),
+  "/client.js": path.join(path.dirname(require.resolve("ciqadamq-client")), "ciqadamq-client.min.js"),
+};
+
+/** A tab with the app of page.js. */
+class Tab {
+  static async open(browser, site, options) {
+    const tab = new Tab();
+    tab.page = await browser.newPage();
+    await tab.page.goto(`http://${site.host}/`);
+    await tab.#start(options);
+    return tab;
+  }
+
+  async reload(options) {
+    await this.page.reload();
+    await this.#start(options);
+  }
+
+  seen() {
+    return this.page.evaluate(() => app.seen);
+  }
+
+  /** Waits until one of the app's lists has this entry. */
+  sees(list, entry) {
+    return until(async () => (await this.seen())[list].includes(entry));
+  }
+
+  /** Does not await one text before the next, as a fast typist would not. */
+  send(...texts) {
+    const send = ({ topic, texts }) => Promise.all(texts.map((text) => app.client.send(topic, { text })));
+    return this.page.evaluate(send, { topic: OUTBOX, texts });
+  }
+
+  #start(options) {
+    return this.page.evaluate((options) => app.start(options), { logins: setup.phone, ...options });
+  }
+}
+
+async function begin(options) {
+  const backend = await startBackend();
+  const site = await startSite((url) => FILES[url]);
+  const browser = await startBrowser();
+  return { backend, site, browser, tab: await Tab.open(browser, site, options) };
+}
+
+const sessions = async () => (await api("GET", "/sessions?userid=u1")).sessions;
+
+tell({
+  async outbox() {
+    const { backend, site, browser, tab } = await begin();
+    site.network.isDown = true;
+    site.network.cut();
+    const sent = await tab.send("0", "1");
+    await tab.reload();
+    await tab.sees("statuses", "pending 1");
+    sent.push(...(await tab.send("2")));
+    await killBrowser(browser);
+
+    site.network.isDown = false;
+    const restarted = await startBrowser();
+    const stranger = await Tab.open(restarted, site, { userid: "u2" });
+    await stranger.send("of another userid");
+    await stranger.sees("statuses", "sent of another userid");
+    const owner = await Tab.open(restarted, site);
+    await owner.sees("statuses", "sent 2");
+    await until(() => backend.texts().includes("2"));
+    assert.deepEqual(backend.texts(), ["of another userid", ...ids(3)]);
+    assert.deepEqual(backend.received.map(({ id }) => id).slice(1), sent);
+    await until(() => owner.page.evaluate(async () => (await ciqadamq.indexedDbStorage().read("u1", 0)).length === 0));
+  },
+
+  async backlog() {
+    const device = { clientId: "phone" };
+    const { backend, site, browser, tab } = await begin(device);
+    await until(() => tab.page.evaluate(() => ciqadamq.indexedDbStorage().getEpoch("u1")));
+    await tab.page.evaluate(() => app.client.pause());
+    await backend.say(ids(BACKLOG));
+
+    await tab.reload({ ...device, stuckId: "50" });
+    await tab.sees("received", "50");
+    await tab.reload({ ...device, stuckId: "170" });
+    await tab.sees("received", "170");
+    await killBrowser(browser);
+    const last = await Tab.open(await startBrowser(), site, device);
+    const stored = () => last.page.evaluate(() => app.stored());
+    await until(async () => (await stored()).includes(String(BACKLOG - 1)));
+    assert.deepEqual(distinct(await stored()), ids(BACKLOG));
+    assert.equal((await last.seen()).gaps, 0);
+  },
+
+  async quorum() {
+    const { backend, tab } = await begin();
+    const signalPeers = (signal) => setup.details.peerPids.map((pid) => process.kill(pid, signal));
+    await tab.sees("states", "connected");
+    await tab.send("0");
+    await tab.sees("statuses", "sent 0");
+    signalPeers("SIGSTOP");
+    await tab.send("1", "2", "3", "4");
+    await until(async () => (await tab.seen()).errors.some(({ code }) => code === "publish"));
+    await tab.send("5", "6");
+    signalPeers("SIGCONT");
+    await tab.send("7");
+
+    await tab.sees("statuses", "sent 7");
+    await until(() => backend.texts().includes("7"));
+    assert.deepEqual(distinct(backend.texts()), ids(8));
+  },
+
+  async token() {
+    const { backend, tab } = await begin({ logins: [{ ...setup.phone, password: "expired" }] });
+    await tab.sees("logins", "after a refusal");
+    await tab.send("early");
+    await tab.page.evaluate((login) => app.giveLogin(login), setup.phone);
+    await until(() => backend.texts().includes("early"));
+    const { logins, errors } = await tab.seen();
+    assert.deepEqual(logins, ["plain", "after a refusal"]);
+    assert.deepEqual(errors, [{ code: "credentials", reasonCode: 0x86 }]);
+  },
+
+  async quiet() {
+    const { backend, site, tab } = await begin({ mqtt: { keepalive: SHORT_KEEP_ALIVE_SECS } });
+    await until(() => site.network.pingResponses >= 2);
+    await backend.say(["still there"]);
+    await tab.sees("received", "still there");
+    const { states, violations } = await tab.seen();
+    assert.deepEqual(states, ["connecting", "connected"]);
+    assert.deepEqual(violations, []);
+  },
+
+  async plain() {
+    const { backend, tab } = await begin();
+    assert.equal(await tab.page.evaluate(() => isSecureContext), false);
+    await tab.sees("states", "connected");
+    const [id] = await tab.send("grüße 👋");
+    await until(() => backend.received.length === 1);
+    assert.deepEqual(backend.received, [{ id, text: "grüße 👋" }]);
+    await backend.say(["grüße zurück"]);
+    await tab.sees("received", "grüße zurück");
+  },
+
+  async tabs() {
+    const { backend, site, browser, tab: first } = await begin();
+    const second = await Tab.open(browser, site);
+    for (const tab of [first, second]) await tab.sees("states", "connected");
+    await backend.say(ids(3));
+    for (const tab of [first, second]) {
+      await tab.sees("received", "2");
+      assert.deepEqual((await tab.seen()).received, ids(3));
+    }
+
+    await first.page.evaluate(() => app.client.pause());
+    await first.send("from the paused tab");
+    await second.sees("statuses", "sent from the paused tab");
+    await first.page.evaluate(() => app.client.resume());
+    await first.sees("statuses", "sent from the paused tab");
+    await until(() => backend.received.length === 2);
+    assert.equal(backend.received[0].id, backend.received[1].id);
+
+    // The deadline is shorter than a tab's session, so only the tab itself can have ended it.
+    await first.page.goto("about:blank");
+    await until(async () => (await sessions()).length === 1);
+    await killBrowser(browser);
+    await until(async () => !(await sessions())[0].online);
+    assert.equal((await sessions())[0].session_expiry_secs, 120);
+  },
+
+  async takeover() {
+    const device = { clientId: "phone" };
+    const { backend, site, browser, tab: first } = await begin(device);
+    await first.sees("states", "connected");
+    const second = await Tab.open(browser, site, device);
+    await first.sees("states", "taken-over");
+    await backend.say(["for the second"]);
+    await second.sees("received", "for the second");
+    // A new client takes its first takeover for a late CONNECT of the app's previous run, so each returns once.
+    assert.equal(site.network.connections, 4);
+  },
+});
