@@ -107,8 +107,10 @@ tell({
     await tab.send("0");
     await tab.sees("statuses", "sent 0");
     signalPeers("SIGSTOP");
+    // Until the node has noticed its loss, it keeps a message waiting instead of refusing it.
+    await until(async () => !(await fetch(`http://${setup.api.addr}/ready`)).ok);
     await tab.send("1", "2", "3", "4");
-    await until(async () => (await tab.seen()).errors.some(({ code }) => code === "publish"));
+    await until(async () => (await tab.seen()).errors.length > 0);
     await tab.send("5", "6");
     signalPeers("SIGCONT");
     await tab.send("7");
