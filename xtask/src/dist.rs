@@ -13,9 +13,10 @@ use crate::cargo::{broker_binary, cmake, execute, locate, portable_cargo, root, 
 use crate::cross::arm;
 use crate::{client, notices};
 
-/// Git pathspecs of the documentation. It keeps its layout, so that relative links work.
+/// Git pathspecs of the documentation. It keeps its layout, so that relative links work, and the chat example can build
+/// the client.
 const DOCUMENTATION: &[&str] =
-    &["*.md", "LICENSE-*", "docs", "configs", "deploy", "examples", ":!deploy/debian", ":!*.gitignore"];
+    &["*.md", "LICENSE-*", "docs", "configs", "deploy", "examples", "clients/js", ":!deploy/debian", ":!*.gitignore"];
 
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "share/bash-completion/completions/ciqadamq"),
