@@ -4,6 +4,7 @@
 const { createHmac } = require("node:crypto");
 const { call, connect, consume, publish, publishNotice } = require("./broker.js");
 const { PermanentError } = require("./failures.js");
+const { addText } = require("./history.js");
 const { notify, push } = require("./push.js");
 
 /** A real backend keeps contacts in its database. */
@@ -34,8 +35,9 @@ const ALREADY_EXISTS = 409;
 /** @typedef {import("./broker.js").Broker} Broker */
 /** @typedef {import("mqtt").MqttClient} MqttClient */
 /** @typedef {import("./push.js").Notification} Notification */
-/** @typedef {Broker & { secret: string }} Settings All copies have the same secret. */
-/** @typedef {{ id: string, from: string, text: string }} Message */
+/** @typedef {Broker & { secret: string, historyFile?: string }} Settings All copies have the same secret and file. */
+/** @typedef {{ id: string, from: string, at: number, text: string, to?: string, room?: string }} Message */
+/** @typedef {{ id?: unknown, to?: unknown, room?: unknown, text?: unknown }} Request */
 /** @typedef {Awaited<ReturnType<typeof startBackend>>} Backend */
 
 /** @param {Settings} broker */
@@ -49,7 +51,7 @@ async function startBackend(broker) {
   const sender = connect(broker, account, "sender");
   /** @param {Notification} notification */
   const postpone = (notification) => postponePush(sender, notification);
-  await consume(broker, account, "routers", "chatsync/+", (topic, body) => route(sender, topic, body));
+  await consume(broker, account, "routers", "chatsync/+", (topic, body) => route(broker, sender, topic, body));
   await consume(broker, account, "push", "$events/offline/+", (_, event) => push(event, postpone), PUSH_QUEUE);
   await consume(broker, account, "push-retries", `${PUSH_RETRIES}/+`, (_, retry) => notify(retry), PUSH_QUEUE);
   await consume(broker, account, "ticks", "$events/delivered/+", (_, event) => tick(sender, event));
@@ -62,33 +64,62 @@ async function startBackend(broker) {
 }
 
 /**
+ * Stores a valid message and forwards it. The sender of an invalid one gets the reason.
+ * @param {Settings} settings
  * @param {MqttClient} sender
  * @param {string} topic The ACL guarantees that it ends with the publisher's userid.
- * @param {{ id?: unknown, to?: unknown, room?: unknown, text?: unknown }} body
+ * @param {Request} request
  */
-async function route(sender, topic, { id, to, room, text }) {
+async function route({ historyFile }, sender, topic, request) {
+  const { id } = request;
   if (typeof id !== "string" || !ID.test(id)) throw new PermanentError("the id is invalid");
-  if (typeof text !== "string" || text.length > TEXT_LENGTH_MAX) throw new PermanentError("the text is invalid");
-  const message = { id, from: topic.split("/")[1], text };
-  if (typeof room === "string") return routeToRoom(sender, message, room);
-  if (typeof to === "string") return routeToPerson(sender, message, to);
-  throw new PermanentError("the message has no recipient");
+  const from = topic.split("/")[1];
+  const verdict = validate(from, id, request);
+  if ("reason" in verdict) {
+    const properties = { userProperties: { ...NO_EVENTS, ...keyOf(from, id) } };
+    await publish(sender, `chat/${from}/refused`, { id, reason: verdict.reason }, properties);
+    return;
+  }
+  const { message, userids } = verdict;
+  if (historyFile) addText(historyFile, message, userids);
+  await (message.room ? routeToRoom(sender, message, userids) : routeToPerson(sender, message));
+}
+
+/**
+ * @param {string} from
+ * @param {string} id
+ * @param {Request} request
+ * @returns {{ message: Message, userids: string[] } | { reason: string }} The userids include the sender's.
+ */
+function validate(from, id, { to, room, text }) {
+  if (typeof text !== "string" || text.length > TEXT_LENGTH_MAX) {
+    return { reason: `the text must be a string of at most ${TEXT_LENGTH_MAX} characters` };
+  }
+  const message = { id, from, at: Date.now(), text };
+  if (typeof room === "string") {
+    // These rooms never change. If yours do, use the stored members: a retry for other userids is a new message.
+    const userids = ROOMS.get(room);
+    if (!userids?.includes(from)) return { reason: "the sender is no member of the room" };
+    return { message: { ...message, room }, userids };
+  }
+  if (typeof to !== "string") return { reason: "the text has no recipient" };
+  if (!CONTACTS.get(from)?.includes(to)) return { reason: "the recipient is no contact of the sender" };
+  return { message: { ...message, to }, userids: [from, to] };
 }
 
 /**
  * Sends a message to all devices of its recipient, and a copy to those of its sender.
  * @param {MqttClient} sender
  * @param {Message} message
- * @param {string} to
  */
-async function routeToPerson(sender, { id, from, text }, to) {
-  if (!CONTACTS.get(from)?.includes(to)) throw new PermanentError("the recipient is no contact of the sender");
+async function routeToPerson(sender, message) {
+  const { id, from, to } = message;
   // A receipt has no payload, but it repeats these properties.
   const properties = { correlationData: Buffer.from(id), userProperties: { from, ...keyOf(from, id) } };
   const ofOwnCopy = { userProperties: { ...NO_EVENTS, ...keyOf(from, id) } };
   await Promise.all([
-    publish(sender, `chat/${to}/inbox`, { id, from, to, text }, properties),
-    publish(sender, `chat/${from}/sent`, { id, from, to, text }, ofOwnCopy),
+    publish(sender, `chat/${to}/inbox`, message, properties),
+    publish(sender, `chat/${from}/sent`, message, ofOwnCopy),
   ]);
 }
 
@@ -96,14 +127,11 @@ async function routeToPerson(sender, { id, from, text }, to) {
  * Sends one message to all members of a room, its sender among them. The broker puts each userid in place of `{userid}`.
  * @param {MqttClient} sender
  * @param {Message} message
- * @param {string} room
+ * @param {string[]} members
  */
-async function routeToRoom(sender, { id, from, text }, room) {
-  // These rooms never change. If yours do, store the members with the message: a retry for other userids is a new message.
-  const members = ROOMS.get(room);
-  if (!members?.includes(from)) throw new PermanentError("the sender is no member of the room");
-  const properties = { userProperties: { "x-userids": members.join(","), ...ONLY_PUSH, ...keyOf(from, id) } };
-  await publish(sender, "chat/{userid}/room", { id, from, room, text }, properties);
+async function routeToRoom(sender, message, members) {
+  const userProperties = { "x-userids": members.join(","), ...ONLY_PUSH, ...keyOf(message.from, message.id) };
+  await publish(sender, "chat/{userid}/room", message, { userProperties });
 }
 
 /**
@@ -169,7 +197,7 @@ async function createUser(broker, username, userid, superuser = false) {
 async function main() {
   const { API_URL: apiUrl, MQTT_URL: mqttUrl, API_TOKEN: token, BACKEND_SECRET: secret } = process.env;
   if (!apiUrl || !mqttUrl || !token || !secret) throw new Error("set API_URL, MQTT_URL, API_TOKEN and BACKEND_SECRET");
-  await startBackend({ apiUrl, mqttUrl, token, secret });
+  await startBackend({ apiUrl, mqttUrl, token, secret, historyFile: process.env.HISTORY_FILE });
   console.log("the backend is ready");
 }
 
