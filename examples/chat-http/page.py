@@ -1,6 +1,5 @@
 """Serves the page of `examples/chat`. A real site authenticates its visitor, and returns only that person's login."""
 
-import os
 from http import HTTPStatus
 from ipaddress import ip_address
 from pathlib import Path
@@ -12,7 +11,11 @@ from broker import Broker, Json
 from people import CONTACTS, logins
 from settings import Settings
 
-CHAT = Path(__file__).resolve().parent.parent / "chat"
+ROOT = Path(__file__).resolve().parents[2]
+CHAT = ROOT / "examples/chat"
+CLIENT = ROOT / "clients/js/dist/ciqadamq-client.min.js"
+# A real site names its brokers in place of the two schemes.
+POLICY = "default-src 'self'; connect-src 'self' ws: wss:"
 
 
 def blueprint(settings: Settings, broker: Broker) -> Blueprint:
@@ -25,16 +28,18 @@ def blueprint(settings: Settings, broker: Broker) -> Blueprint:
 
     @page.get("/")
     def index() -> Response:
-        find_mqtt_js()
+        find_client()
         return file("index.html")
 
     @page.get("/<name>")
     def file(name: str) -> Response:
-        return send_from_directory(CHAT / "web", name)
+        response = send_from_directory(CHAT / "web", name)
+        response.headers["Content-Security-Policy"] = POLICY
+        return response
 
-    @page.get("/mqtt.js")
-    def mqtt_js() -> Response:
-        return send_file(find_mqtt_js())
+    @page.get(f"/{CLIENT.name}")
+    def client() -> Response:
+        return send_file(find_client())
 
     @page.get("/devices")
     def devices() -> Json:
@@ -48,13 +53,11 @@ def blueprint(settings: Settings, broker: Broker) -> Blueprint:
     return page
 
 
-def find_mqtt_js() -> Path:
+def find_client() -> Path:
     """Only the browser runs this library. Without it, the response names the remedy."""
-    for modules in [str(CHAT / "node_modules"), *os.environ.get("NODE_PATH", "").split(os.pathsep)]:
-        bundle = Path(modules, "mqtt/dist/mqtt.min.js")
-        if bundle.is_file():
-            return bundle.resolve()
-    abort(HTTPStatus.SERVICE_UNAVAILABLE, f"The page needs MQTT.js. Run: npm install --prefix {CHAT}")
+    if not CLIENT.is_file():
+        abort(HTTPStatus.SERVICE_UNAVAILABLE, f"The page needs ciqadamq-client. Run: npm install --prefix {CHAT}")
+    return CLIENT
 
 
 def is_loopback(host: str | None) -> bool:

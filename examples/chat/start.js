@@ -25,7 +25,7 @@ async function freeAddresses(count) {
 }
 
 /**
- * Runs the broker in a temporary directory. When either process ends, so does the other.
+ * Runs the broker in a temporary directory. When either process ends, so does the other. Returns the directory.
  * @param {string} config
  * @param {string} token
  */
@@ -43,6 +43,7 @@ function startBroker(config, token) {
     fs.rmSync(cwd, { recursive: true, force: true, maxRetries: 5 });
   });
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => process.exit(0));
+  return cwd;
 }
 
 /** @param {string} apiUrl */
@@ -77,14 +78,15 @@ function configure({ tcp, ws, api }) {
 async function main() {
   const [tcp, ws, api] = await freeAddresses(3);
   const token = randomBytes(16).toString("hex");
-  startBroker(configure({ tcp, ws, api }), token);
+  const dir = startBroker(configure({ tcp, ws, api }), token);
   await waitUntilReady(`http://${api}`);
 
   const [apiUrl, mqttUrl, secret] = [`http://${api}`, `mqtt://${tcp}`, randomBytes(16).toString("hex")];
-  const backend = await startBackend({ apiUrl, mqttUrl, token, secret });
-  const siteUrl = await startSite(Number(process.env.PORT ?? 3000), `ws://${ws}`, backend);
+  const historyFile = path.join(dir, "history.jsonl");
+  const backend = await startBackend({ apiUrl, mqttUrl, token, secret, historyFile });
+  const siteUrl = await startSite(Number(process.env.PORT ?? 3000), `ws://${ws}`, backend, historyFile);
   const variables = `API_URL=${apiUrl} MQTT_URL=${mqttUrl} API_TOKEN=${token} BACKEND_SECRET=${secret}`;
-  console.log(`another backend: ${variables} node ${path.join(__dirname, "backend.js")}`);
+  console.log(`another backend: ${variables} HISTORY_FILE=${historyFile} node ${path.join(__dirname, "backend.js")}`);
   console.log(`console: http://${api}/console with the token ${token}`);
   console.log(`chat: ${siteUrl}`);
 }

@@ -1,11 +1,10 @@
-// Starts examples/chat, chats through its page, and saves screenshots. tests/e2e/backends/chat/example.rs sets the environment.
-// With a shell command as its argument, it starts that backend instead, as tests/e2e/deploying/init/chat.rs does.
+// Starts examples/chat in the working directory, chats through its page, and saves screenshots. tests/e2e/backends/chat/example.rs sets the environment.
+// tests/e2e/deploying/init/chat.rs gives two shell commands: one starts another backend, and one purges u2-laptop's queue.
 'use strict'
 
 const assert = require('node:assert/strict')
-const { spawn } = require('node:child_process')
+const { execSync, spawn } = require('node:child_process')
 const { on, once } = require('node:events')
-const path = require('node:path')
 const readline = require('node:readline')
 const { chromium } = require('playwright-core')
 
@@ -14,13 +13,17 @@ const WAIT_MS = 30000
 const TOTAL_MS = 180000
 // As in examples/chat/start.js.
 const QUEUE_LENGTH = 10
+// As in examples/chat-http/history.py.
+const PAGE_TEXTS = 50
+// Both backends refuse a text of this length.
+const TOO_LONG = 100001
 const DESKTOP = { width: 1280, height: 560 }
 const PHONE = { width: 390, height: 640 }
 
-const otherBackend = process.argv[2]
+const [otherBackend, purge] = process.argv.slice(2)
 const [program, ...words] = otherBackend
   ? ['sh', '-c', `exec ${otherBackend}`]
-  : [process.execPath, path.join(__dirname, '../../examples/chat/start.js')]
+  : [process.execPath, 'examples/chat/start.js']
 const example = spawn(program, words, {
   env: { ...process.env, PORT: '0', PUSH_WAIT_SECS: '1' },
   stdio: ['ignore', 'pipe', 'inherit']
@@ -38,9 +41,11 @@ const device = (name) => page.getByRole('region', { name })
 const see = (name, text) => device(name).getByText(text, { exact: true }).waitFor()
 const press = (name, button) => device(name).getByRole('button', { name: button, exact: true }).click()
 /** @type {(name: string, text: string) => import('playwright-core').Locator} */
-const tick = (name, text) => device(name).getByText(text, { exact: true }).getByRole('img', { name: 'delivered' })
+const item = (name, text) => device(name).getByText(text, { exact: true }).locator('..')
+/** @type {(name: string, text: string) => import('playwright-core').Locator} */
+const tick = (name, text) => item(name, text).getByRole('img', { name: 'delivered' })
 /** @type {(name: string) => Promise<string[]>} */
-const texts = (name) => device(name).getByRole('listitem').allTextContents()
+const texts = (name) => device(name).locator('li p').allTextContents()
 
 /** The next line of the example's output that starts with `prefix`, without it. */
 async function printed (prefix) {
@@ -83,25 +88,33 @@ async function freezeAndThaw () {
   await tick('u1-phone', 'Still awake?').waitFor()
 }
 
-/** The queue of u2's disconnected laptop overflows, which changes its epoch. */
-async function overflowQueue () {
-  const gap = 'Some messages are missing.'
-  const kept = Array.from({ length: QUEUE_LENGTH }, (_, n) => `Number ${n + 1}`)
-  for (const text of kept) await send('u1-phone', text)
+/**
+ * The device has all that u2's phone has, in the same order.
+ * @param {string} oldestLost
+ */
+async function expectLaptopToCatchUp (oldestLost) {
+  const expected = await texts('u2-phone')
   await press('u2-laptop', 'Connect')
-  await see('u2-laptop', gap)
-  await see('u2-laptop', kept.at(-1))
-  const shown = (await texts('u2-laptop')).filter((text) => text !== gap)
-  assert.deepEqual(shown, ['Lunch at noon?', 'Gladly.', 'One device is enough.', ...kept])
-  await shoot('gap')
+  await see('u2-laptop', oldestLost)
+  assert.deepEqual(await texts('u2-laptop'), expected)
+}
 
-  await press('u2-laptop', 'Disconnect')
-  await press('u2-laptop', 'Connect')
-  await see('u2-laptop', 'u1 is online')
-  await send('u2-laptop', 'Back again.')
-  await see('u2-phone', 'Back again.')
-  assert.equal(await device('u2-laptop').getByText(gap).count(), 1)
-  assert.equal(await page.getByText(gap).count(), 1, 'a device without a gap shows one')
+/** @param {number} count */
+async function sendNumbers (count) {
+  await device('u1-phone').getByRole('textbox').evaluate((input, count) => {
+    for (let number = 1; number <= count; number++) {
+      input.value = `Number ${number}`
+      input.form.requestSubmit()
+    }
+  }, count)
+  await see('u2-phone', `Number ${count}`)
+}
+
+async function showRefusal () {
+  await device('u1-phone').getByRole('textbox').fill('long '.repeat(TOO_LONG).slice(0, TOO_LONG))
+  await press('u1-phone', 'Send')
+  await device('u1-phone').getByText(/^refused: the text must be a string of at most \d+ characters$/).waitFor()
+  await shoot('refused')
 }
 
 async function writeToRoom () {
@@ -114,7 +127,8 @@ async function writeToRoom () {
 
 /** Leaves u2's laptop disconnected. */
 async function chat () {
-  await page.goto(await printed('chat: '))
+  const response = await page.goto(await printed('chat: '))
+  assert.match(response.headers()['content-security-policy'], /^default-src 'self';/)
   await see('u1-phone', 'u2 is online')
   await see('u2-phone', 'u1 is online')
   await send('u1-phone', 'Lunch at noon?')
@@ -122,7 +136,7 @@ async function chat () {
   for (const name of ['u1-phone', 'u1-laptop']) await tick(name, 'Lunch at noon?').waitFor()
   await send('u2-laptop', 'Gladly.')
   await see('u1-phone', 'Gladly.')
-  assert.deepEqual(await device('u1-phone').locator('.own').allTextContents(), ['Lunch at noon?'])
+  assert.deepEqual(await device('u1-phone').locator('.own p').allTextContents(), ['Lunch at noon?'])
 
   await press('u2-phone', 'Disconnect')
   await send('u1-laptop', 'One device is enough.')
@@ -133,12 +147,16 @@ async function chat () {
   assert.equal(await printed('push to u2 (offline): '), 'u1 wrote "Are you there?"')
   await tick('u1-phone', 'One device is enough.').waitFor()
   assert.equal(await tick('u1-phone', 'Are you there?').count(), 0)
+  await item('u1-phone', 'Are you there?').getByText('sent').waitFor()
+  await send('u2-phone', 'On my way.')
+  await item('u2-phone', 'On my way.').getByText('pending').waitFor()
   await shoot('offline')
 
   await press('u2-phone', 'Connect')
   await see('u2-phone', 'Are you there?')
   await tick('u1-phone', 'Are you there?').waitFor()
-  assert.deepEqual(await texts('u2-phone'), ['Lunch at noon?', 'Gladly.', 'One device is enough.', 'Are you there?'])
+  await tick('u2-phone', 'On my way.').waitFor()
+  assert.deepEqual(await texts('u2-phone'), ['Lunch at noon?', 'Gladly.', 'One device is enough.', 'Are you there?', 'On my way.'])
   await see('u1-laptop', 'u2 is online')
   await see('u2-phone', 'u1 is online')
   await send('u2-phone', MARKUP)
@@ -150,16 +168,21 @@ async function chat () {
 async function fullStory () {
   await chat()
   await freezeAndThaw()
-  await overflowQueue()
+  // The laptop's queue overflows.
+  await sendNumbers(QUEUE_LENGTH)
+  await expectLaptopToCatchUp('Are you there?')
   await writeToRoom()
+  await showRefusal()
   assert.deepEqual(output.filter(isRefusal), ['push refused for u2-old-phone: status 410'])
 }
 
 async function shortStory () {
   await chat()
-  await press('u2-laptop', 'Connect')
-  await see('u2-laptop', 'Are you there?')
+  await sendNumbers(PAGE_TEXTS)
+  execSync(purge)
+  await expectLaptopToCatchUp('Are you there?')
   await writeToRoom()
+  await showRefusal()
 }
 
 async function main () {

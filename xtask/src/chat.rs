@@ -10,6 +10,8 @@ use crate::cargo::{build_broker, execute, locate, root};
 /// Runs until Ctrl-C, which the terminal also sends to the example.
 pub fn run() -> anyhow::Result<()> {
     let dir = install()?;
+    // `install` runs no script, and this one builds the page's client.
+    execute(Command::new("npm").args(["run", "--silent", "prepare"]).current_dir(&dir))?;
     let broker = build_broker()?;
     let mut node = Command::new("node");
     node.arg("start.js").current_dir(dir).env("CIQADAMQ_BIN", broker);

@@ -25,6 +25,11 @@ dpkg-deb --field ciqadamq_*.deb Depends | grep libc6
 dpkg-deb --info ciqadamq_*.deb conffiles | grep /etc/ciqadamq/ciqadamq.toml
 dpkg-deb --control ciqadamq_*.deb control
 for script in postinst prerm postrm; do test -x control/$script; done
+cp -r usr/share/doc/ciqadamq copy
+cd copy
+export npm_config_prefer_offline=true
+eval "$(grep '^npm install ' docs/first-chat.md)"
+grep -q 'var ciqadamq=' clients/js/dist/ciqadamq-client.min.js
 "#;
 
 const CLIENT_CHECKS: &str = r#"

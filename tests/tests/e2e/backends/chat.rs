@@ -2,7 +2,7 @@
 
 mod crowd;
 #[cfg(unix)]
-mod example;
+pub mod example;
 mod phones;
 mod presence;
 mod push;

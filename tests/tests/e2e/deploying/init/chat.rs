@@ -6,16 +6,17 @@ mod trial;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::symlink;
 use std::process::Child;
-use std::{env, thread};
+use std::thread;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ciqadamq_tests::programs::{chat_python, find, output, script};
+use ciqadamq_tests::programs::{chat_python, find, output};
 use ciqadamq_tests::{WAIT, free_addresses, happens_within};
 use rcgen::{KeyPair, PublicKeyData as _};
 use sha2::{Digest as _, Sha256};
 
 use super::{Operator, TLS, commands};
+use crate::backends::chat::example::{install_examples, with_browser};
 
 #[test]
 fn chromium_chats_on_one_new_node() {
@@ -42,8 +43,9 @@ fn follow_the_printed_commands(count: usize) {
     }
     let _nodes: Vec<_> = starts.iter().enumerate().map(|(index, line)| Node::start(&operator, index, line)).collect();
     super::assert_has_lines(include_str!("../../../../../docs/first-chat.md"), &[pip, npm]);
-    link_example(&operator);
-    browse(&operator, example);
+    install_examples(&operator.path(""));
+    link_python(&operator);
+    browse(&operator, example, &status.replace(" status ", " sessions purge u2-laptop "));
 
     let status = || operator.shell(status).output().unwrap();
     assert!(happens_within(WAIT, || status().status.success()), "{:?}", status());
@@ -70,14 +72,11 @@ fn link_python(operator: &Operator) {
     symlink(environment, operator.path("venv")).unwrap();
 }
 
-fn browse(operator: &Operator, example: &str) {
+fn browse(operator: &Operator, example: &str, purge: &str) {
     let key = KeyPair::from_pem(&operator.read("key.pem")).unwrap();
-    let mut node = find("node");
-    node.arg(script("chat.js"))
-        .arg(example)
+    let mut node = with_browser("chat.js");
+    node.args([example, purge])
         .current_dir(operator.path(""))
-        .env("NODE_PATH", env::var_os("CIQADAMQ_BROWSER_MODULES").unwrap_or_default())
-        .env("CHROMIUM", find("chromium").get_program())
         .env("TRUSTED_KEY", STANDARD.encode(Sha256::digest(key.subject_public_key_info())))
         .env("PYTHONDONTWRITEBYTECODE", "1");
     assert!(node.status().unwrap().success());
