@@ -1,5 +1,5 @@
 // Runs the code of docs/chat-backend.md, clients.md and recipes.md.
-// Usage: node recipes.js JAVASCRIPT PYTHON_CODE PYTHON
+// Usage: node recipes.js FIRST_CHAT JAVASCRIPT PYTHON_CODE PYTHON
 // The environment has the variables of a site's backend.env. The broker's offline queues hold fewer than UPDATES messages.
 // The backend creates its database in the working directory.
 
@@ -8,19 +8,29 @@ const { spawn } = require("node:child_process");
 const { createHmac } = require("node:crypto");
 const { EventEmitter, once } = require("node:events");
 const { renameSync } = require("node:fs");
+const { dirname } = require("node:path");
 const { createInterface } = require("node:readline");
 const { compileFunction } = require("node:vm");
+const { connect, memoryStorage } = require("ciqadamq-client");
+const mqtt = require("mqtt");
 
 /** @typedef {Record<string, any>} Json */
-/** @typedef {{ login: Json, client: import('mqtt').MqttClient, messages: Json[], texts: Map<string, string>, epoch?: string }} Device */
+/**
+ * @typedef {object} Device
+ * @property {Json} login
+ * @property {import("ciqadamq-client").Client} client
+ * @property {Json[]} messages
+ * @property {Map<string, string>} texts
+ * @property {Set<string>} sent The ids that the broker has confirmed.
+ * @property {number} gaps
+ */
 
 const UPDATES = 12;
 const WAIT_MS = 30000;
 const room = "lobby";
-const [javascript, pythonCode, python] = process.argv.slice(2);
+const [firstChat, javascript, pythonCode, python] = process.argv.slice(2);
 const backendUrl = new URL(process.env.CIQADAMQ_BACKEND_URL);
-const names = "{ connect, send, sendTyping, applyMessage, connectTab }";
-const guide = compileFunction(`${javascript}\nreturn ${names}`, ["require"])(require);
+const guide = compileFunction(`${javascript}\nreturn { sendTyping, applyMessage }`)();
 
 // Stands in for the application's own routes, which would call these functions.
 const SERVER = `
@@ -96,29 +106,50 @@ function textItem(id) {
   return { type: "message", id, sender: "u1", payload: JSON.stringify({ kind: "text", room, id, text: id }) };
 }
 
-/** @type {(login: Json, connect?: Function) => Promise<Device>} */
-async function open(login, connect = guide.connect) {
-  const device = { login, messages: [], texts: new Map() };
-  const app = {
-    onEpoch(epoch) {
-      device.epoch = epoch;
-      changes.emit("change");
-    },
+/** @type {(login: Json, options?: Json) => Promise<Device>} */
+async function open(login, options = { clientId: login.username }) {
+  const device = { login, messages: [], texts: new Map(), sent: new Set(), gaps: 0 };
+  device.client = connect({
+    urls: [process.env.CIQADAMQ_WS_URLS],
+    userid: login.userid,
+    filters: [`chat/${login.userid}/#`],
+    storage: memoryStorage(),
+    credentials: () => login,
     onMessage(message) {
       device.messages.push(message);
       guide.applyMessage(device.texts, message);
       changes.emit("change");
     },
-  };
-  device.client = connect({ ...login, url: process.env.CIQADAMQ_WS_URLS, clientId: login.username }, app);
-  await until(() => device.epoch);
+    onGap() {
+      device.gaps += 1;
+      changes.emit("change");
+    },
+    onStatus({ id, status }) {
+      if (status === "sent") device.sent.add(id);
+      changes.emit("change");
+    },
+    ...options,
+  });
+  await until(() => device.gaps === 1);
   return device;
+}
+
+/** @type {(device: Device, body: Json) => Promise<string>} Resolves when the broker has the message. */
+async function send(device, body) {
+  const id = await device.client.send(`chatsync/${device.login.userid}`, { room, ...body });
+  await until(() => device.sent.has(id));
+  return id;
+}
+
+/** @type {(device: Device, payload: string, properties?: Json) => Promise<void>} Sends what the package cannot. */
+async function sendRaw({ login: { userid, username, password } }, payload, properties) {
+  const client = await mqtt.connectAsync(process.env.CIQADAMQ_WS_URLS, { username, password, protocolVersion: 5 });
+  await client.publishAsync(`chatsync/${userid}`, payload, { qos: 1, properties });
+  await client.endAsync();
 }
 
 /** @type {(userid: string, previous?: string) => Promise<Device>} */
 const install = async (userid, previous) => open(await call("register_device", userid, previous));
-/** @type {(device: Device, body: Json) => Promise<string>} */
-const send = (device, body) => guide.send(device.client, device.login.userid, { room, ...body });
 /** @type {(device: Device, text: string) => Promise<string>} */
 const say = (device, text) => send(device, { kind: "text", text });
 /** @type {(device: Device, text: string) => Promise<void>} */
@@ -142,10 +173,22 @@ const STORIES = {
 
     // One user's events are in order, so this event with another reason follows any for that text.
     assert.ok((await api("PATCH", "userids/u3", { disabled: false })).ok);
-    await (await install("u3")).client.endAsync();
+    await (await install("u3")).client.pause();
     assert.ok((await api("POST", "publish", { topic: "chat/u3/text", payload: "{}", qos: 1 })).ok);
     await until(() => printed.some((line) => /u3 \((offline|disconnected)/.test(line)));
     assert.equal(printed.filter((line) => line === "push to u3 (no_session)").length, 1);
+  },
+
+  async "the first chat reaches the room"(_first, second) {
+    const login = { username: "u1-tablet", userid: "u1", password: "trial-password" };
+    assert.ok((await api("POST", "users", login)).ok);
+    const options = { cwd: dirname(process.env.NODE_PATH), stdio: ["ignore", "pipe", "inherit"] };
+    const chat = spawn(process.execPath, ["--input-type=module", "--eval", firstChat], options);
+    createInterface(chat.stdout).on("line", (line) => {
+      printed.push(line);
+      changes.emit("change");
+    });
+    await Promise.all([until(() => printed.includes("u1: hello")), see(second, "hello")]).finally(() => chat.kill());
   },
 
   async "an outage, invalid messages and a repeat change nothing"(first, second) {
@@ -153,7 +196,7 @@ const STORIES = {
     await once(backend, "exit");
     const id = await say(first, "one");
     for (const payload of ["{", "[]", '{"kind": []}', JSON.stringify({ kind: "text", room, id, text: "one" })]) {
-      await first.client.publishAsync("chatsync/u1", payload, { qos: 1 });
+      await sendRaw(first, payload);
     }
     await say(first, "two");
     await startBackend();
@@ -163,7 +206,7 @@ const STORIES = {
   },
 
   async "typing displaces no text, and does not wait for an offline phone"(first, second) {
-    await second.client.endAsync();
+    await second.client.pause();
     await say(first, "kept");
     await see(first, "kept");
     const typing = setInterval(guide.sendTyping, 50, first.client, "u1", room);
@@ -172,12 +215,12 @@ const STORIES = {
     // The backend handles one sender's messages in order, so no update is still on its way after this edit.
     await send(first, { kind: "edit", target: "none", text: "flush" });
     await see(first, "flush");
-    const returned = await open(second.login);
+    second.client.resume();
     await say(first, "later");
-    await see(returned, "later");
-    const texts = returned.messages.map((message) => message.text ?? message.kind);
+    await see(second, "later");
+    const texts = second.messages.map((message) => message.text ?? message.kind);
     assert.deepEqual(texts, ["kept", "flush", "later"]);
-    assert.equal(returned.epoch, second.epoch);
+    assert.equal(second.gaps, 1);
   },
 
   async "only the author edits and unsends"(first, second) {
@@ -193,7 +236,7 @@ const STORIES = {
   },
 
   async "each tab gets a question and then its reply"(first, second) {
-    const tabs = [await open(first.login, guide.connectTab), await open(first.login, guide.connectTab)];
+    const tabs = [await open(first.login, {}), await open(first.login, {})];
     await Promise.all([say(first, "question"), see(second, "question").then(() => say(second, "reply"))]);
     for (const tab of tabs) {
       await see(tab, "reply");
@@ -203,21 +246,17 @@ const STORIES = {
 
   async "a reinstall ends the old session"(first, second) {
     const session = `sessions/${second.login.username}/messages`;
-    await second.client.endAsync();
+    await second.client.pause();
     assert.equal((await api("GET", session)).status, 200);
     const reinstalled = await install("u2", second.login.username);
     assert.equal((await api("GET", session)).status, 404);
-    assert.notEqual(reinstalled.epoch, second.epoch);
     await say(first, "welcome");
     await see(reinstalled, "welcome");
   },
 
   async "a response goes only to the sender"(first, second) {
     for (const responseTopic of ["chat/u2/response/r1", "chat/u1/response/r2"]) {
-      await first.client.publishAsync("chatsync/u1", '{"kind": "list-rooms"}', {
-        qos: 1,
-        properties: { responseTopic },
-      });
+      await sendRaw(first, '{"kind": "list-rooms"}', { responseTopic });
     }
     await until(() => first.messages.length > 0);
     assert.deepEqual(first.messages, [{ kind: "rooms", rooms: [room] }]);
@@ -268,7 +307,7 @@ const STORIES = {
     await call("join", "u5");
     assert.deepEqual(await postList({ ...textItem("own"), sender: "u5" }), ["own"]);
     // One user's events are in order, so this event with another reason follows that for the text.
-    await (await install("u5")).client.endAsync();
+    await (await install("u5")).client.pause();
     assert.deepEqual(await postList(textItem("foreign")), ["foreign"]);
     await until(() => printed.some((line) => /u5 \((offline|disconnected)/.test(line)));
     assert.ok(!printed.includes("push to u5 (no_session)"));

@@ -1,53 +1,56 @@
-// Sends numbered messages to `chatsync` with the guide's client. It reads the commands below, and prints a line after each.
+// Sends numbered messages to `chatsync` with the guide's credentials. It reads the commands below, and prints a line after each.
 // Usage: node backlog.js
 'use strict'
 
-const { once } = require('node:events')
+const { EventEmitter, once } = require('node:events')
 const { createInterface } = require('node:readline')
 
-const { connect, useToken, send } = require('./guide.js')
+const { connect } = require('./guide.js')
 
-const outcomes = []
+const events = new EventEmitter()
+const counts = { pending: 0, sent: 0, refused: 0 }
+let total = 0
+/** @type {import('ciqadamq-client').Client} */
 let client
+/** @type {string} */
+let cachedToken
+/** @type {string} The token that only a forced refresh gets. */
+let providersToken
 
-// Stops the uplink after this many acknowledgements, as a bad network does.
-function stall (count) {
-  let remaining = Number(count)
-  return new Promise((resolve) => client.on('packetreceive', ({ cmd }) => {
-    if (cmd !== 'puback' || --remaining !== 0) return
-    client.stream.cork()
-    resolve()
-  }))
-}
-
-// Lets the uplink go on, and waits for the outcome of every message.
-async function finish () {
-  client.stream.uncork()
-  const failed = (await Promise.all(outcomes)).filter((isAcknowledged) => !isAcknowledged).length
-  return `${outcomes.length - failed} acknowledged, ${failed} failed`
-}
-
-// Waits for a refused login, and returns its Reason Code.
-async function refusal () {
-  for (;;) {
-    const [error] = await once(client, 'error')
-    if (typeof error.code === 'number') return error.code
-  }
+/** @param {{ forceRefresh: boolean }} request */
+function getToken ({ forceRefresh }) {
+  if (forceRefresh) cachedToken = providersToken
+  return cachedToken
 }
 
 const commands = {
   connect (url, sub, token) {
-    client = connect(url, { clientId: 'phone', sub, token, filters: [`chat/${sub}/#`], decode: String }, { onMessage: console.warn })
+    cachedToken = token
+    providersToken = token
+    client = connect(url, sub, getToken, {
+      onStatus ({ status }) {
+        counts[status] += 1
+        events.emit('status')
+      },
+      onState: (state) => events.emit(state),
+      onError: ({ code, reasonCode }) => events.emit(code, reasonCode)
+    })
   },
-  send (count) {
-    for (let sent = 0; sent < Number(count); sent++) {
-      outcomes.push(send(client, 'chatsync', String(outcomes.length)).then(() => true, () => false))
-    }
+  async send (count) {
+    for (let sent = 0; sent < Number(count); sent++) await client.send('chatsync', { text: String(total++) })
   },
-  token: (token) => useToken(client, token),
-  stall,
-  refusal,
-  finish
+  // Waits until the client has connected with this token.
+  async token (token) {
+    providersToken = token
+    client.resume()
+    await once(events, 'connected')
+  },
+  // Waits for a refused or expired login, and returns its Reason Code.
+  refusal: () => once(events, 'credentials'),
+  async finish () {
+    while (counts.sent + counts.refused < total) await once(events, 'status')
+    return `${counts.sent} sent, ${counts.refused} refused`
+  }
 }
 
 async function main () {

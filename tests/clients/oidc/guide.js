@@ -1,12 +1,35 @@
-// Exports the functions of the program in docs/oidc.md, as it is printed there.
+// Connects `ciqadamq-client` with the function of docs/oidc.md, as it is printed there.
 'use strict'
 
 const { readFileSync } = require('node:fs')
 const { join } = require('node:path')
+const { compileFunction } = require('node:vm')
+const ciqadamq = require('ciqadamq-client')
 
-const printed = (page) => readFileSync(join(__dirname, '../../../docs', page), 'utf8').match(/```js\n(.*?)```/s)[1]
-// The guide tells its reader to copy this function.
-const [receive] = printed('clients.md').match(/^function receive .*?^}/ms)
-const program = printed('oidc.md') + receive
+const [, printed] = readFileSync(join(__dirname, '../../../docs/oidc.md'), 'utf8').match(/```js\n(.*?)```/s)
+const tokenCredentials = compileFunction(`${printed}\nreturn tokenCredentials`)()
 
-module.exports = new Function('require', `${program}; return { connect, useToken, send }`)(require)
+/**
+ * The payloads are plain text, and `send` takes them as `{ text }`.
+ * @param {string} url
+ * @param {string} sub
+ * @param {(request: { forceRefresh: boolean }) => string} getToken
+ * @param {Partial<import('ciqadamq-client').Options<string>>} callbacks
+ */
+function connect (url, sub, getToken, callbacks) {
+  return ciqadamq.connect({
+    urls: [url],
+    userid: sub,
+    clientId: 'phone',
+    filters: [`chat/${sub}/#`],
+    storage: ciqadamq.memoryStorage(),
+    credentials: tokenCredentials(sub, getToken),
+    decode: (payload) => new TextDecoder().decode(payload),
+    encode: ({ text }) => text,
+    onMessage () {},
+    onGap () {},
+    ...callbacks
+  })
+}
+
+module.exports = { connect }

@@ -1,18 +1,23 @@
-// Logs in at oidc-provider as alice, and publishes each message that it receives to `chatsync`. It uses the guide's client.
-// Commands: `login` and `refresh` get a token, and print its key id. `connect URL` prints whether a session was present.
+// Logs in at oidc-provider as alice, and publishes each message that it receives to `chatsync`. It uses the guide's credentials.
+// Commands: `login` and `refresh` get a token, and print its key id. `connect HOST:PORT` prints whether a session was present.
 // Usage: node phone.js ISSUER
 'use strict'
 
 const { createHash, randomBytes } = require('node:crypto')
+const { EventEmitter, once } = require('node:events')
 const { createInterface } = require('node:readline')
 
+const { Forwarder } = require('../forwarder.js')
 const guide = require('./guide.js')
 
 const [issuer] = process.argv.slice(2)
 
 const application = { client_id: 'phone', redirect_uri: 'https://app.invalid/callback' }
 const cookies = new Map()
+const states = new EventEmitter()
+let balancer
 let client
+let token
 let tokens
 
 const decode = (part) => JSON.parse(Buffer.from(tokens.access_token.split('.')[part], 'base64url'))
@@ -53,24 +58,27 @@ async function login () {
 }
 
 // A later call ends the connection as an expiry does, and changes the node as a load balancer does.
-async function connect (url) {
-  if (client) {
-    guide.useToken(client, tokens.access_token)
-    const { hostname, port } = new URL(url)
-    Object.assign(client.options, { hostname, host: hostname, port: Number(port), reconnectPeriod: 100 })
-    client.stream.destroy()
-  } else {
-    const onMessage = (text) => { guide.send(client, 'chatsync', text).catch(console.warn) }
-    client = guide.connect(url, { clientId: 'phone', sub: decode(1).sub, token: tokens.access_token, filters: ['chat/alice/#'], decode: String }, { onMessage })
-  }
-  const { sessionPresent } = await new Promise((resolve) => client.once('connect', resolve))
-  await new Promise((resolve) => client.on('packetreceive', ({ cmd }) => cmd === 'suback' && resolve()))
-  return sessionPresent ? 'resumed' : 'new'
+async function connect (address) {
+  token = tokens.access_token
+  balancer.switchTo(address)
+  client ??= guide.connect(`mqtt://${balancer.address}`, decode(1).sub, () => token, {
+    onMessage: (text) => client.send('chatsync', { text }),
+    onState (state) {
+      // The client would wait ever longer after such short connections.
+      if (state === 'connecting') client.resume()
+      states.emit(state)
+    }
+  })
+  client.resume()
+  await once(states, 'connected')
+  // The third byte of a short CONNACK has the flag Session Present.
+  return balancer.response[2] === 1 ? 'resumed' : 'new'
 }
 
 const refresh = () => redeem({ grant_type: 'refresh_token', refresh_token: tokens.refresh_token })
 
 async function main () {
+  balancer = await Forwarder.start()
   for await (const line of createInterface({ input: process.stdin })) {
     const [command, argument] = line.split(' ')
     console.log(await { login, refresh, connect }[command](argument))

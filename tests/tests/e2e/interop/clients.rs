@@ -1,7 +1,6 @@
 //! Third-party clients exchange messages between a backend and a device.
 
 mod forbidden;
-mod receiving;
 mod recipes;
 mod reconnects;
 mod workers;
@@ -207,60 +206,54 @@ fn printed(page: &str, language: &str) -> String {
     page.split(&fence).skip(1).map(|rest| rest.split_once("```").expect("the end of the block").0).collect()
 }
 
-/// The code block of `docs/examples.md` in this language, with the broker's ports.
-fn example(language: &str, broker: &Broker) -> String {
-    printed("examples.md", language)
+/// The code of a page in this language, with the broker's ports.
+fn example(page: &str, language: &str, broker: &Broker) -> String {
+    printed(page, language)
         .replace(":8090/", &format!(":{}/", broker.rest.addr.port()))
-        .replace(":8083/", &format!(":{}/", broker.ws.port()))
+        .replace(":8083", &format!(":{}", broker.ws.port()))
         .replace(", 1883,", &format!(", {},", broker.tcp.port()))
 }
 
 /// The command that runs the Python worker of `docs/examples.md`.
 fn python_example(broker: &Broker, backend: &Account, name: &str) -> Command {
     let mut python = programs::paho();
-    python.args(["-c", &example("python", broker), name]).env("no_proxy", "127.0.0.1");
+    python.args(["-c", &example("examples.md", "python", broker), name]).env("no_proxy", "127.0.0.1");
     python.env("API_TOKEN", &broker.rest.token).env("BACKEND_PASSWORD", &backend.password);
     python
 }
 
-/// The browser example runs under Node.js, with `clients/page.js` as a stand-in for the page.
+/// Starts the first chat of `docs/clients.md` beside the installed package.
+fn first_chat(broker: &Broker) -> Running {
+    let mut node = programs::client_js();
+    node.args(["--input-type=module", "--eval", &example("clients.md", "js", broker)]);
+    node.current_dir(programs::client_modules().parent().unwrap());
+    Running::start(node)
+}
+
+/// The epoch and the text can arrive in either order.
+#[track_caller]
+fn expect_first_chat(chat: &Running) {
+    let mut lines = [(); 2].map(|()| chat.lines.recv_timeout(4 * WAIT).expect("a line of the first chat"));
+    lines.sort();
+    assert_eq!(lines, ["reload the history here", "u1: hello"]);
+}
+
 #[test]
-fn documented_examples_relay_messages_and_resume_the_session() {
+fn documented_examples_relay_each_message_once() {
     let broker = Broker::start(sample_options());
     let backend = broker.superuser("backend");
-    let wait_subscribed = |client_id: &str| {
-        ciqadamq_tests::eventually("the example is subscribed", || {
-            broker.rest.session(client_id).filter(|session| session["subscriptions"] == 1)
-        })
-    };
-    let open_page = |text: &str| {
-        let mut node = programs::mqtt_js();
-        node.arg(programs::script("page.js")).args([&example("html", &broker), text]).current_dir(broker.dir());
-        Running::start(node)
-    };
     let _workers = ["worker-1", "worker-2"].map(|name| {
         let worker = Running::start(python_example(&broker, &backend, name));
-        wait_subscribed(name);
+        ciqadamq_tests::eventually("the worker is subscribed", || {
+            broker.rest.session(name).filter(|session| session["subscriptions"] == 1)
+        });
         worker
     });
-
-    let page = open_page("");
-    let client_id = ciqadamq_tests::eventually("the page has stored its client id", || {
-        let storage = std::fs::read(broker.dir().join("session-storage.json")).ok()?;
-        serde_json::from_slice::<serde_json::Value>(&storage).ok()?["clientId"].as_str().map(str::to_owned)
-    });
-    wait_subscribed(&client_id);
-    drop(page);
-    broker.rest.wait_offline(&client_id);
-
-    let mut last_member = broker.client(&broker.user("u100"), Version::V5, "phone");
-    last_member.subscribe(&["chat/u100/#"]);
-    last_member.publish_ok("chatsync/u100", "sent while offline", 1);
-    last_member.expect("chat/u100/m/all", "sent while offline");
+    let chat = first_chat(&broker);
+    expect_first_chat(&chat);
 
     // If both workers forwarded a message, its duplicate would arrive before the reply.
-    let page = open_page("<b>reply</b>");
-    page.expect_line("sent while offline");
-    page.expect_line("<b>reply</b>");
-    last_member.expect("chat/u100/m/all", "<b>reply</b>");
+    let mut last_member = broker.client(&broker.user("u100"), Version::V5, "phone");
+    last_member.publish_ok("chatsync/u100", r#"{"id": "1", "kind": "text", "from": "u2", "text": "reply"}"#, 1);
+    chat.expect_line("u100: reply");
 }

@@ -2,7 +2,7 @@
 
 use ciqadamq_tests::{Broker, free_addresses, programs, random_token};
 
-use super::{printed, sample_options};
+use super::{example, printed, sample_options};
 
 #[test]
 fn documented_recipes_work_as_printed() {
@@ -17,9 +17,10 @@ fn documented_recipes_work_as_printed() {
         .set("http_groups.backend.filters", ["chatsync/+", "$events/offline/+"]);
     let broker = Broker::start(options);
 
-    let mut node = programs::mqtt_js();
+    let mut node = programs::client_js();
     node.arg(programs::script("manual/recipes.js"))
-        .arg(printed("clients.md", "js") + &printed("recipes.md", "js"))
+        .arg(example("clients.md", "js", &broker))
+        .arg(printed("recipes.md", "js"))
         .arg(printed("chat-backend.md", "python") + &printed("recipes.md", "python"))
         .arg(programs::chat_python().get_program())
         .current_dir(broker.dir())

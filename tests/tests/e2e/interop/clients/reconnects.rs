@@ -84,12 +84,9 @@ fn documented_examples_return_after_a_refusal() {
 
     let _worker = Running::start(python_example(&broker, &backend, "worker-1"));
     wait_refused("worker-1");
-    let mut node = programs::mqtt_js();
-    node.arg(programs::script("page.js")).args([&example("html", &broker), "hello"]).current_dir(broker.dir());
-    node.stderr(Stdio::null());
-    let page = Running::start(node);
-    wait_refused("web-");
+    let chat = first_chat(&broker);
+    wait_refused("tab-");
 
     drop(others);
-    assert_eq!(page.lines.recv_timeout(4 * WAIT).as_deref(), Ok("hello"));
+    expect_first_chat(&chat);
 }

@@ -6,7 +6,7 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
-use ciqadamq_tests::mqtt::{self, Publish};
+use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Client, Message, Outcome, eventually, eventually_within, free_addresses};
 use serde_json::{Value, json};
 
@@ -27,9 +27,7 @@ fn mqtt_js_example_backend_runs_twice_and_routes_every_message_after_a_refusal()
     let [first, second] = [start_copy(), start_copy()];
     first.expect_line("the backend is ready");
     second.expect_line("the backend is ready");
-    let mut inbox = Inbox::open(&broker, &broker.user("u2"), "chat/u2/inbox", |message| {
-        serde_json::from_slice::<Value>(&message.payload).unwrap()["id"].as_str().unwrap().into()
-    });
+    let mut inbox = Inbox::open(&broker, &broker.user("u2"), "chat/u2/inbox", id_in_json);
     let mut phone = broker.client(&broker.user("u1"), Version::V5, "phone");
     let letter = |id: usize| json!({"id": id.to_string(), "to": "u2", "text": "hello"}).to_string();
 
@@ -98,7 +96,7 @@ fn mqtt_js_example_backend_retries_a_push_behind_a_full_group_of_failing_ones() 
 fn start_with_failing_token(broker: &Broker, response: &str) -> Running {
     const STAND_IN: &str = r#"token === "u2-old-phone" ? GONE : OK"#;
     const FAILS: &str = r#"token === "u2-phone" && !require("node:fs").existsSync(`${__dirname}/healed`)"#;
-    for name in ["backend.js", "broker.js", "failures.js", "push.js"] {
+    for name in ["backend.js", "broker.js", "failures.js", "history.js", "push.js"] {
         let source = fs::read_to_string(Path::new(EXAMPLE).join(name)).unwrap();
         let source = source.replace("REQUEST_MS = 20_000", "REQUEST_MS = 500");
         assert_eq!(source.contains(STAND_IN), name == "push.js");
@@ -133,14 +131,17 @@ fn paho_example_worker_forwards_every_valid_message_after_a_refusal() {
     inbox.expect_once_in_order(0..50);
 
     // This one fits the broker's limit only without the list of members.
-    phone.publish_ok("chatsync/u2", &"x".repeat((1 << 20) - 60), 1);
+    let long = json!({"id": "long", "text": "x".repeat((1 << 20) - 80)}).to_string();
+    for invalid in ["{", "null", "{}", r#"{"id": "\ud800"}"#, &long] {
+        phone.publish_ok("chatsync/u2", invalid, 1);
+    }
     // The phone repeats all but the last.
     phone.publish_burst(room_letters("u2", 45..51));
     inbox.expect_once_in_order(0..51);
 
     // Another user's message with a known id is no repeat.
     broker.client(&broker.user("u3"), Version::V5, "other").publish_burst(room_letters("u3", 0..1));
-    inbox.device.expect("chat/u100/m/all", "0");
+    inbox.device.expect("chat/u100/m/all", r#"{"id": "0", "from": "u3"}"#);
     wait_until_empty(&broker, "workers");
 }
 
@@ -174,20 +175,6 @@ fn pika_example_backend_responds_to_every_message_after_a_refusal_and_a_crash() 
     inbox.expect_all(0..80);
 }
 
-#[test]
-fn mqtt_js_example_page_sends_a_refused_message_again() {
-    let broker = Broker::start(small_store());
-    let user = json!({"username": "u1-token", "userid": "u1", "password": "u1-password"});
-    assert_eq!(broker.rest.post("/api/v1/users", &user).status, 201);
-    let archive = FullArchive::of(&broker, "chatsync/u1", "chatsync/u1");
-    let mut inbox = Inbox::open(&broker, &broker.superuser("backend"), "chatsync/u1", Message::text);
-    let mut node = programs::mqtt_js();
-    node.arg(programs::script("page.js")).args([&example("html", &broker), "0"]).current_dir(broker.dir());
-    let _page = Running::start(node);
-    archive.delete_after(1);
-    inbox.expect_all(0..1);
-}
-
 fn start_example_backend(broker: &Broker, dir: &Path) -> Running {
     let mut node = programs::mqtt_js();
     node.arg(dir.join("backend.js"));
@@ -205,14 +192,15 @@ fn open_room(broker: &Broker) -> (Client, Inbox) {
     let group = "/api/v1/groups/workers%2Fchatsync%2F%2B";
     assert_eq!(broker.rest.call("PUT", group, Some(&json!({"work": {}}))).status, 201);
     let phone = broker.client(&broker.user("u2"), Version::V5, "phone");
-    (phone, Inbox::open(broker, &broker.user("u100"), "chat/u100/#", Message::text))
+    (phone, Inbox::open(broker, &broker.user("u100"), "chat/u100/#", id_in_json))
 }
 
 fn room_letters(sender: &str, ids: Range<usize>) -> impl Iterator<Item = Publish> {
-    ids.map(move |id| {
-        let property = mqtt::Value::Pair("id".into(), id.to_string().into());
-        Publish::new(format!("chatsync/{sender}"), id.to_string(), 1).with(mqtt::id::USER_PROPERTY, property)
-    })
+    ids.map(move |id| Publish::new(format!("chatsync/{sender}"), json!({"id": id.to_string()}).to_string(), 1))
+}
+
+fn id_in_json(message: &Message) -> String {
+    serde_json::from_slice::<Value>(&message.payload).unwrap()["id"].as_str().unwrap().into()
 }
 
 /// Waits until the workers have acknowledged all messages of a group.

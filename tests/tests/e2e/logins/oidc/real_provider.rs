@@ -1,4 +1,4 @@
-//! oidc-provider and MQTT.js, with the client of the guide.
+//! oidc-provider and `ciqadamq-client`, with the credentials of the guide.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ impl Conversation {
 /// Has the phone use its latest token on this node, and returns whether its session is `new` or `resumed`.
 #[track_caller]
 fn connect(phone: &mut Script, node: &Broker) -> String {
-    phone.ask(&format!("connect mqtt://{}", node.tcp))
+    phone.ask(&format!("connect {}", node.tcp))
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn mqtt_js_keeps_its_messages_and_presence_through_renewal_rotation_and_outage_o
     let root = cluster[1].superuser("root");
     let mut presence = cluster[1].connect(&root.connect(Version::V5, "presence").keep_alive(0)).accepted().0;
     presence.subscribe(&["$events/presence/alice", "$events/presence/marker"]);
-    let mut node = programs::mqtt_js();
+    let mut node = programs::client_js();
     node.env("NODE_EXTRA_CA_CERTS", &certificate).arg(programs::script("oidc/phone.js")).arg(&issuer);
     let mut phone = Script::start(&mut node);
 
