@@ -93,7 +93,7 @@ fn javascript_client() -> anyhow::Result<()> {
     client::lint().and(execute(biome.args(["ci", "--error-on-warnings"])))
 }
 
-/// The lints and formatting of the backends in `tests/clients`, and the types of those for AMQP and for web servers.
+/// The lints and formatting of the programs in `tests/clients`, and the types of those for AMQP and for web servers.
 fn test_clients() -> anyhow::Result<()> {
     if locate("npm").is_none() || locate("python3").is_none() {
         eprintln!("test clients: skipped: npm or python3 is not installed");
@@ -103,6 +103,7 @@ fn test_clients() -> anyhow::Result<()> {
     client_style("frameworks")?;
     client_style("work")?;
     client_style("servers")?;
+    script_style(&format!("{CLIENTS}/ledger"))?;
     client_types("amqp", &tools::AMQP_PYTHON, &tools::AMQP_MODULES)?;
     client_types("servers", &tools::GUNICORN_PYTHON, &tools::EXPRESS_MODULES)
 }
@@ -124,7 +125,11 @@ fn http_example() -> anyhow::Result<()> {
 fn client_style(name: &str) -> anyhow::Result<()> {
     let dir = format!("{CLIENTS}/{name}");
     python_style(&dir)?;
-    execute(linter(&dir, &tools::CONSOLE_LINTERS.provide()?, "biome").args(["ci", "--error-on-warnings"]))
+    script_style(&dir)
+}
+
+fn script_style(dir: &str) -> anyhow::Result<()> {
+    execute(linter(dir, &tools::CONSOLE_LINTERS.provide()?, "biome").args(["ci", "--error-on-warnings"]))
 }
 
 fn client_types(name: &str, python: &Tool, modules: &Tool) -> anyhow::Result<()> {
