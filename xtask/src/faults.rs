@@ -21,11 +21,11 @@ pub struct Args {
     /// Run only the week from person to person, with the backend.js of this directory, such as examples/chat
     #[arg(long, value_name = "DIR", requires = "week")]
     example: Option<PathBuf>,
-    /// Fail the nodes with MQTT workers, and then the recommended site with examples/chat-http, and check that each message arrives once and in order. The site needs nginx, and root on Linux
+    /// Fail the nodes with MQTT workers, and then the recommended site with examples/chat-http and devices on clients/js, and check that each message arrives in order. The site needs nginx, Node.js, and root on Linux
     #[arg(long, conflicts_with_all = ["week", "round_trip_ms", "mixed_with"])]
     promise: bool,
-    /// Leave out a part of the promise, so that the run must fail
-    #[arg(long, value_name = "PART", requires = "promise", value_parser = ["keys", "work-queue"])]
+    /// Leave out a part of the promise, so that the run must fail. Without the client, the devices use the one that the manual of 2.7.0 printed
+    #[arg(long, value_name = "PART", requires = "promise", value_parser = ["keys", "work-queue", "client"])]
     without: Option<String>,
     /// How long each run lasts. A week or a promise run finishes its round. A week then waits up to five minutes for an empty list of problems
     #[arg(long, default_value_t = 5)]
@@ -90,7 +90,9 @@ fn test_command(args: &Args, broker: &Path) -> anyhow::Result<Command> {
         }
     }
     if args.promise {
-        command.env(tools::CHAT_PYTHON.variable, tools::CHAT_PYTHON.provide()?);
+        for tool in [tools::CHAT_PYTHON, tools::CLIENT_MODULES] {
+            command.env(tool.variable, tool.provide()?);
+        }
     }
     if let Some(dir) = &args.example {
         existing(&dir.join("backend.js"))?;

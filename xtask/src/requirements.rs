@@ -24,7 +24,7 @@ pub const EXAMPLE_WEEK_TEST: &str = "week::an_ordinary_week_from_person_to_perso
 /// The tests with a round trip between the nodes, among them one of the load generator.
 const ZONE_TESTS: &str = "nodes_in_zones_";
 
-/// The promise run with `examples/chat-http` behind nginx.
+/// The promise run with `examples/chat-http` behind nginx, and devices on `clients/js`.
 const HTTP_PROMISE_TEST: &str = "promise::the_http_example_";
 
 /// The tests of an HTTP group with gunicorn behind nginx.
@@ -158,7 +158,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
         Requirement::Tool(tools::BROWSER_MODULES),
         &["console::chromium_", "example::chromium_", INIT_CHAT_TESTS, MANUAL_TEST],
     ),
-    (Requirement::Tool(tools::CLIENT_MODULES), &["client_js_"]),
+    (Requirement::Tool(tools::CLIENT_MODULES), &["client_js_", HTTP_PROMISE_TEST]),
     (Requirement::Programs(&["chromium"]), &["client_js_in_chromium_"]),
     (Requirement::Tool(tools::BROWSER_MODULES), &["client_js_in_chromium_"]),
     (Requirement::Tool(tools::WEB_BUILDERS), &["_from_its_tarball_"]),

@@ -1,6 +1,6 @@
 """Runs examples/chat-http, which must be on PYTHONPATH, with the people of the promise run.
 
-All are contacts of each other. Any three have a room, whose name lists them.
+All are contacts of each other. Any three have a room, whose name lists them. Each has one login, with PASSWORD.
 While the file BROKEN_FILE exists, each request fails: by turns before and after its work.
 """
 
@@ -29,6 +29,9 @@ def handle_unless_broken(database: Database, broker: Broker, items: list[Json]) 
 userids = os.environ["USERIDS"].split(",")
 people.CONTACTS.update(dict.fromkeys(userids, userids))
 people.ROOMS.update({",".join(members): list(members) for members in itertools.permutations(userids, 3)})
+people.DEVICES.clear()
+people.DEVICES.update({f"{userid}-app": userid for userid in userids})
+people.password_of = lambda *_: os.environ["PASSWORD"]
 chat.handle = handle_unless_broken
 if os.environ.get("CIQADAMQ_FAULTS_WITHOUT") == "keys":
     chat.key_of = lambda *_: str(uuid.uuid4())

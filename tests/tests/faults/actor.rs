@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::{Broker, Random, Security};
+use ciqadamq_tests::{Broker, Random};
 
 /// The longest time for which a role waits for input, before its actor looks for a new order.
 pub const POLL: Duration = Duration::from_millis(100);
@@ -17,14 +17,13 @@ pub const RETRY: Duration = Duration::from_millis(300);
 pub struct Node {
     pub id: u8,
     pub mqtt: SocketAddr,
-    pub security: Security,
     pub amqp: Option<SocketAddr>,
     pub api: SocketAddr,
 }
 
 impl Node {
     pub fn of(id: u8, broker: &Broker) -> Self {
-        Self { id, mqtt: broker.tcp, security: broker.security, amqp: None, api: broker.rest.addr }
+        Self { id, mqtt: broker.tcp, amqp: None, api: broker.rest.addr }
     }
 }
 

@@ -1,18 +1,23 @@
-//! The promise of docs/work-queues.md: a persistent device at QoS 2 gets each sender's messages once and in order.
+//! The promise of docs/work-queues.md: a persistent device gets each sender's messages in order, and at QoS 2 once.
 //!
 //! Each [`phone`] sends [`letter`]s to the work [`queue`] of three nodes, and the [`workers`] [`forward`] them with
 //! idempotency keys. The seed chooses the order of the [`steps`], in which workers and nodes fail. The [`ledger`] knows
-//! only what the phones have sent and got, so it can judge any backend. A second run has the HTTP [`example`], on
-//! the site that the manual recommends. That site has batches if the seed is odd.
+//! only what the phones have sent and got.
+//!
+//! A second run has the HTTP [`example`], on the site that the manual recommends. That site has batches if the seed is
+//! odd. Its devices are [`apps`] on the package `ciqadamq-client`, which fail too, and have a ledger of their own.
 //!
 //! A run has one round, and further ones until `CIQADAMQ_FAULTS_SECS` are over. `CIQADAMQ_FAULTS_WITHOUT` checks the
-//! ledger itself: with the value `keys` or `work-queue`, the run lacks that part and must fail.
+//! ledgers themselves: with the value `keys`, `work-queue` or `client`, a run lacks that part and must fail. Without
+//! the client, the apps use the one that the manual of 2.7.0 printed. That value does not change the first run.
 
+mod apps;
 mod example;
 mod forward;
 mod ledger;
 mod letter;
 mod phone;
+mod phones;
 mod queue;
 mod steps;
 mod workers;
@@ -20,23 +25,24 @@ mod workers;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::{BrokerOptions, Cluster, Random, Version, env_number};
+use ciqadamq_tests::{BrokerOptions, Cluster, Random, env_number};
 
+use self::apps::Apps;
 use self::example::Example;
 use self::forward::Forwarder;
 use self::ledger::Ledger;
-use self::phone::Phone;
+use self::phones::Phones;
 use self::queue::Queue;
 use self::steps::Step;
 use self::workers::Workers;
 use crate::actor::Node;
 use crate::routing::Routing;
-use crate::violations::Kind;
+use crate::violations::Violations;
 
 const CHAT_CONFIG: &str = include_str!("../../../configs/chat.toml");
 /// With this seed, the MQTT workers have the routing plugin, which the recommended site lacks, and that site has batches.
 const DEFAULT_SEED: u64 = 1;
-/// Each has a phone that writes. The first has a second device, which only reads.
+/// Each has a device that writes. The first has a second device, which only reads.
 const PEOPLE: usize = 8;
 /// The length of an offline session's queue. The ledger must balance before a device has this many letters due.
 const QUEUE_MESSAGES: usize = 100;
@@ -48,23 +54,30 @@ fn each_message_arrives_once_and_in_order_while_workers_and_nodes_fail() {
     println!("seed {seed}, routing {routing:?}");
     let mut order = Random::new(seed);
     let options = BrokerOptions::new().set_all(CHAT_CONFIG).set("mqtt.max_mqueue_len", QUEUE_MESSAGES as i64);
-    let run = Run::start(order.fork(), |ledger, random| {
+    let run = Run::start(order.fork(), |violations, random| {
+        let ledger = Arc::new(Ledger::new(violations.clone()));
         let cluster = Cluster::start(3, |_| routing.apply(options.clone()));
         let queue = Queue::declare(&cluster[1].rest, !runs_without("work-queue"));
         let forwarder = Forwarder { token: cluster[1].rest.token.clone(), has_keys: !runs_without("keys") };
-        let workers = Workers::start(cluster[1].superuser("router"), forwarder, nodes(&cluster), ledger, random);
-        (cluster, Mqtt { workers, queue })
+        let router = cluster[1].superuser("router");
+        let workers = Workers::start(router, forwarder, nodes(&cluster), &ledger, random.fork());
+        let phones = Phones::start(&cluster, ledger, random);
+        (cluster, Mqtt { workers, queue }, phones)
     });
     run.take_rounds(|| steps::round(&mut order));
 }
 
 #[test]
-fn the_http_example_delivers_once_and_in_order_while_the_recommended_site_fails() {
+fn the_http_example_and_the_client_lose_nothing_while_devices_and_the_recommended_site_fail() {
     let seed = seed();
     let has_batches = seed % 2 == 1;
     println!("seed {seed}, batches {has_batches}");
     let mut order = Random::new(seed);
-    let run = Run::start(order.fork(), |_, _| Example::start_with_site(has_batches));
+    let run = Run::start(order.fork(), |violations, _| {
+        let (cluster, example) = Example::start_with_site(has_batches);
+        let apps = Apps::start(&cluster, &example, violations);
+        (cluster, example, apps)
+    });
     run.take_rounds(|| example::faults::round(&mut order, has_batches));
 }
 
@@ -85,14 +98,39 @@ fn runs_without(part: &str) -> bool {
 }
 
 /// What a step acts on. The clients come before the cluster, so that they are dropped first.
-struct Run<B> {
-    phones: Vec<Phone>,
-    /// The second device of the first phone's user.
-    tablet: Phone,
+struct Run<B: Backend> {
+    devices: B::Devices,
     backend: B,
     cluster: Cluster,
-    ledger: Arc<Ledger>,
+    violations: Arc<Violations>,
     random: Random,
+}
+
+trait Backend {
+    type Devices: Devices;
+}
+
+/// All devices of a run with their ledger, as the steps of both runs use them.
+trait Devices {
+    /// Has the sender's device send a new letter, once or several times.
+    fn write(&self, sender: &str, to: Vec<String>, times: usize);
+
+    /// Whether a bad letter delays the sender's later ones.
+    fn is_held_up(&self, _sender: &str) -> bool {
+        false
+    }
+
+    /// Starts faults of some devices, which end by themselves.
+    fn disturb(&mut self, _random: &mut Random) {}
+
+    /// The number of different letters, summed over the devices.
+    fn deliveries(&self) -> usize;
+
+    /// Waits until the devices that are awake have all letters that can arrive.
+    fn settle(&mut self);
+
+    /// Makes the last checks, and returns the run's totals.
+    fn conclude(&self) -> String;
 }
 
 /// The backend that speaks MQTT.
@@ -101,22 +139,24 @@ struct Mqtt {
     queue: Queue,
 }
 
-impl<B> Run<B> {
-    fn start(mut random: Random, start_servers: impl FnOnce(&Arc<Ledger>, Random) -> (Cluster, B)) -> Self {
-        let ledger = Arc::new(Ledger::new());
-        ledger.violations.begin_step("the site starts");
-        let (cluster, backend) = start_servers(&ledger, random.fork());
-        let nodes = nodes(&cluster);
+impl Backend for Mqtt {
+    type Devices = Phones;
+}
 
-        let accounts: Vec<_> = userids().iter().map(|userid| cluster[1].user(userid)).collect();
-        let mut device = |account, name| {
-            let version = *random.pick(&Version::COMMON);
-            Phone::start(account, name, version, &nodes, &ledger, random.fork())
-        };
-        let phones = accounts.iter().map(|account| device(account, "phone")).collect();
-        let tablet = device(&accounts[0], "tablet");
-        let run = Self { phones, tablet, backend, cluster, ledger, random };
-        run.wait_for_devices();
+impl Backend for Example {
+    type Devices = Apps;
+}
+
+impl<B: Backend> Run<B> {
+    fn start(
+        mut random: Random,
+        start: impl FnOnce(&Arc<Violations>, &mut Random) -> (Cluster, B, B::Devices),
+    ) -> Self {
+        let violations = Arc::new(Violations::new());
+        violations.begin_step("the site starts");
+        let (cluster, backend, devices) = start(&violations, &mut random);
+        let mut run = Self { devices, backend, cluster, violations, random };
+        run.settle();
         run
     }
 
@@ -124,7 +164,7 @@ impl<B> Run<B> {
         let end = Instant::now() + Duration::from_secs(env_number("CIQADAMQ_FAULTS_SECS").unwrap_or_default());
         loop {
             for (name, step) in next_round() {
-                self.ledger.violations.begin_step(name);
+                self.violations.begin_step(name);
                 step(&mut self);
                 self.settle();
             }
@@ -132,26 +172,11 @@ impl<B> Run<B> {
                 break;
             }
         }
-        println!("{}", self.ledger.summary());
-        self.ledger.violations.assert_none();
+        println!("{}", self.devices.conclude());
+        self.violations.assert_none();
     }
 
-    fn devices(&self) -> impl Iterator<Item = &Phone> {
-        self.phones.iter().chain([&self.tablet])
-    }
-
-    /// Waits until all devices have followed their latest orders.
-    fn wait_for_devices(&self) {
-        self.ledger.violations.expect(Kind::Stuck, || match self.devices().find(|phone| !phone.actor.has_obeyed()) {
-            Some(late) => Err(format!("{} cannot connect", late.actor.name())),
-            None => Ok(()),
-        });
-    }
-
-    /// Waits until the devices that are awake have all letters, other than those behind a bad one.
-    fn settle(&self) {
-        self.wait_for_devices();
-        let awake = self.devices().filter(|phone| phone.actor.is_running());
-        self.ledger.balance(&awake.map(|phone| phone.actor.name()).collect::<Vec<_>>());
+    fn settle(&mut self) {
+        self.devices.settle();
     }
 }

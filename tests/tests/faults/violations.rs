@@ -21,10 +21,14 @@ pub enum Kind {
     LostForBackend,
     /// A device lacks a message, and no dropped event, missing Session Present or new epoch says so.
     LostSilently,
-    /// A device at QoS 2 has got a message again.
+    /// A device has got a message again, at QoS 2 or on the same connection.
     Repeated,
     /// A message has reached a device after a later one from the same sender.
     Reordered,
+    /// A client has called its app's handler before the previous call had ended.
+    Overlapped,
+    /// A message stays in a device's outbox, or its app never learns that it was sent.
+    Pending,
     /// A good message is parked, or a bad one is not.
     WronglyParked,
     /// An epoch has changed without a loss, or has stayed after one.
@@ -97,10 +101,10 @@ impl Violations {
         }
     }
 
-    /// A repeat or a wrong order shortens no wait, or a slow message would be reported as lost.
+    /// A repeat, an overlap or a wrong order shortens no wait, or a slow message would be reported as lost.
     pub fn patience(&self) -> Duration {
-        let is_moving =
-            self.found.lock().unwrap().keys().all(|(kind, _)| matches!(kind, Kind::Repeated | Kind::Reordered));
+        let is_harmless = |kind: &Kind| matches!(kind, Kind::Repeated | Kind::Reordered | Kind::Overlapped);
+        let is_moving = self.found.lock().unwrap().keys().all(|(kind, _)| is_harmless(kind));
         if is_moving { PATIENCE } else { PATIENCE_AFTER_VIOLATION }
     }
 

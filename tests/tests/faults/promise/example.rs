@@ -3,6 +3,7 @@
 //! The nodes post to nginx by its name and over TLS. The application's three instances share their database. They take
 //! all their settings from the `backend.env` of `init`, and have the same name servers as the nodes.
 
+mod device_faults;
 pub mod faults;
 mod proxy_faults;
 
@@ -13,9 +14,13 @@ use std::path::Path;
 use ciqadamq_tests::{BrokerOptions, Cluster, Server, Signal, Site, SiteOptions, TlsFiles, Zones, programs, request};
 use tempfile::TempDir;
 
+use super::apps::RELAY_HOST;
 use super::{runs_without, userids};
+use crate::violations::PATIENCE;
 
 const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/chat-http");
+/// The instances create a login with this password for each user.
+pub const PASSWORD: &str = "the password of every app";
 /// `nginx.conf` has all ports too. They are free, because the site has its own network.
 const INSTANCE_PORTS: [u16; 3] = [8001, 8002, 8003];
 const NGINX: SocketAddr = SocketAddr::new(IpAddr::V4(Zones::CLIENTS), 443);
@@ -39,6 +44,11 @@ impl Example {
         let cluster = start_nodes(&dir.path().join(TlsFiles::CA), has_batches);
         let instances = INSTANCE_PORTS.map(|port| start_instance(cluster.site(), dir.path(), port));
         (cluster, Self { has_batches, instances, _nginx: start_nginx(dir.path()), dir })
+    }
+
+    /// The certificate of the authority that has issued nginx's, in PEM format.
+    pub fn authority(&self) -> String {
+        fs::read_to_string(self.dir.path().join(TlsFiles::CA)).unwrap()
     }
 
     fn signal(&self, signal: Signal) {
@@ -79,10 +89,13 @@ fn start_nodes(backend_ca: &Path, has_batches: bool) -> Cluster {
     init_args.extend(has_batches.then(|| "--batches".into()));
     // docs/init.md prescribes this edit for a backend with a private authority.
     let mut edits = BrokerOptions::new().set("http_groups.backend.ca_file", backend_ca.display().to_string());
+    // A node must still wait for the CONNECT that a relay holds back, even on a busy machine.
+    edits = edits.set("mqtt.connect_timeout_secs", 2 * PATIENCE.as_secs() as i64);
     if runs_without("work-queue") {
         edits = edits.set("http_groups.backend.ordered", false);
     }
-    let mut cluster = Cluster::prepare_site(&SiteOptions { init_args, ..SiteOptions::default() }, |_| edits.clone());
+    let tls = TlsFiles::issue(&[&Site::HOSTS[..], &[RELAY_HOST]].concat());
+    let mut cluster = Cluster::prepare_site(&SiteOptions { tls, init_args }, |_| edits.clone());
     cluster.launch();
     cluster
 }
@@ -92,7 +105,7 @@ fn start_instance(site: &Site, dir: &Path, port: u16) -> Server {
     let mut command = programs::chat_python();
     command.arg(programs::script("work/chat_http.py")).arg(site.dir().join("backend.env"));
     command.arg(format!("--listen={addr}"));
-    command.env("PYTHONPATH", DIR).env("USERIDS", userids().join(","));
+    command.env("PYTHONPATH", DIR).env("USERIDS", userids().join(",")).env("PASSWORD", PASSWORD);
     command.env("BROKEN_FILE", dir.join(FAULTS_DIR).join(broken_file(port)));
     site.use_name_servers(&mut command);
     let instance = Server::start(command, addr, dir.join(format!("instance-{port}.log")));

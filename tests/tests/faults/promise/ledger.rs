@@ -1,7 +1,7 @@
 //! Compares what the devices get with what the phones have written.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use ciqadamq_tests::mqtt::Value;
 use ciqadamq_tests::{Message, happens_within};
@@ -11,7 +11,7 @@ use crate::actor::{Disconnect, Judge};
 use crate::violations::{Kind, Violations};
 
 pub struct Ledger {
-    pub violations: Violations,
+    pub violations: Arc<Violations>,
     books: Mutex<Books>,
 }
 
@@ -39,8 +39,8 @@ struct Device {
 }
 
 impl Ledger {
-    pub fn new() -> Self {
-        Self { violations: Violations::new(), books: Mutex::default() }
+    pub fn new(violations: Arc<Violations>) -> Self {
+        Self { violations, books: Mutex::default() }
     }
 
     pub fn enrol(&self, client_id: &str, userid: &str) {
@@ -165,7 +165,7 @@ impl Books {
     }
 }
 
-/// The broker must deliver neither the key nor the list of userids. The example names the sender for its receipts.
+/// The broker must deliver neither the key nor the list of userids.
 fn has_private_property(message: &Message) -> bool {
-    message.properties.0.iter().any(|(_, value)| matches!(value, Value::Pair(name, _) if name != b"from"))
+    message.properties.0.iter().any(|(_, value)| matches!(value, Value::Pair(..)))
 }

@@ -29,9 +29,13 @@ impl Flaw {
 
 impl Letter {
     /// The JSON that the page of the chat example sends. A room's name lists its members.
-    pub fn payload(&self) -> String {
+    pub fn body(&self) -> Value {
         let recipient = if self.is_for_room() { "room" } else { "to" };
-        json!({"id": self.number.to_string(), recipient: self.to.join(","), "text": self.to_string()}).to_string()
+        json!({"id": self.number.to_string(), recipient: self.to.join(","), "text": self.to_string()})
+    }
+
+    pub fn payload(&self) -> String {
+        self.body().to_string()
     }
 
     /// Reads only the text, because a backend may add fields.

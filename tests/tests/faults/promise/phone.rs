@@ -69,11 +69,7 @@ impl Phone {
     }
 
     pub fn send(&self, letter: &Letter) {
-        self.send_payload(letter.payload().into_bytes());
-    }
-
-    pub fn send_payload(&self, payload: Vec<u8>) {
-        self.outbox.send(payload).expect("the phone's thread has failed");
+        self.outbox.send(letter.payload().into_bytes()).expect("the phone's thread has failed");
     }
 }
 
@@ -83,7 +79,7 @@ impl Role for App {
     fn connect(&mut self, node: &Node, _: &str) -> Result<Link, Ended> {
         self.awaits_puback = false;
         self.has_epoch = false;
-        let stream = Stream::open_with(node.security, &self.connect.link, node.mqtt);
+        let stream = Stream::open(&self.connect.link, node.mqtt);
         let (mut link, is_present) = Link::log_in(stream, &self.connect)?;
         if !self.has_subscribed {
             link.subscribe(&format!("chat/{}/#", self.userid), 2)?;
@@ -140,9 +136,7 @@ impl App {
             return self.ledger.received_epoch(&self.client_id, message.text());
         }
         let packet_id = message.packet_id.filter(|_| message.qos == 2).expect("a letter arrives at QoS 2");
-        // The example gives a sender a copy of its letter and a tick, or a refusal.
-        let is_for_sender = ["/sent", "/delivered", "/refused"].iter().any(|level| message.topic.ends_with(level));
-        if self.unreleased.insert(packet_id) && !is_for_sender {
+        if self.unreleased.insert(packet_id) {
             self.ledger.received(&self.client_id, message);
         }
         link.continue_exchange(kind::PUBREC, packet_id);

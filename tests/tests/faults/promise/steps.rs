@@ -6,8 +6,9 @@ use ciqadamq_tests::{Random, Role};
 
 use super::letter::Flaw;
 use super::phone::Phone;
+use super::phones::Phones;
 use super::workers::{Mishap, Point};
-use super::{Mqtt, QUEUE_MESSAGES, Run, runs_without, userids};
+use super::{Backend, Devices as _, Mqtt, QUEUE_MESSAGES, Run, runs_without, userids};
 use crate::actor::Mode;
 use crate::violations::Kind;
 
@@ -44,19 +45,19 @@ pub fn round(order: &mut Random) -> Vec<Step<Mqtt>> {
 /// Each bad letter has good ones of its sender behind it.
 fn send_bad_letters(run: &mut Run<Mqtt>) {
     chat(run);
-    let senders = run.random.shuffled(0..run.phones.len());
-    for (sender, flaw) in senders.into_iter().zip(Flaw::ALL) {
-        let phone = &run.phones[sender];
-        phone.send(&run.ledger.write(&phone.userid, vec![phone.userid.clone()], Some(flaw)));
-        write_burst(run, sender);
+    let senders = run.random.shuffled(userids().into_iter().enumerate());
+    for ((index, sender), flaw) in senders.into_iter().zip(Flaw::ALL) {
+        let letter = run.devices.ledger.write(&sender, vec![sender.clone()], Some(flaw));
+        run.devices.phones[index].send(&letter);
+        write_burst(run, &sender);
     }
     chat(run);
 }
 
 fn park(run: &mut Run<Mqtt>) {
     chat(run);
-    let bad = run.ledger.take_bad();
-    run.ledger.violations.expect(Kind::WronglyParked, || {
+    let bad = run.devices.ledger.take_bad();
+    run.violations.expect(Kind::WronglyParked, || {
         run.backend.queue.retry_overdue();
         run.backend.queue.check_parked(&bad)
     });
@@ -88,18 +89,18 @@ fn replace_worker(run: &mut Run<Mqtt>) {
 }
 
 /// Each device abandons its connection in the middle of its exchanges.
-pub fn move_phones<B>(run: &mut Run<B>) {
+fn move_phones(run: &mut Run<Mqtt>) {
     chat_for_a_moment(run);
-    run.devices().for_each(|phone| phone.actor.run());
+    run.devices.all().for_each(|phone| phone.actor.run());
 }
 
-pub fn kill_leader<B>(run: &mut Run<B>) {
+pub fn kill_leader<B: Backend>(run: &mut Run<B>) {
     let [leader, ..] = run.cluster.by_role::<3>(Role::Leader);
     kill_node(run, leader);
 }
 
 /// All letters must arrive before the node returns.
-pub fn kill_node<B>(run: &mut Run<B>, node: u8) {
+pub fn kill_node<B: Backend>(run: &mut Run<B>, node: u8) {
     chat_for_a_moment(run);
     run.cluster.kill(node);
     chat(run);
@@ -122,7 +123,7 @@ fn restart_node(run: &mut Run<Mqtt>) {
 }
 
 /// A long pause outlasts an election and the wait for an acknowledgement. The node then acts on stale input.
-pub fn pause_node<B>(run: &mut Run<B>) {
+pub fn pause_node<B: Backend>(run: &mut Run<B>) {
     let node = choose_node(run);
     chat_for_a_moment(run);
     run.cluster.stop(node);
@@ -135,40 +136,41 @@ pub fn pause_node<B>(run: &mut Run<B>) {
 /// The tablet sleeps through two batches, of which its queue holds only one. Its user's phone sleeps through the second.
 fn overflow(run: &mut Run<Mqtt>) {
     let batch = QUEUE_MESSAGES * 11 / 20;
-    let phone = &run.phones[0];
-    let tablet = run.tablet.actor.name();
-    let count_before = run.ledger.count_of(tablet);
+    let Phones { phones, tablet, ledger } = &run.devices;
+    let phone = &phones[0];
+    let name = tablet.actor.name();
+    let count_before = ledger.count_of(name);
     let send_batch = || {
         // A sender's last letter goes to its own phone, which shows that the earlier ones are queued.
-        let senders = &run.phones[1..];
+        let senders = &phones[1..];
         let to_sleeper = senders.iter().cycle().take(batch).map(|sender| (sender, phone));
         for (sender, to) in to_sleeper.chain(senders.iter().zip(senders)) {
-            sender.send(&run.ledger.write(&sender.userid, vec![to.userid.clone()], None));
+            sender.send(&ledger.write(&sender.userid, vec![to.userid.clone()], None));
         }
-        run.settle();
+        run.devices.balance();
     };
-    put_to_sleep(run, &run.tablet);
+    put_to_sleep(run, tablet);
     send_batch();
     put_to_sleep(run, phone);
-    run.ledger.expect_overflow(tablet);
+    ledger.expect_overflow(name);
     send_batch();
     phone.actor.run();
-    run.tablet.actor.run();
-    run.settle();
-    let lost = (count_before + 2 * batch).saturating_sub(run.ledger.count_of(tablet));
-    run.ledger.violations.say(&format!("  {tablet} has lost {lost} letters"));
+    tablet.actor.run();
+    run.devices.balance();
+    let lost = (count_before + 2 * batch).saturating_sub(ledger.count_of(name));
+    run.violations.say(&format!("  {name} has lost {lost} letters"));
     if lost == 0 {
-        run.ledger.violations.add(Kind::Stuck, "the queue has not overflowed".into());
+        run.violations.add(Kind::Stuck, "the queue has not overflowed".into());
     }
 }
 
 fn put_to_sleep(run: &Run<Mqtt>, phone: &Phone) {
     phone.actor.order(Mode::Stopped);
-    run.wait_for_devices();
+    run.devices.wait_until_obeyed();
     run.cluster[1].rest.wait_offline(phone.actor.name());
 }
 
-pub fn choose_node<B>(run: &mut Run<B>) -> u8 {
+pub fn choose_node<B: Backend>(run: &mut Run<B>) -> u8 {
     let role = *run.random.pick(&Role::BOTH);
     run.cluster.by_role::<3>(role)[0]
 }
@@ -180,37 +182,39 @@ fn chat_through_mishaps(run: &mut Run<Mqtt>) {
 }
 
 /// Returns while the backend is in the middle of a burst.
-pub fn chat_for_a_moment<B>(run: &mut Run<B>) {
-    let enough = run.ledger.deliveries() + 1 + run.random.below(8) as usize;
+pub fn chat_for_a_moment<B: Backend>(run: &mut Run<B>) {
+    let enough = run.devices.deliveries() + 1 + run.random.below(8) as usize;
     chat(run);
-    wait_until(run, "letters arrive", || run.ledger.deliveries() >= enough);
+    wait_until(run, "letters arrive", || run.devices.deliveries() >= enough);
 }
 
-pub fn chat<B>(run: &mut Run<B>) {
-    for sender in 0..run.phones.len() {
-        if !run.ledger.is_held_up(&run.phones[sender].userid) {
-            write_burst(run, sender);
+/// Each user writes a burst, which meets the faults that the devices have of their own.
+pub fn chat<B: Backend>(run: &mut Run<B>) {
+    chat_undisturbed(run);
+    run.devices.disturb(&mut run.random);
+}
+
+pub fn chat_undisturbed<B: Backend>(run: &mut Run<B>) {
+    for sender in userids() {
+        if !run.devices.is_held_up(&sender) {
+            write_burst(run, &sender);
         }
     }
 }
 
 /// The letters go to one contact or to a room with that contact, who can therefore see any change of their order.
-fn write_burst<B>(run: &mut Run<B>, sender: usize) {
-    let phone = &run.phones[sender];
-    let mut userids = run.random.shuffled(userids().into_iter().filter(|userid| *userid != phone.userid));
+fn write_burst<B: Backend>(run: &mut Run<B>, sender: &str) {
+    let mut userids = run.random.shuffled(userids().into_iter().filter(|userid| userid != sender));
     // Only a member may write to a room.
-    userids.insert(1, phone.userid.clone());
+    userids.insert(1, sender.into());
     for _ in 0..BURST {
         let recipients = *run.random.pick(&[1, 1, ROOM_MEMBERS]);
-        let letter = run.ledger.write(&phone.userid, userids[..recipients].to_vec(), None);
         // An app that has missed the acknowledgement sends its letter again.
-        if run.random.below(20) == 0 {
-            phone.send(&letter);
-        }
-        phone.send(&letter);
+        let times = if run.random.below(20) == 0 { 2 } else { 1 };
+        run.devices.write(sender, userids[..recipients].to_vec(), times);
     }
 }
 
-pub fn wait_until<B>(run: &Run<B>, what: &str, is_true: impl Fn() -> bool) {
-    run.ledger.violations.expect(Kind::Stuck, || is_true().then_some(()).ok_or_else(|| format!("still not: {what}")));
+pub fn wait_until<B: Backend>(run: &Run<B>, what: &str, is_true: impl Fn() -> bool) {
+    run.violations.expect(Kind::Stuck, || is_true().then_some(()).ok_or_else(|| format!("still not: {what}")));
 }

@@ -1,4 +1,6 @@
-//! The steps of a round on the recommended site. A new fault needs a function, and a row in [`FAULTS`] or [`BATCH_FAULTS`].
+//! The steps of a round on the recommended site. A new fault needs a function, and a row in one of the tables.
+//!
+//! Some devices have mishaps during each [`chat`], so they fail while the nodes and the backend do.
 
 use std::thread;
 use std::time::Duration;
@@ -6,10 +8,9 @@ use std::time::Duration;
 use ciqadamq_tests::{Random, Signal};
 use serde_json::json;
 
-use super::{Example, proxy_faults};
-use crate::actor::Mode;
-use crate::promise::Run;
+use super::{Example, device_faults, proxy_faults};
 use crate::promise::steps::{self, Step, chat, chat_for_a_moment, choose_node, wait_until};
+use crate::promise::{Run, runs_without};
 use crate::violations::Kind;
 
 const REQUESTS: &str = "ciqadamq_http_group_requests_total";
@@ -32,7 +33,6 @@ const FAULTS: &[Step<Example>] = &[
     ("nginx times out and responds with 504", proxy_faults::time_out),
     ("nginx limits the rate and responds with 429", proxy_faults::limit_rate),
     ("one instance of three is broken", proxy_faults::break_instance),
-    ("all phones reconnect", reconnect_phones),
 ];
 
 /// Without batches, an error page acknowledges a letter. Version 2.7.0 also stays with a node that is refused.
@@ -41,10 +41,25 @@ const BATCH_FAULTS: &[Step<Example>] = &[
     ("nginx refuses the node that posts", proxy_faults::refuse_posting_node),
 ];
 
+/// These need a situation that the mishaps would reach only by chance.
+const DEVICE_FAULTS: &[Step<Example>] = &[
+    ("a phone is killed during its backlog", device_faults::kill_in_backlog),
+    ("a device is killed with a full outbox", device_faults::kill_with_full_outbox),
+    ("a long letter is cut on both of its ways", device_faults::cut_long_letter),
+    ("a phone's queue is purged", device_faults::purge),
+    ("a CONNECT arrives after its phone has given it up", device_faults::delay_connects),
+];
+
 pub fn round(order: &mut Random, has_batches: bool) -> Vec<Step<Example>> {
-    let further = if has_batches { BATCH_FAULTS } else { &[] };
-    let mut round = order.shuffled(FAULTS.iter().chain(further).copied());
-    round.push(("each device reads its epoch", steps::move_phones));
+    let mut faults = DEVICE_FAULTS.to_vec();
+    // The printed client knows only one node. Letters would be late while that is down, which is no loss.
+    if !runs_without("client") {
+        faults.extend(FAULTS);
+        faults.extend(if has_batches { BATCH_FAULTS } else { &[] });
+    }
+    let mut round = order.shuffled(faults);
+    round.insert(0, ("all is well", steps::chat_undisturbed));
+    round.push(("all devices reconnect, and read their epochs", device_faults::reconnect_all));
     round
 }
 
@@ -60,7 +75,7 @@ fn send_invalid(run: &mut Run<Example>) {
     ];
     let others = [Vec::new(), b"null".to_vec(), vec![0xff], vec![b'['; 100_000]];
     for payload in objects.iter().map(|object| object.to_string().into_bytes()).chain(others) {
-        run.phones.last().unwrap().send_payload(payload);
+        run.devices.writer_of("u7").send_payload(&payload);
     }
     chat(run);
 }
@@ -104,13 +119,13 @@ fn kill_posting_node(run: &mut Run<Example>) {
 /// The cut hits one node or all. Every node must serve again, and all letters arrive, before the name server is repaired.
 fn silence_name_server(run: &mut Run<Example>) {
     let nodes = if run.random.below(3) == 0 { vec![choose_node(run)] } else { run.cluster.ids().collect() };
-    run.ledger.violations.say(&format!("  the cut hits {nodes:?}"));
+    run.violations.say(&format!("  the cut hits {nodes:?}"));
     chat_for_a_moment(run);
     run.cluster.site().name_servers[0].silence();
     run.cluster.cut_off_for(&nodes, NETWORK_CUT);
     chat(run);
     expect_all_ready(run);
-    run.ledger.violations.say("  the wait for the nodes is over");
+    run.violations.say("  the wait for the nodes is over");
     run.settle();
     // The next letters need a new connection, and so the backend's address.
     thread::sleep(LULL);
@@ -124,20 +139,8 @@ fn silence_name_server(run: &mut Run<Example>) {
     run.cluster.wait_ready();
 }
 
-/// Some devices close their connections, and the others vanish. All return to one node at once, with letters to send.
-fn reconnect_phones(run: &mut Run<Example>) {
-    let node = choose_node(run);
-    let mut random = run.random.fork();
-    chat_for_a_moment(run);
-    run.devices().for_each(|phone| phone.actor.order(*random.pick(&[Mode::Stopped, Mode::Frozen])));
-    run.wait_for_devices();
-    chat(run);
-    thread::sleep(random.millis(0, 2000));
-    run.devices().for_each(|phone| phone.actor.order(Mode::Running(Some(node))));
-}
-
 fn expect_all_ready(run: &Run<Example>) {
-    run.ledger.violations.expect(Kind::Stuck, || {
+    run.violations.expect(Kind::Stuck, || {
         run.cluster.ids().try_for_each(|node| match run.cluster[node].rest.get("/ready") {
             response if response.status == 200 => Ok(()),
             response => Err(format!("node {node} is not ready: {}", response.text())),

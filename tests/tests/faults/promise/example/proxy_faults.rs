@@ -81,7 +81,7 @@ fn outlast_outage(run: &Run<Example>, cause: &str) {
     if !run.backend.has_batches {
         return thread::sleep(FAULT_TIME);
     }
-    run.ledger.violations.expect(Kind::WrongStatus, || {
+    run.violations.expect(Kind::WrongStatus, || {
         let problems = read_list(run, "/api/v1/problems", "problems")?;
         let is_named = problems.iter().any(|problem| {
             problem["severity"] == "critical" && problem["cause"].as_str().is_some_and(|text| text.contains(cause))
@@ -90,7 +90,7 @@ fn outlast_outage(run: &Run<Example>, cause: &str) {
     });
     let down_at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     thread::sleep(FAULT_TIME);
-    run.ledger.violations.expect(Kind::WronglyParked, || {
+    run.violations.expect(Kind::WronglyParked, || {
         let mut failing = read_list(run, FAILING_LETTERS, "messages")?;
         // A success from before the outage can arrive late, and make one failure count.
         failing.retain(|letter| letter["failures"] != 1 && letter["last_failed_at"].as_u64().unwrap() > down_at);

@@ -1,0 +1,168 @@
+//! One process of `tests/clients/ledger`, which follows orders.
+
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, MutexGuard};
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use ciqadamq_tests::{Cluster, Signal, Site, programs};
+use serde_json::{Value, json};
+
+use super::RELAY_HOST;
+use super::relay::Relay;
+use crate::promise::example::PASSWORD;
+use crate::promise::runs_without;
+
+/// Only the step that fills an outbox reaches this number of messages.
+pub const OUTBOX_LIMIT: usize = 40;
+
+/// A device, beginning with its userid.
+pub struct Plan(pub &'static str, pub Form, pub Transport, pub Route);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    Phone,
+    Tab,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Transport {
+    Tls,
+    WebSocket,
+}
+
+#[derive(PartialEq, Eq)]
+pub enum Route {
+    Direct,
+    Relayed,
+}
+
+/// `tests/clients/ledger/app.js` has a method for each.
+pub enum Order<'a> {
+    Send(&'a Value),
+    Pause,
+    Resume,
+    Reload,
+    /// The handler fails this many times.
+    Fail(u64),
+    /// The process kills itself in the handler, when it has stored this many texts.
+    Die(u64),
+    Confirm(u64),
+}
+
+/// Dropping the value kills the process.
+pub struct App {
+    /// A phone uses it as its client id.
+    pub name: String,
+    pub userid: &'static str,
+    pub form: Form,
+    pub transport: Transport,
+    pub relay: Option<Relay>,
+    process: Mutex<Process>,
+}
+
+struct Process {
+    command: Command,
+    child: Child,
+}
+
+impl App {
+    /// The device keeps its files in a directory of its name below `parent`.
+    pub fn start(plan: Plan, cluster: &Cluster, parent: &Path, authorities: &Path) -> Self {
+        let Plan(userid, form, transport, route) = plan;
+        let name = format!("{userid}-{form:?}").to_lowercase();
+        let nodes = cluster.nodes().iter().map(|node| if transport == Transport::Tls { node.tcp } else { node.ws });
+        let relay = (route == Route::Relayed).then(|| Relay::start(nodes.clone()));
+        let urls: Vec<_> = match &relay {
+            Some(relay) => relay.ports().map(|port| transport.url(RELAY_HOST, port)).collect(),
+            None => Site::HOSTS.iter().zip(nodes).map(|(host, node)| transport.url(host, node.port())).collect(),
+        };
+        let settings = json!({
+            "urls": urls,
+            "historyUrl": format!("https://{}/history", Site::BACKEND_HOST),
+            "userid": userid,
+            "username": format!("{userid}-app"),
+            "password": PASSWORD,
+            "clientId": (form == Form::Phone).then_some(&name),
+            "outboxLimit": OUTBOX_LIMIT,
+            "hasPrintedClient": runs_without("client"),
+        });
+
+        let dir = parent.join(&name);
+        fs::create_dir(&dir).unwrap();
+        let output = File::create(dir.join("output")).unwrap();
+        let mut command = programs::client_js();
+        // The optimising compiler would nearly double the CPU time of each start.
+        command.arg("--no-opt").arg(programs::script("ledger/main.js")).arg(settings.to_string());
+        command.current_dir(dir).env("NODE_EXTRA_CA_CERTS", authorities);
+        command.stdin(Stdio::piped()).stdout(output.try_clone().unwrap()).stderr(output);
+        cluster.site().use_name_servers(&mut command);
+        let child = command.spawn().unwrap();
+        Self { name, userid, form, transport, relay, process: Mutex::new(Process { command, child }) }
+    }
+
+    /// A kill loses the orders that the process has not read yet.
+    pub fn order(&self, order: Order<'_>) {
+        let line = match order {
+            Order::Send(body) => json!({"order": "send", "body": body}),
+            Order::Pause => json!({"order": "pause"}),
+            Order::Resume => json!({"order": "resume"}),
+            Order::Reload => json!({"order": "reload"}),
+            Order::Fail(calls) => json!({"order": "fail", "calls": calls}),
+            Order::Die(texts) => json!({"order": "die", "texts": texts}),
+            Order::Confirm(number) => json!({"order": "confirm", "number": number}),
+        };
+        let written = self.process().child.stdin.as_ref().unwrap().write_all(format!("{line}\n").as_bytes());
+        assert!(written.is_ok(), "{} has ended by itself", self.name);
+    }
+
+    /// Sends any bytes to the backend.
+    pub fn send_payload(&self, payload: &[u8]) {
+        self.order(Order::Send(&json!({"base64": BASE64_STANDARD.encode(payload)})));
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        signal.send(self.process().child.id());
+    }
+
+    /// Sends SIGKILL, and starts a new process, which connects.
+    pub fn kill_and_start(&self) {
+        let mut process = self.process();
+        process.child.kill().unwrap();
+        let status = process.child.wait().unwrap();
+        assert_eq!(status.code(), None, "{} has ended by itself", self.name);
+        process.child = process.command.spawn().unwrap();
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.process().child.try_wait().unwrap().is_none()
+    }
+
+    pub fn assert_running(&self) {
+        assert!(self.is_running(), "{} has ended by itself", self.name);
+    }
+
+    fn process(&self) -> MutexGuard<'_, Process> {
+        self.process.lock().unwrap()
+    }
+}
+
+impl Transport {
+    fn url(self, host: &str, port: u16) -> String {
+        match self {
+            Self::Tls => format!("mqtts://{host}:{port}"),
+            Self::WebSocket => format!("wss://{host}:{port}/mqtt"),
+        }
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The process may have ended already.
+        self.child.kill().ok();
+        self.child.wait().ok();
+    }
+}
