@@ -1,5 +1,6 @@
 //! What a chat backend needs: presence, push events, long retention and the example.
 
+mod aliases;
 mod crowd;
 #[cfg(unix)]
 pub mod example;
