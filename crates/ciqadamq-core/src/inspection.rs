@@ -68,6 +68,8 @@ pub struct Inspection {
     pub disconnect_code: Option<String>,
     /// The user name of the session, or else of the last connection.
     pub username: Option<String>,
+    /// `None` unless the client is stuck.
+    pub stuck: Option<crate::StuckDevice>,
 }
 
 /// Refused logins of one user name that have the same Client Identifier and reason.

@@ -84,6 +84,7 @@ mod sessions;
 mod shell;
 mod sparkplug;
 mod store;
+mod stuck;
 mod tasks;
 mod text;
 mod token_verifier;
@@ -177,6 +178,7 @@ pub use sessions::{HashError, PasswordHashing, PasswordLogins, SessionControl, S
 pub use shell::shell_word;
 pub use sparkplug::{escape_sparkplug, unescape_sparkplug};
 pub use store::{DelayedId, DelayedMessage, DelayedQuery, StoreAccount, StoreStatus, StoredQueue};
+pub use stuck::{StuckDevice, StuckDevices};
 pub use tasks::{TASKS_CONDITION, watched, watched_thread};
 pub use text::file_text;
 pub use token_verifier::{TokenRefusal, TokenVerifier, VerifiedToken};

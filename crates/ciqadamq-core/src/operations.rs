@@ -65,7 +65,7 @@ pub trait Operations: Send + Sync {
         let diagnosis = self.diagnose(client_id).await;
         let session = diagnosis.session.clone();
         let username = session.as_ref().map(|session| session.username.clone());
-        Inspection { diagnosis, session: session.map(Into::into), disconnect_code: None, username }
+        Inspection { diagnosis, session: session.map(Into::into), disconnect_code: None, username, stuck: None }
     }
 
     /// A page of sessions, sorted by Client Identifier, and optionally only those that are online or offline.
@@ -97,6 +97,11 @@ pub trait Operations: Send + Sync {
     /// The recent refused logins of a user name, which need not exist.
     async fn failed_logins(&self, _username: &str) -> Result<FailedLogins, OperationError> {
         Err(unsupported("failed logins"))
+    }
+
+    /// The devices that keep failing in the same way on any node, or only those of one userid.
+    async fn stuck_devices(&self, _userid: Option<&str>) -> Result<crate::StuckDevices, OperationError> {
+        Err(unsupported("stuck devices"))
     }
 
     /// Messages that wait for a session. For an offline session they include the unacknowledged ones. `None` if there

@@ -24,9 +24,9 @@ pub struct Problem {
     pub severity: ProblemSeverity,
     /// The kinds of its effects, such as `refused` beside `no_consumer`.
     pub other_kinds: Vec<&'static str>,
-    /// What it is about: `group`, `queue`, `session`, `user`, `bridge` or `store`.
+    /// What it is about: `group`, `queue`, `session`, `user`, `bridge`, `devices` or `store`.
     pub holder: String,
-    /// A group's `NAME/FILTER`, a queue's name, a Client Identifier, a userid or a bridge's title. Empty for the store.
+    /// A group's `NAME/FILTER`, a queue's name, a Client Identifier, a userid or a bridge's title. Otherwise empty.
     pub name: String,
     /// What is wrong.
     pub cause: String,

@@ -16,6 +16,7 @@ mod queues;
 pub(crate) mod responder;
 mod retained;
 mod store;
+pub(crate) mod stuck;
 pub(crate) mod timeline;
 mod userids;
 
@@ -24,8 +25,8 @@ use ciqadamq_core::{
     ApplicationMessage, DeclareOutcome, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedAction, FailedLogin,
     FailedLogins, FailedPage, FailedState, GroupDeclaration, Inspection, LaneChoice, OperationError, Operations, Page,
     Problems, PublishRequest, PublishResult, QueueDetails, QueuePage, QueueQuery, RetainedInfo, SessionDetails,
-    SessionQuery, SharedGroup, Statistics, StoreAccount, StoreStatus, Timeline, Trace, TraceBatch, UserPresence,
-    WorkLane, WorkSettings,
+    SessionQuery, SharedGroup, Statistics, StoreAccount, StoreStatus, StuckDevices, Timeline, Trace, TraceBatch,
+    UserPresence, WorkLane, WorkSettings,
 };
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{Feature, GroupChange};
@@ -35,7 +36,7 @@ use crate::admin::monitor::problems;
 use crate::admin::operations::listing::{Search, VISITS_MAX};
 use crate::base::failure::Failure;
 use crate::base::recorder;
-use crate::delivery::cluster::surveys::Call;
+use crate::delivery::cluster::surveys::{Call, DeviceChoice};
 
 // A method with a default body would otherwise be easy to forget.
 #[deny(clippy::missing_trait_methods)]
@@ -80,6 +81,11 @@ impl Operations for Connections {
         found.unreachable = unreachable;
         others.into_iter().flatten().for_each(|login| recorder::merge_login(&mut found.logins, login));
         Ok(found)
+    }
+
+    async fn stuck_devices(&self, userid: Option<&str>) -> Result<StuckDevices, OperationError> {
+        let choice = userid.map_or(DeviceChoice::All, |userid| DeviceChoice::Userid(userid.into()));
+        Ok(stuck::list(self, choice).await)
     }
 
     async fn read_queue(&self, client_id: &str, query: QueueQuery) -> Result<Option<QueuePage>, OperationError> {

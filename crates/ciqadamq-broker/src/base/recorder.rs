@@ -2,20 +2,27 @@
 
 mod departure;
 mod history;
+mod streaks;
 mod traces;
+mod trouble;
 
 use std::num::NonZeroU16;
 
 use ciqadamq_core::{ClientHistory, FailedLogin, NodeId, Trace, TraceBatch, excerpt};
 use ciqadamq_jwt::redact;
 use ciqadamq_protocol::{Event, code};
+use ciqadamq_session_state::Millis;
+use parking_lot::Mutex;
 use rmqtt::types::{CodecPublish, ConnectInfo, Id, Publish, QoS, Reason, TopicFilter};
 
 pub(crate) use self::departure::Departure;
 use self::history::{Action, History};
 pub(crate) use self::history::{merge, merge_login};
+use self::streaks::Streaks;
+pub(crate) use self::streaks::{Device, Streak};
 pub(crate) use self::traces::TooManyTraces;
 use self::traces::Traces;
+pub(crate) use self::trouble::{Awaited, Trouble};
 use crate::base::close::Close;
 use crate::base::message::DropCause;
 
@@ -24,12 +31,13 @@ const ITEMS_MAX: usize = 8;
 
 pub(crate) struct Recorder {
     history: History,
+    streaks: Mutex<Streaks>,
     traces: Traces,
 }
 
 impl Recorder {
     pub(crate) fn new(node: NodeId) -> Self {
-        Self { history: History::default(), traces: Traces::new(node) }
+        Self { history: History::default(), streaks: Mutex::default(), traces: Traces::new(node) }
     }
 
     pub(crate) fn history_of(&self, client_id: &str) -> ClientHistory {
@@ -42,6 +50,11 @@ impl Recorder {
 
     pub(crate) fn failed_logins(&self, username: &str) -> Vec<FailedLogin> {
         self.history.failed_logins(username)
+    }
+
+    /// The chosen streaks that show a stuck device. `now` is the log time.
+    pub(crate) fn proven_streaks(&self, now: Millis, is_chosen: impl Fn(&Streak) -> bool) -> Vec<Streak> {
+        self.streaks.lock().proven(now).filter(|streak| is_chosen(streak)).cloned().collect()
     }
 
     pub(crate) fn dropped_total(&self) -> u64 {
@@ -143,6 +156,11 @@ impl Recorder {
         let departure = Departure::new(id, close, is_revoked);
         self.traces.record(id, "closed", || departure.text.to_string());
         self.history.set_departure(&id.client_id, departure);
+    }
+
+    /// `at` is the log time.
+    pub(crate) fn failed(&self, device: Device, trouble: Trouble, at: Millis) {
+        self.streaks.lock().note(device, trouble, at);
     }
 
     fn deny_login(&self, id: &Id, reason: String) {

@@ -17,6 +17,7 @@ mod responses;
 mod retained;
 mod send;
 mod socket;
+mod troubles;
 
 use std::future::poll_fn;
 use std::num::NonZeroU16;
@@ -83,6 +84,8 @@ struct Client {
     /// The next message, if it is large. It stays here only while its private copy waits for memory.
     large: Option<Box<Large>>,
     pacer: Pacer,
+    /// The oldest unacknowledged message at the latest PINGREQ.
+    oldest_at_ping: Option<NonZeroU16>,
     /// `None` unless the client has subscribed to `$session/epoch`.
     epoch: Option<Box<Told>>,
     /// A copy of the limit in `engine.fitter`, which is too slow to ask for each message.

@@ -1,5 +1,6 @@
 //! The list of current problems. Each function in [`FINDERS`] looks for one kind, which has a row in the runbook.
 
+mod devices;
 mod findings;
 mod incidents;
 mod limits;
@@ -13,23 +14,24 @@ mod workers;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
-use ciqadamq_core::{OperationError, Problems, UserId, excerpt};
+use ciqadamq_core::{OperationError, Problems, StuckDevices, UserId, excerpt};
 use ciqadamq_session_state::{HolderKind, Limits, Millis, State};
-use futures::future::join3;
+use futures::future::join4;
 
 use self::findings::{Finding, Kind};
 use crate::admin::connections::Connections;
 use crate::admin::monitor::backlogs::Sample;
+use crate::admin::operations::stuck;
 use crate::base::limits::faults::Fault;
 use crate::base::limits::holder::Holder;
 use crate::base::limits::incidents::Incident;
-use crate::delivery::cluster::surveys::Call;
+use crate::delivery::cluster::surveys::{Call, DeviceChoice};
 use crate::sessions::access::owners::Owners;
 
 const PROBLEMS_MAX: usize = 100;
 
 /// Problems of the same severity keep this order.
-const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 17] = [
+const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 18] = [
     banned_backends,
     bridge_faults,
     workers::failing_members,
@@ -41,6 +43,7 @@ const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 17] = [
     queues::behind,
     members::at_qos_0,
     logins::locked_out,
+    devices::stuck,
     limits::filling_store,
     limits::filling_queues,
     limits::filling_quotas,
@@ -68,6 +71,7 @@ struct Facts<'a> {
     faults: &'a [Fault],
     /// The banned userids of backends, each with a user name.
     banned_backends: &'a BTreeMap<UserId, String>,
+    stuck: &'a StuckDevices,
 }
 
 pub(crate) async fn list(connections: &Connections) -> Result<Problems, OperationError> {
@@ -75,10 +79,11 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
     let replica = broker.replica();
     let surveys = connections.surveys();
     // An older node may report only its incidents, and is not unreachable for that.
-    let ((others, unreachable), (other_faults, _), (other_suspects, _)) = join3(
+    let ((others, unreachable), (other_faults, _), (other_suspects, _), stuck) = join4(
         surveys.ask_others::<Vec<Incident>>(&Call::Incidents),
         surveys.ask_others::<Vec<Fault>>(&Call::Faults),
         surveys.ask_others::<Vec<Incident>>(&Call::Suspects),
+        stuck::list(connections, DeviceChoice::All),
     )
     .await;
     let suspects = incidents::merge(connections.env().suspects().all(), other_suspects.into_iter().flatten());
@@ -104,6 +109,7 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
             suspects: &suspects,
             faults: &faults,
             banned_backends: &banned_backends,
+            stuck: &stuck,
         };
         FINDERS.iter().flat_map(|find| find(&facts)).collect()
     });

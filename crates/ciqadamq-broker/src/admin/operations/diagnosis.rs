@@ -2,22 +2,24 @@
 
 use ciqadamq_codec::from_subscription;
 use ciqadamq_core::{ClientHistory, Diagnosis, Inspection, SessionQuery};
-use futures::future::join3;
+use futures::future::join4;
 
 use crate::admin::connections::Connections;
 use crate::admin::operations::listing::Search;
 use crate::admin::operations::responder::{Findings, named};
+use crate::admin::operations::stuck;
 use crate::base::recorder::{self, Departure};
-use crate::delivery::cluster::surveys::Call;
+use crate::delivery::cluster::surveys::{Call, DeviceChoice};
 
 pub(super) async fn inspect(connections: &Connections, client_id: &str) -> Inspection {
     let surveys = connections.surveys();
     let query = SessionQuery { prefix: client_id.into(), limit: 1, ..SessionQuery::default() };
-    let (mut page, (others, unreachable), (departures, _)) = join3(
+    let (mut page, (others, unreachable), (departures, _), stuck) = join4(
         connections.search(Search { query: &query, online: None, visits_max: 1 }),
         surveys.ask_others::<Findings>(&Call::Diagnose(client_id.into())),
         // A 2.1.0 node does not know this call.
         surveys.ask_others::<Option<Departure>>(&Call::Departure(client_id.into())),
+        stuck::list(connections, DeviceChoice::ClientId(client_id.into())),
     )
     .await;
     let session = page.items.pop().filter(|session| session.info.clientid == client_id);
@@ -52,6 +54,7 @@ pub(super) async fn inspect(connections: &Connections, client_id: &str) -> Inspe
         None => departure.map(|departure| departure.username.into()),
     };
     inspection.session = session;
+    inspection.stuck = stuck.items.into_iter().max_by_key(|device| device.last_at);
     inspection.diagnosis = Diagnosis { session: info, filters, history, unreachable };
     inspection
 }

@@ -10,6 +10,7 @@ use rmqtt::types::Subscribe;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::operations::queues::{purge_direct, read_direct};
+use crate::admin::operations::stuck;
 use crate::admin::operations::timeline::Timeline;
 use crate::base::env::Env;
 use crate::delivery::cluster::surveys::{Call, Surveys};
@@ -115,6 +116,9 @@ impl InternalService for Responder {
             Call::Incidents => postcard::to_stdvec(&self.env.metrics().discards.incidents.recent()),
             Call::Refusals(since) => postcard::to_stdvec(&self.refusals(since)),
             Call::Suspects => postcard::to_stdvec(&self.env.suspects().all()),
+            Call::Stuck(choice) => {
+                postcard::to_stdvec(&stuck::on_this_node(&self.env, self.sessions.replica(), &choice))
+            }
             Call::Faults => postcard::to_stdvec(&self.env.faults().current()),
             Call::Subscribed(template, userids) => {
                 postcard::to_stdvec(&self.surveys.subscribed(&template, userids).await)

@@ -39,6 +39,15 @@ pub(crate) enum Call {
     PauseLogins,
     /// Asks for [`crate::base::limits::suspects::Suspects`].
     Suspects,
+    /// Asks for the devices that are stuck on a node.
+    Stuck(DeviceChoice),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum DeviceChoice {
+    All,
+    Userid(String),
+    ClientId(String),
 }
 
 /// Asks the other nodes.

@@ -43,6 +43,7 @@ impl Client {
         let (broker, session) = (self.broker.clone(), self.session.clone());
         debug!(client_id = &*session.engine.id.client_id, reason = %close.reason, "connection ended");
         broker.recorder().closed(&session.engine.id, &close, session.is_revoked());
+        let takeover = self.note_end(&close);
         self.note_memberships_at_qos_0();
         let mailbox = session.mailbox.clone();
         mailbox.with(|state| state.has_ended = true);
@@ -71,7 +72,11 @@ impl Client {
         socket.close(close.code, close.reason_string).await;
         broker.env().memory().release(&mailbox);
         broker.scx().connections.dec();
-        socket.linger().await;
+        if socket.linger().await
+            && let Some(takeover) = takeover
+        {
+            takeover.confirm(broker.recorder());
+        }
     }
 
     async fn leave(&mut self, close: &Close) {

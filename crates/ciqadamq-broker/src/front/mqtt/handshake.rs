@@ -90,6 +90,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         large: None,
         epoch: None,
         pacer: Default::default(),
+        oldest_at_ping: None,
         in_flight_max: session.engine.fitter.max_inflight(),
         broker,
         session,

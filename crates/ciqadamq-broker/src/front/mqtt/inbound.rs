@@ -154,6 +154,7 @@ impl Client {
                 if self.logged.in_flight.is_empty() {
                     self.logged.in_flight.shrink_to_fit();
                 }
+                self.note_ping();
                 self.respond(None, Response::Pong);
             }
             Event::Disconnect { packet, publish_will } => {

@@ -444,7 +444,7 @@ fn arrange(order: Vec<Next>, loaded: impl IntoIterator<Item = Option<Delivery>>)
     batch.collect()
 }
 
-fn is_logged(packet_id: NonZeroU16) -> bool {
+pub(super) fn is_logged(packet_id: NonZeroU16) -> bool {
     packet_id.get() <= PACKET_IDS
 }
 

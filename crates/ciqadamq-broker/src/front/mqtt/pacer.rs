@@ -70,6 +70,11 @@ impl Pacer {
         }
     }
 
+    /// The oldest message that is not known to have arrived, with its size.
+    pub(super) fn oldest(&self) -> Option<(NonZeroU16, u32)> {
+        self.in_transit.front().copied()
+    }
+
     pub(super) fn sent(&mut self, packet_id: NonZeroU16, bytes: usize, now: Millis) {
         if self.in_transit.is_empty() {
             self.is_probing = true;

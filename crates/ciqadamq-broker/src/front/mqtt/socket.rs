@@ -161,13 +161,15 @@ impl Socket {
     }
 
     /// Waits for the client to close. Closing with unread input resets the connection, which may destroy the last packet.
-    pub(super) async fn linger(mut self) {
-        if !self.is_broken
-            && let Ok(_permit) = LINGERING.try_acquire()
-        {
-            // The socket is closed whatever the outcome.
-            drop(timeout(CLOSE_WAIT, tokio::io::copy(&mut self.wire.stream, &mut tokio::io::sink())).await);
+    ///
+    /// Returns whether the client has closed its side in time, and without a reset.
+    pub(super) async fn linger(mut self) -> bool {
+        if self.is_broken {
+            return false;
         }
+        let Ok(_permit) = LINGERING.try_acquire() else { return false };
+        let mut sink = tokio::io::sink();
+        matches!(timeout(CLOSE_WAIT, tokio::io::copy(&mut self.wire.stream, &mut sink)).await, Ok(Ok(_)))
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

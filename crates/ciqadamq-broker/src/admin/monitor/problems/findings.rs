@@ -27,6 +27,7 @@ pub(super) enum Kind {
     Qos0Member,
     NoSubscriber,
     TooManySessions,
+    StuckDevices,
 }
 
 /// One thing that is wrong. Findings about one holder have one cause, unless they name their own.
@@ -60,6 +61,7 @@ impl Kind {
             Self::Qos0Member => "qos_0_member",
             Self::NoSubscriber => "no_subscriber",
             Self::TooManySessions => "too_many_sessions",
+            Self::StuckDevices => "stuck_devices",
         }
     }
 
@@ -79,7 +81,8 @@ impl Kind {
             | Self::NearLimit
             | Self::Qos0Member
             | Self::NoSubscriber
-            | Self::TooManySessions => ProblemSeverity::Warning,
+            | Self::TooManySessions
+            | Self::StuckDevices => ProblemSeverity::Warning,
         }
     }
 }
