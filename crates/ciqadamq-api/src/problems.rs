@@ -16,9 +16,9 @@ pub struct Problem {
     #[serde(default)] // since 2.6.0
     #[salvo(schema(required))]
     pub other_kinds: Vec<String>,
-    /// what it is about: `group`, `queue` (AMQP), `session`, `user`, `bridge`, `topic`, `store` or `node`
+    /// what it is about: `group`, `queue` (AMQP), `session`, `user`, `bridge`, `topic`, `devices`, `store` or `node`
     pub holder: String,
-    /// the group's `NAME/FILTER`, the queue's name, the Client Identifier, the userid, the bridge's title, the topic's filter or the node's id; empty for the store
+    /// the group's `NAME/FILTER`, the queue's name, the Client Identifier, the userid, the bridge's title, the topic's filter or the node's id; empty for the devices and the store
     pub name: String,
     /// what is wrong; the wording may change
     pub cause: String,

@@ -6,7 +6,7 @@ use ciqadamq_core::SessionDetails;
 use salvo::oapi::ToSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Permitted;
+use crate::{Permitted, StuckDevice};
 
 /// One session, online or waiting for its client.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -81,6 +81,9 @@ pub struct Diagnosis {
     pub permitted: Option<Permitted>,
     #[salvo(schema(required))]
     pub last_disconnect: Option<Disconnect>,
+    /// null unless the client keeps failing in the same way
+    #[salvo(schema(required))]
+    pub stuck: Option<StuckDevice>,
     /// nodes whose records are missing from this response
     pub unreachable_nodes: Vec<u64>,
 }

@@ -27,6 +27,7 @@ mod services;
 mod sessions;
 mod stats;
 mod store;
+mod stuck;
 mod trace;
 mod userids;
 mod users;
@@ -99,6 +100,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
             "/api/v1/sessions/{clientid}/messages",
             [get(queues::list_messages).query(MESSAGES).readable(), delete(queues::purge_messages)],
         ),
+        Route::new("/api/v1/stuck-devices", [get(stuck::list_stuck_devices).query(&["userid"]).readable()]),
         Route::new("/api/v1/groups", [get(groups::list_groups).query(PAGE).readable()]),
         Route::new(
             "/api/v1/groups/{group}",

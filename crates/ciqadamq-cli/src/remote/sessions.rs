@@ -1,6 +1,7 @@
 //! `ciqadamq sessions ...`
 
 mod prune;
+mod stuck;
 
 use std::num::NonZeroUsize;
 
@@ -25,6 +26,12 @@ pub enum SessionsCommand {
     Show {
         /// Client id
         clientid: String,
+    },
+    /// List the devices that keep failing in the same way, with the cause and the remedy
+    Stuck {
+        /// Only devices with this user id
+        #[arg(long)]
+        userid: Option<String>,
     },
     /// List the messages that wait for a client, oldest first
     Messages(MessagesArgs),
@@ -82,6 +89,7 @@ pub async fn run(api: &Api, command: &SessionsCommand, as_json: bool) -> Result<
             let json = api.get(&session_path(clientid)?).await?;
             (diagnosis_text(&read(&json)?), json)
         }
+        SessionsCommand::Stuck { userid } => stuck::run(api, userid.as_deref()).await?,
         SessionsCommand::Messages(args) => queues::list(api, args).await?,
         SessionsCommand::Purge { clientid, group } => queues::purge(api, clientid, *group).await?,
         SessionsCommand::Groups => groups::list(api).await?,
@@ -213,6 +221,9 @@ fn diagnosis_text(diagnosis: &Diagnosis) -> String {
         }
     }
     add("last disconnect", diagnosis.last_disconnect.iter().map(disconnect_text).collect());
+    if let Some(stuck) = &diagnosis.stuck {
+        add("stuck", vec![format!("{} ({})", cell(&stuck.cause), cell(&stuck.kind)), cell(&stuck.remedy)]);
+    }
     for node in &diagnosis.unreachable_nodes {
         add("warning", vec![format!("node {node} did not respond, so its records are missing")]);
     }

@@ -21,10 +21,10 @@ use crate::reply::{Answer, Reply};
 )]
 pub(crate) async fn read_session(depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
-    let Inspection { diagnosis, session, disconnect_code, username, .. } =
+    let Inspection { diagnosis, session, disconnect_code, username, stuck, .. } =
         call.operations()?.inspect(&call.parameter).await;
     let Diagnosis { filters, history, unreachable, .. } = diagnosis;
-    if session.is_none() && history == ClientHistory::default() {
+    if session.is_none() && stuck.is_none() && history == ClientHistory::default() {
         return Err(ApiError::no_such_session());
     }
     // The rest of the diagnosis is useful while the directory is unavailable.
@@ -39,6 +39,7 @@ pub(crate) async fn read_session(depot: &mut Depot) -> Answer {
         denials: history.denials.into_iter().map(Into::into).collect(),
         permitted,
         last_disconnect: history.last_disconnect.map(|(at, reason)| api::Disconnect { at, code, reason }),
+        stuck: stuck.map(Into::into),
         unreachable_nodes: unreachable,
     })
 }

@@ -25,6 +25,7 @@ pub const PATHS: &[(&str, &[&str])] = &[
     ("/api/v1/groups/{group}/lanes", &["delete", "get"]),
     ("/api/v1/groups/{group}/lanes/resume", &["post"]),
     ("/api/v1/groups/{group}/messages", &["delete", "get"]),
+    ("/api/v1/stuck-devices", &["get"]),
     ("/api/v1/problems", &["get"]),
     ("/api/v1/store", &["get"]),
     ("/api/v1/delayed", &["get"]),

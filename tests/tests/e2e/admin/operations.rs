@@ -8,6 +8,7 @@ mod messages;
 mod queues;
 mod read_only;
 mod records;
+mod stuck;
 
 use ciqadamq_tests::Broker;
 use serde_json::Value;

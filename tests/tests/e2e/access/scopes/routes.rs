@@ -36,6 +36,7 @@ const OPERATIONS: &[(&str, &[&str])] = &[
     ("DELETE /api/v1/sessions/{clientid}", ONLY_ADMIN),
     ("GET /api/v1/sessions/{clientid}/messages", READ),
     ("DELETE /api/v1/sessions/{clientid}/messages", ONLY_ADMIN),
+    ("GET /api/v1/stuck-devices", READ),
     ("GET /api/v1/groups", READ),
     ("GET /api/v1/groups/{group}", READ),
     ("PUT /api/v1/groups/{group}", ONLY_ADMIN),
