@@ -597,6 +597,23 @@ async function changePasswordAndKeepQueue () {
   await see('1 to 3 of 3', region('Queued messages'))
 }
 
+/** A client whose id is markup repeats a reserved packet type. */
+async function findStuckDevice () {
+  const clientId = `stuck ${MARKUP}`
+  await follow('Stuck devices')
+  await see('No stuck devices found.')
+  for (let count = 0; count < 5; count++) {
+    const device = await connect(clientId, { clean: true, properties: {} })
+    device.stream.write(Buffer.from([0, 0]))
+    await next(device, 'close')
+  }
+  await see('5 times for one protocol error', region('Results'))
+  assert.equal(await page.locator('main img').count(), 0)
+  await shoot('stuck')
+  await follow(clientId)
+  await see('This device is stuck.')
+}
+
 async function readRequestSchemas () {
   await follow('API reference')
   await page.getByLabel('Token').fill(setup.token)
@@ -635,6 +652,7 @@ async function story () {
   await deleteAmqpExchange()
   await kickAmqpConnection()
   await pageAndDeleteRetained()
+  await findStuckDevice()
   await editUser()
   await browseReadOnly()
   await watchTrafficAndKillNode(hostile)

@@ -14,6 +14,7 @@ import { publish } from "./publish.js";
 import { retained, retainedMessage } from "./retained.js";
 import { session, sessions } from "./sessions.js";
 import { store } from "./store.js";
+import { stuckDevices } from "./stuck.js";
 import { person, userids } from "./userids.js";
 import { user, users } from "./users.js";
 
@@ -26,6 +27,7 @@ const PAGES = [
   ["userids/show", person],
   ["sessions", sessions, "Sessions"],
   ["sessions/show", session],
+  ["stuck", stuckDevices, "Stuck devices"],
   ["groups", groups, "Shared groups"],
   ["groups/show", group],
   ["queues", amqpQueues, "AMQP queues"],

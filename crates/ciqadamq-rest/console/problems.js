@@ -23,6 +23,7 @@ function place({ holder, name }) {
   if (holder === "session") return link(name, "sessions/show", { clientid: name });
   if (holder === "bridge") return name;
   if (holder === "topic") return link(name, "groups");
+  if (holder === "devices") return link("Devices", "stuck");
   if (holder === "user") return link("User", "userids/show", { userid: name });
   return holder === "node" ? link(`Node ${name}`, "cluster") : link("Store", "store");
 }

@@ -14,6 +14,7 @@ import {
   hint,
   link,
   missingNodes,
+  notice,
   number,
   table,
   time,
@@ -56,6 +57,7 @@ export const session = ({ clientid = "", after }, signal) => [
     },
     ({ diagnosis, waiting }) => [
       ...missingNodes(diagnosis.unreachable_nodes),
+      diagnosis.stuck && notice(`This device is stuck. ${diagnosis.stuck.cause} ${diagnosis.stuck.remedy}`, "warning"),
       summary(diagnosis),
       waiting && queue(clientid, after, waiting),
       box("columns", !isAmqp(diagnosis) && subscriptions(diagnosis), drops(diagnosis)),

@@ -26,7 +26,7 @@ const FILES: &[(&str, &str, &str)] = embed! {
     "text/javascript; charset=utf-8":
         "acl.js" "amqp.js" "api.js" "chart.js" "cluster.js" "delayed.js" "dom.js" "exchanges.js" "forms.js" "groups.js"
         "history.js" "lanes.js" "live.js" "main.js" "overview.js" "problems.js" "publish.js" "queue.js" "retained.js" "sessions.js"
-        "store.js" "trace.js" "userids.js" "users.js" "work.js";
+        "store.js" "stuck.js" "trace.js" "userids.js" "users.js" "work.js";
 };
 
 #[handler]
