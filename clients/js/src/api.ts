@@ -36,7 +36,7 @@ export interface Options<Message = Body> {
   onMessage(message: Message, delivery: { topic: string; attempt: number }): unknown;
   /**
    * Reloads the history, because the session is new or has lost messages. `onMessage` goes on meanwhile. If this
-   * throws, the client calls it again.
+   * throws, the client calls it again. So it does after two minutes without a result, and then waits twice as long.
    */
   onGap(): unknown;
   /**
@@ -57,7 +57,7 @@ export interface Options<Message = Body> {
 export interface MqttOptions {
   /** The authorities that Node.js trusts, in PEM. */
   ca?: string | string[];
-  /** Seconds. The default is 45. A message must upload within this time. */
+  /** Seconds. The default is 45. The client raises it while a message is too large for the network's speed. */
   keepalive?: number;
   /** Milliseconds for one attempt to connect. The default is 20,000. */
   connectTimeout?: number;
@@ -86,7 +86,8 @@ export interface Client {
   readonly state: State;
   /**
    * Puts a message into the outbox, and resolves to its id when it is stored there. The body gets a random `id`, unless it
-   * has one. A message can reach the backend twice, with the same id. If this rejects, the message is not sent.
+   * has one, which must be new for each message. A message can reach the backend twice, with the same id.
+   * If this rejects, the message is not sent.
    */
   send(topic: string, body: object): Promise<string>;
   /** Sends a value that expires within seconds, such as a typing indicator, at QoS 0. It does nothing while offline. */

@@ -6,6 +6,7 @@ import { type Context, createContext, randomId } from "./context.js";
 import { ClientError } from "./errors.js";
 import { EPOCH_TOPIC, Gaps } from "./gaps.js";
 import { Inbox } from "./inbox.js";
+import { KeepAlive } from "./keep-alive.js";
 import type { Delivery, Link, LinkRequest } from "./link.js";
 import { Sender } from "./sender.js";
 import { subscribe } from "./subscriptions.js";
@@ -28,6 +29,7 @@ export class Device<Message> implements Client {
   readonly #inbox: Inbox<Message>;
   readonly #gaps: Gaps;
   readonly #sender: Sender;
+  readonly #keepAlive: KeepAlive;
   readonly #clientId: string;
   readonly #isTab: boolean;
   #state: State = "paused";
@@ -39,6 +41,8 @@ export class Device<Message> implements Client {
   #skipDelay = new AbortController();
   #urlIndex: number;
   #wasRefused = false;
+  /** An application that starts needs the retained messages, also in an old session. Later ones reach that session. */
+  #hasSubscribed = false;
   /** The times of the latest attempts that got no response. */
   #unanswered: number[] = [];
 
@@ -48,6 +52,7 @@ export class Device<Message> implements Client {
     this.#inbox = new Inbox(this.#context);
     this.#gaps = new Gaps(this.#context);
     this.#sender = new Sender(this.#context);
+    this.#keepAlive = new KeepAlive(options.mqtt?.keepalive);
     this.#clientId = options.clientId ?? `tab-${randomId()}`;
     this.#isTab = options.clientId === undefined;
     this.#urlIndex = Math.floor(clock.random() * options.urls.length);
@@ -150,15 +155,25 @@ export class Device<Message> implements Client {
     const accepted = await link.accepted;
     const acceptedAt = clock.now();
     if (accepted) {
-      void subscribe(this.#context, link).then(() => link.ended.aborted || this.#setState("connected"));
+      void this.#subscribe(link);
       void this.#sender.run(link, accepted.maxPacketSize);
     }
     await link.closed;
-    if (!accepted && link.endCode === undefined) {
+    if (!accepted && link.endCode === undefined && link.wasOpened) {
       this.#unanswered = [...this.#unanswered, clock.now()].slice(-UNANSWERED_MAX);
     }
-    if (!stop.aborted) this.#noteLoss(link, accepted !== undefined);
-    return clock.now() - acceptedAt;
+    const connectedMs = clock.now() - acceptedAt;
+    if (stop.aborted) return connectedMs;
+    if (accepted) this.#keepAlive.noteLoss(connectedMs);
+    this.#noteLoss(link, accepted !== undefined);
+    return connectedMs;
+  }
+
+  async #subscribe(link: Link): Promise<void> {
+    await subscribe(this.#context, link, !this.#hasSubscribed);
+    if (link.ended.aborted) return;
+    this.#hasSubscribed = true;
+    this.#setState("connected");
   }
 
   #openLink(credentials: Credentials): Link | undefined {
@@ -171,6 +186,8 @@ export class Device<Message> implements Client {
         clientId: this.#clientId,
         sessionSecs: this.#isTab ? TAB_SESSION_SECS : DEVICE_SESSION_SECS,
         mqtt: options.mqtt ?? {},
+        keepAliveSecs: this.#keepAlive.secs,
+        pingSecs: this.#keepAlive.usualSecs,
         receive: (delivery, readOn) => this.#receive(delivery, readOn),
       });
     } catch (cause) {

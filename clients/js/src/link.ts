@@ -11,6 +11,9 @@ export interface LinkRequest extends Credentials {
   clientId: string;
   sessionSecs: number;
   mqtt: MqttOptions;
+  keepAliveSecs: number;
+  /** If this is less than the Keep Alive, the link pings this often, so that a proxy does not close it. */
+  pingSecs: number;
   /** The link reads no further packet until `readOn` is called. */
   receive(delivery: Delivery, readOn: () => void): void;
 }
@@ -34,10 +37,12 @@ export interface Link {
   readonly closed: Promise<void>;
   /** The Reason Code of the broker's refusal or DISCONNECT. */
   readonly endCode: number | undefined;
+  /** False if the attempt is known to have failed before its CONNECT left. */
+  readonly wasOpened: boolean;
   /** The socket's error, if any. */
   readonly cause: unknown;
-  /** Resolves to a Reason Code for each filter. */
-  subscribe(filters: string[]): Promise<number[] | undefined>;
+  /** Resolves to a Reason Code for each filter. A new subscription always gets the retained messages. */
+  subscribe(filters: string[], wantsRetained: boolean): Promise<number[] | undefined>;
   /** Resolves to the Reason Code of PUBACK. */
   publish(topic: string, payload: Uint8Array, isRepeat: boolean): Promise<number | undefined>;
   publishTransient(topic: string, payload: Uint8Array): void;

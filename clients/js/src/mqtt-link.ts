@@ -5,13 +5,13 @@ import mqtt, { type IPublishPacket, type MqttClient } from "mqtt";
 import { unlessAborted } from "./clock.js";
 import type { Link, LinkRequest } from "./link.js";
 
-const KEEP_ALIVE_SECS = 45;
 const CONNECT_TIMEOUT_MS = 20_000;
 const CLOSE_TIMEOUT_MS = 1000;
 /** On a slow link, confirmations and ping responses wait behind the messages in flight. */
 const RECEIVE_MAXIMUM = 100;
 const TRANSIENT_SECS = 5;
 const PACKET_SIZE_MAX = 268_435_460;
+const UNREACHABLE = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"];
 /** Given this error, MQTT.js reads on without a PUBACK. */
 const NOT_YET = new Error("the application has yet to store the message");
 
@@ -35,7 +35,7 @@ export class MqttLink implements Link {
   constructor(request: LinkRequest) {
     const client = mqtt.connect(request.url, {
       ca: request.mqtt.ca,
-      keepalive: request.mqtt.keepalive ?? KEEP_ALIVE_SECS,
+      keepalive: request.keepAliveSecs,
       connectTimeout: request.mqtt.connectTimeout ?? CONNECT_TIMEOUT_MS,
       clientId: request.clientId,
       username: request.username,
@@ -64,6 +64,10 @@ export class MqttLink implements Link {
         resolve();
       };
     });
+    if (request.pingSecs < request.keepAliveSecs) {
+      const timer = setInterval(() => client.connected && client.sendPing(), request.pingSecs * 1000);
+      this.ended.addEventListener("abort", () => clearInterval(timer));
+    }
     let qos = 0;
     client.on("packetreceive", (packet) => {
       if (packet.cmd === "publish") {
@@ -85,10 +89,15 @@ export class MqttLink implements Link {
     client.handleMessage = (packet, done) => this.#receive(request, packet, qos, () => done(NOT_YET));
   }
 
-  subscribe(filters: string[]): Promise<number[] | undefined> {
+  /** Node.js tells by its error, and MQTT.js in a browser by a field of its stream. */
+  get wasOpened(): boolean {
+    const isUnreachable = UNREACHABLE.includes(Object(this.cause).code);
+    return !isUnreachable && Object(this.#client.stream).isSocketOpen !== false;
+  }
+
+  subscribe(filters: string[], wantsRetained: boolean): Promise<number[] | undefined> {
     return this.#exchange((respond) => {
-      // Only a new subscription gets the retained messages.
-      this.#client.subscribe(filters, { qos: 1, rh: 1 }, (error, _granted, packet) => {
+      this.#client.subscribe(filters, { qos: 1, rh: wantsRetained ? 0 : 1 }, (error, _granted, packet) => {
         respond(packet?.granted as number[] | undefined, error);
       });
     });

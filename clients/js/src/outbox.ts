@@ -47,7 +47,9 @@ export class Outbox {
     const { options, storage } = this.#context;
     const data = JSON.stringify({ id, topic, body });
     return this.#inTurn(async () => {
-      if (this.#entries.some((entry) => entry.id === id && entry.topic === topic)) return;
+      const earlier = this.#entries.find((entry) => entry.id === id && entry.topic === topic);
+      if (earlier && JSON.stringify(earlier.body) === JSON.stringify(body)) return;
+      if (earlier) throw new ClientError("invalid", "another message in the outbox has this id");
       if (this.#entries.length + this.#appended.length >= (options.outboxLimit ?? LIMIT)) {
         throw new ClientError("outbox-full", "the outbox is full");
       }

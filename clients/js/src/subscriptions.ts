@@ -5,17 +5,22 @@ import { EPOCH_TOPIC } from "./gaps.js";
 import { FIRST_FAILURE_CODE, type Link, TEMPORARY_CODES } from "./link.js";
 
 /** Subscribes on each link, because the session may be new. Resolves when that is done, or the link has ended. */
-export async function subscribe(context: Context, link: Link): Promise<void> {
-  await subscribeTo(context, link, context.options.filters);
+export async function subscribe(context: Context, link: Link, wantsRetained: boolean): Promise<void> {
+  await subscribeTo(context, link, context.options.filters, wantsRetained);
   // The epoch starts a reload. A message between that reload and the subscriptions would be lost.
-  await subscribeTo(context, link, [EPOCH_TOPIC]);
+  await subscribeTo(context, link, [EPOCH_TOPIC], false);
 }
 
-async function subscribeTo({ clock, report }: Context, link: Link, filters: string[]): Promise<void> {
+async function subscribeTo(
+  { clock, report }: Context,
+  link: Link,
+  filters: string[],
+  wantsRetained: boolean,
+): Promise<void> {
   let missing = filters;
   for (let failures = 0; missing.length > 0; failures++) {
     if (failures > 0) await backOff(clock, failures, link.ended);
-    const codes = await link.subscribe(missing);
+    const codes = await link.subscribe(missing, wantsRetained);
     if (!codes) return;
     const results = missing.map((filter, index) => ({ filter, reasonCode: codes[index] ?? FIRST_FAILURE_CODE }));
     const refusals = results.filter(({ reasonCode }) => reasonCode >= FIRST_FAILURE_CODE);

@@ -156,3 +156,57 @@ test("the link stops reading while 1,000 messages wait for the handler", async (
   await simulation.run(1000);
   assert.equal(read, 1002);
 });
+
+test("an attempt that has not reached a node excuses no takeover", async () => {
+  const { simulation, broker, start } = createWorld();
+  const app = start();
+  await simulation.run(LATE_MS);
+  broker.stalled = [];
+  app.links[0].cut();
+  await simulation.run(1000);
+  app.links[1].wasOpened = false;
+  broker.stalled = undefined;
+  await simulation.run(30_000);
+  start();
+  await simulation.run(5000);
+  assert.deepEqual([app.client.state, app.links.length], ["taken-over", 3]);
+});
+
+test("the Keep Alive doubles while links time out at once, and returns after one that has lasted", async () => {
+  const { simulation, start } = createWorld();
+  const app = start();
+  for (const periods of [1.5, 1.5, 1.5, 1.5, 10]) {
+    await simulation.run(1000);
+    await simulation.run(app.links.at(-1).request.keepAliveSecs * periods * 1000);
+    app.links.at(-1).cut();
+  }
+  await simulation.run(1000);
+  assert.deepEqual(
+    app.links.map(({ request }) => request.keepAliveSecs),
+    [45, 90, 180, 360, 360, 45],
+  );
+  assert.ok(app.links.every(({ request }) => request.pingSecs === 45));
+});
+
+test("only a client's first link asks for the retained messages of an old session", async () => {
+  const { simulation, start } = createWorld();
+  const app = start();
+  await simulation.run(1000);
+  app.links[0].cut();
+  await simulation.run(2000);
+  assert.deepEqual(
+    app.links.map(({ wantsRetained }) => wantsRetained),
+    [true, false],
+  );
+});
+
+test("a reload that hangs is repeated, and a slow one succeeds in the end", async () => {
+  const { simulation, start } = createWorld();
+  const storage = memoryStorage();
+  let reloads = 0;
+  const onGap = () => new Promise((resolve) => reloads++ > 0 && simulation.after(300_000, resolve));
+  start({ storage, onGap });
+  await simulation.run(900_000);
+  assert.equal(reloads, 3);
+  assert.notEqual(await storage.getEpoch("u1"), undefined);
+});

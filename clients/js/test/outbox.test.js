@@ -110,3 +110,9 @@ for (const [maxPacketSize, remainingLength] of [
     assert.throws(() => client.sendTransient(TOPIC, { bytes: besideExpiry + 1 }), { code: "too-large" });
   });
 }
+
+test("another message with an id that is in the outbox is rejected", async () => {
+  const { client } = startPhone();
+  await client.send(TOPIC, { id: "0", kind: "read" });
+  await assert.rejects(client.send(TOPIC, { id: "0", kind: "like" }), { code: "invalid" });
+});

@@ -10,6 +10,7 @@ export class SimulatedLink {
   closed = new Promise((resolve) => this.ended.addEventListener("abort", () => resolve()));
   endCode;
   cause;
+  wasOpened = true;
   #simulation;
   #broker;
   #app;
@@ -37,7 +38,8 @@ export class SimulatedLink {
     this.#send("broker", () => broker.connect(this));
   }
 
-  subscribe(filters) {
+  subscribe(filters, wantsRetained) {
+    this.wantsRetained ||= wantsRetained;
     return this.#exchange(() => this.#broker.subscribe(this, filters));
   }
 
