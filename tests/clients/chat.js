@@ -107,6 +107,8 @@ async function sendNumbers (count) {
       input.form.requestSubmit()
     }
   }, count)
+  // The outbox sends one text at a time, so each deadline covers only a few.
+  for (let number = 5; number < count; number += 5) await see('u2-phone', `Number ${number}`)
   await see('u2-phone', `Number ${count}`)
 }
 

@@ -221,11 +221,12 @@ const STORIES = {
   async takeover() {
     const first = page;
     await open(await first.context().newPage());
+    // A client that has just started connects once more before it gives way.
+    await first.getByText("connected in another tab").waitFor();
     await say("meanwhile");
     await see("meanwhile");
     const second = page;
     page = first;
-    await see("connected in another tab");
     await press("Connect");
     await see("meanwhile");
     await second.getByText("connected in another tab").waitFor();
