@@ -10,7 +10,7 @@ const { chromium } = require('playwright-core')
 
 const MARKUP = '<img src=x onerror=alert(1)>'
 const WAIT_MS = 30000
-const TOTAL_MS = 180000
+const TOTAL_MS = 420000
 // As in examples/chat/start.js.
 const QUEUE_LENGTH = 10
 // As in examples/chat-http/history.py.

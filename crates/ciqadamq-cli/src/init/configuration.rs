@@ -27,7 +27,9 @@ pub fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<String> {
     backend(&mut root, site);
     if !site.args.batches {
         // A released command line must keep writing the same settings.
-        root.section("mqtt").0.remove("tcp_nodelay");
+        for key in ["tcp_nodelay", "max_topic_aliases"] {
+            root.section("mqtt").0.remove(key);
+        }
     }
     logins(&mut root, site);
     directories(&mut root, site, node);

@@ -65,14 +65,15 @@ fn the_store_follows_the_memory_up_to_the_chat_settings() {
 }
 
 #[test]
-fn only_the_option_for_batches_writes_them_and_tcp_nodelay() {
+fn only_the_option_for_batches_writes_them_and_the_newer_chat_settings() {
     let operator = Operator::new();
     let config = operator.check(&operator.run("init site --backend http://localhost:3000 --batches")).remove(0);
-    assert!(config.contains("batches = true") && config.contains("tcp_nodelay = true"), "{config}");
+    assert_has_lines(&config, &["tcp_nodelay = true", "max_topic_aliases = 0"]);
+    assert!(config.contains("batches = true"), "{config}");
 
     operator.run("init single --backend http://localhost:3000");
     let file = operator.read("single/ciqadamq.toml");
-    assert!(!file.contains("batches") && !file.contains("tcp_nodelay"), "{file}");
+    assert!(["batches", "tcp_nodelay", "max_topic_aliases"].iter().all(|key| !file.contains(key)), "{file}");
 }
 
 #[test]
