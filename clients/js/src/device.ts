@@ -1,7 +1,7 @@
 // Keeps a client connected: one link after another, until the application or a takeover stops it.
 
 import type { Client, Credentials, Options, State } from "./api.js";
-import { backOff, type Clock, unlessAborted } from "./clock.js";
+import { backOff, type Clock, unlessAborted, withTimeout } from "./clock.js";
 import { type Context, createContext, randomId } from "./context.js";
 import { ClientError } from "./errors.js";
 import { EPOCH_TOPIC, Gaps } from "./gaps.js";
@@ -127,22 +127,18 @@ export class Device<Message> implements Client {
 
   async #askForCredentials(stop: AbortSignal): Promise<Credentials | undefined> {
     const { options, clock, report } = this.#context;
-    const timeout = new AbortController();
-    const cancel = clock.after(CREDENTIALS_TIMEOUT_MS, () => timeout.abort());
     try {
       const asked = Promise.resolve(options.credentials({ refused: this.#wasRefused }));
-      const credentials = await unlessAborted(asked, stop, timeout.signal);
+      const credentials = await withTimeout(clock, CREDENTIALS_TIMEOUT_MS, unlessAborted(asked, stop));
       if (stop.aborted) return undefined;
       if (typeof credentials?.username !== "string" || typeof credentials.password !== "string") {
-        throw new Error("the callback gave no username and password within a minute");
+        throw new Error("the callback gave no username and password");
       }
       this.#wasRefused = false;
       return { username: credentials.username, password: credentials.password };
     } catch (cause) {
       report(new ClientError("credentials", "could not get the credentials", { cause }));
       return undefined;
-    } finally {
-      cancel();
     }
   }
 
