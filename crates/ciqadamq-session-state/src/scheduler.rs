@@ -11,6 +11,7 @@ mod queries;
 mod silences;
 #[cfg(test)]
 mod tests;
+mod trials;
 mod vacancies;
 mod window;
 
@@ -21,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::judgement::Judgement;
 use self::lanes::Lanes;
-use self::members::{Candidates, Held, Members};
+use self::members::{Candidates, Held, Members, Retry};
 use crate::collections::PagedMap;
 use crate::types::after;
 use crate::{Millis, SessionId};
@@ -137,6 +138,7 @@ impl Scheduler {
         self.lanes = Lanes::default();
         if let Some(judgement) = &mut self.judgement {
             judgement.vacancies = Default::default();
+            judgement.trials = Default::default();
         }
         for (_, held) in self.members.held() {
             self.lanes.begin_attempt(held.lane);
@@ -178,7 +180,11 @@ impl Scheduler {
         older.take(RETRIES_SEARCHED).find_map(|(_, lane)| {
             let failed_by = self.lanes.failed_by(lane);
             let member = match self.candidates(now, has_room) {
-                Some(candidates) => candidates.for_retry(failed_by, self.goes_alone(lane, self.lanes.first_in(lane)?)),
+                Some(candidates) => {
+                    let place = self.lanes.first_in(lane)?;
+                    let goes_alone = self.goes_alone(lane, place);
+                    candidates.for_retry(Retry { failed_by, goes_alone, may_be_trial: !self.is_trial(place) })
+                }
                 None => self.members.for_retry(failed_by, &self.settings, has_room),
             };
             Some((lane, member?))
@@ -202,7 +208,13 @@ impl Scheduler {
             Attempt::Succeeded | Attempt::Excused | Attempt::Discarded => None,
         };
         self.judge_end(member, held, (attempt, failure), now);
-        let attempt = if held.is_deleted { Attempt::Discarded } else { attempt };
+        let attempt = if held.is_deleted {
+            Attempt::Discarded
+        } else if failure.is_some() && held.is_retry && self.is_trial(place) {
+            Attempt::Excused
+        } else {
+            attempt
+        };
         match attempt {
             Attempt::Succeeded => self.succeed(held, now),
             Attempt::Failed(reason) => self.fail(member, held, reason, false, now),
@@ -338,6 +350,7 @@ impl Scheduler {
 
     fn succeed(&mut self, Held { lane, place, .. }: Held, now: Millis) {
         self.lanes.forget_failures(lane, now);
+        self.forget_trial(place);
         let record = self.failing.remove(&place);
         if record.is_some_and(|record| record.returns >= RETURNS_OF_OUTAGE) {
             self.lanes.end_all_waits();
@@ -352,6 +365,7 @@ impl Scheduler {
 
     /// Forgets a failing message that has no verdict. Its lane keeps its wait.
     fn abandon(&mut self, place: Place) {
+        self.forget_trial(place);
         if let Some(record) = self.failing.remove(&place).filter(|record| record.returns > 0) {
             self.lanes.note_abandoned(record.lane);
         }

@@ -4,7 +4,7 @@
 //! again while a *witness* works: another member that has succeeded since those failures began, and has hardly failed since.
 //!
 //! That verdict may be wrong or outdated. So it costs next to nothing: a broken member gets a *trial* within seconds
-//! whenever no other member is idle, and one success ends the verdict.
+//! whenever no other member is idle or works, and one success ends the verdict. Any message may serve for that.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -46,7 +46,7 @@ struct Conduct {
     streak: Option<Streak>,
     /// Whether it was broken at its latest failure.
     was_broken: bool,
-    /// It gets no retry during this rest, which follows any failure. The [`Streak`] decides on first attempts.
+    /// No retry is its trial during this rest, which follows any failure. The [`Streak`] decides on first attempts.
     rest: Option<Rest>,
     /// The retries that it may hold beyond the first.
     further_retries: usize,
@@ -166,6 +166,11 @@ impl Conducts {
         let streak = self.members.get(&id).and_then(|conduct| conduct.streak);
         streak
             .is_none_or(|streak| streak.last_assigned + REST_MESSAGES <= self.assigned || now - streak.last_at >= rest)
+    }
+
+    /// Whether a first attempt has timed out since the member's latest success.
+    pub(super) fn has_timed_out(&self, id: SessionId) -> bool {
+        self.members.get(&id).and_then(|conduct| conduct.streak).is_some_and(|streak| streak.timeouts > 0)
     }
 
     pub(super) fn has_rested(&self, id: SessionId, now: Millis) -> bool {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::conduct::{Conducts, Failure};
 use super::members::Held;
 use super::silences::Silences;
+use super::trials::Trials;
 use super::vacancies::Vacancies;
 use super::{Attempt, LaneId, Place, Record, Scheduler};
 use crate::types::after;
@@ -29,6 +30,7 @@ pub(crate) struct Judgement {
     pub(super) conducts: Conducts,
     pub(super) vacancies: Vacancies,
     pub(super) silences: Silences,
+    pub(super) trials: Trials,
 }
 
 impl Scheduler {
@@ -78,9 +80,28 @@ impl Scheduler {
         self.failing.get(&place).is_none_or(|record| record.returns > 0) || self.lanes.has_abandoned(lane)
     }
 
+    /// Whether the latest attempt of this message is a trial.
+    pub(super) fn is_trial(&self, place: Place) -> bool {
+        self.judgement.as_ref().is_some_and(|judgement| judgement.trials.contains(place))
+    }
+
+    pub(super) fn forget_trial(&mut self, place: Place) {
+        if let Some(judgement) = &mut self.judgement {
+            judgement.trials.forget(place);
+        }
+    }
+
     pub(super) fn judge_beginning(&mut self, member: SessionId, held: Held) {
         let goes_alone = held.is_retry && self.goes_alone(held.lane, held.place);
+        let is_trial = self.conducts().is_some_and(|conducts| {
+            if held.is_retry {
+                self.members.is_outranked(member, conducts, self.lanes.failed_by(held.lane))
+            } else {
+                conducts.is_broken(member)
+            }
+        });
         let Some(judgement) = &mut self.judgement else { return };
+        judgement.trials.note_attempt(held.place, is_trial);
         if held.is_retry {
             judgement.conducts.note_retry(member, goes_alone);
         } else {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use ciqadamq_core::WorkSettings;
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::judged::Candidates;
+pub(super) use self::judged::{Candidates, Retry};
 use super::window::Window;
 use super::{Attempt, LaneId, Place};
 use crate::types::after;

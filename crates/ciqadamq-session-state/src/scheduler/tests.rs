@@ -2,6 +2,7 @@
 
 mod members;
 mod outages;
+mod trials;
 mod world;
 
 use rand::Rng as _;

@@ -18,6 +18,24 @@ pub(in crate::scheduler) struct Candidates<'a, R> {
     pub(in crate::scheduler) now: Millis,
 }
 
+/// What the choice of a member needs to know of a retry.
+#[derive(Clone, Copy)]
+pub(in crate::scheduler) struct Retry {
+    pub(in crate::scheduler) failed_by: Option<SessionId>,
+    pub(in crate::scheduler) goes_alone: bool,
+    pub(in crate::scheduler) may_be_trial: bool,
+}
+
+/// How well a member suits a retry. An earlier field counts for more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    takes_messages: bool,
+    is_unbroken: bool,
+    /// The message has failed last on another member.
+    is_other: bool,
+    is_working: bool,
+}
+
 impl<R: Fn(SessionId, usize) -> bool> Candidates<'_, R> {
     /// The member that holds fewest. One with a retry comes last, because that message may crash it.
     ///
@@ -26,35 +44,40 @@ impl<R: Fn(SessionId, usize) -> bool> Candidates<'_, R> {
         self.free().min_by_key(|(_, member)| member.rank_for_fresh(is_catching_up)).map(|(id, _)| id)
     }
 
-    /// A retry waits for another member that works. If those are busy, a rested one may show that it works too.
-    /// That is never a broken one, and never with a message that has returned, whose next return would cost a long wait.
-    pub(in crate::scheduler) fn for_retry(&self, failed_by: Option<SessionId>, goes_alone: bool) -> Option<SessionId> {
-        let rank = |id: SessionId, member: &Member| {
-            (member.takes_messages, !self.conducts.is_broken(id), Some(id) != failed_by, member.is_working)
-        };
-        let best @ (.., is_working) = self.members.all.iter().map(|(id, member)| rank(*id, member)).max()?;
-        let takers = || self.free().filter(|(id, member)| self.conducts.takes_retry(*id, member.retries, goes_alone));
-        let preferred = takers().filter(|(id, member)| rank(*id, member) == best);
-        let chosen = if is_working {
-            preferred.min_by_key(|(_, member)| (member.retries, Reverse(member.heard)))
+    /// A retry waits for the members of the best rank. If it `may_be_trial`, a member whose latest attempt has failed may get it instead.
+    pub(in crate::scheduler) fn for_retry(&self, retry: Retry) -> Option<SessionId> {
+        let best = self.members.best_rank(self.conducts, retry.failed_by)?;
+        let rank = |id, member: &Member| member.rank_for_retry(id, self.conducts, retry.failed_by);
+        let preferred = self.free().filter(|(id, member)| {
+            rank(*id, member) == best && self.conducts.takes_retry(*id, member.retries, retry.goes_alone)
+        });
+        let mut on_trial = self.with_room().filter(|(id, member)| {
+            let is_due = !member.is_working && member.held.is_empty() && self.conducts.has_rested(*id, self.now);
+            retry.may_be_trial && is_due && rank(*id, member) < best
+        });
+        let chosen = if best.is_working {
+            // A member that hangs would keep the message for longer than one that is busy.
+            let trial = || on_trial.find(|(id, _)| !self.conducts.has_timed_out(*id));
+            preferred.min_by_key(|(_, member)| (member.retries, Reverse(member.heard))).or_else(trial)
         } else {
-            // The members take turns, so that the first to recover is found.
-            preferred.min_by_key(|(_, member)| member.heard)
+            // No member is known to work, so all take turns, and the first to recover is found.
+            let broken = on_trial.filter(|(id, _)| self.conducts.is_broken(*id));
+            broken.chain(preferred).min_by_key(|(_, member)| member.heard)
         };
-        let is_rested = |(id, member): &(SessionId, &Member)| {
-            let is_untried = Some(*id) != failed_by && !member.is_working && !self.conducts.is_broken(*id);
-            !goes_alone && is_untried && self.conducts.has_rested(*id, self.now)
-        };
-        chosen.or_else(|| takers().find(is_rested)).map(|(id, _)| id)
+        chosen.map(|(id, _)| id)
     }
 
     /// The members that may get a message now.
     fn free(&self) -> impl Iterator<Item = (SessionId, &Member)> {
-        self.members.all.iter().map(|(id, member)| (*id, member)).filter(|&(id, member)| {
+        self.with_room().filter(|&(id, member)| {
             let is_due = || member.held.is_empty() && self.conducts.is_trial_due(id, self.has_idle(), self.now);
-            let is_allowed = !self.conducts.is_broken(id) || is_due();
-            is_allowed && member.has_room(self.settings) && (self.has_room)(id, member.held.len())
+            !self.conducts.is_broken(id) || is_due()
         })
+    }
+
+    fn with_room(&self) -> impl Iterator<Item = (SessionId, &Member)> {
+        let members = self.members.all.iter().map(|(id, member)| (*id, member));
+        members.filter(|&(id, member)| member.has_room(self.settings) && (self.has_room)(id, member.held.len()))
     }
 
     /// Whether a member that is not broken could begin with a message at once.
@@ -63,5 +86,33 @@ impl<R: Fn(SessionId, usize) -> bool> Candidates<'_, R> {
             let is_idle = member.takes_messages && member.held.is_empty();
             is_idle && (self.has_room)(*id, 0) && !self.conducts.is_broken(*id)
         })
+    }
+}
+
+impl Members {
+    /// Whether a retry is a trial on this member, because another suits it better.
+    pub(in crate::scheduler) fn is_outranked(
+        &self,
+        id: SessionId,
+        conducts: &Conducts,
+        failed_by: Option<SessionId>,
+    ) -> bool {
+        let rank = self.all.get(&id).map(|member| member.rank_for_retry(id, conducts, failed_by));
+        rank < self.best_rank(conducts, failed_by)
+    }
+
+    fn best_rank(&self, conducts: &Conducts, failed_by: Option<SessionId>) -> Option<Rank> {
+        self.all.iter().map(|(id, member)| member.rank_for_retry(*id, conducts, failed_by)).max()
+    }
+}
+
+impl Member {
+    fn rank_for_retry(&self, id: SessionId, conducts: &Conducts, failed_by: Option<SessionId>) -> Rank {
+        Rank {
+            takes_messages: self.takes_messages,
+            is_unbroken: !conducts.is_broken(id),
+            is_other: Some(id) != failed_by,
+            is_working: self.is_working,
+        }
     }
 }

@@ -44,6 +44,12 @@ pub struct Worker {
     pub handled: usize,
 }
 
+impl Worker {
+    pub fn holds_messages(&self) -> bool {
+        !self.inbox.is_empty()
+    }
+}
+
 pub struct World {
     pub scheduler: Scheduler,
     pub rng: StdRng,
