@@ -26,9 +26,10 @@ export interface Options<Message = Body> {
 
   /**
    * Gives the login for each attempt to connect. `refused` says that the broker has refused the previous one, so a
-   * cached token needs a refresh. To give up, call `close`.
+   * cached token needs a refresh. To give up, call `close`. `signal` aborts at `pause` or `close`, or after a minute
+   * without a result. The client then ignores the result. Its next call gets twice as long, up to four minutes.
    */
-  credentials(attempt: { refused: boolean }): Credentials | Promise<Credentials>;
+  credentials(attempt: { refused: boolean; signal: AbortSignal }): Credentials | Promise<Credentials>;
   /**
    * Stores a message. The client acknowledges it afterwards, so a message can repeat. If this throws, the client calls
    * it again with the next `attempt`, and later messages wait. To skip the message, return.
@@ -36,9 +37,10 @@ export interface Options<Message = Body> {
   onMessage(message: Message, delivery: { topic: string; attempt: number }): unknown;
   /**
    * Reloads the history, because the session is new or has lost messages. `onMessage` goes on meanwhile. If this
-   * throws, the client calls it again. So it does after two minutes without a result, and then waits twice as long.
+   * throws, the client calls it again. `signal` aborts at `close`, or after two minutes without a result. Stop then,
+   * because the client ignores the result. Its next call gets twice as long, and does not wait for this one.
    */
-  onGap(): unknown;
+  onGap(reload: { signal: AbortSignal }): unknown;
   /**
    * Reports a message of the outbox as pending, and later as sent or refused. The message stays in the outbox until this
    * has returned, so the reports repeat after a kill. If this throws, the client reports the error and goes on.

@@ -37,14 +37,6 @@ export function unlessAborted<Value>(promise: Promise<Value>, ...signals: AbortS
   });
 }
 
-/** Rejects if the promise has not settled within this time. */
-export function withTimeout<Value>(clock: Clock, ms: number, promise: Promise<Value>): Promise<Value> {
-  return new Promise((resolve, reject) => {
-    const cancel = clock.after(ms, () => reject(new Error(`no result within ${ms / 1000} s`)));
-    promise.then(resolve, reject).finally(cancel);
-  });
-}
-
 /** Ends early when one of the signals aborts. */
 export async function sleep(clock: Clock, ms: number, ...signals: AbortSignal[]): Promise<void> {
   let cancel = (): void => {};

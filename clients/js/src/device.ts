@@ -1,7 +1,7 @@
 // Keeps a client connected: one link after another, until the application or a takeover stops it.
 
 import type { Client, Credentials, Options, State } from "./api.js";
-import { backOff, type Clock, unlessAborted, withTimeout } from "./clock.js";
+import { backOff, type Clock } from "./clock.js";
 import { type Context, createContext, randomId } from "./context.js";
 import { ClientError } from "./errors.js";
 import { EPOCH_TOPIC, Gaps } from "./gaps.js";
@@ -10,10 +10,12 @@ import { KeepAlive } from "./keep-alive.js";
 import type { Delivery, Link, LinkRequest } from "./link.js";
 import { Sender } from "./sender.js";
 import { subscribe } from "./subscriptions.js";
+import { TimeLimit } from "./time-limit.js";
 
 const DEVICE_SESSION_SECS = 30 * 24 * 3600;
 const TAB_SESSION_SECS = 120;
-const CREDENTIALS_TIMEOUT_MS = 60_000;
+const CREDENTIALS_FIRST_MS = 60_000;
+const CREDENTIALS_LONGEST_MS = 240_000;
 /** A link that lasts this long resets the delay between attempts. */
 const STABLE_MS = 5000;
 /** A CONNECT without a response may wait this long in a node that is paused. */
@@ -30,6 +32,7 @@ export class Device<Message> implements Client {
   readonly #gaps: Gaps;
   readonly #sender: Sender;
   readonly #keepAlive: KeepAlive;
+  readonly #credentialsLimit: TimeLimit;
   readonly #clientId: string;
   readonly #isTab: boolean;
   #state: State = "paused";
@@ -41,8 +44,6 @@ export class Device<Message> implements Client {
   #skipDelay = new AbortController();
   #urlIndex: number;
   #wasRefused = false;
-  /** An application that starts needs the retained messages, also in an old session. Later ones reach that session. */
-  #hasSubscribed = false;
   /** The times of the latest attempts that got no response. */
   #unanswered: number[] = [];
 
@@ -53,6 +54,7 @@ export class Device<Message> implements Client {
     this.#gaps = new Gaps(this.#context);
     this.#sender = new Sender(this.#context);
     this.#keepAlive = new KeepAlive(options.mqtt?.keepalive);
+    this.#credentialsLimit = new TimeLimit(clock, CREDENTIALS_FIRST_MS, CREDENTIALS_LONGEST_MS);
     this.#clientId = options.clientId ?? `tab-${randomId()}`;
     this.#isTab = options.clientId === undefined;
     this.#urlIndex = Math.floor(clock.random() * options.urls.length);
@@ -90,6 +92,7 @@ export class Device<Message> implements Client {
 
   close(): Promise<void> {
     globalThis.removeEventListener?.("pagehide", this.#leavePage);
+    this.#gaps.close();
     return this.#halt("closed");
   }
 
@@ -126,10 +129,10 @@ export class Device<Message> implements Client {
   }
 
   async #askForCredentials(stop: AbortSignal): Promise<Credentials | undefined> {
-    const { options, clock, report } = this.#context;
+    const { options, report } = this.#context;
+    const refused = this.#wasRefused;
     try {
-      const asked = Promise.resolve(options.credentials({ refused: this.#wasRefused }));
-      const credentials = await withTimeout(clock, CREDENTIALS_TIMEOUT_MS, unlessAborted(asked, stop));
+      const credentials = await this.#credentialsLimit.run((signal) => options.credentials({ refused, signal }), stop);
       if (stop.aborted) return undefined;
       if (typeof credentials?.username !== "string" || typeof credentials.password !== "string") {
         throw new Error("the callback gave no username and password");
@@ -137,7 +140,7 @@ export class Device<Message> implements Client {
       this.#wasRefused = false;
       return { username: credentials.username, password: credentials.password };
     } catch (cause) {
-      report(new ClientError("credentials", "could not get the credentials", { cause }));
+      if (!stop.aborted) report(new ClientError("credentials", "could not get the credentials", { cause }));
       return undefined;
     }
   }
@@ -160,16 +163,14 @@ export class Device<Message> implements Client {
     }
     const connectedMs = clock.now() - acceptedAt;
     if (stop.aborted) return connectedMs;
-    if (accepted) this.#keepAlive.noteLoss(connectedMs);
+    if (accepted) this.#keepAlive.noteLoss(connectedMs, link.awaitsPingResponse);
     this.#noteLoss(link, accepted !== undefined);
     return connectedMs;
   }
 
   async #subscribe(link: Link): Promise<void> {
-    await subscribe(this.#context, link, !this.#hasSubscribed);
-    if (link.ended.aborted) return;
-    this.#hasSubscribed = true;
-    this.#setState("connected");
+    await subscribe(this.#context, link);
+    if (!link.ended.aborted) this.#setState("connected");
   }
 
   #openLink(credentials: Credentials): Link | undefined {

@@ -1,7 +1,8 @@
 // Chooses each link's Keep Alive.
 //
 // Pings wait behind a large message. On a slow network they can time out before it has passed, and the next link begins
-// with the same message. That link then lasts for one and a half Keep Alives, so the following one gets twice as long.
+// with the same message. That link then ends after one and a half Keep Alives with a ping that has no response, so the
+// following one gets twice as long.
 
 const USUAL_SECS = 45;
 const FACTOR_MAX = 8;
@@ -17,9 +18,9 @@ export class KeepAlive {
   }
 
   /** Call it for a link that has failed after it was connected for this long. */
-  noteLoss(connectedMs: number): void {
+  noteLoss(connectedMs: number, awaitsPingResponse: boolean): void {
     const periods = connectedMs / 1000 / this.secs;
-    const mayHaveTimedOut = periods >= 1 && periods <= 3;
+    const mayHaveTimedOut = awaitsPingResponse && periods >= 1 && periods <= 3;
     this.secs = mayHaveTimedOut ? Math.min(2 * this.secs, FACTOR_MAX * this.usualSecs, SECS_MAX) : this.usualSecs;
   }
 }

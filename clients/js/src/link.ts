@@ -39,10 +39,12 @@ export interface Link {
   readonly endCode: number | undefined;
   /** False if the attempt is known to have failed before its CONNECT left. */
   readonly wasOpened: boolean;
+  /** Whether the latest ping has no response yet. */
+  readonly awaitsPingResponse: boolean;
   /** The socket's error, if any. */
   readonly cause: unknown;
-  /** Resolves to a Reason Code for each filter. A new subscription always gets the retained messages. */
-  subscribe(filters: string[], wantsRetained: boolean): Promise<number[] | undefined>;
+  /** Resolves to a Reason Code for each filter. The broker then sends the retained messages. */
+  subscribe(filters: string[]): Promise<number[] | undefined>;
   /** Resolves to the Reason Code of PUBACK. */
   publish(topic: string, payload: Uint8Array, isRepeat: boolean): Promise<number | undefined>;
   publishTransient(topic: string, payload: Uint8Array): void;

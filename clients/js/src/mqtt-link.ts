@@ -29,6 +29,7 @@ export class MqttLink implements Link {
   readonly accepted: Link["accepted"];
   readonly closed: Promise<void>;
   endCode: number | undefined;
+  awaitsPingResponse = false;
   cause: unknown;
   #close = (): void => {};
 
@@ -68,8 +69,12 @@ export class MqttLink implements Link {
       const timer = setInterval(() => client.connected && client.sendPing(), request.pingSecs * 1000);
       this.ended.addEventListener("abort", () => clearInterval(timer));
     }
+    client.on("packetsend", (packet) => {
+      if (packet.cmd === "pingreq") this.awaitsPingResponse = true;
+    });
     let qos = 0;
     client.on("packetreceive", (packet) => {
+      if (packet.cmd === "pingresp") this.awaitsPingResponse = false;
       if (packet.cmd === "publish") {
         qos = packet.qos;
         // The session may have a subscription at QoS 2, where MQTT.js would acknowledge before the application stores.
@@ -95,9 +100,9 @@ export class MqttLink implements Link {
     return !isUnreachable && Object(this.#client.stream).isSocketOpen !== false;
   }
 
-  subscribe(filters: string[], wantsRetained: boolean): Promise<number[] | undefined> {
+  subscribe(filters: string[]): Promise<number[] | undefined> {
     return this.#exchange((respond) => {
-      this.#client.subscribe(filters, { qos: 1, rh: wantsRetained ? 0 : 1 }, (error, _granted, packet) => {
+      this.#client.subscribe(filters, { qos: 1 }, (error, _granted, packet) => {
         respond(packet?.granted as number[] | undefined, error);
       });
     });

@@ -178,6 +178,7 @@ test("the Keep Alive doubles while links time out at once, and returns after one
   for (const periods of [1.5, 1.5, 1.5, 1.5, 10]) {
     await simulation.run(1000);
     await simulation.run(app.links.at(-1).request.keepAliveSecs * periods * 1000);
+    app.links.at(-1).awaitsPingResponse = true;
     app.links.at(-1).cut();
   }
   await simulation.run(1000);
@@ -188,25 +189,11 @@ test("the Keep Alive doubles while links time out at once, and returns after one
   assert.ok(app.links.every(({ request }) => request.pingSecs === 45));
 });
 
-test("only a client's first link asks for the retained messages of an old session", async () => {
+test("a link that is cut while its pings have responses leaves the Keep Alive as it is", async () => {
   const { simulation, start } = createWorld();
   const app = start();
-  await simulation.run(1000);
+  await simulation.run(50_000);
   app.links[0].cut();
   await simulation.run(2000);
-  assert.deepEqual(
-    app.links.map(({ wantsRetained }) => wantsRetained),
-    [true, false],
-  );
-});
-
-test("a reload that hangs is repeated, and a slow one succeeds in the end", async () => {
-  const { simulation, start } = createWorld();
-  const storage = memoryStorage();
-  let reloads = 0;
-  const onGap = () => new Promise((resolve) => reloads++ > 0 && simulation.after(300_000, resolve));
-  start({ storage, onGap });
-  await simulation.run(900_000);
-  assert.equal(reloads, 3);
-  assert.notEqual(await storage.getEpoch("u1"), undefined);
+  assert.equal(app.links[1].request.keepAliveSecs, 45);
 });

@@ -44,7 +44,7 @@ class Device {
       credentials: () => ({ username, password }),
       decode,
       onMessage: (message) => this.receive(message),
-      onGap: () => this.reloadHistory(),
+      onGap: ({ signal }) => this.reloadHistory(signal),
       onStatus: (outgoing) => this.noteStatus(outgoing),
       onState: (state) => this.noteState(state),
       onError: (error) => this.report(error),
@@ -63,9 +63,13 @@ class Device {
     }
   }
 
-  async reloadHistory() {
+  /** @param {AbortSignal} signal */
+  async reloadHistory(signal) {
     await this.thawed;
-    for await (const texts of fetchHistory(this.login)) await this.save(texts);
+    for await (const texts of fetchHistory(this.login)) {
+      signal.throwIfAborted();
+      await this.save(texts);
+    }
   }
 
   /** @param {{ text: string, to?: string, room?: string }} body */

@@ -120,6 +120,18 @@ const STORIES = {
     assert.deepEqual(steps, ["begin 0", "end 0", "begin 0", "2 queued", "end 0", "begin 1", "end 1"]);
   },
 
+  async retained() {
+    const backend = await startBackend();
+    const phone = startPhone();
+    await phone.reach("connected");
+    await phone.client.pause();
+    await backend.publish(JSON.stringify({ id: "value" }), 1, true);
+    await api("DELETE", "/sessions/phone/messages");
+    phone.client.resume();
+    await until(() => phone.stored.length > 0);
+    assert.deepEqual(phone.stored, ["value"]);
+  },
+
   async gap() {
     const backend = await startBackend();
     const phone = startPhone();

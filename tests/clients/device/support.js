@@ -43,7 +43,7 @@ async function startBackend() {
   const received = [];
   client.on("message", (_topic, payload) => received.push(JSON.parse(payload)));
   await client.subscribeAsync("chatsync/#", { qos: 1 });
-  const publish = (payload, qos = 1) => client.publishAsync(INBOX, payload, { qos });
+  const publish = (payload, qos = 1, retain = false) => client.publishAsync(INBOX, payload, { qos, retain });
   return {
     received,
     texts: () => received.map(({ text }) => text),

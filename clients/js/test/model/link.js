@@ -11,6 +11,7 @@ export class SimulatedLink {
   endCode;
   cause;
   wasOpened = true;
+  awaitsPingResponse = false;
   #simulation;
   #broker;
   #app;
@@ -38,8 +39,7 @@ export class SimulatedLink {
     this.#send("broker", () => broker.connect(this));
   }
 
-  subscribe(filters, wantsRetained) {
-    this.wantsRetained ||= wantsRetained;
+  subscribe(filters) {
     return this.#exchange(() => this.#broker.subscribe(this, filters));
   }
 

@@ -34,6 +34,11 @@ fn client_js_neither_overlaps_nor_acknowledges_a_store_across_a_reconnect() {
 }
 
 #[test]
+fn client_js_gets_a_retained_message_that_its_queue_has_lost() {
+    run_alone("receiving.js", "retained", sample_options());
+}
+
+#[test]
 fn client_js_reloads_the_history_only_after_a_loss() {
     run_alone("receiving.js", "gap", sample_options());
 }
