@@ -44,6 +44,8 @@ struct Conduct {
     /// `None` if it has never succeeded.
     succeeded_at: Option<Millis>,
     streak: Option<Streak>,
+    /// Whether any attempt has timed out since its latest success.
+    has_timed_out: bool,
     /// Whether it was broken at its latest failure.
     was_broken: bool,
     /// No retry is its trial during this rest, which follows any failure. The [`Streak`] decides on first attempts.
@@ -112,7 +114,8 @@ impl Conducts {
     /// A member that leaves without a failure may have been repaired, so it starts afresh.
     pub(super) fn depart(&mut self, id: SessionId, has_failed: bool) {
         let conduct = self.members.remove(&id);
-        self.departed.extend(conduct.filter(|conduct| has_failed && conduct.streak.is_some()));
+        let is_suspect = |conduct: &Conduct| conduct.streak.is_some() || conduct.has_timed_out;
+        self.departed.extend(conduct.filter(|conduct| has_failed && is_suspect(conduct)));
         if self.departed.len() > DEPARTED_MAX {
             self.departed.pop_front();
         }
@@ -134,6 +137,7 @@ impl Conducts {
         conduct.succeeded_at = Some(now);
         conduct.failed_as = None;
         conduct.streak = None;
+        conduct.has_timed_out = false;
         conduct.was_broken = false;
         conduct.rest = None;
         conduct.further_retries = conduct.further_retries.saturating_add(is_retry.into());
@@ -151,6 +155,7 @@ impl Conducts {
         let Some(conduct) = self.members.get_mut(&id) else { return };
         conduct.failed_as.take_if(|_| counts);
         conduct.streak = streak;
+        conduct.has_timed_out |= failure.reason == FailureReason::Timeout;
         conduct.was_broken = is_broken;
         conduct.rest = (is_broken || is_beside_success).then_some(rest);
         conduct.further_retries = 0;
@@ -168,9 +173,8 @@ impl Conducts {
             .is_none_or(|streak| streak.last_assigned + REST_MESSAGES <= self.assigned || now - streak.last_at >= rest)
     }
 
-    /// Whether a first attempt has timed out since the member's latest success.
     pub(super) fn has_timed_out(&self, id: SessionId) -> bool {
-        self.members.get(&id).and_then(|conduct| conduct.streak).is_some_and(|streak| streak.timeouts > 0)
+        self.members.get(&id).is_some_and(|conduct| conduct.has_timed_out)
     }
 
     pub(super) fn has_rested(&self, id: SessionId, now: Millis) -> bool {

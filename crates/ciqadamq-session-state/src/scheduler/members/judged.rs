@@ -40,8 +40,15 @@ impl<R: Fn(SessionId, usize) -> bool> Candidates<'_, R> {
     /// The member that holds fewest. One with a retry comes last, because that message may crash it.
     ///
     /// A lane that is catching up prefers a member that works, so that it does not serve as the trial of a broken one again.
+    /// While those are all busy, it may bring another member back.
     pub(in crate::scheduler) fn for_fresh(&self, is_catching_up: bool) -> Option<SessionId> {
-        self.free().min_by_key(|(_, member)| member.rank_for_fresh(is_catching_up)).map(|(id, _)| id)
+        let is_all_busy =
+            is_catching_up && !self.with_room().any(|(_, member)| member.is_working && member.held.is_empty());
+        let rank = |&(id, member): &(SessionId, &Member)| {
+            let is_needed = is_all_busy && self.may_relieve(id, member);
+            member.rank_for_fresh(is_catching_up && !is_needed)
+        };
+        self.free().min_by_key(rank).map(|(id, _)| id)
     }
 
     /// A retry waits for the members of the best rank. If it `may_be_trial`, a member whose latest attempt has failed may get it instead.
@@ -51,20 +58,28 @@ impl<R: Fn(SessionId, usize) -> bool> Candidates<'_, R> {
         let preferred = self.free().filter(|(id, member)| {
             rank(*id, member) == best && self.conducts.takes_retry(*id, member.retries, retry.goes_alone)
         });
-        let mut on_trial = self.with_room().filter(|(id, member)| {
-            let is_due = !member.is_working && member.held.is_empty() && self.conducts.has_rested(*id, self.now);
-            retry.may_be_trial && is_due && rank(*id, member) < best
-        });
+        let mut outranked = self.with_room().filter(|(id, member)| retry.may_be_trial && rank(*id, member) < best);
         let chosen = if best.is_working {
-            // A member that hangs would keep the message for longer than one that is busy.
-            let trial = || on_trial.find(|(id, _)| !self.conducts.has_timed_out(*id));
+            let trial = || outranked.find(|(id, member)| self.may_relieve(*id, member));
             preferred.min_by_key(|(_, member)| (member.retries, Reverse(member.heard))).or_else(trial)
         } else {
             // No member is known to work, so all take turns, and the first to recover is found.
-            let broken = on_trial.filter(|(id, _)| self.conducts.is_broken(*id));
+            let broken =
+                outranked.filter(|(id, member)| self.conducts.is_broken(*id) && self.awaits_trial(*id, member));
             broken.chain(preferred).min_by_key(|(_, member)| member.heard)
         };
         chosen.map(|(id, _)| id)
+    }
+
+    /// Whether a member may get a message that the busy working members would otherwise get.
+    ///
+    /// One that hangs would keep it for longer than they do.
+    fn may_relieve(&self, id: SessionId, member: &Member) -> bool {
+        self.awaits_trial(id, member) && !self.conducts.has_timed_out(id)
+    }
+
+    fn awaits_trial(&self, id: SessionId, member: &Member) -> bool {
+        !member.is_working && member.held.is_empty() && self.conducts.has_rested(id, self.now)
     }
 
     /// The members that may get a message now.

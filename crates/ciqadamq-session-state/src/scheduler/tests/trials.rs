@@ -25,12 +25,12 @@ fn a_message_reaches_a_repaired_worker_when_the_other_begins_to_fail() {
     }
 }
 
-/// The seconds that four workers need for one message from each of 600 senders. The first recovers a second before the others.
-fn secs_to_drain(mut world: World, outage_secs: Millis) -> usize {
+/// The seconds that four workers need for 1,200 messages, once all work. The first recovers `lead_secs` before the others.
+fn secs_to_drain(mut world: World, senders: u64, outage_secs: Millis, lead_secs: Millis) -> usize {
     world.workers.iter_mut().for_each(|worker| worker.job = 60);
-    (100..700).for_each(|user| _ = world.send(user, Acknowledge));
+    (0..1200).for_each(|number| _ = world.send(100 + number % senders, Acknowledge));
     world.run(outage_secs, 0.0, |_, _, _| Some(Refuse));
-    run_while_only_first_works(&mut world, outage_secs.min(1));
+    world.run(lead_secs, 0.0, |_, worker, _| (worker > 0).then_some(Refuse));
     let drained = (1..100).find(|_| {
         world.run_well(1, 0.0);
         world.open.is_empty()
@@ -39,16 +39,30 @@ fn secs_to_drain(mut world: World, outage_secs: Millis) -> usize {
     drained.unwrap()
 }
 
-fn run_while_only_first_works(world: &mut World, secs: Millis) {
-    world.run(secs, 0.0, |_, worker, _| (worker > 0).then_some(Refuse));
+#[test]
+fn workers_that_recover_one_after_another_all_drain_the_queue() {
+    for senders in [20, 100, 1200] {
+        for lead_secs in [1, 3, 8] {
+            for (stopped, refusing) in worlds(4).zip(worlds(4)) {
+                let after_stop = secs_to_drain(stopped, senders, 0, 0);
+                let after_failures = secs_to_drain(refusing, senders, 10, lead_secs);
+                assert!(after_failures <= 2 * after_stop, "{senders}: {after_failures} s against {after_stop} s");
+            }
+        }
+    }
 }
 
 #[test]
-fn workers_that_recover_one_after_another_all_drain_the_retries() {
-    for (stopped, refusing) in worlds(4).zip(worlds(4)) {
-        let after_stop = secs_to_drain(stopped, 0);
-        let after_failures = secs_to_drain(refusing, 20);
-        assert!(after_failures <= 2 * after_stop, "{after_failures} s against {after_stop} s");
+fn a_worker_that_hangs_takes_only_one_retry_from_the_busy_ones() {
+    for (number, mut world) in worlds(2).enumerate() {
+        (100..400).for_each(|user| _ = world.send(user, Acknowledge));
+        world.run(10, 0.0, |_, _, _| Some(Refuse));
+        world.workers.iter_mut().for_each(|worker| worker.job = 1500);
+        world.run_well(5, 0.0);
+        world.workers.push(Default::default());
+        world.workers[2].changes_name = number % 2 == 1;
+        world.run(300, 0.0, |_, worker, _| (worker == 2).then_some(Hang));
+        assert_eq!((world.workers[2].attempts, world.open.len()), (1, 0));
     }
 }
 
