@@ -8,7 +8,7 @@ const ENGINE: &str = "rmqtt 0.24.0";
 
 /// Logs the start of this process.
 pub fn print(loaded: &Loaded) {
-    let Loaded { config, source, warnings } = loaded;
+    let Loaded { config, source, warnings, .. } = loaded;
     info!(version = env!("CARGO_PKG_VERSION"), engine = ENGINE, pid = std::process::id(), "ciqadamq");
     info!(%source, "configuration");
     for (key, addr) in config.mqtt.listeners() {

@@ -38,6 +38,10 @@ fuzz_target!(|data: &[u8]| -> Corpus {
             if shown.contains("(redacted)") {
                 return Corpus::Keep;
             }
+            // A preset brings back an entry that the text has removed from it.
+            if config.preset.name.is_some() && text.contains("false") {
+                return Corpus::Keep;
+            }
             let again = values::from_text(&shown, &["rmqtt-retainer", "rmqtt-http-api"])
                 .unwrap_or_else(|problems| panic!("{shown}\n{problems}"));
             assert_eq!(values::effective(&again), shown);

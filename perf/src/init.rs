@@ -32,12 +32,13 @@ pub fn write_site(
 
     let path = dir.join(SITE).join("ciqadamq.toml");
     let mut text = fs::read_to_string(&path)?;
-    let edits = [
-        ("tcp_addr", place.mqtt.to_string()),
-        ("ws_addr", place.ws.to_string()),
-        ("addr", place.api.to_string()),
-        ("grace_secs", "0s".to_owned()),
-    ];
+    let mut edits =
+        vec![("tcp_addr", place.mqtt.to_string()), ("ws_addr", place.ws.to_string()), ("addr", place.api.to_string())];
+    if text.contains("[preset]") {
+        text += "\n[presence]\ngrace_secs = 0\n";
+    } else {
+        edits.push(("grace_secs", "0s".to_owned()));
+    }
     for (key, value) in edits {
         let line = text.lines().find(|line| line.starts_with(&format!("{key} = ")));
         let line = line.with_context(|| format!("`init` has not written the key `{key}`"))?;

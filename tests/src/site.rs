@@ -95,7 +95,8 @@ impl Site {
         plan.tls.install(&machine);
         let mut init = crate::command(&machine);
         init.envs(first_node.env.clone()).arg("init").arg(self.dir());
-        init.args(["--data-dir", "data", "--memory", "4GB", "--node", &Self::HOSTS.join(",")]);
+        init.args(["--preset", "chat", "--memory", "4GB", "--disk", "20GB"]);
+        init.args(["--data-dir", "data", "--node", &Self::HOSTS.join(",")]);
         init.args(["--tls-cert", TlsFiles::CHAIN, "--tls-key", TlsFiles::KEY]);
         if plan.tls.ca.is_some() {
             init.args(["--tls-ca", TlsFiles::CA]);

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use ciqadamq_config::{
-    capacity, data_directory, effective, load_strictly, lowered_alarm, plugins, settings, thresholds,
+    capacity, data_directory, effective_with_sources, load_strictly, lowered_alarm, plugins, settings, thresholds,
 };
 use clap::Args;
 
@@ -13,13 +13,13 @@ use crate::production;
 
 #[derive(Debug, Args)]
 pub struct CheckConfigArgs {
-    /// Print the effective configuration as TOML, with secrets redacted and the plugins listed
+    /// Print the effective configuration as TOML, with each value's source, secrets redacted and the plugins listed
     #[arg(long)]
     print: bool,
     /// Also fail for each setting that is unsafe in production. This reads the secrets, so run it as the node runs
     #[arg(long)]
     production: bool,
-    /// Allow a setting that --production refuses; may be repeated
+    /// Allow a setting that --production refuses, as the key production.accept does; may be repeated
     #[arg(long, value_name = "KEY", value_delimiter = ',', requires = "production")]
     accept: Vec<String>,
 }
@@ -47,6 +47,9 @@ pub fn run(global: &Global, args: &CheckConfigArgs) -> ExitCode {
     if let Some(capacity) = capacity::describe(&settings::session_log(&loaded.config), loaded.config.keeps_sessions()) {
         text += &format!("\n{capacity}\n{}", capacity::describe_additions(&loaded.config));
     }
+    if loaded.config.preset.name.is_some() {
+        text += &format!("\n{}", capacity::describe_users(&loaded.config));
+    }
     if let Some(thresholds) = thresholds::of_config(&loaded.config) {
         text += &format!("\n{thresholds}");
     }
@@ -56,7 +59,9 @@ pub fn run(global: &Global, args: &CheckConfigArgs) -> ExitCode {
     if args.print {
         // Standard output must be valid TOML.
         eprintln!("{text}");
-        text = format!("# The effective configuration. Secrets are redacted.\n\n{}\n", effective(&loaded.config));
+        text = "# The effective configuration. Secrets are redacted.\n".into();
+        text += "# The comment above a value gives its source. A value without one is the default.\n\n";
+        text += &format!("{}\n", effective_with_sources(&loaded.config, &loaded.places));
         text += &format!("# plugins that start: {}\n", plugins::running(&loaded.config).join(", "));
         text += &format!("# plugins of this build: {}", plugins::all().join(", "));
     }

@@ -8,15 +8,19 @@ mod configuration;
 mod files;
 mod host;
 mod secrets;
+mod shared;
 mod shell;
 mod site;
+mod size;
 mod steps;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::anyhow;
 use ciqadamq_config::production::{self, Risk};
 use ciqadamq_config::{Config, from_text};
+use toml_edit::DocumentMut;
 
 pub use self::args::InitArgs;
 use self::site::Site;
@@ -33,12 +37,12 @@ pub fn run(args: &InitArgs) -> ExitCode {
 fn create(args: &InitArgs) -> anyhow::Result<String> {
     let site = Site::plan(args)?;
     let mut contents = secrets::generate(&site);
-    for node in &site.nodes {
-        contents.push((node.config.clone(), configuration::render(&site, node)?));
-    }
+    let documents: Vec<_> =
+        site.nodes.iter().map(|node| configuration::render(&site, node)).collect::<Result<_, _>>()?;
+    contents.extend(configuration_files(&site, &documents));
     // The other nodes differ only in their ids, hosts and directories, which the plan has checked.
-    let config = parse(&configuration::render(&site, &site.nodes[0])?)?;
-    let accepted = check(&config, args)?;
+    let config = parse(&documents[0].to_string())?;
+    let unrecorded = check(&config, args)?;
     files::create(&site, &contents)?;
 
     let of_machine = production::machine_risks(&config);
@@ -46,7 +50,17 @@ fn create(args: &InitArgs) -> anyhow::Result<String> {
     {
         eprintln!("warning: {warning}");
     }
-    Ok(steps::describe(&site, &config, &accepted))
+    Ok(steps::describe(&site, &config, &unrecorded))
+}
+
+/// Returns each file's path and text.
+fn configuration_files(site: &Site<'_>, documents: &[DocumentMut]) -> Vec<(PathBuf, String)> {
+    let paths = site.nodes.iter().map(|node| node.config.clone());
+    let Some(shared_path) = site.shared_file() else {
+        return paths.zip(documents.iter().map(ToString::to_string)).collect();
+    };
+    let (shared, own) = shared::split(documents, &shared_path);
+    paths.zip(own).chain([(shared_path, shared)]).collect()
 }
 
 /// Reports a flag's invalid value by its key, because the file with that line is never written.
@@ -57,11 +71,14 @@ fn parse(text: &str) -> anyhow::Result<Config> {
     })
 }
 
-/// Returns the accepted risks. A proxy that ends TLS needs the plain ports, so `--proxy` accepts those.
+/// Returns the accepted risks that the configuration does not record. Those are the plain ports behind `--proxy`, on a
+/// site without a preset.
 fn check(config: &Config, args: &InitArgs) -> anyhow::Result<Vec<Risk>> {
     let mut accepted = args.accept.clone();
     if !args.proxy.is_empty() {
         accepted.extend(production::plain_ports(config).into_iter().map(|risk| risk.key));
     }
-    require_accepted(production::risks(config), &accepted)
+    let mut risks = require_accepted(production::risks(config), &accepted)?;
+    risks.retain(|risk| !config.production.accept.contains(&risk.key));
+    Ok(risks)
 }

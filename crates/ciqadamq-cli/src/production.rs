@@ -8,13 +8,14 @@ use ciqadamq_secrets::{Duplicate, Finding, SecretId, State, TokenFinding};
 
 use crate::secrets_check;
 
-/// Returns the risks whose keys are in `accepted`, and fails if there is any other. It reads each secret once.
+/// Returns the risks whose keys are in `accepted` or `production.accept`, and fails if there is any other. It reads
+/// each secret once.
 pub fn check(config: &Config, accepted: &[String]) -> anyhow::Result<Vec<Risk>> {
     let secrets = secrets_check::look(config)?;
     let mut found = [risks(config), machine_risks(config)].concat();
     found.extend(secrets.findings.iter().filter_map(|finding| node_secret(config, finding)));
     found.extend(secrets.tokens.iter().filter_map(|finding| named_secret(config, finding)));
-    require_accepted(found, accepted)
+    require_accepted(found, &[accepted, &config.production.accept].concat())
 }
 
 /// Returns `risks` if all their keys are in `accepted`, and otherwise an error that lists the others.
@@ -23,7 +24,8 @@ pub fn require_accepted(risks: Vec<Risk>, accepted: &[String]) -> anyhow::Result
     let Some(first) = refused.first() else { return Ok(accepted) };
     let lines: String = refused.iter().map(|risk| format!("\n  {risk}")).collect();
     bail!(
-        "the configuration is unsafe for production:{lines}\nTo keep a setting on purpose, name it as in --accept {}",
+        "the configuration is unsafe for production:{lines}\nTo keep a setting on purpose, name it as in --accept {}, or in the \
+         list production.accept",
         first.key
     )
 }

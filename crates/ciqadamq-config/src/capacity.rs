@@ -1,12 +1,12 @@
 //! The memory and the disk space that a full session store takes. `docs/operating/sizing.md` explains the figures.
 
-mod fit;
+mod users;
 
 use ciqadamq_resources::memory::CONNECTION_BYTES;
 use ciqadamq_session_log::{Durability, LogConfig};
 use ciqadamq_session_state::EVENT_PREFIX;
 
-pub use self::fit::Fit;
+pub use self::users::describe_users;
 use crate::{Config, settings};
 
 /// The memory of a node without sessions.
@@ -52,7 +52,7 @@ pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
         return Some("store: mqtt.msg_max_bytes is 0, so its size has no limit".into());
     }
     let store = FullStore::new(log);
-    let FullStore { bytes, messages, usual_entries, most_entries, .. } = store;
+    let messages = store.messages;
     let cause =
         if messages == log.limits.store_messages as f64 { "" } else { ", which is all that mqtt.msg_max_bytes allows" };
     let mut text = format!(
@@ -64,16 +64,8 @@ pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
         CONNECTION_BYTES / 1000,
     );
     if log.durability != Durability::Memory {
-        // Files may be half garbage, and a node that catches up receives all messages beside its own.
-        let copies = if log.is_clustered { 3.0 } else { 2.0 };
-        // Two snapshots, a third that is being sent, and the log.
-        let snapshots = |bytes: f64| 4.0 * bytes.max(log.checkpoint_bytes as f64);
-        // Each entry beyond a message's first takes the place of content.
-        let content = |entries: f64| bytes - (entries - messages) * ENTRY_CHARGE + messages * MESSAGE_DISK;
-        let usual = copies * content(messages) + snapshots(usual_entries * ENTRY_DISK);
-        let with_rooms = copies * content(most_entries) + snapshots(most_entries * ENTRY_DISK_MAX);
         let place = if log.is_clustered { "on each node of the cluster" } else { "on a single node" };
-        text += &format!("\n  disk: {} {place}, and 2 kB for each session", show_bytes(usual.max(with_rooms)));
+        text += &format!("\n  disk: {} {place}, and 2 kB for each session", show_bytes(store.disk(log)));
     }
     Some(text)
 }
@@ -132,6 +124,12 @@ pub(crate) fn most_node_memory(config: &Config) -> f64 {
     memory_beside_store(config) + store.most_memory() + in_work_queues
 }
 
+/// The most disk space of a full store.
+pub(crate) fn most_disk(config: &Config) -> f64 {
+    let log = settings::session_log(config);
+    if log.durability == Durability::Memory { 0.0 } else { FullStore::new(&log).disk(&log) }
+}
+
 fn memory_beside_store(config: &Config) -> f64 {
     let connections = config.mqtt.max_connections as f64 * CONNECTION_BYTES as f64;
     NODE_MEMORY + connections + key_memory(config.mqtt.idempotency_keys)
@@ -160,6 +158,19 @@ impl FullStore {
         self.content_in_memory + PEAK * (self.messages * MESSAGE_MEMORY + self.usual_entries * ENTRY_MEMORY)
     }
 
+    fn disk(&self, log: &LogConfig) -> f64 {
+        let Self { bytes, messages, usual_entries, most_entries, .. } = *self;
+        // Files may be half garbage, and a node that catches up receives all messages beside its own.
+        let copies = if log.is_clustered { 3.0 } else { 2.0 };
+        // Two snapshots, a third that is being sent, and the log.
+        let snapshots = |bytes: f64| 4.0 * bytes.max(log.checkpoint_bytes as f64);
+        // Each entry beyond a message's first takes the place of content.
+        let content = |entries: f64| bytes - (entries - messages) * ENTRY_CHARGE + messages * MESSAGE_DISK;
+        let usual = copies * content(messages) + snapshots(usual_entries * ENTRY_DISK);
+        let with_rooms = copies * content(most_entries) + snapshots(most_entries * ENTRY_DISK_MAX);
+        usual.max(with_rooms)
+    }
+
     /// The further memory if work queues hold all that the backend's queues may.
     fn work_memory(&self) -> f64 {
         PEAK * WORK_MEMORY * BACKEND_SHARE * self.most_entries
@@ -182,6 +193,23 @@ pub(crate) fn show_bytes(bytes: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// If this fails, the code needs more than the frozen preset allows for. Do not change the preset.
+    #[test]
+    fn the_preset_fits_the_memory_and_the_disk_that_it_is_given() {
+        let cluster = "cluster = { enabled = true, node_id = 1, leader_id = 1, node_grpc_addrs = ['1@a:1', '2@b:1'] }";
+        for memory in [256_u64, 300, 512, 1024, 1536, 4096, 12_288, 44_000, 49_152, 1 << 20].map(|size| size << 20) {
+            for disk in [1_u64, 2, 5, 20, 47, 50, 1024].map(|size| size << 30) {
+                let preset = format!("name = 'chat', memory = {memory}, disk = {disk}, backend_url = 'https://a'");
+                let text = format!("preset = {{ {preset} }}\n{cluster}\napi.token = 'a-token-for-this-test'");
+                let config = crate::from_text(&text).unwrap();
+                assert!(most_node_memory(&config) <= 0.75 * memory as f64, "{preset}");
+                assert!(most_disk(&config) <= 0.8 * disk as f64, "{preset}");
+                let limits = &config.limits;
+                assert!(limits.input_messages_per_user > 0 && limits.input_bytes_per_user > 0, "{preset}");
+            }
+        }
+    }
 
     #[test]
     fn the_estimate_follows_the_limits_and_the_durability() {

@@ -19,13 +19,18 @@ pub fn applies(key: &str, started: &Config, new: &Config) -> bool {
     if key == HTTP_GROUPS {
         return started.http_groups.iter().map(fixed_part).eq(new.http_groups.iter().map(fixed_part));
     }
-    always_applies(key)
+    always_applies(key) || is_indirect(key)
+}
+
+/// Whether this key only decides the values of other keys, whose own rules then apply.
+pub fn is_indirect(key: &str) -> bool {
+    key == "include" || key.starts_with("preset.")
 }
 
 /// Whether a reload applies every change of this key.
 pub fn always_applies(key: &str) -> bool {
     let is_acl_rule = key.starts_with("acl.") && key != "acl.enabled";
-    key == "log" || is_acl_rule || quotas::KEYS.contains(&key)
+    key == "log" || key.starts_with("production.") || is_acl_rule || quotas::KEYS.contains(&key)
 }
 
 /// The settings of an HTTP group that only a restart changes.

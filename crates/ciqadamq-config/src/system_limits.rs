@@ -36,7 +36,7 @@ pub(crate) fn warnings(config: &Config) -> Vec<String> {
     let memory = memory_limit(config);
     let mut warnings: Vec<String> = memory.map(|limit| memory_warnings(config, limit)).unwrap_or_default();
     // The broker raises its soft limit when it starts.
-    warnings.extend(files::limits().and_then(|limits| file_warning(config, limits.hard)));
+    warnings.extend(files::limits().and_then(|limits| file_warning(config.mqtt.max_connections, limits.hard)));
     warnings
 }
 
@@ -44,22 +44,33 @@ fn memory_warnings(config: &Config, limit: u64) -> Vec<String> {
     let mut warnings: Vec<String> = Vec::new();
     let shown = show_bytes(limit as f64);
     if config.limits.memory_bytes > limit {
-        warnings.push(format!("limits.memory_bytes has no effect: the cgroup or machine allows only {shown}"));
+        warnings.push(match config.preset.memory == Some(config.limits.memory_bytes) {
+            true => format!("preset.memory is more than the {shown} that the cgroup or machine allows"),
+            false => format!("limits.memory_bytes has no effect: the cgroup or machine allows only {shown}"),
+        });
     }
     let needed = usual_node_memory(config);
     if needed > limit as f64 {
         warnings.push(format!(
-            "the memory limit is {shown}, but this node needs about {} with a full store; \
-             add memory, or lower mqtt.msg_max_msgs, mqtt.msg_max_bytes or mqtt.max_connections",
-            show_bytes(needed)
+            "the memory limit is {shown}, but this node needs about {} with a full store; add memory, or lower {}",
+            show_bytes(needed),
+            memory_keys(config)
         ));
     }
     warnings
 }
 
-pub(crate) fn file_warning(config: &Config, limit: u64) -> Option<String> {
+/// The keys that decide how much memory a node can take.
+pub(crate) fn memory_keys(config: &Config) -> &'static str {
+    match config.preset.name {
+        Some(_) => "preset.memory, or the limits that override the preset's",
+        None => "mqtt.msg_max_msgs, mqtt.msg_max_bytes or mqtt.max_connections",
+    }
+}
+
+pub(crate) fn file_warning(max_connections: usize, limit: u64) -> Option<String> {
     let allowed = files::allowed(limit, Caller::Client);
-    let is_low = match config.mqtt.max_connections as u64 {
+    let is_low = match max_connections as u64 {
         0 => limit < OPEN_FILES_LOW,
         wanted => wanted >= allowed,
     };
@@ -78,14 +89,14 @@ mod tests {
     #[test]
     fn only_limits_that_do_not_fit_are_warned_of() {
         let mut config = Config::default();
-        assert!(memory_warnings(&config, 1 << 30).is_empty() && file_warning(&config, 4096).is_none());
+        assert!(memory_warnings(&config, 1 << 30).is_empty() && file_warning(0, 4096).is_none());
         assert!(memory_warnings(&config, 256 << 20)[0].contains("needs about 340 MB"));
-        assert!(file_warning(&config, 400).is_some_and(|text| text.contains("fewer than 240 connections")));
+        assert!(file_warning(0, 400).is_some_and(|text| text.contains("fewer than 240 connections")));
 
         config.mqtt.max_connections = 100_000;
         config.limits.memory_bytes = 2 << 30;
         assert_eq!(memory_warnings(&config, 1 << 30).len(), 2);
         assert!(memory_warnings(&config, 1 << 30)[1].contains("needs about 1.6 GB"));
-        assert!(file_warning(&config, 100_000).is_some() && file_warning(&config, 101_000).is_none());
+        assert!(file_warning(100_000, 100_000).is_some() && file_warning(100_000, 101_000).is_none());
     }
 }

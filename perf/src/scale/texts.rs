@@ -144,7 +144,7 @@ fn plan(args: &Args) -> anyhow::Result<Vec<(Variant, PathBuf)>> {
 }
 
 fn has_batches(binary: &Path) -> anyhow::Result<bool> {
-    Ok(process::output(Command::new(binary).args(["init", "--help"]), ANSWER)?.contains("--batches"))
+    Ok(process::output(Command::new(binary).args(["init", "--help"]), ANSWER)?.contains("--preset"))
 }
 
 async fn measure(args: &Args, variant: Variant, binary: &Path, results: &mut Results) -> anyhow::Result<()> {

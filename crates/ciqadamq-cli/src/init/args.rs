@@ -1,8 +1,10 @@
 //! The arguments of `init`.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use ciqadamq_config::preset;
 use clap::Args;
 
 use super::host::Host;
@@ -11,12 +13,15 @@ use super::host::Host;
 pub struct InitArgs {
     /// The directory, which is created if necessary
     pub dir: PathBuf,
+    /// Recommended: let the configuration name this preset in place of its settings. The backend then gets batches, and a cluster's nodes share one file
+    #[arg(long, value_name = "NAME", value_parser = [preset::CHAT])]
+    preset: Option<String>,
+    /// The same as `--preset chat`
+    #[arg(long, requires = "backend", hide = true)]
+    batches: bool,
     /// The URL to which the broker posts the users' messages and all events [default: no HTTP groups]
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", value_parser = url)]
     pub backend: Option<String>,
-    /// Post lists of messages, which the backend acknowledges by their ids. Recommended: it is faster, and an error page loses no message
-    #[arg(long, requires = "backend")]
-    pub batches: bool,
     /// The certificate chain for all listeners, in PEM format. It must name every node
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
@@ -35,23 +40,38 @@ pub struct InitArgs {
     /// The memory of each node, such as 4GB [default: that of this machine]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub memory: Option<u64>,
+    /// The disk space for each node's data, such as 50GB [default: what is free on this machine]
+    #[arg(long, value_name = "SIZE", value_parser = size, requires = "preset")]
+    pub disk: Option<u64>,
     /// The directory for the stored data [default: `data` in DIR]
     #[arg(long, value_name = "PATH")]
     pub data_dir: Option<PathBuf>,
     /// Let users log in with the tokens of this OpenID Connect provider
-    #[arg(long, value_name = "URL", requires = "audience")]
+    #[arg(long, value_name = "URL", value_parser = url, requires = "audience")]
     pub issuer: Option<String>,
     /// The `aud` of your application's tokens; may be repeated
     #[arg(long, value_name = "NAME", requires = "issuer")]
     pub audience: Vec<String>,
     /// A regex for the userids that the backend may manage
-    #[arg(long, value_name = "REGEX", default_value = ".*[0-9].*|.{20,}")]
+    #[arg(long, value_name = "REGEX", default_value = preset::USERID_PATTERN)]
     pub userid_pattern: String,
-    /// Allow a setting that `check-config --production` refuses; may be repeated
+    /// Allow a setting that `check-config --production` refuses, and record that in the configuration; may be repeated
     #[arg(long, value_name = "KEY", value_delimiter = ',')]
     pub accept: Vec<String>,
 }
 
+impl InitArgs {
+    /// The name of the preset.
+    pub fn preset(&self) -> Option<&str> {
+        self.preset.as_deref().or(self.batches.then_some(preset::CHAT))
+    }
+}
+
+/// Drops the spaces and line ends that come from pasting.
+fn url(text: &str) -> Result<String, Infallible> {
+    Ok(text.trim().into())
+}
+
 fn size(text: &str) -> anyhow::Result<u64> {
-    ciqadamq_config::parse_size(text).context("expected a whole number with a unit, such as 1536MB or 4GB")
+    ciqadamq_config::parse_size(text).context("expected a number with a unit, such as 1536MB or 4GB")
 }

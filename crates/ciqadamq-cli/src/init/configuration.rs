@@ -1,58 +1,100 @@
-//! Builds a node's configuration file from the chat settings, whose comments it keeps.
+//! Builds the configuration of a node. Without a preset, it starts from the chat settings, and keeps their comments.
 
 use std::net::SocketAddr;
 use std::path::Path;
 
-use ciqadamq_core::EventKind;
+use ciqadamq_config::preset::{
+    BACKEND, BACKEND_FILTERS, BACKEND_SCOPES, CHAT_SETTINGS, INPUT_TOPIC, Sizing, USERID_PATTERN,
+};
+use ciqadamq_config::show_large_size;
 use toml_edit::{DocumentMut, Item, Table, Value};
 
-use super::site::{
-    API_PORT, BACKEND, CHAT, INTERNAL_PORT, LINK_PORT, MQTT_PORT, MQTT_TLS_PORT, Node, Site, WS_PORT, WSS_PORT,
-};
+use super::site::{API_PORT, INTERNAL_PORT, LINK_PORT, MQTT_PORT, MQTT_TLS_PORT, Node, Site, WS_PORT, WSS_PORT};
+use super::size::Limits;
 
 const HEADER: &str = "# Written by `ciqadamq init`. The manual's configuration reference describes every key.\n\
     # After an edit, run `ciqadamq check-config --production` with this file.\n\n";
-const INPUT_FILTER: &str = "chatsync/+";
+const PRESET_HEADER: &str = "# Written by `ciqadamq init`. The manual's configuration reference describes every key.\n\
+    # Any key here overrides the preset. `ciqadamq check-config --print` shows all values and their sources.\n\
+    # After an edit, run `ciqadamq check-config --production` on each node.\n\n";
 
-pub fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<String> {
-    let mut document: DocumentMut = CHAT.parse()?;
-    // The sample's first and last comments describe the sample itself.
-    document.set_trailing("");
+/// Returns all settings of the node.
+pub fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<DocumentMut> {
+    let mut document = match &site.size.limits {
+        Limits::Preset { disk } => preset(site, *disk),
+        Limits::Listed(limits) => chat_settings(site, limits)?,
+    };
     let mut root = Section(document.as_table_mut());
-    root.section("mqtt").0.decor_mut().set_prefix(HEADER);
-
-    limits(&mut root, site);
+    production(&mut root, site);
     listeners(&mut root, site, node);
     proxies(&mut root, site);
     backend(&mut root, site);
-    if !site.args.batches {
-        // A released command line must keep writing the same settings.
-        for key in ["tcp_nodelay", "max_topic_aliases"] {
-            root.section("mqtt").0.remove(key);
-        }
-    }
     logins(&mut root, site);
     directories(&mut root, site, node);
     cluster(&mut root, site, node)?;
-    Ok(document.to_string())
+    Ok(document)
 }
 
-fn limits(root: &mut Section<'_>, site: &Site<'_>) {
-    let fit = &site.limits;
-    let comment = format!("The limits suit {} of memory. `check-config` shows what they take.", megabytes(site.memory));
+fn preset(site: &Site<'_>, disk: u64) -> DocumentMut {
+    let mut document = DocumentMut::new();
+    let mut root = Section(document.as_table_mut());
+    let mut preset = root.section("preset");
+    preset.0.decor_mut().set_prefix(PRESET_HEADER);
+    preset.set("name", site.args.preset().unwrap_or_default());
+    let comment = "The limits follow from each node's memory and disk. Lowering either can drop stored messages.";
+    preset.explain("memory", show_large_size(site.size.memory), comment);
+    preset.set("disk", show_large_size(disk));
+    if let Some(url) = &site.args.backend {
+        let comment = r#"The broker posts lists of messages and events here, and needs the response {"done": [ids]}."#;
+        preset.explain("backend_url", url, comment);
+    }
+    document
+}
+
+fn chat_settings(site: &Site<'_>, limits: &Sizing) -> anyhow::Result<DocumentMut> {
+    let mut document: DocumentMut = CHAT_SETTINGS.parse()?;
+    // The sample's first and last comments describe the sample itself.
+    document.set_trailing("");
+    let mut root = Section(document.as_table_mut());
+    let mqtt = root.section("mqtt");
+    mqtt.0.decor_mut().set_prefix(HEADER);
+    // A released command line must keep writing the same settings.
+    for key in ["tcp_nodelay", "max_topic_aliases"] {
+        mqtt.0.remove(key);
+    }
+    listed_limits(&mut root, site, limits);
+    let topics = Value::from_iter([INPUT_TOPIC]);
+    root.section("acl").explain("publish_topics", topics, "Devices write to the backend on this topic.");
+    Ok(document)
+}
+
+fn listed_limits(root: &mut Section<'_>, site: &Site<'_>, sizing: &Sizing) {
+    let memory = megabytes(site.size.memory);
+    let comment = format!("The limits suit {memory} of memory. `check-config` shows what they take.");
     let mut mqtt = root.section("mqtt");
-    mqtt.explain("msg_max_msgs", integer(fit.store_messages), &comment);
-    mqtt.set("msg_max_bytes", megabytes(fit.store_bytes));
+    mqtt.explain("msg_max_msgs", integer(sizing.store_messages), &comment);
+    mqtt.set("msg_max_bytes", megabytes(sizing.store_bytes));
     let comment = "The backend can repeat a publish until it has made this many newer ones.";
-    mqtt.explain("idempotency_keys", integer(fit.idempotency_keys), comment);
-    mqtt.explain("max_connections", integer(fit.connections), "These fit beside a full store.");
+    mqtt.explain("idempotency_keys", integer(sizing.idempotency_keys), comment);
+    mqtt.explain("max_connections", integer(sizing.connections), "These fit beside a full store.");
 
     let mut limits = root.section("limits");
-    limits.set("input_messages_per_user", integer(fit.input_messages));
-    limits.set("input_bytes_per_user", megabytes(fit.input_bytes));
+    limits.set("input_messages_per_user", integer(sizing.input_messages));
+    limits.set("input_bytes_per_user", megabytes(sizing.input_bytes));
     let shares_machine = site.is_cluster() && site.is_local();
     if site.args.memory.is_some() || shares_machine {
-        limits.explain("memory_bytes", megabytes(site.memory), "The node keeps within this, also on a larger machine.");
+        limits.explain("memory_bytes", memory, "The node keeps within this, also on a larger machine.");
+    }
+}
+
+fn production(root: &mut Section<'_>, site: &Site<'_>) {
+    if site.args.preset().is_some() && site.has_tls_at_proxy() {
+        let comment = "Only the proxy, the backend and the nodes may reach the plain ports.";
+        root.section("production").explain("tls_at_proxy", true, comment);
+    }
+    if !site.args.accept.is_empty() {
+        let comment = "`check-config --production` allows these findings.";
+        root.section("production").explain("accept", Value::from_iter(&site.args.accept), comment);
     }
 }
 
@@ -83,33 +125,26 @@ fn proxies(root: &mut Section<'_>, site: &Site<'_>) {
     mqtt.explain("proxy_protocol", true, "These proxies must pass on each client's address.");
     mqtt.set("proxy_protocol_from", Value::from_iter(proxies));
     // A proxy that passes TLS through cannot replace the client's own X-Forwarded-For.
-    if site.certificate.is_none() {
+    if site.has_tls_at_proxy() {
         mqtt.set("forwarded_for_from", Value::from_iter(proxies));
     }
 }
 
+/// Adds what a preset lacks: without one the token and the HTTP group, and otherwise only the site's own userids.
 fn backend(root: &mut Section<'_>, site: &Site<'_>) {
-    let topics = Value::from_iter(["chatsync/{userid}"]);
-    root.section("acl").explain("publish_topics", topics, "Devices write to the backend on this topic.");
-
-    let mut token = root.section(&format!("api.tokens.{BACKEND}"));
-    token.set("scopes", Value::from_iter(["publish", "users", "read"]));
-    let comment = "All your userids must match this, and no other second level of your topics may.";
-    token.explain("userid_pattern", &site.args.userid_pattern, comment);
-
-    if let Some(url) = &site.args.backend {
-        let mut groups = root.section(&format!("http_groups.{BACKEND}"));
-        let end = if site.args.batches { "a response lists its id" } else { "the response is 2xx" };
-        groups.explain("url", url, &format!("The broker posts each message and event here, until {end}."));
-        let event_filters = EventKind::ALL.iter().map(|kind| kind.topic("+"));
-        groups.set("filters", Value::from_iter([INPUT_FILTER.to_owned()].into_iter().chain(event_filters)));
-        if site.args.batches {
-            groups.explain(
-                "batches",
-                true,
-                r#"A request has a list of items, and needs the response {"done": [ids]}."#,
-            );
-        }
+    let token = format!("api.tokens.{BACKEND}");
+    let has_preset = site.args.preset().is_some();
+    if !has_preset {
+        root.section(&token).set("scopes", Value::from_iter(BACKEND_SCOPES));
+    }
+    if !has_preset || site.args.userid_pattern != USERID_PATTERN {
+        let comment = "All your userids must match this, and no other second level of your topics may.";
+        root.section(&token).explain("userid_pattern", &site.args.userid_pattern, comment);
+    }
+    if !has_preset && let Some(url) = &site.args.backend {
+        let mut group = root.section(&format!("http_groups.{BACKEND}"));
+        group.explain("url", url, "The broker posts each message and event here, until the response is 2xx.");
+        group.set("filters", Value::from_iter(BACKEND_FILTERS));
     }
 }
 
@@ -146,8 +181,10 @@ fn cluster(root: &mut Section<'_>, site: &Site<'_>, node: &Node) -> anyhow::Resu
         cluster.set("peer_ca", text(certificate.peer_ca()?));
     }
     root.section("api").explain("internal_addr", address(site, node, INTERNAL_PORT), private);
-    let comment = "This plugin's port cannot use TLS. The nodes exchange their routes without it.";
-    root.section("plugins").explain("disable", Value::from_iter(["rmqtt-cluster-raft"]), comment);
+    if site.args.preset().is_none() {
+        let comment = "This plugin's port cannot use TLS. The nodes exchange their routes without it.";
+        root.section("plugins").explain("disable", Value::from_iter(["rmqtt-cluster-raft"]), comment);
+    }
     Ok(())
 }
 

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use ciqadamq_config::preset::BACKEND;
 use ciqadamq_core::SecretName;
 use ciqadamq_secrets::SecretId;
 
 use super::shell::quote;
-use super::site::{BACKEND, Site};
+use super::site::Site;
 
 /// Returns each file's path and text.
 pub fn generate(site: &Site<'_>) -> Vec<(PathBuf, String)> {

@@ -3,20 +3,13 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
-use ciqadamq_config::capacity::Fit;
-use ciqadamq_config::{Config, connection_limit, from_text, memory_limit};
+use anyhow::{bail, ensure};
 
 use super::InitArgs;
 use super::certificate::{Authority, Certificate, NAME_THE_AUTHORITY};
 use super::files::absolute;
 use super::host::Host;
-
-/// The only source of the chat settings.
-pub const CHAT: &str = include_str!("../../../../configs/chat.toml");
-
-/// The name of the backend's token, and of its section of HTTP groups.
-pub const BACKEND: &str = "backend";
+use super::size::Size;
 
 pub const MQTT_PORT: u16 = 1883;
 pub const WS_PORT: u16 = 8083;
@@ -26,17 +19,13 @@ pub const API_PORT: u16 = 8090;
 pub const INTERNAL_PORT: u16 = 8091;
 pub const LINK_PORT: u16 = 5363;
 
-const MEMORY_MIN_MB: u64 = 256;
-
 pub struct Site<'a> {
     pub args: &'a InitArgs,
     pub dir: PathBuf,
     pub certificate: Option<Certificate>,
     /// At least one.
     pub nodes: Vec<Node>,
-    /// The memory of each node, in bytes.
-    pub memory: u64,
-    pub limits: Fit,
+    pub size: Size,
     pub warnings: Vec<String>,
 }
 
@@ -56,25 +45,15 @@ impl<'a> Site<'a> {
             _ => None,
         };
         let hosts = hosts(args, certificate.as_ref())?;
-        let memory = memory(args, &hosts)?;
-        let mut limits = Fit::new(&from_text(CHAT)?, memory);
-
         let mut warnings = Vec::new();
-        if let Some(allowed) = connection_limit().filter(|allowed| *allowed < limits.connections) {
-            warnings.push(format!(
-                "the open file limit allows {allowed} connections, and the memory {}; for more, raise that limit \
-                 (ulimit -Hn, LimitNOFILE) and mqtt.max_connections",
-                limits.connections
-            ));
-            limits.connections = allowed;
-        }
+        let size = Size::plan(args, &hosts, &data_dir, &mut warnings)?;
         if let Some(Certificate { authority: Authority::Unknown, .. }) = certificate {
             warnings.push(format!(
                 "this machine does not trust the certificate, so browsers may refuse it too; {NAME_THE_AUTHORITY}"
             ));
         }
         let nodes = nodes(hosts, &dir, &data_dir);
-        Ok(Self { args, dir, certificate, nodes, memory, limits, warnings })
+        Ok(Self { args, dir, certificate, nodes, size, warnings })
     }
 
     pub fn is_cluster(&self) -> bool {
@@ -84,6 +63,16 @@ impl<'a> Site<'a> {
     /// Whether all nodes run on this machine, and no other can reach them.
     pub fn is_local(&self) -> bool {
         self.nodes.iter().all(|node| node.host.is_loopback())
+    }
+
+    /// Whether a proxy ends TLS, so that the nodes have plain ports.
+    pub fn has_tls_at_proxy(&self) -> bool {
+        !self.args.proxy.is_empty() && self.certificate.is_none()
+    }
+
+    /// The file that the nodes' own files include, if they have one.
+    pub fn shared_file(&self) -> Option<PathBuf> {
+        (self.is_cluster() && self.args.preset().is_some()).then(|| self.dir.join("site.toml"))
     }
 
     pub fn secrets_dir(&self) -> PathBuf {
@@ -147,18 +136,6 @@ fn hosts(args: &InitArgs, certificate: Option<&Certificate>) -> anyhow::Result<V
 fn is_remote(network: &str) -> bool {
     let address = network.split_once('/').map_or(network, |(address, _)| address);
     address.parse().is_ok_and(|ip: IpAddr| !ip.is_loopback())
-}
-
-fn memory(args: &InitArgs, hosts: &[Host]) -> anyhow::Result<u64> {
-    let nodes_here = hosts.iter().filter(|host| host.is_loopback()).count().max(1) as u64;
-    let share = || Some(memory_limit(&Config::default())? / nodes_here);
-    let memory = args.memory.or_else(share).context("this system does not report its memory; use --memory")?;
-    ensure!(
-        memory >> 20 >= MEMORY_MIN_MB,
-        "a node needs at least {MEMORY_MIN_MB}MB of memory, and would have {}MB; give more, as in --memory 1GB",
-        memory >> 20
-    );
-    Ok(memory)
 }
 
 fn nodes(hosts: Vec<Host>, dir: &Path, data_dir: &Path) -> Vec<Node> {

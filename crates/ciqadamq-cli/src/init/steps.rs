@@ -45,8 +45,11 @@ fn summary(site: &Site<'_>, config: &Config) -> String {
         lines.push(format!("node {}: {clients}, with the API and the console at {}", node.id, site.api_url(node)));
     }
     lines.push(format!("token for the console: in {}", site.secrets_dir().join("api-token").display()));
-    lines.push(format!("connections: up to {} on a node with {}MB", site.limits.connections, site.memory >> 20));
+    lines.extend(site.shared_file().map(|path| format!("settings for all nodes: in {}", path.display())));
+    let connections = config.mqtt.max_connections;
+    lines.push(format!("connections: up to {connections} on a node with {}MB", site.size.memory >> 20));
     lines.extend(capacity::describe(&settings::session_log(config), true));
+    lines.push(capacity::describe_users(config));
     lines.join("\n")
 }
 

@@ -8,12 +8,12 @@ use ciqadamq_resources::files;
 
 use super::Risk;
 use crate::capacity::{most_node_memory, show_bytes};
-use crate::system_limits::file_warning;
+use crate::system_limits::{file_warning, memory_keys};
 use crate::{Config, SecretsProvider, memory_limit};
 
 /// The risks of running this configuration on this machine.
 pub fn machine_risks(config: &Config) -> Vec<Risk> {
-    let open_files = files::limits().and_then(|limits| file_warning(config, limits.hard));
+    let open_files = files::limits().and_then(|limits| file_warning(promised_connections(config), limits.hard));
     let mut risks = Vec::from_iter(memory(config));
     risks.extend(open_files.map(|text| Risk::new("mqtt.max_connections", text)));
     for (key, path) in secret_files(config).into_iter().filter(|(_, path)| is_readable_by_all(path)) {
@@ -22,14 +22,20 @@ pub fn machine_risks(config: &Config) -> Vec<Risk> {
     risks
 }
 
+/// A preset's limit only protects the memory, and says nothing of the devices that the site expects.
+fn promised_connections(config: &Config) -> usize {
+    let limit = config.mqtt.max_connections;
+    if config.preset.sizing().is_some_and(|sizing| sizing.connections == limit as u64) { 0 } else { limit }
+}
+
 fn memory(config: &Config) -> Option<Risk> {
     let limit = memory_limit(config)? as f64;
     let needed = most_node_memory(config);
     let text = format!(
-        "the node has {}, but takes up to {} with a full store; add memory, or lower mqtt.msg_max_bytes, \
-         mqtt.msg_max_msgs or mqtt.max_connections",
+        "the node has {}, but takes up to {} with a full store; add memory, or lower {}",
         show_bytes(limit),
-        show_bytes(needed)
+        show_bytes(needed),
+        memory_keys(config)
     );
     (needed > limit).then(|| Risk::new("limits.memory_bytes", text))
 }

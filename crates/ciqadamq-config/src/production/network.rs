@@ -4,17 +4,40 @@ use std::net::SocketAddr;
 use std::time::SystemTime;
 
 use super::{Risk, matching};
-use crate::values::{AUTH_HTTP_PLUGIN, HttpMethod, ROUTING_PLUGIN, is_unencrypted};
+use crate::values::{AUTH_HTTP_PLUGIN, HttpMethod, ROUTING_PLUGIN};
 use crate::{CertificateFile, Config, SecretsProvider, official};
 
 /// The listeners without TLS that other machines can reach.
 pub fn plain_ports(config: &Config) -> Vec<Risk> {
-    let Config { mqtt, api, cluster, rabbitmq, plugins, .. } = config;
-    let mut listeners = vec![
-        ("mqtt.tcp_addr", mqtt.tcp_addr, "set it to \"\", and use mqtt.tls_addr"),
-        ("mqtt.ws_addr", mqtt.ws_addr, "set it to \"\", and use mqtt.wss_addr"),
-        ("rabbitmq.amqp_addr", rabbitmq.amqp_addr, "remove it, and use rabbitmq.amqp_tls_addr"),
+    let Config { cluster, plugins, .. } = config;
+    let risk = |(key, addr, remedy): Listener, alternative: &str| {
+        let addr = addr.filter(is_public)?;
+        Some(Risk::new(key, format!("{addr} is open without TLS; {remedy}{alternative}")))
+    };
+    let mut risks = Vec::new();
+    if !config.production.tls_at_proxy {
+        let alternative = ", or set production.tls_at_proxy if only a private network reaches it";
+        risks.extend(own_listeners(config).into_iter().filter_map(|listener| risk(listener, alternative)));
+    }
+    // A proxy does not excuse the ports of official plugins, which no site needs to open.
+    let routing_addr = (cluster.enabled && plugins.starts(ROUTING_PLUGIN, true)).then_some(cluster.raft_laddr);
+    let of_plugins = [
         ("rmqtt-http-api", official::http_api_addr(config), "set http_laddr = \"127.0.0.1:6060\" in its file"),
+        ("cluster.raft_laddr", routing_addr, "add \"rmqtt-cluster-raft\" to plugins.disable"),
+    ];
+    risks.extend(of_plugins.into_iter().filter_map(|listener| risk(listener, "")));
+    risks
+}
+
+/// A listener's key, its address if it is on, and the way to give it TLS.
+type Listener = (&'static str, Option<SocketAddr>, &'static str);
+
+fn own_listeners(config: &Config) -> Vec<Listener> {
+    let Config { mqtt, api, cluster, rabbitmq, .. } = config;
+    let mut listeners = vec![
+        ("mqtt.tcp_addr", mqtt.tcp_addr, "set it to \"\" and use mqtt.tls_addr"),
+        ("mqtt.ws_addr", mqtt.ws_addr, "set it to \"\" and use mqtt.wss_addr"),
+        ("rabbitmq.amqp_addr", rabbitmq.amqp_addr, "remove it and use rabbitmq.amqp_tls_addr"),
     ];
     if api.tls_cert.is_none() {
         let remedy = "set api.tls_cert and api.tls_key";
@@ -22,19 +45,11 @@ pub fn plain_ports(config: &Config) -> Vec<Risk> {
         listeners.push(("api.internal_addr", api.internal_addr, remedy));
         listeners.push(("cluster.grpc_laddr", cluster.enabled.then_some(cluster.grpc_laddr), remedy));
     }
-    if cluster.enabled && plugins.starts(ROUTING_PLUGIN, true) {
-        let remedy = "add \"rmqtt-cluster-raft\" to plugins.disable";
-        listeners.push(("cluster.raft_laddr", Some(cluster.raft_laddr), remedy));
-    }
     if rabbitmq.management_tls_cert.is_none() {
         let remedy = "set rabbitmq.management_tls_cert and rabbitmq.management_tls_key";
         listeners.push(("rabbitmq.management_addr", rabbitmq.management_addr, remedy));
     }
-    let risk = |(key, addr, remedy): (&str, Option<SocketAddr>, &str)| {
-        let addr = addr.filter(is_public)?;
-        Some(Risk::new(key, format!("{addr} is open without TLS; {remedy}")))
-    };
-    listeners.into_iter().filter_map(risk).collect()
+    listeners
 }
 
 pub(super) fn risks(config: &Config) -> Vec<Risk> {
@@ -42,6 +57,7 @@ pub(super) fn risks(config: &Config) -> Vec<Risk> {
     let has_public_listener = mqtt.listeners().any(|(_, addr)| is_public(&addr));
     let asks_vault = matches!(config.secrets.provider(), SecretsProvider::HyperionVault | SecretsProvider::Vault);
     let asks_service = config.plugins.starts_own(AUTH_HTTP_PLUGIN);
+    let is_exposed = |url: &str| config.production.exposes(url);
     let mut risks = matching(&[
         (
             has_public_listener && mqtt.proxy_protocol && mqtt.proxy_protocol_from.is_empty(),
@@ -49,12 +65,12 @@ pub(super) fn risks(config: &Config) -> Vec<Risk> {
             "is empty, so a client can claim any address; list your proxies",
         ),
         (
-            asks_vault && config.secrets.addr.as_deref().is_some_and(is_unencrypted),
+            asks_vault && config.secrets.addr.as_deref().is_some_and(is_exposed),
             "secrets.addr",
             "secrets cross the network unencrypted; use https",
         ),
         (
-            asks_service && config.auth_http.user_path.as_deref().is_some_and(is_unencrypted),
+            asks_service && config.auth_http.user_path.as_deref().is_some_and(is_exposed),
             "auth_http.user_path",
             "passwords cross the network unencrypted; use https",
         ),
@@ -64,7 +80,7 @@ pub(super) fn risks(config: &Config) -> Vec<Risk> {
             "the service's access log can record the passwords; set it to \"post\"",
         ),
     ]);
-    for (name, _) in config.http_groups.iter().filter(|(_, group)| group.is_unencrypted()) {
+    for (name, _) in config.http_groups.iter().filter(|(_, group)| is_exposed(&group.url.address)) {
         risks.push(Risk::new(format!("http_groups.{name}.url"), "messages cross the network unencrypted; use https"));
     }
     risks.extend(config.certificate_files().iter().filter_map(expiry));

@@ -1,6 +1,7 @@
 //! Settings that lose acknowledged messages, or let one failure stop the site.
 
 use super::{Risk, matching};
+use crate::capacity::{most_disk, show_bytes};
 use crate::values::early_expiry;
 use crate::{Config, Durability};
 
@@ -40,5 +41,18 @@ pub(super) fn risks(config: &Config) -> Vec<Risk> {
         ),
     ]);
     risks.extend(early_expiry(mqtt).map(|text| Risk::new("mqtt.message_expiry_secs", text)));
+    risks.extend(disk(config));
     risks
+}
+
+/// Only a preset states the size of the disk.
+fn disk(config: &Config) -> Option<Risk> {
+    let available = config.preset.disk? as f64;
+    let needed = most_disk(config);
+    let text = format!(
+        "is {}, but a full store takes up to {}; add disk space, or remove the keys that override the preset's limits",
+        show_bytes(available),
+        show_bytes(needed)
+    );
+    (needed > available).then(|| Risk::new("preset.disk", text))
 }

@@ -35,6 +35,7 @@ pub const OTHER_AUTHENTICATION: &[&str] = &["rmqtt-auth-http", "rmqtt-auth-jwt"]
 
 /// All checks; `official` are the names of the official plugins that are compiled in.
 pub fn run(reading: &mut Reading, official: &[&str]) {
+    super::preset::check(reading);
     listeners(reading);
     tls(reading);
     expiry(reading);

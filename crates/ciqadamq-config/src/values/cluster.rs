@@ -82,7 +82,11 @@ fn problems(config: &Config) -> Vec<(&'static str, String)> {
     // These two reach the other nodes' copies through the routing plugin.
     for (name, is_default) in [("rmqtt-retainer", !config.keeps_sessions()), ("rmqtt-message-storage", false)] {
         if !has_routing_plugin && config.plugins.starts(name, is_default) {
-            let text = format!("`{name}` needs `{ROUTING_PLUGIN}` in a cluster; disable both or neither");
+            let remedy = match config.preset.name {
+                Some(_) => "the preset turns that off, so name both in plugins.enable, or neither",
+                None => "disable both or neither",
+            };
+            let text = format!("`{name}` needs `{ROUTING_PLUGIN}` in a cluster; {remedy}");
             found.push(("plugins.disable", text));
         }
     }

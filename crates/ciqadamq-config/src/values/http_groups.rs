@@ -11,9 +11,9 @@ use ciqadamq_session_state::{EVENT_PREFIX, UserEvent};
 use toml_edit::Value;
 
 pub(super) use self::secrets::read_environment;
-use self::secrets::{Headers, Target, TargetUrl, WebhookSecret};
+use self::secrets::{Headers, WebhookSecret};
+pub(super) use self::secrets::{Target, TargetUrl};
 use super::api_tokens::{check_secret_name, entry};
-use super::auth_http::is_unencrypted;
 use super::duration::Secs;
 use super::error::ValueError;
 use super::kinds::{Bool, FilePath, Input, Int, Kind, List, Opt, invalid, wrong_type};
@@ -94,13 +94,6 @@ group_keys! {
     max_messages: Int::<u64>(0, 1_000_000_000) => 0;
 }
 
-impl HttpGroup {
-    /// Whether its requests leave the machine without TLS.
-    pub fn is_unencrypted(&self) -> bool {
-        is_unencrypted(&self.url.address)
-    }
-}
-
 /// A table with one table for each group.
 pub struct HttpGroups;
 
@@ -130,7 +123,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, group) in &config.http_groups {
         warnings.extend(secrets::warnings(config, name, group));
-        if group.is_unencrypted() {
+        if config.production.exposes(&group.url.address) {
             warnings.push(format!("{HTTP_GROUPS}.{name}.url: messages cross the network unencrypted; use https"));
         }
     }

@@ -13,13 +13,15 @@ use super::api_tokens::ApiTokens;
 use super::auth_http::HttpMethod;
 use super::duration::{Millis, Secs};
 use super::error::ValueError;
-use super::http_groups::{HTTP_GROUPS, HttpGroup, HttpGroups};
+use super::http_groups::{HTTP_GROUPS, HttpGroup, HttpGroups, TargetUrl};
 use super::kinds::{
-    Addr, Bool, Checked, Choice, ClaimName, Database, FilePath, Filter, Hidden, HttpServer, Input, Int, Kind,
-    LargeSize, List, Networks, NodeList, Opt, Size, VaultPath,
+    Addr, Bool, Checked, Choice, ClaimName, Database, FilePath, Filter, Hidden, HttpServer, Input, Int, Kind, List,
+    Networks, NodeList, Opt, Url, VaultPath,
 };
 use super::model::{Config, Durability, OnDeny, RetainFor, SecretsProvider, VaultAuth};
 use super::oidc::{Audiences, RequiredClaims, check_claim, check_url};
+use super::preset;
+use super::size::{LargeSize, NodeSize, Size};
 
 /// One key.
 pub struct Key {
@@ -81,9 +83,18 @@ fn check_userid_pattern(regex: &str) -> Result<(), ValueError> {
 }
 
 keys! {
+    include = Opt(FilePath);
     log ("RUST_LOG") = Filter;
     shutdown_delay_secs ("SHUTDOWN_DELAY_SECS") = Secs::<u16>(0, 600);
     http_groups = HttpGroups;
+
+    preset.name = Opt(Choice(&[(preset::CHAT, preset::CHAT)]));
+    preset.memory ("PRESET_MEMORY") = Opt(NodeSize(preset::MEMORY_MIN));
+    preset.disk ("PRESET_DISK") = Opt(NodeSize(preset::DISK_MIN));
+    preset.backend_url ("PRESET_BACKEND_URL") = Opt(TargetUrl);
+
+    production.tls_at_proxy = Bool;
+    production.accept = List;
 
     mqtt.tcp_addr = Opt(Addr);
     mqtt.ws_addr = Opt(Addr);
@@ -205,9 +216,9 @@ keys! {
     auth.argon2.t_cost ("ARGON2_T_COST") = Int::<u32>(1, 32);
     auth.argon2.p_cost ("ARGON2_P_COST") = Int::<u32>(1, 16);
 
-    auth.oidc.issuer = Opt(Checked(|_| Ok(())));
+    auth.oidc.issuer = Opt(Url(|_| Ok(())));
     auth.oidc.audience = Audiences;
-    auth.oidc.jwks_url = Opt(Checked(check_url));
+    auth.oidc.jwks_url = Opt(Url(check_url));
     auth.oidc.ca_file = Opt(FilePath);
     auth.oidc.userid_claim = Checked(check_claim);
     auth.oidc.hash_userid = Bool;

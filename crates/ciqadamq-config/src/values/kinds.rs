@@ -108,66 +108,6 @@ impl<T: Copy + Display + PartialOrd + TryFrom<i64>> Kind for Int<T> {
     }
 }
 
-/// Bytes: an integer, or a string with a unit (`"512KB"`, `"1MB"`; 1 KB = 1024 bytes).
-pub struct Size(pub u32, pub u32);
-
-impl Kind for Size {
-    type Out = u32;
-    fn read(&self, input: Input<'_>) -> Result<u32, ValueError> {
-        let Self(min, max) = *self;
-        let wanted = format!("a size from {} to {}, such as \"1MB\"", show_size(min), show_size(max));
-        let bytes = match input {
-            Input::Toml(Value::Integer(i)) => u64::try_from(*i.value()).ok(),
-            other => parse_size(other.text(&wanted)?),
-        };
-        bytes
-            .and_then(|n| u32::try_from(n).ok())
-            .filter(|n| (min..=max).contains(n))
-            .ok_or(ValueError::Malformed { expected: wanted })
-    }
-    fn show(&self, value: &u32) -> Option<String> {
-        Some(format!("\"{}\"", show_size(*value)))
-    }
-}
-
-/// A [`Size`] that may exceed 4 GiB. It is shown as an integer, which programs that read the output expect.
-pub struct LargeSize(pub u64, pub u64);
-
-impl Kind for LargeSize {
-    type Out = u64;
-    fn read(&self, input: Input<'_>) -> Result<u64, ValueError> {
-        let Self(min, max) = *self;
-        let with_unit = || parse_size(input.text("a size").ok()?).filter(|bytes| (min..=max).contains(bytes));
-        let wanted = format!("an integer from {min} to {max} (bytes) or a size such as \"10GB\"");
-        Int(min, max).read(input).ok().or_else(with_unit).ok_or(ValueError::Malformed { expected: wanted })
-    }
-    fn show(&self, value: &u64) -> Option<String> {
-        Some(value.to_string())
-    }
-}
-
-/// Reads a number of bytes, which may have a unit, as in `10GB`.
-pub fn parse_size(text: &str) -> Option<u64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let factor = match text[digits..].trim().to_ascii_uppercase().as_str() {
-        "" | "B" => 1,
-        "K" | "KB" | "KIB" => 1024,
-        "M" | "MB" | "MIB" => 1024 * 1024,
-        "G" | "GB" | "GIB" => 1024 * 1024 * 1024,
-        _ => return None,
-    };
-    text[..digits].parse::<u64>().ok()?.checked_mul(factor)
-}
-
-fn show_size(bytes: u32) -> String {
-    match bytes {
-        n if n >= 1 << 20 && n % (1 << 20) == 0 => format!("{}MB", n >> 20),
-        n if n >= 1 << 10 && n % (1 << 10) == 0 => format!("{}KB", n >> 10),
-        n => format!("{n}B"),
-    }
-}
-
 /// An IP address and a port.
 pub struct Addr;
 
@@ -223,7 +163,7 @@ pub struct HttpServer;
 impl Kind for HttpServer {
     type Out = String;
     fn read(&self, input: Input<'_>) -> Result<String, ValueError> {
-        let text = input.text("a URL, such as \"https://host.example:8200\"")?;
+        let text = input.text("a URL, such as \"https://host.example:8200\"")?.trim();
         // The error does not quote the text, which may contain a password.
         ciqadamq_secrets::parse_address(text)?;
         Ok(text.to_owned())
@@ -254,6 +194,19 @@ impl Kind for Checked {
     fn read(&self, input: Input<'_>) -> Result<String, ValueError> {
         let text = input.text("a string")?;
         self.0(text).map(|()| text.to_owned())
+    }
+    fn show(&self, value: &String) -> Option<String> {
+        Some(quote(value))
+    }
+}
+
+/// A URL that a function checks. Spaces and line ends around it come from pasting, and are dropped.
+pub struct Url(pub fn(&str) -> Result<(), ValueError>);
+
+impl Kind for Url {
+    type Out = String;
+    fn read(&self, input: Input<'_>) -> Result<String, ValueError> {
+        Checked(self.0).read(Input::Text(input.text("a string")?.trim()))
     }
     fn show(&self, value: &String) -> Option<String> {
         Some(quote(value))

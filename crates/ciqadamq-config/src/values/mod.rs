@@ -1,7 +1,8 @@
-//! Reads the configuration. The environment overrides the file, and the command line overrides both.
+//! Reads the configuration. Its layers are the defaults, a preset, an included file, the file itself, the environment
+//! and the command line. Each overrides those before it.
 //!
 //! All problems are reported together, each with its place and remedy. A node does not start if there is any. Reading
-//! and checking are pure (`read`, `checks`); only [`load`], `files`, `layout` and `certificates` look at the disk.
+//! and checking are pure (`read`, `checks`); only [`load`], `include`, `files`, `layout` and `certificates` look at the disk.
 
 mod api_tokens;
 mod auth_http;
@@ -12,28 +13,28 @@ mod duration;
 mod error;
 mod files;
 mod http_groups;
+mod include;
 mod keys;
 mod kinds;
 mod layout;
 mod model;
 mod oidc;
 mod peer_trust;
+pub mod preset;
 mod print;
 mod problem;
+mod production;
 mod read;
 #[cfg(test)]
 mod reference;
 mod salvage;
+mod size;
 #[cfg(test)]
 mod tests;
 
 use std::ffi::OsString;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use ciqadamq_permissions::explain_read;
-
-pub(crate) use auth_http::is_unencrypted;
 pub use auth_http::{AUTH_HTTP_PLUGIN, HttpMethod};
 pub use certificates::CertificateFile;
 pub use checks::{OTHER_AUTHENTICATION, OWN_PLUGINS};
@@ -42,16 +43,17 @@ pub use duration::show_secs;
 pub use files::Source;
 pub use http_groups::{HTTP_GROUPS, HttpGroup};
 pub use keys::changed_keys;
-pub use kinds::parse_size;
 #[cfg(feature = "vault")]
 pub use model::VaultAuth;
 pub use model::{Config, Durability, LogFilter, Mqtt, OnDeny, RetainFor, SecretsProvider};
 pub use peer_trust::{PeerRefusal, PeerTrust};
-pub use print::effective;
+pub use print::{effective, effective_with_sources};
 pub use problem::{Place, Problem, Problems};
 pub use salvage::salvage;
+pub use size::{parse_size, show_large_size};
 
-use read::Reading;
+use include::Files;
+use read::{File, Places, Reading};
 
 /// What the command line says about the configuration.
 #[derive(Debug, Clone, Default)]
@@ -71,6 +73,8 @@ pub struct Loaded {
     pub config: Config,
     /// The file that was read.
     pub source: Source,
+    /// The origin of each value that is not a default.
+    pub places: Places,
     /// Settings that are allowed but doubtful. The broker logs them when it starts.
     pub warnings: Vec<String>,
 }
@@ -101,8 +105,10 @@ pub fn load_values(overrides: &Overrides, official: &[&str]) -> Result<Loaded, P
 
 /// Reads and checks a text alone: no environment, no command line, no disk.
 pub fn from_text(text: &str, official: &[&str]) -> Result<Config, Problems> {
-    let mut reading = Reading::default();
-    reading.file(Path::new("c.toml"), text);
+    let mut reading = Reading::of(&[File { path: "c.toml".into(), text: text.into() }], |_| None);
+    if reading.config.include.is_some() {
+        reading.complain(include::KEY, "works only in a configuration file; put that file's keys here");
+    }
     checks::run(&mut reading, official);
     finish(reading, Source::BuiltIn, Vec::new()).map(|loaded| loaded.config)
 }
@@ -114,26 +120,20 @@ fn read_all(
 ) -> (Reading, Source) {
     let from_variable = variable("CIQADAMQ_CONFIG").map(PathBuf::from);
     let source = files::locate(overrides.file.as_deref(), from_variable.as_deref(), Path::is_file);
-    let mut reading = Reading::default();
-    if let Some(path) = source.path() {
-        match std::fs::read_to_string(path) {
-            Ok(text) => reading.file(path, &text),
-            Err(error) => {
-                let (place, key) = match &source {
-                    Source::Variable(_) => (Place::Env("CIQADAMQ_CONFIG"), ""),
-                    _ => (Place::CommandLine, "--config"),
-                };
-                let text = match error.kind() {
-                    ErrorKind::PermissionDenied => {
-                        format!("cannot read `{}`: {}", path.display(), explain_read(path, error))
-                    }
-                    _ => format!("cannot read `{}`: {error}; specify a readable UTF-8 file", path.display()),
-                };
-                reading.problems.push(Problem { place, key: key.into(), text });
-            }
-        }
-    }
-    reading.environment(&variable);
+    let found = source.path().map(|path| {
+        include::follow(path, |path| std::fs::read_to_string(path)).unwrap_or_else(|error| {
+            let (place, key) = match &source {
+                Source::Variable(_) => (Place::Env("CIQADAMQ_CONFIG"), ""),
+                _ => (Place::CommandLine, "--config"),
+            };
+            let problem = Problem { place, key: key.into(), text: include::cannot_read(path, error) };
+            Files { problem: Some(problem), ..Files::default() }
+        })
+    });
+    let Files { layers, included, problem } = found.unwrap_or_default();
+    let mut reading = Reading::of(&layers, variable);
+    reading.config.include = included;
+    reading.problems.extend(problem);
     apply_command_line(&mut reading, overrides, official);
     checks::run(&mut reading, official);
     (reading, source)
@@ -141,7 +141,7 @@ fn read_all(
 
 fn finish(mut reading: Reading, source: Source, warnings: Vec<String>) -> Result<Loaded, Problems> {
     if reading.problems.is_empty() {
-        return Ok(Loaded { config: reading.config, source, warnings });
+        return Ok(Loaded { config: reading.config, source, places: reading.places, warnings });
     }
     reading.problems.sort();
     reading.problems.dedup();
@@ -166,7 +166,7 @@ fn apply_command_line(reading: &mut Reading, overrides: &Overrides, official: &[
     }
     for (key, names) in [("plugins.enable", &overrides.enable), ("plugins.disable", &overrides.disable)] {
         if !names.is_empty() {
-            reading.places.entry(key).or_insert(Place::CommandLine);
+            reading.add_place_below(key, Place::CommandLine);
         }
     }
     let plugins = &mut reading.config.plugins;

@@ -14,10 +14,18 @@ use super::api_tokens::ApiToken;
 use super::auth_http::{AUTH_HTTP_PLUGIN, AuthHttp};
 use super::http_groups::HttpGroup;
 use super::oidc::Oidc;
+use super::preset::Preset;
+use super::production::Production;
 
 /// Everything that can be configured.
 #[derive(Debug, Clone, Default)]
 pub struct Config {
+    /// The file whose keys apply unless this configuration's own file sets them.
+    pub include: Option<PathBuf>,
+    /// The settings that replace the defaults.
+    pub preset: Preset,
+    /// The site's statements for `check-config --production`.
+    pub production: Production,
     /// The MQTT listeners, the sessions and the store.
     pub mqtt: Mqtt,
     /// The REST API.

@@ -19,6 +19,8 @@ pub enum Place {
     Env(&'static str),
     /// A command-line option.
     CommandLine,
+    /// The preset with this name.
+    Preset(&'static str),
     /// The built-in default.
     Default,
 }
@@ -29,6 +31,7 @@ impl fmt::Display for Place {
             Self::File { path, line, column } => write!(f, "{}:{line}:{column}", path.display()),
             Self::Env(_) => f.write_str("environment"),
             Self::CommandLine => f.write_str("command line"),
+            Self::Preset(name) => write!(f, "preset {name}"),
             Self::Default => f.write_str("default"),
         }
     }

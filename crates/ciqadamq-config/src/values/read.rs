@@ -1,31 +1,65 @@
-//! Reads a file's text and the environment into a [`Config`]: pure, and never stops at the first problem.
+//! Reads a preset, the files' texts and the environment into a [`Config`]: pure, and never stops at the first problem.
 
-use std::collections::HashMap;
-use std::path::Path;
+use std::collections::{BTreeMap, HashMap};
+use std::ffi::OsString;
+use std::path::PathBuf;
 
-use toml_edit::{Document, Item, TableLike, Value};
+use toml_edit::{Document, InlineTable, Item, TableLike, Value};
 
 use super::error::ValueError;
 use super::keys::{self, KEYS};
 use super::kinds::Input;
 use super::model::Config;
+use super::preset;
 use super::problem::{Place, Problem};
+
+/// For each key that was set, the places that gave its value, lowest layer first. Only a merged value has several.
+pub type Places = HashMap<&'static str, Vec<Place>>;
 
 /// The result of reading: the values, their origins, and the problems.
 #[derive(Debug, Default)]
 pub struct Reading {
     /// The values.
     pub config: Config,
-    /// Where each key that was set got its value.
-    pub places: HashMap<&'static str, Place>,
+    /// The origins of the values.
+    pub places: Places,
     /// The problems found so far.
     pub problems: Vec<Problem>,
+    /// The values of [`keys::TABLES`] while the layers are merged. An entry may be valid only after the last one.
+    tables: BTreeMap<&'static str, InlineTable>,
+}
+
+/// A configuration file.
+pub struct File {
+    /// The path, for the messages.
+    pub path: PathBuf,
+    /// The content.
+    pub text: String,
 }
 
 impl Reading {
+    /// Reads the preset, the files and the environment. Each of these layers overrides those before it.
+    pub fn of(files: &[File], lookup: impl Fn(&str) -> Option<OsString>) -> Self {
+        // The higher layers choose the preset, so they are read twice.
+        let without_preset = Self::default().with(files, &lookup);
+        let Some(name) = without_preset.config.preset.name else { return without_preset };
+        let mut reading = Self::default();
+        for text in without_preset.config.preset.layers() {
+            reading.text(&text, &|_| Place::Preset(name));
+        }
+        let mut reading = reading.with(files, &lookup);
+        preset::disable_routing_plugin(&mut reading, Place::Preset(name));
+        reading
+    }
+
     /// Where the value of a key came from.
     pub fn place(&self, key: &str) -> Place {
-        self.places.get(key).cloned().unwrap_or(Place::Default)
+        self.places.get(key).and_then(|places| places.last()).cloned().unwrap_or(Place::Default)
+    }
+
+    /// Notes a lower layer that has contributed to a value.
+    pub fn add_place_below(&mut self, key: &'static str, place: Place) {
+        self.places.entry(key).or_default().insert(0, place);
     }
 
     /// Notes a problem with a key, at the place of its value.
@@ -33,21 +67,34 @@ impl Reading {
         self.problems.push(Problem { place: self.place(key), key: key.into(), text: text.into() });
     }
 
-    /// Reads the text of a file; `path` is for the messages.
-    pub fn file(&mut self, path: &Path, text: &str) {
-        let file = File { path, text };
+    fn with(mut self, files: &[File], lookup: impl Fn(&str) -> Option<OsString>) -> Self {
+        for file in files {
+            self.text(&file.text, &|at| file.place(at));
+        }
+        for key in KEYS {
+            if let Some(table) = self.tables.remove(key.path)
+                && let Err(error) = (key.set)(&mut self.config, Input::Toml(&table.into()))
+            {
+                self.complain(key.path, error.to_string());
+            }
+        }
+        self.environment(lookup);
+        self
+    }
+
+    /// `place_of` takes an offset into the text.
+    fn text(&mut self, text: &str, place_of: &dyn Fn(usize) -> Place) {
         match Document::parse(text) {
-            Ok(document) => self.table(&file, document.as_table(), ""),
+            Ok(document) => self.table(place_of, document.as_table(), ""),
             Err(error) => {
                 let at = error.span().map_or(0, |span| span.start);
                 let text = format!("is not valid TOML: {}", error.message().replace('\n', "; "));
-                self.problems.push(Problem { place: file.place(at), key: String::new(), text });
+                self.problems.push(Problem { place: place_of(at), key: String::new(), text });
             }
         }
     }
 
-    /// Reads the environment through `lookup`; a value overrides the file's.
-    pub fn environment(&mut self, lookup: impl Fn(&str) -> Option<std::ffi::OsString>) {
+    fn environment(&mut self, lookup: impl Fn(&str) -> Option<OsString>) {
         for key in KEYS {
             let Some(name) = key.env else { continue };
             let Some(value) = lookup(name) else { continue };
@@ -55,7 +102,7 @@ impl Reading {
             if value.is_empty() {
                 continue;
             }
-            self.places.insert(key.path, Place::Env(name));
+            self.places.insert(key.path, vec![Place::Env(name)]);
             let result = match value.to_str() {
                 Some(text) => (key.set)(&mut self.config, Input::Text(text)),
                 None => Err(ValueError::NotUtf8),
@@ -68,33 +115,57 @@ impl Reading {
         super::api_tokens::read_environment(self, lookup);
     }
 
-    fn table(&mut self, file: &File<'_>, table: &dyn TableLike, above: &str) {
+    fn table(&mut self, place_of: &dyn Fn(usize) -> Place, table: &dyn TableLike, above: &str) {
         for (name, item) in table.iter() {
             let path = if above.is_empty() { name.to_owned() } else { format!("{above}.{name}") };
             let key_at = table.key(name).and_then(|key| key.span());
             let at = key_at.or_else(|| item.span()).map_or(0, |span| span.start);
-            let place = file.place(at);
+            let place = place_of(at);
             let mut problem = |text: String| {
                 self.problems.push(Problem { place: place.clone(), key: path.clone(), text });
             };
             let section = item.as_table().filter(|_| keys::TABLES.contains(&path.as_str()));
             let inline = section.map(|table| Item::Value(table.clone().into_inline_table().into()));
             match (keys::find(&path), inline.as_ref().unwrap_or(item)) {
+                (Some(key), Item::Value(Value::InlineTable(entries))) if keys::TABLES.contains(&key.path) => {
+                    merge(self.tables.entry(key.path).or_default(), entries);
+                    self.places.entry(key.path).or_default().push(place);
+                }
                 (Some(key), Item::Value(value)) => {
                     if let Err(error) = (key.set)(&mut self.config, Input::Toml(value)) {
                         problem(error.to_string());
                     }
-                    self.places.insert(key.path, place);
+                    self.places.insert(key.path, vec![place]);
                 }
                 (Some(key), _) if keys::TABLES.contains(&key.path) => {
                     problem("expects a section in single brackets; see configs/ciqadamq.toml".into());
                 }
                 (Some(_), _) => problem("expects a value, found a section; write `key = value`".into()),
                 (None, _) if keys::is_section(&path) => match item.as_table_like() {
-                    Some(inner) => self.table(file, inner, &path),
+                    Some(inner) => self.table(place_of, inner, &path),
                     None => problem(format!("is a section; write `[{path}]` and its keys below")),
                 },
                 (None, item) => problem(unknown(&path, item)),
+            }
+        }
+    }
+}
+
+/// Overrides the entries of a table key by key, so that a layer can change one setting of a group or a token. The value
+/// `false` removes such an entry.
+fn merge(lower: &mut InlineTable, higher: &InlineTable) {
+    for (name, value) in higher {
+        match (lower.get_mut(name), value) {
+            (Some(Value::InlineTable(entry)), Value::InlineTable(changes)) => {
+                for (key, value) in changes {
+                    entry.insert(key, value.clone());
+                }
+            }
+            (Some(Value::InlineTable(_)), Value::Boolean(is_kept)) if !is_kept.value() => {
+                lower.remove(name);
+            }
+            _ => {
+                lower.insert(name, value.clone());
             }
         }
     }
@@ -136,18 +207,12 @@ fn nearest_section(path: &str) -> Option<&'static str> {
     (distance <= 2 && distance < path.len()).then_some(near)
 }
 
-/// A file's text, for counting lines.
-struct File<'a> {
-    path: &'a Path,
-    text: &'a str,
-}
-
-impl File<'_> {
+impl File {
     fn place(&self, at: usize) -> Place {
         let before = &self.text.as_bytes()[..at.min(self.text.len())];
         let line_start = before.iter().rposition(|b| *b == b'\n').map_or(0, |i| i + 1);
         Place::File {
-            path: self.path.to_path_buf(),
+            path: self.path.clone(),
             line: before.iter().filter(|b| **b == b'\n').count() + 1,
             column: String::from_utf8_lossy(&before[line_start..]).chars().count() + 1,
         }

@@ -115,7 +115,7 @@ fn reloads(path: &str) -> &'static str {
         "yes"
     } else if [MQTT_TLS, API_TLS, MANAGEMENT_TLS, PEER_TLS].concat().contains(&path) {
         "path"
-    } else if path == super::HTTP_GROUPS {
+    } else if path == super::HTTP_GROUPS || reload::is_indirect(path) {
         "see above"
     } else {
         "no"

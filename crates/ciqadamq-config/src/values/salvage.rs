@@ -8,7 +8,7 @@ use toml_edit::Document;
 
 use super::model::Config;
 use super::read::Reading;
-use super::{Overrides, files, layout};
+use super::{Overrides, files, include, layout};
 
 /// At most this many lines that are not TOML are skipped.
 const BROKEN_LINES_MAX: usize = 32;
@@ -18,15 +18,15 @@ pub fn salvage(overrides: &Overrides) -> Config {
     let variable = |name: &str| -> Option<OsString> { std::env::var_os(name) };
     let from_variable = variable("CIQADAMQ_CONFIG").map(PathBuf::from);
     let source = files::locate(overrides.file.as_deref(), from_variable.as_deref(), Path::is_file);
-    let mut reading = Reading::default();
-    if let Some(path) = source.path()
-        && let Ok(bytes) = std::fs::read(path)
-    {
-        reading.file(path, &without_broken_lines(String::from_utf8_lossy(file_text(&bytes).expose()).into_owned()));
-    }
-    reading.environment(variable);
+    let files = source.path().and_then(|path| include::follow(path, usable_text).ok()).unwrap_or_default();
+    let mut reading = Reading::of(&files.layers, variable);
     layout::follow_stored_data(&mut reading.config.db);
     reading.config
+}
+
+fn usable_text(path: &Path) -> std::io::Result<String> {
+    let bytes = std::fs::read(path)?;
+    Ok(without_broken_lines(String::from_utf8_lossy(file_text(&bytes).expose()).into_owned()))
 }
 
 fn without_broken_lines(mut text: String) -> String {

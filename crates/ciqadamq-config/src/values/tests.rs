@@ -21,9 +21,7 @@ fn read(text: &str, env: &[(&str, &str)]) -> Reading {
 fn read_with(text: &str, env: &[(&str, &str)], overrides: &Overrides) -> Reading {
     let env: BTreeMap<&str, &str> = env.iter().copied().collect();
     let variable = |name: &str| env.get(name).map(OsString::from);
-    let mut reading = Reading::default();
-    reading.file(Path::new("c.toml"), text);
-    reading.environment(variable);
+    let mut reading = Reading::of(&[File { path: "c.toml".into(), text: text.into() }], variable);
     apply_command_line(&mut reading, overrides, OFFICIAL);
     checks::run(&mut reading, OFFICIAL);
     reading
@@ -121,8 +119,7 @@ fn every_variable_is_validated() {
 #[test]
 fn a_variable_that_is_not_utf8_is_a_problem() {
     use std::os::unix::ffi::OsStringExt;
-    let mut reading = Reading::default();
-    reading.environment(|name| (name == "DB_URL").then(|| OsString::from_vec(vec![0xff])));
+    let reading = Reading::of(&[], |name| (name == "DB_URL").then(|| OsString::from_vec(vec![0xff])));
     assert!(reading.problems[0].to_string().starts_with("environment: DB_URL: is not UTF-8"));
 }
 
@@ -378,9 +375,11 @@ fn the_sizes_of_the_store_take_a_unit_too() {
     for (given, bytes) in [("0", 0), ("10737418240", 10 << 30), ("\"10GB\"", 10 << 30), ("\"2 GiB\"", 2 << 30)] {
         assert_eq!(good(&format!("[mqtt]\nmsg_max_bytes = {given}\n"), &[]).mqtt.msg_max_bytes, bytes);
     }
-    assert_eq!(good("", &[("MSG_MAX_BYTES", "5gb")]).mqtt.msg_max_bytes, 5 << 30);
+    for (given, bytes) in [("5gb", 5 << 30), ("1.5GB", 3 << 29), ("4Gi", 4 << 30), ("0.25Ti", 1 << 38)] {
+        assert_eq!(good("", &[("MSG_MAX_BYTES", given)]).mqtt.msg_max_bytes, bytes);
+    }
     assert_eq!(good("[mqtt]\ncheckpoint_bytes = \"1MB\"\n", &[]).mqtt.checkpoint_bytes, 1 << 20);
-    for bad in ["-1", "1.5", "\"1.5GB\"", "\"\"", "\"1KB\"", "\"17GB\""] {
+    for bad in ["-1", "1.5", "\"1,5GB\"", "\"1.GB\"", "\".5GB\"", "\"1.5.1GB\"", "\"\"", "\"1KB\"", "\"17GB\""] {
         let text = problem(&format!("[mqtt]\ncheckpoint_bytes = {bad}\n"));
         assert!(text.contains("from 65536 to 17179869184 (bytes) or a size such as"), "{text}");
     }
@@ -632,6 +631,11 @@ fn the_sample_still_passes_with_every_default_written_out() {
         "#addr = \"https",
         "#ca_file",
         "#refresh_secs",
+        "#include =",
+        "#name =",
+        "#memory =",
+        "#disk =",
+        "#backend_url",
         "#account_bytes",
         "#namespace",
         "#auth_mount",

@@ -56,7 +56,7 @@ impl Stage {
             options.push(format!("--backend=http://{}/events", listener.local_addr()?));
         }
         if variant == Variant::Batches {
-            options.push("--batches".into());
+            options.push("--preset=chat".into());
         }
         let syncs = Syncs::build()?;
         let setup = Setup { own: Some(binary.into()), init: Some(options), env: syncs.variables(), ..Setup::of(0) };

@@ -85,10 +85,10 @@ impl Example {
 }
 
 fn start_nodes(backend_ca: &Path, has_batches: bool) -> Cluster {
-    let mut init_args = vec![format!("--backend=https://{}/events", Site::BACKEND_HOST)];
-    init_args.extend(has_batches.then(|| "--batches".into()));
+    let init_args = vec![format!("--backend=https://{}/events", Site::BACKEND_HOST)];
     // docs/init.md prescribes this edit for a backend with a private authority.
     let mut edits = BrokerOptions::new().set("http_groups.backend.ca_file", backend_ca.display().to_string());
+    edits = edits.set("http_groups.backend.batches", has_batches);
     // A node must still wait for the CONNECT that a relay holds back, even on a busy machine.
     edits = edits.set("mqtt.connect_timeout_secs", 2 * PATIENCE.as_secs() as i64);
     if runs_without("work-queue") {

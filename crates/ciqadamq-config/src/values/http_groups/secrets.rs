@@ -35,13 +35,14 @@ impl Target {
     }
 }
 
-pub(super) struct TargetUrl;
+/// A URL whose query is not shown.
+pub struct TargetUrl;
 
 impl Kind for TargetUrl {
     type Out = Target;
 
     fn read(&self, input: Input<'_>) -> Result<Target, ValueError> {
-        let url = input.text("a string")?;
+        let url = input.text("a string")?.trim();
         let (address, query) = url.split_once('?').map_or((url, None), |(address, query)| (address, Some(query)));
         parse_address(address)?;
         if query == Some(REDACTED) {

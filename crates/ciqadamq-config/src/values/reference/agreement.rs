@@ -25,6 +25,9 @@ const LEADERS: &[&str] = &[
 
 /// The keys and sections that may differ. Most concern only one node's addresses, files or resources.
 const LOCAL: &[&str] = &[
+    "include",
+    "preset",
+    "production",
     "log",
     "shutdown_delay_secs",
     "mqtt.tcp_addr",

@@ -32,7 +32,8 @@ fn follow_the_printed_commands(count: usize) {
     let [backend] = free_addresses();
     let hosts = (1..=count).map(|id| loopback_host(backend, id as u8).to_string()).collect::<Vec<_>>().join(",");
     let operator = Operator::with_certificate(&hosts);
-    let printed = operator.run(&format!("init site {TLS} --node {hosts} --backend http://{backend}/events --batches"));
+    let options = format!("--preset chat --memory 512MB --backend http://{backend}/events");
+    let printed = operator.run(&format!("init site {TLS} --node {hosts} {options}"));
     let commands: Vec<_> = commands(&printed).collect();
     let (checks, rest) = commands.split_at(count);
     let (starts, [pip, npm, example, status]) = rest.split_at(count) else { panic!("{printed}") };

@@ -26,6 +26,21 @@ const CASES: &[(&str, &str)] = &[
     ("plugins.enable = ['rmqtt-http-api']; plugins.dir = 'plugins'", "rmqtt-http-api"),
     (SERVICE, "auth_http.user_path auth_http.http_method"),
     ("http_groups.a = { url = 'http://a/', filters = ['a'] }", "http_groups.a.url webhook-secret-a"),
+    ("production.tls_at_proxy = true; mqtt.tcp_addr = '[::]:1883'; api.addr = '0.0.0.0:8090'", ""),
+    ("production.tls_at_proxy = true; plugins.enable = ['rmqtt-http-api']; plugins.dir = 'plugins'", "rmqtt-http-api"),
+    (
+        "production.tls_at_proxy = true; http_groups.a = { url = 'http://a.b.svc/', filters = ['a'] }",
+        "webhook-secret-a",
+    ),
+    (
+        "production.tls_at_proxy = true; http_groups.a = { url = 'http://192.0.2.1/', filters = ['a'] }",
+        "http_groups.a.url webhook-secret-a",
+    ),
+    ("production.accept = ['api.addr']; api.addr = '0.0.0.0:8090'; auth.pepper = ''", "auth.pepper"),
+    (
+        "preset = { name = 'chat', memory = '8GB', disk = '1GB' }; mqtt.msg_max_bytes = '1GB'",
+        "preset.disk api-token-backend",
+    ),
     ("auth.disabled = true", "auth.disabled"),
     ("acl.enabled = false", "acl.enabled"),
     ("plugins.disable = ['ciqadamq-topic-acl']", "acl.enabled"),
@@ -116,6 +131,19 @@ fn the_connections_must_fit_the_open_file_limit() {
     let warning = String::from_utf8(with_few_files("init .").stderr).unwrap();
     assert!(warning.contains("the open file limit allows 323 connections"), "{warning}");
     assert!(with_few_files("check-config --production --config ciqadamq.toml").status.success());
+}
+
+#[test]
+fn a_preset_s_connections_beyond_the_open_file_limit_are_only_a_warning() {
+    let operator = Operator::new();
+    operator.run("init . --preset chat --memory 2GB");
+    let check = |files: u32| {
+        let line = format!("ulimit -n {files}; exec \"$0\" check-config --production --config ciqadamq.toml");
+        operator.shell(&line).arg(operator.command("").get_program()).output().unwrap()
+    };
+    let verdict = String::from_utf8(check(4096).stdout).unwrap();
+    assert!(verdict.contains("OK for production") && verdict.contains("warning: the open file limit"), "{verdict}");
+    assert_eq!(check(1024).status.code(), Some(1));
 }
 
 fn configure(operator: &Operator, changes: &str) {

@@ -58,22 +58,23 @@ fn the_store_follows_the_memory_up_to_the_chat_settings() {
     let limits = [r#"msg_max_bytes = "27MB""#, r#"input_bytes_per_user = "1MB""#, "idempotency_keys = 140000"];
     assert_has_lines(&operator.read("small/ciqadamq.toml"), &limits);
 
-    operator.run("init large --memory 64GB --backend http://localhost:3000 --batches");
+    operator.run("init large --memory 64GB --backend http://localhost:3000");
     let sample = CHAT.replace("10GB", "10240MB").replace(r#", "chatsync"]"#, "]");
-    let settings: Vec<_> = sample.lines().filter(|line| !line.starts_with('#')).collect();
-    assert_has_lines(&operator.read("large/ciqadamq.toml"), &settings);
+    let is_newer = |line: &str| ["batches", "tcp_nodelay", "max_topic_aliases"].iter().any(|key| line.starts_with(key));
+    let settings: Vec<_> = sample.lines().filter(|line| !line.starts_with('#') && !is_newer(line)).collect();
+    let file = operator.read("large/ciqadamq.toml");
+    assert_has_lines(&file, &settings);
+    assert!(!file.lines().any(is_newer), "{file}");
 }
 
 #[test]
-fn only_the_option_for_batches_writes_them_and_the_newer_chat_settings() {
+fn a_size_may_have_a_fraction_or_a_unit_of_kubernetes() {
     let operator = Operator::new();
-    let config = operator.check(&operator.run("init site --backend http://localhost:3000 --batches")).remove(0);
-    assert_has_lines(&config, &["tcp_nodelay = true", "max_topic_aliases = 0"]);
-    assert!(config.contains("batches = true"), "{config}");
-
-    operator.run("init single --backend http://localhost:3000");
-    let file = operator.read("single/ciqadamq.toml");
-    assert!(["batches", "tcp_nodelay", "max_topic_aliases"].iter().all(|key| !file.contains(key)), "{file}");
+    for (size, megabytes) in [("4Gi", 4096), ("1.5GB", 1536), ("512Mi", 512), ("0.25g", 256)] {
+        operator.run(&format!("init {size} --memory {size}"));
+        let line = format!("memory_bytes = \"{megabytes}MB\"");
+        assert_has_lines(&operator.read(&format!("{size}/ciqadamq.toml")), &[&line]);
+    }
 }
 
 #[test]
@@ -103,7 +104,9 @@ fn a_proxy_opens_the_plain_ports_only_without_tls() {
 fn an_unsafe_site_is_written_only_if_its_risk_is_accepted() {
     let operator = Operator::new();
     operator.assert_refused("--backend http://10.0.0.5/events", "--accept http_groups.backend.url");
-    operator.check(&operator.run("init site --backend http://10.0.0.5/events --accept http_groups.backend.url"));
+    operator.run("init site --backend http://10.0.0.5/events --accept http_groups.backend.url");
+    let verdict = operator.run("check-config --production --config site/ciqadamq.toml");
+    assert!(verdict.contains("\naccepted: http_groups.backend.url"), "{verdict}");
 }
 
 #[test]
@@ -112,7 +115,11 @@ fn wrong_options_are_explained_and_leave_nothing() {
     operator.write("file", "");
     for (options, reason) in [
         ("--memory 128MB", "at least 256MB"),
-        ("--memory 1.5GB", "such as 1536MB"),
+        ("--memory 1,5GB", "such as 1536MB"),
+        ("--memory 1.5", "such as 1536MB"),
+        ("--preset chat --disk 500MB", "at least 1GB"),
+        ("--preset iot", "possible values: chat"),
+        ("--disk 20GB", "--preset"),
         ("--node chat.example.com", "without TLS"),
         ("--node chat.example.com:8883", "without a scheme or a port"),
         ("--node 10.0.0.256", "expected a host name"),

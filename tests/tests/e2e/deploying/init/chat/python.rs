@@ -242,7 +242,7 @@ fn texts_wait_while_the_database_is_down() {
 #[test]
 fn a_probe_fails_while_the_api_refuses_the_token() {
     let operator = operator_with_example();
-    let mut trial = Trial::start(&operator, "--batches");
+    let mut trial = Trial::start(&operator, "--preset chat");
     let outdated = operator.read("site/backend.env").replace(&operator.variable("API_TOKEN"), &"0".repeat(64));
     operator.write("site/backend.env", &outdated);
     trial.start_gunicorn(&json!({}));
@@ -277,7 +277,7 @@ fn operator_with_example() -> Operator {
 }
 
 fn start<'a>(operator: &'a Operator, rooms: &Value) -> Trial<'a> {
-    let mut trial = Trial::start(operator, "--batches");
+    let mut trial = Trial::start(operator, "--preset chat");
     trial.start_gunicorn(rooms);
     trial
 }
