@@ -1,5 +1,6 @@
 //! `init` and the commands that it prints give a chat in a browser, with the example backend in Python.
 
+mod growth;
 mod python;
 mod trial;
 
