@@ -18,6 +18,7 @@ async fn the_plugin_shows_the_store_and_stays_active() {
     assert_eq!(NAME, "ciqadamq-user-store");
     let info = scx.plugins.get(NAME).unwrap().to_info(NAME).await.unwrap().to_json().unwrap();
     assert_eq!(info["name"], NAME);
+    assert_eq!(info["version"], env!("CARGO_PKG_VERSION"));
     assert_eq!(info["active"], true);
     assert_eq!(info["attrs"]["users"], 1);
     assert!(info["attrs"]["read_only"].is_null());
