@@ -3,6 +3,8 @@
 //! Left to itself, cargo-semver-checks compiles the engine twice for each crate. This task instead runs rustdoc once on
 //! each side's workspace, over the dependencies that clippy has already checked, and hands the JSON files to the tool.
 
+mod shipped;
+
 use std::fs;
 use std::path::{self, Path, PathBuf};
 use std::process::Command;
@@ -78,12 +80,12 @@ fn compare(checker: &Path, name: &str, baseline: &Path, current: &Path) -> anyho
     execute(command.arg("--current-rustdoc").arg(current))
 }
 
-/// A crate carries the version of the release that last changed its source.
+/// A crate carries the version of the release that last changed what it ships. No other crate's version matters.
 fn check_version(name: &str) -> anyhow::Result<()> {
-    let changed = output(git().args(["diff", "--name-only", RELEASE, "--", &format!("crates/{name}/src")]))?;
     let product = version(&root().join("bin"))?;
     let own = version(&root().join("crates").join(name))?;
-    ensure!(changed.is_empty() || own == product, "its source has changed; set its version to {product}");
+    let is_current = own == product || !shipped::has_changed(&format!("crates/{name}"), RELEASE)?;
+    ensure!(is_current, "its source has changed; set its version to {product}");
     Ok(())
 }
 
@@ -159,7 +161,8 @@ fn manifest(package: &Path) -> anyhow::Result<DocumentMut> {
     text.parse().with_context(|| path.display().to_string())
 }
 
-fn version(package: &Path) -> anyhow::Result<String> {
+/// The version in the manifest of this directory. A version that is inherited from the workspace is an error.
+pub fn version(package: &Path) -> anyhow::Result<String> {
     let manifest = manifest(package)?;
     let version = manifest.get("package").and_then(|package| package.get("version")?.as_str());
     Ok(version.with_context(|| format!("{} has no version of its own", package.display()))?.into())

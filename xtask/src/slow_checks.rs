@@ -88,7 +88,7 @@ impl Check {
     /// The check's inputs outside the crates.
     fn own_files(self) -> &'static [&'static str] {
         match self {
-            Self::Api => &["xtask/src/api.rs", "xtask/src/rustdoc.rs", "xtask/src/tools.rs"],
+            Self::Api => &["xtask/src/api", "xtask/src/api.rs", "xtask/src/rustdoc.rs", "xtask/src/tools.rs"],
             Self::Simulations => &["xtask/src/simulate.rs"],
             Self::Fuzzers => &["xtask/src/fuzz.rs", "fuzz"],
         }
