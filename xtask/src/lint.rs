@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: formatting, layers, clippy, the console, the JavaScript client, the test clients, the HTTP
+//! `cargo xtask lint`: formatting, layers, plugins, clippy, the console, the JavaScript client, the test clients, the HTTP
 //! example, documentation, features, dependencies, workflows.
 
 use std::fs;
@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::cargo::{COMPAT, KAFKA, cargo, cmake, execute, locate, root, target_directory};
 use crate::phases::Phases;
 use crate::tools::Tool;
-use crate::{chat, client, deny, features, layers, perf, requirements, rustdoc, simulate, tools, wire_forms};
+use crate::{chat, client, deny, features, layers, perf, plugins, requirements, rustdoc, simulate, tools, wire_forms};
 
 /// The features that clippy and rustdoc add to each crate's default ones.
 pub const FEATURES: [&str; 2] = [COMPAT, KAFKA];
@@ -19,9 +19,10 @@ const HTTP_EXAMPLE: &str = "examples/chat-http";
 type Check = fn() -> anyhow::Result<()>;
 
 /// Each check with its name.
-pub const CHECKS: [(&str, Check); 14] = [
+pub const CHECKS: [(&str, Check); 15] = [
     ("formatting", formatting),
     ("layers", layers::check),
+    ("plugins", plugins::check),
     ("wire forms", wire_forms::check),
     ("clippy", clippy),
     ("clippy without compat", features::lint_broker),

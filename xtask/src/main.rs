@@ -4,6 +4,7 @@
 //! with a Rust toolchain, a C/C++ compiler and make can build everything.
 
 mod api;
+mod built;
 mod cargo;
 mod changed;
 mod chat;
@@ -19,12 +20,14 @@ mod features;
 mod fuzz;
 mod haproxy;
 mod image;
+mod inventory;
 mod kafka;
 mod layers;
 mod lint;
 mod notices;
 mod perf;
 mod phases;
+mod plugins;
 mod process;
 mod quick_start;
 mod rabbitmq;
@@ -60,6 +63,10 @@ enum Task {
     Chat,
     /// Build and run the tests, and install the tools that they need
     Test(test::Args),
+    /// Run `cargo test -p` for auth, the topic ACL, the user store and REST, each with a build of its own
+    Plugins,
+    /// Build all tests, and fail if the sources have one that the suite does not run
+    Inventory,
     /// Build the manual with its search in target/manual/html, and check its links
     Docs,
     /// Build a tarball and a Debian package, or the JavaScript client's downloads, in target/dist
@@ -175,6 +182,8 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Run(args) => run::run(&args),
         Task::Chat => chat::run(),
         Task::Test(args) => test::run(&args),
+        Task::Plugins => plugins::test_alone(),
+        Task::Inventory => inventory::check(true),
         Task::Docs => docs::run(),
         Task::Dist(args) => dist::run(&args),
         Task::Cross(args) => cross::run(&args),

@@ -326,6 +326,11 @@ impl Setup {
     }
 }
 
+/// The substrings that select the tests of all requirements.
+pub fn patterns() -> impl Iterator<Item = &'static str> {
+    REQUIREMENTS.iter().chain(LONG_REQUIREMENTS).flat_map(|(_, tests)| tests.iter().copied())
+}
+
 /// Provides a linter from conda-forge. `None` skips its check on a machine without micromamba, but never in CI.
 pub fn linter(tool: &Tool) -> anyhow::Result<Option<PathBuf>> {
     let may_skip = locate("micromamba").is_none() && env::var_os(tool.variable).is_none() && !is_set(REQUIRE_ALL);

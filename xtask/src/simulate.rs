@@ -25,7 +25,7 @@ pub struct Args {
 
 /// Builds and runs the simulations.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    let mut tests = command("test")?;
+    let mut tests = tests()?;
     tests.arg("--no-fail-fast");
     if args.seed.is_some() || args.seeds.is_some() {
         tests.arg("faulty_nodes_do_no_harm");
@@ -33,6 +33,11 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     tests.envs(args.seed.map(|seed| ("SIM_SEED", seed.to_string())));
     tests.envs(args.seeds.map(|seeds| ("SIM_SEEDS", seeds.to_string())));
     execute(&mut tests)
+}
+
+/// The command that builds and runs the simulations.
+pub fn tests() -> anyhow::Result<Command> {
+    command("test")
 }
 
 /// Runs clippy on the code that only the simulation compiles.

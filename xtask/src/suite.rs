@@ -6,22 +6,22 @@ use std::process::Command;
 use std::{env, fs};
 
 use anyhow::Context as _;
-use serde_json::Value;
 
+use crate::built;
 use crate::cargo::{TEST_FEATURES, broker_binary, cargo, execute, is_there, output, root, target_directory};
 use crate::phases::Phases;
 use crate::requirements::Setup;
 use crate::targets::Selection;
 
-/// Ignored tests that check nothing: entry points of child processes, and benchmarks.
-const NOT_CHECKS: [&str; 7] = [
-    "kafka::benchmark::",
-    "rabbitmq::live::",
-    "rabbitmq::benchmark::",
-    "::process_that_",
-    "alone::throughput",
-    "concurrency::throughput",
-    "faulty_node::measurement::",
+/// The ignored tests that are no long checks, each with the reason. `--long` prints these, and runs all others.
+const NOT_LONG_CHECKS: [(&str, &str); 7] = [
+    ("rabbitmq::live::", "`cargo xtask rabbitmq` runs them"),
+    ("rabbitmq::benchmark::", "they only measure"),
+    ("kafka::benchmark::", "they only measure"),
+    ("alone::throughput", "they only measure"),
+    ("concurrency::throughput", "they only measure"),
+    ("faulty_node::measurement::", "they only measure"),
+    ("::process_that_", "they are the child processes of other tests"),
 ];
 
 /// The variables that name released binaries, each with the long checks that need it.
@@ -107,7 +107,11 @@ impl Suite {
         let skip = |name| ["--skip", name];
         tests.args(&self.filter).args(setup.skipped().flat_map(skip));
         if self.long {
-            tests.arg("--ignored").args(NOT_CHECKS.into_iter().flat_map(skip));
+            tests.arg("--ignored");
+            for (name, reason) in NOT_LONG_CHECKS {
+                eprintln!("skipping the tests that match `{name}`: {reason}");
+                tests.args(skip(name));
+            }
             for (variable, binary, name) in RELEASED_BINARIES {
                 if env::var_os(variable).is_none() {
                     eprintln!("{variable} does not name {binary}: skipping the tests that match `{name}`");
@@ -127,19 +131,16 @@ impl Suite {
     }
 }
 
+/// The substrings that select the ignored tests which `--long` may skip.
+pub fn ignored_patterns() -> impl Iterator<Item = &'static str> {
+    NOT_LONG_CHECKS.map(|(name, _)| name).into_iter().chain(RELEASED_BINARIES.map(|(_, _, name)| name))
+}
+
 /// Builds the selected binaries and returns their tests that match.
 fn list(selection: &Selection, filter: &[String], long: bool) -> anyhow::Result<BTreeSet<String>> {
-    let mut build = cargo(&["test", "--locked", "--no-run", "--timings", "--message-format=json-render-diagnostics"])?;
-    let messages = output(build.args(selection.args())).context("the tests cannot be built")?;
     let mut tests = BTreeSet::new();
-    for line in messages.lines().filter(|line| line.contains(r#""executable":""#)) {
-        let artifact: Value = serde_json::from_str(line).context("cargo's message is not JSON")?;
-        if artifact["profile"]["test"] != true {
-            continue;
-        }
-        let mut listing = Command::new(artifact["executable"].as_str().context("cargo names no test binary")?);
-        let listing = output(listing.arg("--list").args(long.then_some("--ignored")).args(filter))?;
-        tests.extend(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(String::from));
+    for binary in built::build(cargo(&["test", "--locked", "--timings"])?.args(selection.args()))? {
+        tests.extend(binary.tests(filter, long)?);
     }
     Ok(tests)
 }

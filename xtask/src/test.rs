@@ -11,10 +11,10 @@ use crate::slow_checks::{Check, Plan};
 use crate::suite::Suite;
 use crate::targets::Selection;
 use crate::workspace::{self, BROKER, END_TO_END, Package};
-use crate::{api, changed, fuzz, lint, perf, simulate};
+use crate::{api, changed, fuzz, inventory, lint, perf, plugins, simulate};
 
 /// The end-to-end modules of the quick tier. Their tests start one broker, need no other program and wait for no timeout.
-const QUICK_E2E: &[&str] = &["main_job::", "access_rule::", "credentials::", "qos::", "withdrawal::"];
+pub const QUICK_E2E: &[&str] = &["main_job::", "access_rule::", "credentials::", "qos::", "withdrawal::"];
 
 /// What to run.
 #[derive(Debug, Default, clap::Args)]
@@ -29,7 +29,7 @@ pub struct Args {
     /// Run the long checks, one at a time, instead of the other tests
     #[arg(long)]
     long: bool,
-    /// Also run lint, the API check and each fuzz target for ten seconds, as CI does
+    /// Also run lint, the inventory, the API check and each fuzz target for ten seconds, as CI does
     #[arg(long, conflicts_with_all = ["quick", "long", "package", "filter"])]
     with_checks: bool,
     /// Run the simulations, and with --with-checks the API check and the fuzzers, even if their code is that of the last release
@@ -62,6 +62,9 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         run_without_programs(&phases, || build_changed(&packages, base));
     } else if args.long || args.package.is_some() || !args.filter.is_empty() {
         run_matching(&phases, &packages, args);
+        if args.long && args.package.is_none() && args.filter.is_empty() {
+            phases.run("plugins alone", plugins::test_alone);
+        }
     } else {
         let checks: &[_] =
             if args.with_checks { &[Check::Api, Check::Simulations, Check::Fuzzers] } else { &[Check::Simulations] };
@@ -112,6 +115,10 @@ fn run_all(phases: &Phases, with_checks: bool, plan: &Plan) {
             phases.run("fuzz", || fuzz::run(&fuzz::Args::short()));
         }
     });
+    if with_checks {
+        // It comes last, because it reads the binaries of all the builds above.
+        phases.run("inventory", || inventory::check(plan.runs(Check::Simulations)));
+    }
     setup.report();
 }
 

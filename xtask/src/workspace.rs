@@ -57,10 +57,9 @@ impl Package {
         }
     }
 
-    /// Whether its integration tests may start the broker.
+    /// Whether its integration tests may start the broker. Other packages use only the harness's MQTT client.
     pub fn may_start_broker(&self) -> bool {
-        let uses_harness = self.dev_dependencies.iter().any(|name| name == END_TO_END);
-        uses_harness || [END_TO_END, "xtask"].contains(&self.name.as_str())
+        [END_TO_END, "xtask"].contains(&self.name.as_str())
     }
 
     /// The text of all its Rust files.

@@ -1,0 +1,125 @@
+//! Finds the tests in the source files, without following any `mod` or `cfg`. It reads Rust as rustfmt writes it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+
+/// The directories with files that are not ours, besides hidden ones.
+const FOREIGN: [&str; 3] = ["target", "node_modules", "site-packages"];
+
+const SCRIPT_EXTENSIONS: [&str; 5] = ["js", "mjs", "cjs", "ts", "py"];
+
+/// A script that has one of these in its text uses a test runner.
+const SCRIPT_RUNNERS: [&str; 6] =
+    ["node:test", "import unittest", "from unittest import", "import pytest", "from pytest import", "\ndef test_"];
+
+/// What one file has for a test runner.
+#[derive(Debug, Default)]
+pub struct Source {
+    /// Its path, below the directory that was read.
+    pub path: PathBuf,
+    /// The names of its test functions, without their modules.
+    pub tests: Vec<String>,
+    /// Whether it calls a macro that makes tests. Only the compiler knows their names.
+    pub generates_tests: bool,
+    /// Whether its documentation has Rust examples, or includes a page that may have some.
+    pub has_examples: bool,
+    /// Whether it has tests in JavaScript or Python.
+    pub has_script_tests: bool,
+}
+
+/// Reads the source files in and below `dir`.
+pub fn read(dir: &Path) -> anyhow::Result<Vec<Source>> {
+    let mut paths = Vec::new();
+    collect(dir, &mut paths)?;
+    paths.sort();
+    let mut rust = Vec::new();
+    let mut sources = Vec::new();
+    for path in paths {
+        let text = || fs::read_to_string(&path).with_context(|| path.display().to_string());
+        let extension = path.extension().unwrap_or_default();
+        if extension == "rs" {
+            rust.push((text()?, path));
+        } else if SCRIPT_EXTENSIONS.iter().any(|known| extension == *known) {
+            let text = text()?;
+            let has_script_tests = SCRIPT_RUNNERS.iter().any(|runner| text.contains(runner));
+            sources.push(Source { path, has_script_tests, ..Source::default() });
+        }
+    }
+    let declared: Vec<Declared<'_>> = rust.iter().map(|(text, _)| Declared::scan(text)).collect();
+    let calls: Vec<String> = declared.iter().flat_map(|it| &it.macros).map(|name| format!("{name}!")).collect();
+    for ((text, path), declared) in rust.iter().zip(&declared) {
+        sources.push(Source {
+            path: path.clone(),
+            tests: declared.tests.iter().map(ToString::to_string).collect(),
+            generates_tests: text.lines().any(|line| calls.iter().any(|call| line.trim_start().starts_with(call))),
+            has_examples: has_examples(text),
+            has_script_tests: false,
+        });
+    }
+    Ok(sources)
+}
+
+fn collect(dir: &Path, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+    for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let kind = entry.file_type()?;
+        if kind.is_file() {
+            files.push(entry.path());
+        } else if kind.is_dir() && !name.starts_with('.') && !FOREIGN.contains(&name.as_str()) {
+            collect(&entry.path(), files)?;
+        }
+    }
+    Ok(())
+}
+
+/// The names of a file's test functions, and of its macros that make some.
+#[derive(Default)]
+struct Declared<'a> {
+    tests: Vec<&'a str>,
+    macros: Vec<&'a str>,
+}
+
+impl<'a> Declared<'a> {
+    fn scan(text: &'a str) -> Self {
+        let mut declared = Self::default();
+        let mut last_macro = None;
+        let mut is_test = false;
+        for line in text.lines().map(str::trim_start).filter(|line| !line.starts_with("//")) {
+            last_macro = word_after("macro_rules!", line).or(last_macro);
+            is_test |= is_test_attribute(line);
+            if let Some(function) = word_after("fn", line).filter(|_| is_test) {
+                is_test = false;
+                if function.starts_with('$') {
+                    declared.macros.extend(last_macro);
+                } else {
+                    declared.tests.push(function);
+                }
+            }
+        }
+        declared
+    }
+}
+
+/// Whether a line starts with `#[test]` or an attribute such as `#[tokio::test(...)]`, perhaps in a macro's repetition.
+fn is_test_attribute(line: &str) -> bool {
+    let attribute = line.trim_start_matches("$(").strip_prefix("#[").unwrap_or_default();
+    let path = attribute.split(['(', ']']).next().unwrap_or_default();
+    path.rsplit(':').next() == Some("test")
+}
+
+fn word_after<'a>(keyword: &str, line: &'a str) -> Option<&'a str> {
+    line.split([' ', '(', '<']).skip_while(|word| *word != keyword).nth(1)
+}
+
+fn has_examples(text: &str) -> bool {
+    let lines = text.lines().map(str::trim_start);
+    let includes_page = lines.clone().any(|line| line.starts_with('#') && line.contains("[doc = include_str!"));
+    let documentation = lines.filter_map(|line| line.strip_prefix("///").or_else(|| line.strip_prefix("//!")));
+    let fences = documentation.filter_map(|line| line.trim_start().strip_prefix("```"));
+    let is_rust = |tag: &str| ["", "rust", "no_run", "should_panic", "compile_fail"].contains(&tag.trim());
+    // Every second fence closes a block.
+    includes_page || fences.step_by(2).any(|tags| tags.split(',').any(is_rust))
+}
