@@ -34,7 +34,9 @@ pub async fn serve(global: &Global, config: Config) -> anyhow::Result<End> {
             return restart.map_err(|error| start::data_directory::explain(&config, error));
         }
     };
-    info!("ready");
+    if !running.health.awaits_restore() {
+        info!("ready");
+    }
     let drain_due = async {
         shutdown.requested().await;
         if !delay.is_zero() {

@@ -1,15 +1,19 @@
-//! The service behind `backup`, `restore` and `users import`.
+//! The service behind `backup`, `restore` and `users import`, and the wait for a restore.
 
 use std::sync::Arc;
 
 use ciqadamq_backup::protocol::SERVICE;
 use ciqadamq_backup::{BackupDeps, BackupService};
-use ciqadamq_broker::Connections;
+use ciqadamq_broker::{Bridges, Connections};
+use ciqadamq_core::{Condition, Health, watched};
+use tracing::{info, warn};
 
-use super::Node;
+use super::{MISSING_QUEUE, Node};
+
+const AWAITING: &str = "await_restore refuses clients and backends until `ciqadamq restore FILE` is complete";
 
 impl Node<'_> {
-    pub(super) fn offer_backup(&self, connections: Arc<Connections>) {
+    pub(super) fn offer_backup(&self, connections: Arc<Connections>) -> Arc<BackupService> {
         let deps = BackupDeps {
             directory: self.users.clone(),
             passwords: self.pool.clone(),
@@ -18,6 +22,31 @@ impl Node<'_> {
             health: self.health.clone(),
             logs_retained: self.logs_retained(),
         };
-        self.internal.offer(SERVICE, BackupService::start(deps));
+        let service = BackupService::start(deps);
+        self.internal.offer(SERVICE, service.clone());
+        service
+    }
+
+    /// Applies `await_restore`, once both logs have caught up. A task ends the wait, so that the node finishes its start.
+    pub(super) async fn await_restore(&self, service: Arc<BackupService>, bridges: Arc<Bridges>) {
+        if !self.config.await_restore {
+            return;
+        }
+        if !service.lacks_data().await {
+            self.health.remove(Health::AWAIT_RESTORE);
+            return info!("await_restore has no effect, because the cluster has data");
+        }
+        self.health.set(Health::AWAIT_RESTORE, Condition::Unmet(AWAITING.into()));
+        warn!("awaiting a restore; run `ciqadamq restore FILE`, or restart the nodes without await_restore");
+        let health = self.health.clone();
+        tokio::spawn(watched("the wait for a restore", async move {
+            service.until_data().await;
+            // The backup may lack a queue, which would miss the messages of the first clients.
+            if !bridges.until_queues_exist().await {
+                warn!("{MISSING_QUEUE}");
+            }
+            health.remove(Health::AWAIT_RESTORE);
+            info!("ready");
+        }));
     }
 }

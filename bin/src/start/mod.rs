@@ -40,6 +40,7 @@ use crate::restart::lost::{lost, unless};
 
 /// The condition of readiness that stands for the MQTT listeners.
 const LISTENERS: &str = "listeners";
+const MISSING_QUEUE: &str = "the queue of a bridge does not exist yet; the bridge misses messages until it does";
 
 /// The parts of a broker that the steps of its start share.
 struct Node<'a> {
@@ -77,7 +78,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     let hash_bytes = u64::from(node.auth.params.m_cost) << 10;
     let monitor = ResourceMonitor::start(connections.clone(), config.limits.memory_bytes, hash_bytes, &node.metrics)?;
     let cluster = node.prepare_cluster(connections.clone())?;
-    node.offer_backup(connections.clone());
+    let backups = node.offer_backup(connections.clone());
     // Nodes find each other through the API, and `/ready` says what this one waits for.
     let rest = node.open_api(connections.clone()).await?;
     node.secrets.watch();
@@ -109,8 +110,9 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
             cluster.works().await;
             cluster.start_forwarding(connections.frame_handler()).await;
         }
-        if !bridges.start(ciqadamq_broker::Leftovers::Keep).await {
-            tracing::warn!("the queue of a bridge does not exist yet; the bridge misses messages until it does");
+        node.await_restore(backups, bridges.clone()).await;
+        if !bridges.start(ciqadamq_broker::Leftovers::Keep).await && !node.health.awaits_restore() {
+            tracing::warn!("{MISSING_QUEUE}");
         }
         anyhow::Ok(())
     };

@@ -27,6 +27,9 @@ impl<'a> Node<'a> {
         let health = Arc::new(Health::new());
         health.watch_tasks();
         health.set(LISTENERS, Condition::Unmet("not open yet".into()));
+        if config.await_restore {
+            health.set(Health::AWAIT_RESTORE, Condition::Met);
+        }
         let principals = Arc::new(Principals::new());
         let rules = Arc::new(settings::access_rules(config)?);
         let (internal, parts) = (Arc::new(InternalServices::new()), Arc::new(ClusterParts::new()));

@@ -12,6 +12,8 @@ pub const SERVICE: &str = "backup";
 pub const PIECE_BYTES: usize = 128 << 10;
 /// The most rows in one [`Call::Import`].
 pub const ROWS_MAX: usize = 200;
+/// The start of the error with which a node refuses [`Call::Restore`] while it starts or has no quorum.
+pub const NOT_YET: &str = "the node cannot begin a restore yet";
 
 /// Identifies a running backup or restore on one node.
 pub type Transfer = u64;

@@ -1,5 +1,6 @@
 //! Dispatches the calls, and keeps the running transfers.
 
+mod awaiting;
 mod backup;
 mod early_sessions;
 mod import;
@@ -8,7 +9,7 @@ mod restore;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use async_trait::async_trait;
 use ciqadamq_core::{
     AUDIT, ApiScope, Command, Condition, Health, InternalService, NewValues, PasswordHashing, ServiceError,
@@ -30,6 +31,7 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const CONDITION: &str = "restore";
 const UNFINISHED: &str = "clients are refused until the restore is complete; if it was interrupted, run `ciqadamq restore` again with the same file";
+const AWAITING: &str = "the node awaits a restore, or is still starting; see `ciqadamq status`";
 
 /// The parts that the service works on.
 pub struct BackupDeps {
@@ -75,6 +77,9 @@ impl BackupService {
     }
 
     async fn respond(&self, call: Call, options: RestoreOptions, context: &Context<'_>) -> anyhow::Result<Vec<u8>> {
+        // A scheduled backup of the empty cluster would replace the file that is about to be restored.
+        let needs_data = matches!(call, Call::Backup | Call::Import { .. });
+        ensure!(!needs_data || !self.deps.health.awaits_restore(), AWAITING);
         let response = match call {
             Call::Backup => to_stdvec(&self.backup.begin(Backup::take(context).await?).await),
             Call::Read(id) => {

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ciqadamq_core::Principals;
+use ciqadamq_core::{Health, Principals};
 use ciqadamq_session_state::{
     self as state, Command, Identities, NodeId, Operation, Owner, Refusal, Request, State, Submitter, Totals,
 };
@@ -67,7 +67,12 @@ pub(crate) struct Sessions {
 impl_send_sync!(Sessions: env, replica, table, accounts, losses, contents, principals, scratch, is_draining, login_pause);
 
 impl Sessions {
-    pub(crate) async fn new(env: Arc<Env>, replica: Arc<Replica>, principals: Arc<Principals>) -> Self {
+    pub(crate) async fn new(
+        env: Arc<Env>,
+        replica: Arc<Replica>,
+        principals: Arc<Principals>,
+        health: Arc<Health>,
+    ) -> Self {
         let scratch = ServerContext::new().node_id(env.scx().node.id()).busy_check_enable(false).build().await;
         Self {
             env,
@@ -79,7 +84,7 @@ impl Sessions {
             principals,
             scratch,
             is_draining: AtomicBool::new(false),
-            login_pause: LoginPause::default(),
+            login_pause: LoginPause::new(health),
         }
     }
 

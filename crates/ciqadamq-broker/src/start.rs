@@ -111,7 +111,7 @@ impl Start {
         registry.register(Box::new(Gauges::new(backlogs.clone(), metrics.discards.incidents.clone())?))?;
         let env = Arc::new(Env::new(scx.clone(), settings, metrics));
         let replica = Arc::new(Replica::new(env.clone(), log.clone()));
-        let sessions = Arc::new(Sessions::new(env.clone(), replica.clone(), principals).await);
+        let sessions = Arc::new(Sessions::new(env.clone(), replica.clone(), principals, health.clone()).await);
         let restored = Restored::default();
         let peers = cluster.as_ref().map(|cluster| cluster.peers.clone());
         let calls = Arc::new(Calls::new(env.clone(), sessions.clone(), peers.clone(), restored.clone()));

@@ -29,6 +29,9 @@ impl Health {
     pub const SHUTDOWN_DELAY: &str = "shutdown-delay";
     /// The condition that is unmet once a node drains.
     pub const RUNNING: &str = "running";
+    /// The condition that exists while `await_restore` keeps clients and backends away. It is met while a starting
+    /// node does not know yet whether its cluster has data.
+    pub const AWAIT_RESTORE: &str = "await-restore";
 
     /// Starts without conditions, and is therefore ready.
     pub fn new() -> Self {
@@ -53,6 +56,11 @@ impl Health {
     /// Whether no condition is unmet.
     pub fn is_ready(&self) -> bool {
         !self.conditions.read().values().any(|c| matches!(c, Condition::Unmet(_)))
+    }
+
+    /// Whether this node refuses clients and backends because of `await_restore`.
+    pub fn awaits_restore(&self) -> bool {
+        self.conditions.read().contains_key(Self::AWAIT_RESTORE)
     }
 
     /// Whether this node has had its shutdown signal.

@@ -92,6 +92,16 @@ impl Call {
         self.peer.map(|p| p.to_string()).unwrap_or_default()
     }
 
+    /// Refuses the request while the node awaits a restore. It would find no user, or make the broker non-empty.
+    pub(crate) fn require_data(&self) -> Result<(), ApiError> {
+        if self.app.deps.health.awaits_restore() {
+            return Err(ApiError::unavailable(
+                "the node awaits a restore, or is still starting; see `ciqadamq status`",
+            ));
+        }
+        Ok(())
+    }
+
     pub(crate) fn operations(&self) -> Result<&dyn Operations, ApiError> {
         let missing = || ApiError::new(StatusCode::NOT_FOUND, "this route needs the plugin ciqadamq-connection");
         self.app.deps.sessions.operations().ok_or_else(missing)

@@ -28,6 +28,8 @@ pub(crate) enum Guard {
 pub(crate) struct Route {
     pub(crate) path: &'static str,
     pub(crate) guard: Guard,
+    /// Whether it is refused while the node awaits a restore.
+    pub(crate) needs_data: bool,
     operations: Vec<Operation>,
 }
 
@@ -53,11 +55,17 @@ impl Guard {
 impl Route {
     /// A route for the management token. Its path has at most one parameter.
     pub(crate) fn new(path: &'static str, operations: impl Into<Vec<Operation>>) -> Self {
-        Self { path, guard: Guard::Management, operations: operations.into() }
+        Self { path, guard: Guard::Management, needs_data: true, operations: operations.into() }
     }
 
     pub(crate) fn guarded(self, guard: Guard) -> Self {
         Self { guard, ..self }
+    }
+
+    /// Keeps it available while the node awaits a restore. It must neither change nor report users, sessions or
+    /// messages, unless its handler makes that check.
+    pub(crate) fn without_data(self) -> Self {
+        Self { needs_data: false, ..self }
     }
 
     pub(crate) fn operation(&self, method: &Method) -> Option<&Operation> {

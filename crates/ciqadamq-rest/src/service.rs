@@ -133,6 +133,9 @@ impl Pipeline {
         let Some(operation) = route.operation(req.method()) else {
             return Err(ApiError::method_not_allowed(route.path, route.allow_header()));
         };
+        if route.needs_data {
+            call.require_data()?;
+        }
         if !route.guard.ignores_query() {
             Query::of(req)?.only(operation.query)?;
         }

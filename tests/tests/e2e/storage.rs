@@ -1,6 +1,8 @@
 //! What survives the end of the process, what a full store drops, and backups.
 
 #[cfg(unix)]
+mod await_restore;
+#[cfg(unix)]
 pub mod backup;
 mod commits;
 mod crash;

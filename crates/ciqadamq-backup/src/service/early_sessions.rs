@@ -90,6 +90,6 @@ fn next_batch(deps: &BackupDeps, summary: &Summary) -> Vec<Box<str>> {
 }
 
 /// The session of a bridge has no owner. Every restore ends those that are idle.
-fn of_clients(state: &State) -> impl Iterator<Item = &Session> {
+pub(super) fn of_clients(state: &State) -> impl Iterator<Item = &Session> {
     state.sessions().filter(|session| session.owner != Owner::default())
 }

@@ -1,17 +1,23 @@
 //! Restores a backup piece by piece.
 
-use anyhow::{anyhow, bail, ensure};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
 use ciqadamq_core::UserDirectory;
 use ciqadamq_session_state::{BackupId, Command, Operation, Restore, Saved, SavedExtra};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::sleep;
 use tracing::info;
 
 use super::{BackupDeps, Context, early_sessions};
 use crate::archive::{Decoder, Record, SavedUser, Summary};
-use crate::protocol::RestoreOptions;
+use crate::protocol::{NOT_YET, RestoreOptions};
 
 /// How many users are written at once. Concurrent writes share commits.
 const CONCURRENCY: usize = 128;
+/// How long a piece waits for a step that the cluster takes by itself. The API ends a request after 20 s.
+const STEP_WAIT: Duration = Duration::from_secs(5);
+const STEP_POLL: Duration = Duration::from_millis(10);
 
 pub(super) struct Upload {
     backup: BackupId,
@@ -34,8 +40,8 @@ impl Upload {
             deps.logs_retained || summary.retained.unwrap_or(0) == 0,
             "the backup has retained messages, which this node's session store does not keep; set mqtt.persist_messages = true and disable rmqtt-retainer"
         );
-        deps.commits.catch_up().await?;
-        deps.directory.up_to_date().await?;
+        deps.commits.catch_up().await.context(NOT_YET)?;
+        deps.directory.up_to_date().await.context(NOT_YET)?;
         let ended_sessions = if options.end_sessions { early_sessions::end(deps, &summary).await? } else { 0 };
         let users = deps.directory.status().users;
         if users == 0 {
@@ -82,8 +88,11 @@ impl Upload {
             }
         }
         let needed = self.decoder.cluster_version();
+        let has_version = || context.deps.log.state().version() >= needed;
+        // A cluster that has just formed raises its version a moment later.
+        until(has_version).await;
         ensure!(
-            context.deps.log.state().version() >= needed,
+            has_version(),
             "this backup needs cluster version {needed}; upgrade all nodes, and remove cluster.version_max"
         );
         if !users.is_empty() {
@@ -120,8 +129,18 @@ impl Upload {
             let index = context.deps.log.state().applied();
             context.deps.log.applied_everywhere(index).await;
             info!("restore complete");
+            // The operator's next command should find the node available.
+            until(|| !context.deps.health.awaits_restore()).await;
         }
         Ok(is_complete)
+    }
+}
+
+/// Waits until `condition` holds, but at most [`STEP_WAIT`].
+async fn until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + STEP_WAIT;
+    while !condition() && Instant::now() < deadline {
+        sleep(STEP_POLL).await;
     }
 }
 
@@ -132,7 +151,7 @@ fn not_empty(deps: &BackupDeps, summary: &Summary) -> anyhow::Error {
         }
         Some(obstacle) => format!(
             "it has {obstacle}, so --end-sessions does not apply; restore into nodes with empty data directories, \
-             and keep clients with tokens or other external logins away until then"
+             and start them with AWAIT_RESTORE=true, which keeps clients and backends away until then"
         ),
     };
     let users = deps.directory.status().users;

@@ -53,6 +53,7 @@ use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::base::tasks::Tasks;
 use crate::delivery::cluster::surveys::Surveys;
 use crate::front::broker::Restored;
+use crate::replica::Replica;
 
 /// This node's queues, once its bridges have started. The other nodes ask for them.
 pub(crate) type StartedRoster = Arc<OnceLock<Arc<Roster>>>;
@@ -152,15 +153,24 @@ impl Bridges {
         let Ok(broker) = self.restored.get() else { return false };
         self.started.get_or_init(|| self.roster.clone());
         let replica = broker.replica();
-        let entries = self.roster.entries();
-        let all_exist = || entries.iter().all(|entry| entry.exists(replica));
-        replica.until(COMMIT_WAIT, || all_exist() || replica.read(|state| state.is_restoring())).await;
+        let lacks_data = || broker.sessions().login_pause().lacks_data(replica);
+        replica.until(COMMIT_WAIT, || self.all_exist(replica) || lacks_data()).await;
         let upkeep =
             Upkeep { broker: broker.clone(), surveys: self.surveys.clone(), roster: self.roster.clone(), leftovers };
         upkeep.tend().await;
         self.tasks.spawn("the queues of bridges", upkeep.run());
         self.phase.send_replace(Phase::Serving);
-        all_exist()
+        self.all_exist(replica)
+    }
+
+    /// Waits until the configured queues exist. Returns `false` if one is still missing after 30 s.
+    pub async fn until_queues_exist(&self) -> bool {
+        let Ok(broker) = self.restored.get() else { return false };
+        broker.replica().until(COMMIT_WAIT, || self.all_exist(broker.replica())).await
+    }
+
+    fn all_exist(&self, replica: &Replica) -> bool {
+        self.roster.entries().iter().all(|entry| entry.exists(replica))
     }
 
     /// Tells the bridges to finish, and returns whether they have dropped their queues and publishers within `limit`.

@@ -4,10 +4,11 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _, Seek as _, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use ciqadamq_backup::archive::{ArchiveError, Decoder, Summary};
-use ciqadamq_backup::protocol::{Call, PIECE_BYTES, RestoreOptions, Transfer};
+use ciqadamq_backup::protocol::{Call, NOT_YET, PIECE_BYTES, RestoreOptions, Transfer};
 use serde_json::json;
 
 use super::input::{self, is_standard_stream};
@@ -15,6 +16,8 @@ use super::output::{Output, bad_file};
 use super::progress::ProgressBar;
 use super::{Api, Done, Failure, block_on, finish, run_with};
 use crate::args::{ApiArgs, Global};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// `ciqadamq backup`
 pub fn backup(global: &Global, args: &ApiArgs, path: &Path) -> ExitCode {
@@ -37,18 +40,29 @@ pub fn backup(global: &Global, args: &ApiArgs, path: &Path) -> ExitCode {
     }
 }
 
+/// `ciqadamq restore --check`
+pub fn check(path: &Path, as_json: bool) -> ExitCode {
+    let checked = input::open(path).map_err(Into::into).and_then(|file| verify(&file, None));
+    let checked = checked.map_err(|error| bad_file(path, format!("{error:#}")));
+    finish(checked.map(|(_, summary)| report("valid", summary, as_json)))
+}
+
 /// `ciqadamq restore`
-pub fn restore(global: &Global, args: &ApiArgs, path: &Path, only_check: bool, end_sessions: bool) -> ExitCode {
-    let unusable = |error: anyhow::Error| bad_file(path, format!("{error:#}"));
-    if only_check {
-        let checked = input::open(path).map_err(Into::into).and_then(|file| verify(&file, None));
-        return finish(checked.map(|(_, summary)| report("valid", summary, args.json)).map_err(unusable));
-    }
-    run_with(Api::open_internal(global, args), async |api| {
-        let (file, checksum, summary) = open_verified(global, path).map_err(unusable)?;
+pub fn restore(global: &Global, args: &ApiArgs, path: &Path, end_sessions: bool, wait: Duration) -> ExitCode {
+    let mut patience = Patience { end: Instant::now() + wait, has_waited: false };
+    let api = loop {
+        match Api::open_internal(global, args) {
+            // A node without a configured token writes one when it starts.
+            Err(failure) if patience.outlasts(&failure) => std::thread::sleep(RETRY_PAUSE),
+            api => break api,
+        }
+    };
+    run_with(api, async |api| {
+        let verified = open_verified(global, path);
+        let (file, checksum, summary) = verified.map_err(|error| bad_file(path, format!("{error:#}")))?;
         let mut options = RestoreOptions::default();
         options.end_sessions = end_sessions;
-        let Some(transfer) = api.call_backup(&(Call::Restore(checksum, summary), options)).await? else {
+        let Some(transfer) = begin(&api, &(Call::Restore(checksum, summary), options), patience).await? else {
             return Ok(report("already restored", summary, args.json));
         };
         upload(&api, transfer, &file, path).await.inspect_err(|_| {
@@ -59,6 +73,42 @@ pub fn restore(global: &Global, args: &ApiArgs, path: &Path, only_check: bool, e
         eprintln!("warning: the bans, logouts and erasures that came after the backup are not in force; repeat them");
         Ok(report("restored", summary, args.json))
     })
+}
+
+/// The time that `restore --wait` has left.
+struct Patience {
+    end: Instant,
+    has_waited: bool,
+}
+
+impl Patience {
+    /// Whether there is time for another attempt. It prints the first reason to wait.
+    fn outlasts(&mut self, failure: &Failure) -> bool {
+        let has_time = Instant::now() < self.end;
+        if has_time && !std::mem::replace(&mut self.has_waited, true) {
+            eprintln!("waiting: {failure}");
+        }
+        has_time
+    }
+}
+
+/// Begins the restore as soon as the node can. Repeating the call is harmless.
+async fn begin(api: &Api, call: &(Call, RestoreOptions), mut patience: Patience) -> Result<Option<Transfer>, Failure> {
+    loop {
+        let failure = match api.call_backup(call).await {
+            Ok(transfer) => return Ok(transfer),
+            Err(failure) => failure,
+        };
+        let may_pass = match &failure {
+            Failure::Unreachable(_) => true,
+            Failure::Refused(reason) => reason.starts_with(NOT_YET),
+            Failure::Usage(_) => false,
+        };
+        if !may_pass || !patience.outlasts(&failure) {
+            return Err(failure);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
 }
 
 async fn backup_to_stdout(api: &Api, as_json: bool) -> Result<Done, Failure> {

@@ -32,6 +32,7 @@ mod work;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Subcommand;
 
@@ -181,6 +182,9 @@ pub enum RemoteCommand {
         /// older sessions stays as it is
         #[arg(long, conflicts_with = "check")]
         end_sessions: bool,
+        /// Wait this long for the node to start and for its cluster to form
+        #[arg(long, value_name = "SECONDS", default_value_t = 0, conflicts_with = "check")]
+        wait: u32,
         #[command(flatten)]
         api: ApiArgs,
     },
@@ -219,8 +223,9 @@ impl RemoteCommand {
             }
             Self::Kubernetes { api, command } => finish(block_on(kubernetes::run(global, api, command))),
             Self::Backup { file, api } => backup::backup(global, api, file),
-            Self::Restore { file, check, end_sessions, api } => {
-                backup::restore(global, api, file, *check, *end_sessions)
+            Self::Restore { file, check: true, api, .. } => backup::check(file, api.json),
+            Self::Restore { file, check: false, end_sessions, wait, api } => {
+                backup::restore(global, api, file, *end_sessions, Duration::from_secs((*wait).into()))
             }
         }
     }

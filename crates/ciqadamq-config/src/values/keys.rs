@@ -86,6 +86,7 @@ keys! {
     include = Opt(FilePath);
     log ("RUST_LOG") = Filter;
     shutdown_delay_secs ("SHUTDOWN_DELAY_SECS") = Secs::<u16>(0, 600);
+    await_restore ("AWAIT_RESTORE") = Bool;
     http_groups = HttpGroups;
 
     preset.name = Opt(Choice(&[(preset::CHAT, preset::CHAT)]));

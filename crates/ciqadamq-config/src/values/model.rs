@@ -60,6 +60,8 @@ pub struct Config {
     pub log: LogFilter,
     /// How long the node still serves after a shutdown signal, while `/ready` fails.
     pub shutdown_delay_secs: u16,
+    /// Whether the node is unavailable while its cluster is empty, until a restore is complete.
+    pub await_restore: bool,
 }
 
 impl Config {

@@ -92,6 +92,9 @@ impl Server {
         let segments: Vec<_> = segments.map(|segment| percent_decode_str(segment).decode_utf8_lossy()).collect();
         let path: Vec<&str> = segments.iter().map(|segment| &**segment).collect();
 
+        if self.app.deps.health.awaits_restore() {
+            return Err(Reply::unavailable("the node awaits a restore, or is still starting"));
+        }
         let user = self.authenticate(&head.headers, peer).await?;
         let profile = user.profile().cloned().unwrap_or_default();
         let refuse = |reason| Err(Reply::refused(reason));

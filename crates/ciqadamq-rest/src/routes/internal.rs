@@ -91,6 +91,9 @@ pub(crate) async fn export_users(req: &mut Request, depot: &mut Depot) -> Answer
         Some("true") => true,
         Some(_) => return Err(ApiError::field("as_stored", "`as_stored` must be true or false")),
     };
+    if !as_stored {
+        call.require_data()?;
+    }
     let (by, peer) = (call.by, call.peer());
     tracing::info!(target: AUDIT, event = "users_exported", by, peer, "users with password hashes are being read");
     let query = UserQuery { limit: PAGE, as_stored, ..UserQuery::default() };

@@ -165,6 +165,9 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
             "The node is stopping. Wait until it is ready again before you stop another."
         }
         "restore" => "Wait for the restore. If it was interrupted, run `ciqadamq restore` again with the same file.",
+        Health::AWAIT_RESTORE => {
+            "Run `ciqadamq restore FILE` on one node. To start without a backup, restart the nodes without await_restore."
+        }
         "tasks" => "Restart the node, and report the panic that its log shows.",
         "reload" => {
             "Correct what `ciqadamq check-config` and the node's log name. Then reload, which ends this warning. \

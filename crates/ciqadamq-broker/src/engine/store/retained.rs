@@ -61,6 +61,10 @@ impl RetainStorage for RetainedMessages {
     async fn set(&self, topic: &TopicName, mut retained: Retain, expiry: Option<Duration>) -> rmqtt::Result<()> {
         retained.publish.topic = topic.clone();
         let replica = self.sessions.replica();
+        // A plugin's message would make the broker non-empty. `$SYS` does not count for that.
+        if self.sessions.login_pause().is_in_force(replica) && !topic.starts_with("$SYS/") {
+            anyhow::bail!("the broker awaits a restore");
+        }
         let message = Message::new(retained.from, replica.in_log_time(retained.publish));
         if !message.publish.payload.is_empty() {
             replica.check_disk()?;

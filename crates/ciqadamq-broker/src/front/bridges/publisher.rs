@@ -66,7 +66,7 @@ impl BridgePublisher {
     /// Whether the node has started, is not shutting down, and has a quorum or expects one soon.
     pub fn is_available(&self) -> bool {
         let can_publish = |broker: &Arc<Broker>| {
-            !broker.replica().is_cut_off() && !broker.replica().read(|state| state.is_restoring())
+            !broker.replica().is_cut_off() && !broker.sessions().login_pause().lacks_data(broker.replica())
         };
         *self.phase.borrow() == Phase::Serving && self.restored.get().is_ok_and(can_publish)
     }

@@ -58,6 +58,9 @@ impl WorkQueue {
     pub async fn try_consume(&mut self) -> Result<Option<WorkConsumer>, BridgeError> {
         let Ok(broker) = self.queue.restored.get().cloned() else { return Ok(None) };
         let replica = broker.replica();
+        if broker.sessions().login_pause().is_in_force(replica) {
+            return Ok(None);
+        }
         // The declaration comes before the session, because only a work queue records the sender of each message.
         Step::take_all(Vec::from_iter(self.declaration(replica)), replica).await.map_err(BridgeError)?;
         if !replica.read(|state| self.is_work_queue(state)) {

@@ -59,6 +59,10 @@ async fn run_hooks(
     if broker.replica().is_cut_off() {
         return Err(Denial::no_quorum());
     }
+    // A client that is told that its password is wrong does not try again.
+    if broker.sessions().login_pause().lacks_data(broker.replica()) {
+        return Err(Denial::unavailable("a restore is not complete; see `ciqadamq status`"));
+    }
     scx.extends.hook_mgr().client_connect(&info).await;
     if listener.max_clientid_len > 0 && info.client_id().len() > listener.max_clientid_len {
         let detail = "the client id is longer than mqtt.max_clientid_len";

@@ -30,6 +30,7 @@ const LOCAL: &[&str] = &[
     "production",
     "log",
     "shutdown_delay_secs",
+    "await_restore",
     "mqtt.tcp_addr",
     "mqtt.ws_addr",
     "mqtt.tls_addr",
