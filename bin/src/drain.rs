@@ -88,6 +88,7 @@ impl Running {
         // The logs reach the other nodes through the API.
         self.users.hand_over().await;
         self.log.leave().await;
+        self.users.leave().await;
         if let Some(rest) = &self.rest {
             rest.shutdown().await;
         }

@@ -22,7 +22,7 @@ use super::network::SERVICE;
 use super::node::{Node, RaftConfig};
 use super::proposer::Proposer;
 use super::service::UsersService;
-use super::{formation, identity, members, probes, rewound};
+use super::{formation, identity, members, probes, rewound, visibility};
 use crate::{OpenError, UserStore, store};
 
 /// How long a single node may take to elect itself.
@@ -139,6 +139,16 @@ impl ReplicatedUsers {
         retire(&*self.node).await;
     }
 
+    /// Refuses all further reads and changes, and tells the other members not to wait for this node. A single node
+    /// goes on as before.
+    ///
+    /// Call it just before the other nodes can no longer call this one. It takes half a second at most.
+    pub async fn leave(&self) {
+        if self.node.config.is_clustered() {
+            visibility::leave(&self.node).await;
+        }
+    }
+
     /// Makes each write of this node slower, for tests.
     #[doc(hidden)]
     pub fn delay_writes(&self, delay: Duration) {
@@ -176,6 +186,9 @@ impl ReplicatedUsers {
     }
 
     fn serving(&self) -> Result<(), DirectoryError> {
+        if self.node.read_barrier.is_closed() {
+            return Err(DirectoryError { reason: "this node is shutting down".into() });
+        }
         match self.node.has_caught_up() {
             true => Ok(()),
             false => Err(DirectoryError { reason: "this node has not caught up with the cluster yet".into() }),

@@ -54,6 +54,8 @@ struct Peer {
     writes: Option<(u64, u64)>,
     /// The boot that started with fewer commits than an earlier one had.
     forgetful_boot: Option<u64>,
+    /// The boot that has said that it serves no more reads, until another boot is heard of.
+    departed_boot: Option<u64>,
 }
 
 impl Probes {
@@ -67,6 +69,28 @@ impl Probes {
             space: Mutex::default(),
             leader: Mutex::default(),
         }
+    }
+
+    pub(super) fn boot(&self) -> u64 {
+        self.boot
+    }
+
+    /// Notes that a member's process stops. A notice that its next process has overtaken has no effect.
+    pub(super) fn note_departure(&self, member: (NodeId, Incarnation), boot: u64) {
+        let mut peer = self.peer(member);
+        if peer.writes.is_none_or(|(latest, _)| latest == boot) {
+            peer.departed_boot = Some(boot);
+        }
+    }
+
+    pub(super) fn note_return(&self, member: (NodeId, Incarnation)) {
+        if self.has_departed(member) {
+            self.peer(member).departed_boot = None;
+        }
+    }
+
+    pub(super) fn has_departed(&self, (id, incarnation): (NodeId, Incarnation)) -> bool {
+        self.peers.lock().get(&id).is_some_and(|peer| peer.incarnation == incarnation && peer.departed_boot.is_some())
     }
 
     pub(super) fn note_leader(&self, leader: (NodeId, Incarnation)) {
@@ -99,6 +123,7 @@ impl Peer {
     /// Returns whether the status is the first of a new process.
     fn note(&mut self, status: &Status) -> bool {
         self.refused_at = None;
+        self.departed_boot = self.departed_boot.filter(|boot| *boot == status.boot);
         match self.writes.replace((status.boot, status.writes)) {
             Some((boot, writes)) if boot == status.boot => self.writes = Some((boot, writes.max(status.writes))),
             Some((_, writes)) => {

@@ -82,7 +82,14 @@ impl InternalService for UsersService {
                 Reply::Membership(metrics.map(|metrics| (*metrics.membership_config).clone().into()))
             }
             Call::Hello => Reply::Hello(hello(node)),
+            Call::Leaving(boot) => {
+                if node.member(from.0).is_some_and(|member| member.incarnation == from.1) {
+                    node.probes.note_departure(from, boot);
+                }
+                Reply::Hello(hello(node))
+            }
             Call::Announce => {
+                node.probes.note_return(from);
                 if matches!(node.network.peers.reachability(from.0), Reachability::Unreachable { .. }) {
                     // The network layer records whether the node was reachable.
                     let _ = node.network.call(from.0, Some(from.1), Call::Hello, CALL_BACK).await;

@@ -125,6 +125,8 @@ pub(crate) enum Call {
     Status(Status),
     /// Asks a leader in conflict for its members, if its history has the entry that set the caller's. Since version 2.7.0.
     Membership(wire::MembersAt),
+    /// Says that the caller's process with this boot serves no more reads. Since version 2.8.0.
+    Leaving(u64),
 }
 
 /// The responses, in the order of the calls.

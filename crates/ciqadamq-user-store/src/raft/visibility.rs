@@ -1,9 +1,10 @@
 //! Makes a committed change visible before it is acknowledged.
 //!
 //! The node that took the change asks every member to apply it. The wait has a limit, so that a slow member does not
-//! stall the others. A member that misses the limit refuses reads until it has applied the change.
+//! stall the others. A member that misses the limit refuses reads until it has applied the change. A member that stops
+//! refuses reads first and then says so, because its address may fall silent instead of refusing connections.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciqadamq_core::{NodeId, PeerError, Reachability};
@@ -19,21 +20,31 @@ const APPLY_WAIT: Duration = Duration::from_secs(1);
 const RESPONSE_WAIT: Duration = APPLY_WAIT.saturating_add(LONG_PAUSE);
 /// A member that has been silent for this long is not waited for.
 const GONE_AFTER: Duration = Duration::from_secs(2);
+/// How long a stopping node tries to tell a member. One that misses the notice waits as it does after a crash.
+const LEAVING_WAIT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The log index that this node must have applied before it serves a read.
 #[derive(Default)]
-pub(crate) struct ReadBarrier(AtomicU64);
+pub(crate) struct ReadBarrier {
+    index: AtomicU64,
+    /// The process is about to end, and serves no more reads.
+    is_closed: AtomicBool,
+}
 
 impl ReadBarrier {
     pub(crate) fn index(&self) -> u64 {
-        self.0.load(Ordering::Acquire)
+        self.index.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
     }
 
     /// Lowers the barrier to a leader's read index, because the cluster may have lost the entry that it waits for.
     /// `before` is the barrier from before the leader was asked. One that has risen since then stays.
     pub(crate) fn lower(&self, before: u64, read_index: u64) {
-        let _ = self.0.compare_exchange(before, before.min(read_index), Ordering::AcqRel, Ordering::Acquire);
+        let _ = self.index.compare_exchange(before, before.min(read_index), Ordering::AcqRel, Ordering::Acquire);
     }
 }
 
@@ -45,7 +56,7 @@ struct RaiseOnDrop<'a> {
 
 impl Drop for RaiseOnDrop<'_> {
     fn drop(&mut self) {
-        self.barrier.0.fetch_max(self.index, Ordering::AcqRel);
+        self.barrier.index.fetch_max(self.index, Ordering::AcqRel);
     }
 }
 
@@ -70,8 +81,8 @@ pub(crate) async fn wait_for_members(node: &Node, index: u64, deadline: Instant)
 }
 
 async fn wait_for_member(node: &Node, id: NodeId, incarnation: Incarnation, index: u64) {
-    // One failed call may have been a short one to a busy node.
-    if matches!(node.network.peers.reachability(id), Reachability::Unreachable { since, .. } if since >= GONE_AFTER) {
+    let has_departed = || node.probes.has_departed((id, incarnation));
+    if has_departed() || is_gone(node, id) {
         return;
     }
     let responded = timeout(RESPONSE_WAIT, async {
@@ -83,7 +94,7 @@ async fn wait_for_member(node: &Node, id: NodeId, incarnation: Incarnation, inde
         }
     });
     let gone = async {
-        while node.silent_for(id) < GONE_AFTER {
+        while node.silent_for(id) < GONE_AFTER && !has_departed() {
             sleep(RETRY_PAUSE).await;
         }
     };
@@ -97,12 +108,30 @@ async fn wait_for_member(node: &Node, id: NodeId, incarnation: Incarnation, inde
     }
 }
 
+/// One failed call may have been a short one to a busy node.
+fn is_gone(node: &Node, id: NodeId) -> bool {
+    matches!(node.network.peers.reachability(id), Reachability::Unreachable { since, .. } if since >= GONE_AFTER)
+}
+
+/// Ends this process's reads for good, and then tells the other members not to wait for it.
+pub(crate) async fn leave(node: &Node) {
+    node.read_barrier.is_closed.store(true, Ordering::Release);
+    let members = node.other_members().into_iter().filter(|(id, _)| !is_gone(node, *id));
+    let told = members.map(|(id, member)| async move {
+        let call = Call::Leaving(node.probes.boot());
+        if let Err(error) = node.network.call(id, Some(member.incarnation), call, LEAVING_WAIT).await {
+            tracing::debug!(node = id, %error, "a member has not confirmed that this node leaves");
+        }
+    });
+    join_all(told).await;
+}
+
 /// Responds to a member that is about to acknowledge an entry. Afterwards no read here shows an older state.
 pub(crate) async fn respond(node: &Node, index: u64) -> Reached {
     // A node that is catching up needs it too: its read index may be older than this entry.
     let _raise = RaiseOnDrop { barrier: &node.read_barrier, index };
     let deadline = Instant::now() + APPLY_WAIT;
-    while node.has_caught_up() {
+    while node.has_caught_up() && !node.read_barrier.is_closed() {
         if timeout(node.config.timing.tick(), node.progress.wait_applied(index)).await.is_ok() {
             return Reached::Yes;
         }

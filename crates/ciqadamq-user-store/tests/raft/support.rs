@@ -24,6 +24,10 @@ pub const TIMING: Timing = Timing {
     election: (Duration::from_millis(300), Duration::from_millis(600)),
 };
 
+/// The numbers of two calls on the wire.
+const REACHED: u32 = 7;
+const STATUS: u32 = 13;
+
 /// The simulated network and its faults.
 #[derive(Default)]
 pub struct Net {
@@ -40,6 +44,8 @@ pub struct Net {
     /// Nodes that neither send nor accept status requests, like version 2.1.
     pub old_version: Mutex<BTreeSet<NodeId>>,
     pub refused_statuses: AtomicUsize,
+    /// The nodes that were asked to confirm that they have applied a change.
+    pub awaited: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Net {
@@ -99,7 +105,10 @@ impl TestPeers {
         body: Vec<u8>,
         patience: Duration,
     ) -> Result<Vec<u8>, PeerError> {
-        let is_status = is_status(&body);
+        if variant_of(&body) == Some(REACHED) {
+            self.net.awaited.lock().insert(node);
+        }
+        let is_status = variant_of(&body) == Some(STATUS);
         let is_long = body.len() > 100 && !is_status;
         let way = (self.this, node);
         if self.net.cut.lock().contains(&way) || self.net.blocked.lock().contains(&way) {
@@ -178,10 +187,9 @@ impl Peers for TestPeers {
     }
 }
 
-fn is_status(body: &[u8]) -> bool {
-    const STATUS: u32 = 13;
+fn variant_of(body: &[u8]) -> Option<u32> {
     type Head = (u8, (u64, u64), Option<(u64, u64)>, u32);
-    postcard::from_bytes::<Head>(body).is_ok_and(|(_version, _from, _to, call)| call == STATUS)
+    postcard::from_bytes::<Head>(body).ok().map(|(_version, _from, _to, call)| call)
 }
 
 pub fn url(node: NodeId) -> String {

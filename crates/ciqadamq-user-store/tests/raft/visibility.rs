@@ -50,6 +50,29 @@ async fn a_slow_node_shows_the_changes_that_another_node_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_left_refuses_reads_and_is_not_awaited_until_it_returns() {
+    let mut cluster = cluster().await;
+    let [leader, follower, leaving] = cluster.by_role().await;
+    cluster.users(leader).execute(create("alice")).await.unwrap();
+    cluster.users(leaving).leave().await;
+    // Its address falls silent, as that of a container does.
+    cluster.net.isolate(leaving);
+    cluster.net.awaited.lock().clear();
+    cluster.users(follower).execute(delete("alice")).await.unwrap();
+    cluster.users(leader).execute(create("bob")).await.unwrap();
+    assert_eq!(*cluster.net.awaited.lock(), [leader, follower].into());
+    assert!(cluster.users(leaving).get("alice").is_err(), "the deleted user can log in");
+
+    cluster.stop(leaving).await;
+    cluster.net.heal();
+    cluster.start(leaving).await;
+    cluster.ready(&[leaving]).await;
+    cluster.users(leaving).delay_writes(SLOW_WRITE);
+    assert_changes_are_visible(&cluster, follower, leaving).await;
+    assert!(cluster.net.awaited.lock().contains(&leaving));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_hangs_during_its_own_change_refuses_reads() {
     let cluster = cluster().await;
     let [_, _, hung] = cluster.by_role().await;
