@@ -25,6 +25,7 @@ pub const EXAMPLE_WEEK_TEST: &str = "week::an_ordinary_week_from_person_to_perso
 const ZONE_TESTS: &str = "nodes_in_zones_";
 
 /// The promise run with `examples/chat-http` behind nginx, and devices on `clients/js`.
+const RESTORED_APPS_TEST: &str = "await_restore::apps::";
 const HTTP_PROMISE_TEST: &str = "promise::the_http_example_";
 
 /// The tests of an HTTP group with gunicorn behind nginx.
@@ -39,7 +40,7 @@ const PHP_TESTS: &str = "servers::error_pages::php_";
 
 /// The tests on the recommended site, whose nodes have network and mount namespaces.
 const SITE_TESTS: &[&str] =
-    &["clustering::dialling::", "overload::handshakes::", HTTP_PROMISE_TEST, BACKEND_ADDRESS_TESTS];
+    &["clustering::dialling::", "overload::handshakes::", HTTP_PROMISE_TEST, BACKEND_ADDRESS_TESTS, RESTORED_APPS_TEST];
 
 /// The test that builds the manual and searches it.
 const MANUAL_TEST: &str = "chromium_finds_a_key_in_the_manual";
@@ -78,7 +79,10 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
             "nginx::nginx_",
         ],
     ),
-    (Requirement::Tool(tools::CHAT_PYTHON), &[HTTP_PROMISE_TEST, INIT_CHAT_TESTS, "chat::python::", RECIPES_TEST]),
+    (
+        Requirement::Tool(tools::CHAT_PYTHON),
+        &[HTTP_PROMISE_TEST, INIT_CHAT_TESTS, "chat::python::", RECIPES_TEST, RESTORED_APPS_TEST],
+    ),
     (
         Requirement::Tool(tools::CLIENT_MODULES),
         &["example::chromium_", INIT_CHAT_TESTS, RECIPES_TEST, "::documented_examples_", "real_provider::mqtt_js_"],

@@ -1,5 +1,6 @@
 // Reads a user's texts from `GET /history` of examples/chat-http.
 
+const http = require("node:http");
 const https = require("node:https");
 const { json } = require("node:stream/consumers");
 
@@ -16,7 +17,8 @@ async function* historyPages({ historyUrl, username, password }) {
 }
 
 async function getJson(url, options) {
-  const response = await new Promise((resolve, reject) => https.get(url, options, resolve).on("error", reject));
+  const { get } = url.startsWith("https:") ? https : http;
+  const response = await new Promise((resolve, reject) => get(url, options, resolve).on("error", reject));
   if (response.statusCode !== 200) {
     response.resume();
     throw new Error(`the history's status is ${response.statusCode}`);

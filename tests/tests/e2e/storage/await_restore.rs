@@ -1,5 +1,8 @@
 //! `await_restore`: an empty cluster is unavailable until its restore, and no other cluster is.
 
+#[cfg(target_os = "linux")]
+mod apps;
+
 use std::fs;
 use std::thread;
 
