@@ -130,7 +130,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         ),
         Route::new("/api/v1/groups/{group}/lanes/resume", [post(lanes::resume_lanes).query(&["sender", "id"])]),
         Route::new("/api/v1/problems", [get(problems::list_problems).readable()]).without_data(),
-        Route::new("/api/v1/store", [get(store::show_store).query(&["limit", "userid"]).readable()]),
+        Route::new("/api/v1/store", [get(store::show_store).query(&["limit", "userid"]).readable()]).without_data(),
         Route::new("/api/v1/delayed", [get(delayed::list_delayed).query(&["username", "after", "limit"]).readable()]),
         Route::new("/api/v1/delayed/{id}", [delete(delayed::cancel_delayed)]),
         Route::new("/api/v1/queues", [get(amqp_queues::list_queues).query(PAGE).readable()]),

@@ -23,7 +23,8 @@ const PATIENCE: Duration = Duration::from_secs(90);
 #[test]
 fn client_js_apps_return_to_a_restored_cluster_and_reload_their_history() {
     let dir = TempDir::with_prefix("ciqadamq-apps-").unwrap();
-    let init_args = vec![format!("--backend=http://{}:{BACKEND_PORT}/events", Site::BACKEND_HOST)];
+    let backend = format!("--backend=http://{}:{BACKEND_PORT}/events", Site::BACKEND_HOST);
+    let init_args = vec![backend, "--accept=http_groups.backend.url".into()];
     let mut cluster = Cluster::prepare_site(&SiteOptions { init_args, ..Default::default() }, |_| BrokerOptions::new());
     cluster.launch();
     let _backend = start_backend(cluster.site(), dir.path());
