@@ -45,7 +45,8 @@ fn client_js_apps_return_to_a_restored_cluster_and_reload_their_history() {
     (1..=3).for_each(|n| cluster.destroy(n, "data"));
     writer.write(10..15);
     for n in 1..=3 {
-        cluster[n].set("await_restore", true);
+        let file = fs::read_to_string(cluster[n].config()).unwrap();
+        fs::write(cluster[n].config(), format!("await_restore = true\n{file}")).unwrap();
         cluster[n].spawn();
     }
     cluster.nodes().iter().for_each(wait_awaiting);
