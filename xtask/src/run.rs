@@ -1,4 +1,4 @@
-//! `cargo xtask run`: starts the broker with its built-in configuration, and prints the quick start's commands.
+//! `cargo xtask run`: starts the broker, and prints the quick start's commands.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -34,14 +34,14 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let binary = build_shipped_broker(args.release)?;
 
     // Print no hints if another broker already uses the API's port, because its readiness would be mistaken for ours.
-    let hints = args.broker.is_empty() && !ready(API);
+    let hints = hints(&args.broker).filter(|_| !ready(API));
     let mut command = Command::new(binary);
     command.args(&args.broker).current_dir(root()).stdin(Stdio::null());
     let mut broker = start(&mut command)?;
     let ended = Arc::new(AtomicBool::new(false));
-    if hints {
+    if let Some(hints) = hints {
         let ended = ended.clone();
-        thread::spawn(move || say_when_ready(&ended));
+        thread::spawn(move || say_when_ready(&hints, &ended));
     }
     let status = broker.wait().context("the broker cannot be waited for")?;
     ended.store(true, Ordering::Relaxed);
@@ -82,7 +82,15 @@ fn start(command: &mut Command) -> anyhow::Result<Child> {
     command.spawn().context("the broker cannot be started")
 }
 
-fn say_when_ready(ended: &AtomicBool) {
+/// The quick start's commands for a broker with these arguments. Another configuration may have other ports or topics.
+fn hints(arguments: &[String]) -> Option<Vec<String>> {
+    if arguments.is_empty() {
+        return Some(quick_start::lines_for_defaults().collect());
+    }
+    (arguments == quick_start::ARGUMENTS).then(|| quick_start::lines().map(Into::into).collect())
+}
+
+fn say_when_ready(hints: &[String], ended: &AtomicBool) {
     while !ready(API) {
         if ended.load(Ordering::Relaxed) {
             return;
@@ -90,7 +98,7 @@ fn say_when_ready(ended: &AtomicBool) {
         thread::sleep(Duration::from_millis(100));
     }
     println!("\nciqadamq is ready. In another terminal, in this directory:\n");
-    for line in quick_start::lines() {
+    for line in hints {
         println!("    {line}");
     }
     println!("\nThe API is described at http://{API}/docs. Ctrl-C ends the broker.\n");

@@ -163,7 +163,7 @@ function declare(group, declaration, work) {
   const limit = (label, name) => input(label, name, String(declaration?.[name] ?? ""), { type: "number", min: "1" });
   const fields = [
     hint(PURPOSE),
-    !group && input("Group, as NAME/FILTER", "group", "", { required: true, placeholder: "workers/chatsync" }),
+    !group && input("Group, as NAME/FILTER", "group", "", { required: true, placeholder: "workers/chatsync/+" }),
     limit("Drop the oldest messages beyond this number (optional)", "messages_max"),
     limit("Drop a message after this many seconds (optional)", "age_max_secs"),
     workFields(work),

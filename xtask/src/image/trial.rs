@@ -77,7 +77,7 @@ fn wait_ready(hosts: &Hosts, node: u8, options: &[String]) -> anyhow::Result<()>
 }
 
 fn script() -> String {
-    quick_start::lines().collect::<Vec<_>>().join("\n")
+    quick_start::lines_for_defaults().collect::<Vec<_>>().join("\n")
 }
 
 /// Runs the quick start, which reads the token from `data/api-token`.

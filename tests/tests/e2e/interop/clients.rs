@@ -177,7 +177,8 @@ fn rumqttc_v5_is_told_why_it_is_refused() {
 /// The lines that the README and `cargo xtask run` tell a new operator to type.
 #[test]
 fn the_next_lines_of_the_readme_work_word_for_word() {
-    [BrokerOptions::new(), sample_options()].into_iter().for_each(type_the_next_lines);
+    let preset = BrokerOptions::new().set("preset.name", "chat").set("preset.memory", "1GB").set("preset.disk", "4GB");
+    [sample_options(), preset].into_iter().for_each(type_the_next_lines);
 }
 
 fn type_the_next_lines(options: BrokerOptions) {
@@ -193,7 +194,7 @@ fn type_the_next_lines(options: BrokerOptions) {
     let said = String::from_utf8_lossy(&output.stdout);
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}\n{error}");
-    for wanted in ["chat/u1/m/all hello, all devices of u1", "chatsync hello, backend"] {
+    for wanted in ["chat/u1/m/all hello, all devices of u1", "chatsync/u1 hello, backend"] {
         assert!(said.contains(wanted), "no `{wanted}` in:\n{said}\n{error}");
     }
 }
