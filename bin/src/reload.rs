@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use ciqadamq_cli::Global;
-use ciqadamq_config::reload::applies;
-use ciqadamq_config::{Config, changed_keys, load, quotas, settings};
+use ciqadamq_config::reload::{self, applies};
+use ciqadamq_config::{Config, SharedSettings, changed_keys, load, settings};
 use ciqadamq_core::Condition;
 use ciqadamq_metric_table as table;
 use prometheus::{IntGauge, Registry};
@@ -38,12 +38,14 @@ pub fn failure_gauge(registry: &Registry) -> prometheus::Result<IntGauge> {
 /// Reloads at each request, until it is cancelled. `started` is the configuration that the process began with.
 pub async fn run(requests: &Notify, global: &Global, started: &Config, running: &Running) -> Infallible {
     let mut outcome = Outcome::Applied;
+    let mut in_force = started.clone();
+    compare_with_other_nodes(&in_force, running);
     loop {
         tokio::select! {
             () = requests.notified() => {}
             () = clear_when_repaired(running), if outcome == Outcome::CertificateRefused => requests.notified().await,
         }
-        outcome = reload(global.clone(), started, running).await.unwrap_or_else(|error| {
+        outcome = reload(global.clone(), started, &mut in_force, running).await.unwrap_or_else(|error| {
             report(running, Outcome::Failed);
             error!(error = format!("{error:#}"), "configuration not reloaded; the previous one stays in use");
             Outcome::Failed
@@ -62,22 +64,22 @@ async fn clear_when_repaired(running: &Running) {
     }
 }
 
-async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::Result<Outcome> {
+async fn reload(global: Global, started: &Config, in_force: &mut Config, running: &Running) -> anyhow::Result<Outcome> {
     let config =
         spawn_blocking(move || load(&global.overrides())).await?.map_err(|problems| anyhow!("{problems}"))?.config;
     let rules = settings::access_rules(&config)?;
     let for_backends = config.clone();
     let backends = spawn_blocking(move || settings::http_backends(&for_backends)).await??;
     let headers = settings::webhook_headers(&config);
-    let mut in_force = quotas::reloaded(started, &config)?;
-    in_force.acl.publish_topics.clone_from(&config.acl.publish_topics);
+    let next = reload::in_force(in_force, &config)?;
     ciqadamq_logging::set_filter(&config.log.0)?;
     let mut changed = changed_keys(started, &config);
     changed.retain(|key| !applies(key, started, &config));
     let fanout_prefixes = settings::cluster_settings(&config).fanout_prefixes;
     let certificates = running.certificates.clone();
     let tls = spawn_blocking(move || certificates.reload(&config)).await?;
-    let reloaded = settings::cluster_settings(&in_force);
+    *in_force = next;
+    let reloaded = settings::cluster_settings(in_force);
     running.log.change_settings(|settings| {
         settings.fanout_prefixes = fanout_prefixes;
         settings.account_bytes = reloaded.account_bytes;
@@ -86,12 +88,14 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
         settings.quorum_delivery_limit = reloaded.quorum_delivery_limit;
         settings.delayed_per_user = reloaded.delayed_per_user;
     });
-    running.connections.reload(settings::broker(&in_force));
+    running.connections.reload(settings::broker(in_force));
     running.secrets.follow_webhook_headers(&headers).await;
     running.http_groups.reload(backends);
     if running.rules.replace(&rules) {
+        running.connections.forget_denied_publishes();
         running.connections.remove_forbidden_subscriptions().await;
     }
+    compare_with_other_nodes(in_force, running);
     changed.retain(|key| !tls.keys.contains(key));
     if !changed.is_empty() {
         warn!(keys = changed.join(", "), "changed keys need a restart");
@@ -100,6 +104,15 @@ async fn reload(global: Global, started: &Config, running: &Running) -> anyhow::
     report(running, outcome);
     info!("configuration reloaded");
     Ok(outcome)
+}
+
+/// Hands the settings to the comparison. The fingerprints follow the nodes' token, which may rotate.
+fn compare_with_other_nodes(in_force: &Config, running: &Running) {
+    if in_force.cluster.enabled {
+        let shared = SharedSettings::of(in_force);
+        let tokens = settings::credentials(&running.secrets);
+        running.connections.compare_settings(move || tokens().first().map(|token| shared.fingerprints(token)));
+    }
 }
 
 /// `/ready` needs no token, so the report must not quote the configuration.

@@ -16,9 +16,9 @@ pub struct Problem {
     #[serde(default)] // since 2.6.0
     #[salvo(schema(required))]
     pub other_kinds: Vec<String>,
-    /// what it is about: `group`, `queue` (AMQP), `session`, `user`, `bridge`, `topic`, `devices`, `store` or `node`
+    /// what it is about: `group`, `queue` (AMQP), `session`, `user`, `bridge`, `topic`, `devices`, `store`, `acl`, `settings` or `node`
     pub holder: String,
-    /// the group's `NAME/FILTER`, the queue's name, the Client Identifier, the userid, the bridge's title, the topic's filter or the node's id; empty for the devices and the store
+    /// the group's `NAME/FILTER`, the queue's name, the Client Identifier, the userid, the bridge's title, the topic's filter or the node's id; otherwise empty
     pub name: String,
     /// what is wrong; the wording may change
     pub cause: String,
@@ -35,6 +35,10 @@ pub struct ProblemList {
     pub omitted: usize,
     /// the nodes whose recent refusals are missing
     pub unreachable_nodes: Vec<u64>,
+    /// what is no problem yet, such as a rolling change of the settings; the wording may change
+    #[serde(default)] // since 2.8.0
+    #[salvo(schema(required))]
+    pub notes: Vec<String>,
 }
 
 impl From<ciqadamq_core::Problem> for Problem {

@@ -29,6 +29,7 @@ mod sessions;
 mod start;
 
 pub use admin::connections::Connections;
+pub use admin::monitor::agreement::Fingerprints;
 pub use admin::resources::ResourceMonitor;
 pub use base::limits::holder::HTTP_QUEUE_KIND;
 pub use base::settings::Settings;

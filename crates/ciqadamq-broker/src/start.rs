@@ -287,6 +287,7 @@ impl Start {
         tasks.spawn("revocation", broker.owners().clone().follow_users());
         tasks.spawn("the order of client events", self.events.clone().sweep());
         tasks.spawn("statistics", responder.timeline().clone().record());
+        tasks.spawn("the comparison of settings", responder.agreement().clone().watch());
         let sampling = monitor::watch_backlogs(backlogs.clone(), env.clone(), replica.clone());
         tasks.spawn("the gauges of the backend's queues", sampling);
         tasks.spawn("heartbeats", maintenance.clone().beat());

@@ -22,6 +22,22 @@ pub fn applies(key: &str, started: &Config, new: &Config) -> bool {
     always_applies(key) || is_indirect(key)
 }
 
+/// The settings of a node that ran with `previous` and has reloaded `new`. It leaves out the log filter and the TLS files.
+///
+/// # Errors
+/// See [`quotas::reloaded`].
+pub fn in_force(previous: &Config, new: &Config) -> anyhow::Result<Config> {
+    let mut running = quotas::reloaded(previous, new)?;
+    running.acl.clone_from(&new.acl);
+    running.acl.enabled = previous.acl.enabled;
+    for (name, group) in &mut running.http_groups {
+        if let Some(edited) = new.http_groups.get(name) {
+            *group = HttpGroup { filters: group.filters.clone(), secret: group.secret.clone(), ..edited.clone() };
+        }
+    }
+    Ok(running)
+}
+
 /// Whether this key only decides the values of other keys, whose own rules then apply.
 pub fn is_indirect(key: &str) -> bool {
     key == "include" || key.starts_with("preset.")

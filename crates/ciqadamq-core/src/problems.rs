@@ -12,6 +12,8 @@ pub struct Problems {
     pub omitted: usize,
     /// The nodes whose recent refusals are missing.
     pub unreachable: Vec<NodeId>,
+    /// What is no problem yet, such as a rolling change of the settings.
+    pub notes: Vec<String>,
 }
 
 /// One problem, in words for an operator.
@@ -24,7 +26,7 @@ pub struct Problem {
     pub severity: ProblemSeverity,
     /// The kinds of its effects, such as `refused` beside `no_consumer`.
     pub other_kinds: Vec<&'static str>,
-    /// What it is about: `group`, `queue`, `session`, `user`, `bridge`, `devices` or `store`.
+    /// What it is about: `group`, `queue`, `session`, `user`, `bridge`, `devices`, `store`, `acl` or `settings`.
     pub holder: String,
     /// A group's `NAME/FILTER`, a queue's name, a Client Identifier, a userid or a bridge's title. Otherwise empty.
     pub name: String,

@@ -3,7 +3,7 @@
 import { badge, card, hint, link, table } from "./dom.js";
 
 /** @param {Schemas["ProblemList"]} list */
-export const problems = ({ problems, omitted, unreachable_nodes }) =>
+export const problems = ({ problems, omitted, unreachable_nodes, notes }) =>
   card(
     "Problems",
     table(problems, "None.", {
@@ -13,6 +13,7 @@ export const problems = ({ problems, omitted, unreachable_nodes }) =>
       Remedy: ({ remedy }) => remedy,
     }),
     omitted > 0 && hint(`${omitted} more are not shown.`),
+    ...notes.map((note) => hint(note)),
     ...unreachable_nodes.map((id) => hint(`Node ${id} did not report its recent refusals.`)),
   );
 
@@ -24,6 +25,8 @@ function place({ holder, name }) {
   if (holder === "bridge") return name;
   if (holder === "topic") return link(name, "groups");
   if (holder === "devices") return link("Devices", "stuck");
+  if (holder === "acl") return "ACL";
+  if (holder === "settings") return link("Settings", "cluster");
   if (holder === "user") return link("User", "userids/show", { userid: name });
   return holder === "node" ? link(`Node ${name}`, "cluster") : link("Store", "store");
 }

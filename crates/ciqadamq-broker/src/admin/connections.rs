@@ -11,6 +11,7 @@ use rmqtt::types::Publish;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use crate::admin::monitor::agreement::Fingerprints;
 use crate::admin::monitor::backlogs::Backlogs;
 use crate::admin::operations::responder::Responder;
 use crate::base::close::Close;
@@ -58,6 +59,16 @@ impl Connections {
         if settings.trusted_users != previous.trusted_users {
             self.sessions.table().all().for_each(|session| session.close_if_trust_changed(&settings));
         }
+    }
+
+    /// Compares these settings with the other nodes' from now on. `source` returns `None` while it cannot hash them.
+    pub fn compare_settings(&self, source: impl Fn() -> Option<Fingerprints> + Send + Sync + 'static) {
+        self.responder.agreement().follow(Arc::new(source));
+    }
+
+    /// Takes this node's denials out of the list of problems, because a new ACL may allow their topics.
+    pub fn forget_denied_publishes(&self) {
+        self.env.recorder().forget_denied_publishes();
     }
 
     /// Removes the subscriptions and bindings that the ACL forbids, from the sessions of this node and of nodes that

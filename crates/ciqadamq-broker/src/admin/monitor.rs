@@ -1,5 +1,6 @@
 //! Shows the operator the backend's queues and the limits, before and after they refuse messages.
 
+pub(crate) mod agreement;
 pub(crate) mod backlogs;
 mod drain;
 pub(crate) mod gauges;

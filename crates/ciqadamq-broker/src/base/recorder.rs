@@ -2,13 +2,14 @@
 
 mod departure;
 mod history;
+mod publishers;
 mod streaks;
 mod traces;
 mod trouble;
 
 use std::num::NonZeroU16;
 
-use ciqadamq_core::{ClientHistory, FailedLogin, NodeId, Trace, TraceBatch, excerpt};
+use ciqadamq_core::{ClientHistory, FailedLogin, NodeId, Subject, Trace, TraceBatch, excerpt};
 use ciqadamq_jwt::redact;
 use ciqadamq_protocol::{Event, code};
 use ciqadamq_session_state::Millis;
@@ -18,11 +19,13 @@ use rmqtt::types::{CodecPublish, ConnectInfo, Id, Publish, QoS, Reason, TopicFil
 pub(crate) use self::departure::Departure;
 use self::history::{Action, History};
 pub(crate) use self::history::{merge, merge_login};
+pub(crate) use self::publishers::PublisherSample;
+use self::publishers::Publishers;
 use self::streaks::Streaks;
 pub(crate) use self::streaks::{Device, Streak};
 pub(crate) use self::traces::TooManyTraces;
 use self::traces::Traces;
-pub(crate) use self::trouble::{Awaited, Trouble};
+pub(crate) use self::trouble::{Awaited, Trouble, effective};
 use crate::base::close::Close;
 use crate::base::message::DropCause;
 
@@ -31,13 +34,19 @@ const ITEMS_MAX: usize = 8;
 
 pub(crate) struct Recorder {
     history: History,
+    publishers: Mutex<Publishers>,
     streaks: Mutex<Streaks>,
     traces: Traces,
 }
 
 impl Recorder {
     pub(crate) fn new(node: NodeId) -> Self {
-        Self { history: History::default(), streaks: Mutex::default(), traces: Traces::new(node) }
+        Self {
+            history: History::default(),
+            publishers: Mutex::default(),
+            streaks: Mutex::default(),
+            traces: Traces::new(node),
+        }
     }
 
     pub(crate) fn history_of(&self, client_id: &str) -> ClientHistory {
@@ -55,6 +64,20 @@ impl Recorder {
     /// The chosen streaks that show a stuck device. `now` is the log time.
     pub(crate) fn proven_streaks(&self, now: Millis, is_chosen: impl Fn(&Streak) -> bool) -> Vec<Streak> {
         self.streaks.lock().proven(now).filter(|streak| is_chosen(streak)).cloned().collect()
+    }
+
+    /// The userids that have published lately. `now` is the log time.
+    pub(crate) fn publishers(&self, now: Millis) -> PublisherSample {
+        self.publishers.lock().sample(now)
+    }
+
+    /// Counts a user as a publisher. `now` is the log time.
+    pub(crate) fn published(&self, subject: &Subject<'_>, denied_topic: Option<&str>, now: Millis) {
+        self.publishers.lock().note(subject, denied_topic, now);
+    }
+
+    pub(crate) fn forget_denied_publishes(&self) {
+        self.publishers.lock().forget_denials();
     }
 
     pub(crate) fn dropped_total(&self) -> u64 {

@@ -86,6 +86,8 @@ struct Client {
     pacer: Pacer,
     /// The oldest unacknowledged message at the latest PINGREQ.
     oldest_at_ping: Option<NonZeroU16>,
+    /// The minute in which the client last counted as a publisher. It wraps around.
+    counted_in: Option<u8>,
     /// `None` unless the client has subscribed to `$session/epoch`.
     epoch: Option<Box<Told>>,
     /// A copy of the limit in `engine.fitter`, which is too slow to ask for each message.

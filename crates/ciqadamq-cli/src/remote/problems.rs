@@ -8,12 +8,16 @@ use super::{Done, Failure};
 
 pub(super) async fn run(api: &Api, as_json: bool) -> Result<Done, Failure> {
     let json = api.get("/api/v1/problems").await?;
-    let list = read(&json)?;
+    let list: ProblemList = read(&json)?;
+    // A script that compares the output must not take a note for a problem.
+    for note in list.notes.iter().filter(|_| !as_json) {
+        eprintln!("note: {}", cell(note));
+    }
     let text = if as_json { format!("{json:#}") } else { list_text(&list) };
     Ok(Done { text, yes: list.problems.is_empty() })
 }
 
-fn list_text(ProblemList { problems, omitted, unreachable_nodes }: &ProblemList) -> String {
+fn list_text(ProblemList { problems, omitted, unreachable_nodes, .. }: &ProblemList) -> String {
     let mut lines: Vec<_> = problems.iter().map(problem_text).collect();
     if lines.is_empty() {
         lines.push("no problems".into());

@@ -1,6 +1,5 @@
 //! Generates `docs/configuration.md` from the table of keys and the sample file, and checks that it is up to date.
 
-mod agreement;
 mod sample;
 
 use std::collections::BTreeSet;
@@ -8,6 +7,7 @@ use std::{env, fs};
 
 use self::sample::{Block, Setting};
 use super::Config;
+use super::agreement::Agreement;
 use super::keys::{KEYS, Key};
 use crate::reload::{self, API_TLS, MANAGEMENT_TLS, MQTT_TLS, PEER_TLS};
 
@@ -28,7 +28,7 @@ const LEGEND: &str = "\
 | --- | --- |
 | variable | The environment variable that overrides the file. |
 | reloads | *yes*: [SIGHUP](operating/reload.md) applies a change. *path*: SIGHUP loads another file, but turning TLS on or off needs a restart. *no*: a change needs a restart. |
-| nodes must agree | *yes*: give all nodes of a cluster the same value. *leader's*: the same, but the value of the leader of `sessions` applies to the whole cluster. *no*: each node may have its own. |
+| nodes must agree | *yes*: give all nodes of a cluster the same value. They [compare it](reference/cluster.md#settings), unless it is *unchecked*. *leader's*: the same, but the value of the leader of `sessions` applies to the whole cluster. *no*: each node may have its own. |
 ";
 
 #[test]
@@ -102,12 +102,21 @@ fn row(Setting { key, value }: &Setting) -> String {
         None => format!("not set; for example `{value}`"),
     };
     let variable = key.env.map(|name| format!("`{name}`")).unwrap_or_default();
-    format!("| `{}` | {default} | {variable} | {} | {} |\n", key.path, reloads(key.path), agreement::of(key.path))
+    format!("| `{}` | {default} | {variable} | {} | {} |\n", key.path, reloads(key.path), must_agree(key.path))
 }
 
 fn fixed_default(key: &Key) -> Option<String> {
     let default = (key.show)(&Config::default()).filter(|_| !DERIVED_DEFAULTS.contains(&key.path))?;
     Some(default.trim().into())
+}
+
+fn must_agree(path: &str) -> &'static str {
+    match Agreement::of(path) {
+        Agreement::Required => "yes",
+        Agreement::Leaders => "leader's",
+        Agreement::Unchecked => "yes, unchecked",
+        Agreement::Local => "no",
+    }
 }
 
 fn reloads(path: &str) -> &'static str {

@@ -42,7 +42,7 @@ pub(crate) async fn list_problems(depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
     let (view, of_queues) = join(cluster::view(call), call.operations()?.problems()).await;
     let mut problems: Vec<_> = view.nodes.iter().filter_map(of_node).collect();
-    let Problems { items, omitted, unreachable, .. } = match of_queues {
+    let Problems { items, omitted, unreachable, notes, .. } = match of_queues {
         Ok(found) => found,
         // The conditions of a node that is starting say why it has no queues.
         Err(_) if !problems.is_empty() => Problems::default(),
@@ -50,7 +50,7 @@ pub(crate) async fn list_problems(depot: &mut Depot) -> Answer {
     };
     problems.extend(items.into_iter().map(api::Problem::from));
     problems.sort_by_key(|problem| problem.severity != ProblemSeverity::Critical.as_str());
-    Reply::json(&api::ProblemList { problems, omitted, unreachable_nodes: unreachable })
+    Reply::json(&api::ProblemList { problems, omitted, unreachable_nodes: unreachable, notes })
 }
 
 /// All that is wrong with a node is one problem, because one fault often breaks several of its conditions.

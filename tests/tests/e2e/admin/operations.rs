@@ -2,7 +2,9 @@
 
 pub mod amqp_queues;
 mod console;
+mod denied_publishes;
 mod diagnosis;
+mod different_settings;
 mod listings;
 mod messages;
 mod queues;

@@ -1,5 +1,6 @@
 //! The list of current problems. Each function in [`FINDERS`] looks for one kind, which has a row in the runbook.
 
+mod denials;
 mod devices;
 mod findings;
 mod incidents;
@@ -7,6 +8,7 @@ mod limits;
 mod logins;
 mod members;
 mod queues;
+mod settings;
 mod words;
 mod work;
 mod workers;
@@ -16,22 +18,24 @@ use std::collections::{BTreeMap, HashSet};
 
 use ciqadamq_core::{OperationError, Problems, StuckDevices, UserId, excerpt};
 use ciqadamq_session_state::{HolderKind, Limits, Millis, State};
-use futures::future::join4;
+use futures::future::{join3, join4};
 
 use self::findings::{Finding, Kind};
 use crate::admin::connections::Connections;
+use crate::admin::monitor::agreement::Difference;
 use crate::admin::monitor::backlogs::Sample;
 use crate::admin::operations::stuck;
 use crate::base::limits::faults::Fault;
 use crate::base::limits::holder::Holder;
 use crate::base::limits::incidents::Incident;
+use crate::base::recorder::PublisherSample;
 use crate::delivery::cluster::surveys::{Call, DeviceChoice};
 use crate::sessions::access::owners::Owners;
 
 const PROBLEMS_MAX: usize = 100;
 
 /// Problems of the same severity keep this order.
-const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 18] = [
+const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 20] = [
     banned_backends,
     bridge_faults,
     workers::failing_members,
@@ -40,6 +44,8 @@ const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 18] = [
     queues::unserved,
     queues::hung,
     incidents::recent,
+    denials::of_most_userids,
+    settings::differing,
     queues::behind,
     members::at_qos_0,
     logins::locked_out,
@@ -72,6 +78,9 @@ struct Facts<'a> {
     /// The banned userids of backends, each with a user name.
     banned_backends: &'a BTreeMap<UserId, String>,
     stuck: &'a StuckDevices,
+    /// The publishers of all nodes.
+    publishers: &'a PublisherSample,
+    differences: &'a [Difference],
 }
 
 pub(crate) async fn list(connections: &Connections) -> Result<Problems, OperationError> {
@@ -79,13 +88,16 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
     let replica = broker.replica();
     let surveys = connections.surveys();
     // An older node may report only its incidents, and is not unreachable for that.
-    let ((others, unreachable), (other_faults, _), (other_suspects, _), stuck) = join4(
+    let troubles = join4(
         surveys.ask_others::<Vec<Incident>>(&Call::Incidents),
         surveys.ask_others::<Vec<Fault>>(&Call::Faults),
         surveys.ask_others::<Vec<Incident>>(&Call::Suspects),
         stuck::list(connections, DeviceChoice::All),
-    )
-    .await;
+    );
+    let publishers = surveys.ask_others::<PublisherSample>(&Call::Publishers);
+    let (troubles, (other_publishers, _), differences) =
+        join3(troubles, publishers, connections.responder.agreement().compare()).await;
+    let ((others, unreachable), (other_faults, _), (other_suspects, _), stuck) = troubles;
     let suspects = incidents::merge(connections.env().suspects().all(), other_suspects.into_iter().flatten());
     let faults = [connections.env().faults().current(), other_faults.concat()].concat();
     let incidents = incidents::merge(broker.metrics().discards.incidents.recent(), others.into_iter().flatten());
@@ -93,6 +105,8 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
     let sender_names: Vec<_> = sample.senders.iter().map(|sender| username(broker.owners(), &sender.userid)).collect();
     let banned_backends = broker.owners().banned_backends().await;
     let now = replica.log.now();
+    let publishers =
+        other_publishers.into_iter().fold(connections.env().recorder().publishers(now), PublisherSample::merge);
     let old_secs = connections.env().settings().old_backlog.as_secs();
     let sessions_max = connections.env().settings().sessions_per_user;
     let mut found: Vec<_> = replica.read(|state| {
@@ -110,6 +124,8 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
             faults: &faults,
             banned_backends: &banned_backends,
             stuck: &stuck,
+            publishers: &publishers,
+            differences: &differences,
         };
         FINDERS.iter().flat_map(|find| find(&facts)).collect()
     });
@@ -125,6 +141,7 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
     items.truncate(PROBLEMS_MAX);
     problems.items = items;
     problems.unreachable = unreachable;
+    problems.notes = settings::notes(&differences);
     Ok(problems)
 }
 

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use rmqtt::types::Subscribe;
 use serde::{Deserialize, Serialize};
 
+use crate::admin::monitor::agreement::Agreement;
 use crate::admin::operations::queues::{purge_direct, read_direct};
 use crate::admin::operations::stuck;
 use crate::admin::operations::timeline::Timeline;
@@ -34,13 +35,15 @@ pub(crate) struct Responder {
     sessions: Arc<Sessions>,
     surveys: Arc<Surveys>,
     timeline: Arc<Timeline>,
+    agreement: Arc<Agreement>,
     bridge_roster: StartedRoster,
 }
 
 impl Responder {
     pub(crate) fn new(env: Arc<Env>, sessions: Arc<Sessions>, surveys: Arc<Surveys>) -> Self {
         let timeline = Arc::new(Timeline::new(env.clone(), sessions.clone()));
-        Self { env, sessions, surveys, timeline, bridge_roster: Arc::default() }
+        let agreement = Arc::new(Agreement::new(env.scx().node.id(), surveys.clone()));
+        Self { env, sessions, surveys, timeline, agreement, bridge_roster: Arc::default() }
     }
 
     pub(crate) fn bridge_roster(&self) -> &StartedRoster {
@@ -49,6 +52,10 @@ impl Responder {
 
     pub(crate) fn timeline(&self) -> &Arc<Timeline> {
         &self.timeline
+    }
+
+    pub(crate) fn agreement(&self) -> &Arc<Agreement> {
+        &self.agreement
     }
 
     pub(crate) async fn findings(&self, client_id: &str) -> Findings {
@@ -119,6 +126,8 @@ impl InternalService for Responder {
             Call::Stuck(choice) => {
                 postcard::to_stdvec(&stuck::on_this_node(&self.env, self.sessions.replica(), &choice))
             }
+            Call::Settings => postcard::to_stdvec(&self.agreement.report()),
+            Call::Publishers => postcard::to_stdvec(&self.env.recorder().publishers(self.sessions.replica().log.now())),
             Call::Faults => postcard::to_stdvec(&self.env.faults().current()),
             Call::Subscribed(template, userids) => {
                 postcard::to_stdvec(&self.surveys.subscribed(&template, userids).await)

@@ -13,10 +13,10 @@ pub const HTTP_QUEUE_KIND: &str = "http";
 const BRIDGE: &str = "bridge";
 const TOPIC: &str = "topic";
 
-/// A queue, a group, a user, a bridge, a topic, the devices or the store. The order of the fields is the wire format.
+/// A queue, a group, a user, a bridge, a topic, the devices, the store, the ACL or the settings. The order of the fields is the wire format.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Holder {
-    /// `store`, `devices`, `bridge`, `topic`, or one of [`HolderKind::as_str`].
+    /// `store`, `devices`, `acl`, `settings`, `bridge`, `topic`, or one of [`HolderKind::as_str`].
     pub(crate) kind: String,
     /// As in [`ciqadamq_core::Problem::name`].
     pub(crate) name: String,
@@ -33,6 +33,14 @@ impl Holder {
 
     pub(crate) fn devices() -> Self {
         Self { kind: "devices".into(), name: String::new() }
+    }
+
+    pub(crate) fn acl() -> Self {
+        Self { kind: "acl".into(), name: String::new() }
+    }
+
+    pub(crate) fn settings() -> Self {
+        Self { kind: "settings".into(), name: String::new() }
     }
 
     pub(crate) fn bridge(title: &str) -> Self {

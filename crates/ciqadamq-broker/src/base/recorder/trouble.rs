@@ -64,7 +64,7 @@ impl Awaited {
 }
 
 /// The time itself, or a twentieth of it while `CIQADAMQ_TEST_SHORT_TIMERS` is set.
-fn effective(time: Millis) -> Millis {
+pub(crate) fn effective(time: Millis) -> Millis {
     static IS_SHORT: LazyLock<bool> = LazyLock::new(|| env::var_os("CIQADAMQ_TEST_SHORT_TIMERS").is_some());
     if cfg!(debug_assertions) && *IS_SHORT { time / 20 } else { time }
 }

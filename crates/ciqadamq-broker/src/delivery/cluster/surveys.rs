@@ -41,6 +41,10 @@ pub(crate) enum Call {
     Suspects,
     /// Asks for the devices that are stuck on a node.
     Stuck(DeviceChoice),
+    /// Asks for the fingerprints of the settings on which the nodes must agree.
+    Settings,
+    /// Asks for [`crate::base::recorder::PublisherSample`].
+    Publishers,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -91,6 +91,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         epoch: None,
         pacer: Default::default(),
         oldest_at_ping: None,
+        counted_in: None,
         in_flight_max: session.engine.fitter.max_inflight(),
         broker,
         session,

@@ -7,7 +7,7 @@ use ciqadamq_codec::fingerprint;
 use ciqadamq_core::UserList;
 use ciqadamq_protocol::code;
 use ciqadamq_session_log::Availability;
-use ciqadamq_session_state::{Audience, CloseReason, Inbound, Request, Retain};
+use ciqadamq_session_state::{Audience, CloseReason, Inbound, Millis, Request, Retain};
 use rmqtt::session::SessionState;
 use rmqtt::types::{CodecPublish, From, Publish, QoS};
 
@@ -34,7 +34,8 @@ impl Client {
                 .unwrap_or_else(|| Close::by_log(CloseReason::NodeDown)));
         }
         let ack = packet.packet_id.map(|packet_id| Ack::new(packet_id, packet.qos, code::SUCCESS));
-        let mut publish = Publish::from(packet).create_time(self.broker.replica().log.now());
+        let now = self.broker.replica().log.now();
+        let mut publish = Publish::from(packet).create_time(now);
         if ack.is_some() && !self.broker.replica().may_acknowledge(availability) {
             return Box::pin(self.refuse_without_lease(publish, ack)).await;
         }
@@ -72,16 +73,32 @@ impl Client {
         }
         let message = Arc::new(Message::new(from, publish).with_directives(directives));
         let sender = Sender { id: &self.engine.id, hooks: &*self.hooks, caller: &self.session.caller };
-        let response =
-            match self.broker.publisher().authorize(sender, &message.publish, list.as_ref()).await.and(within_limit) {
-                Err(refused) => Box::pin(self.refuse(&message, ack, refused)).await?,
-                Ok(()) => match self.stage(&message, list.as_ref(), ack).await {
-                    Ok(staged) => return self.submit(staged, ack).await,
-                    Err(failure) => Box::pin(self.refuse_unstored(&message, ack, &failure)).await?,
-                },
-            };
+        let verdict = self.broker.publisher().authorize(sender, &message.publish, list.as_ref()).await;
+        let is_denied = verdict.as_ref().is_err_and(|refused| refused.code == code::NOT_AUTHORIZED);
+        self.count_publisher(is_denied.then_some(&*message.publish.topic), now);
+        let response = match verdict.and(within_limit) {
+            Err(refused) => Box::pin(self.refuse(&message, ack, refused)).await?,
+            Ok(()) => match self.stage(&message, list.as_ref(), ack).await {
+                Ok(staged) => return self.submit(staged, ack).await,
+                Err(failure) => Box::pin(self.refuse_unstored(&message, ack, &failure)).await?,
+            },
+        };
         self.respond(None, response);
         Ok(())
+    }
+
+    /// Counts a device's user for the list of problems. An allowed message takes the lock only once a minute.
+    #[inline]
+    fn count_publisher(&mut self, denied_topic: Option<&str>, now: Millis) {
+        let [minute, ..] = (now / 60_000).to_le_bytes();
+        if self.counted_in.replace(minute) == Some(minute) && denied_topic.is_none() {
+            return;
+        }
+        let caller = &self.session.caller;
+        // A revoked login is denied on every topic, as the operator has intended.
+        if let Some(user) = caller.principal().filter(|user| !caller.is_trusted() && !user.is_withdrawn()) {
+            self.broker.env().recorder().published(&user.subject(), denied_topic, now);
+        }
     }
 
     /// Makes the log forget the Packet Identifier of a QoS 2 message that the client has released.

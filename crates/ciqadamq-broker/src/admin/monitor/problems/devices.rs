@@ -28,7 +28,7 @@ pub(super) fn stuck(facts: &Facts<'_>) -> Vec<Finding> {
 }
 
 /// One for every 200 sessions, and well within the number that the list can show.
-fn many(sessions: usize) -> usize {
+pub(super) fn many(sessions: usize) -> usize {
     (sessions / 200).clamp(USERIDS_MIN, LISTED_MAX / 2)
 }
 

@@ -28,6 +28,8 @@ pub(super) enum Kind {
     NoSubscriber,
     TooManySessions,
     StuckDevices,
+    DeniedPublishes,
+    DifferentSettings,
 }
 
 /// One thing that is wrong. Findings about one holder have one cause, unless they name their own.
@@ -62,6 +64,8 @@ impl Kind {
             Self::NoSubscriber => "no_subscriber",
             Self::TooManySessions => "too_many_sessions",
             Self::StuckDevices => "stuck_devices",
+            Self::DeniedPublishes => "denied_publishes",
+            Self::DifferentSettings => "different_settings",
         }
     }
 
@@ -72,6 +76,7 @@ impl Kind {
             | Self::NoConsumer
             | Self::HungConsumer
             | Self::Discarded
+            | Self::DeniedPublishes
             | Self::Refused => ProblemSeverity::Critical,
             Self::RemovedBridge
             | Self::BrokenConsumer
@@ -82,6 +87,7 @@ impl Kind {
             | Self::Qos0Member
             | Self::NoSubscriber
             | Self::TooManySessions
+            | Self::DifferentSettings
             | Self::StuckDevices => ProblemSeverity::Warning,
         }
     }

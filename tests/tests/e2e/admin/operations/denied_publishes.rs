@@ -1,0 +1,62 @@
+//! `status` notices an app that publishes to a forbidden topic.
+
+use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Outcome, Version};
+
+use crate::process::reload::reload;
+use crate::storage::backup::run;
+
+/// The ACL of a site from `init`.
+fn site() -> BrokerOptions {
+    BrokerOptions::new().set("acl.publish_topics", ["chatsync/{userid}"]).set("acl.on_deny", "drop")
+}
+
+/// MQTT 3 acknowledges a denied message too.
+fn publish(node: &Broker, user: &Account, client_id: &str, topic: &str) {
+    let (mut device, _) = node.connect_when_available(&user.connect(Version::V311, client_id));
+    assert_eq!(device.publish(&Publish::new(topic, "text", 1)), Outcome::Acked(0));
+}
+
+#[test]
+fn two_denied_users_on_two_nodes_are_a_problem_until_the_acl_allows_their_topic() {
+    let cluster = Cluster::start_lean(2, |_| site());
+    cluster.wait_session_voters(&[1, 2]);
+    let ann = cluster[1].user("ann");
+    let bob = cluster[2].user("bob");
+    publish(&cluster[1], &ann, "phone", "chatsync");
+    publish(&cluster[2], &ann, "laptop", "chatsync");
+    assert_eq!(run(&cluster[1], "status", 0).trim(), "no problems");
+
+    publish(&cluster[2], &bob, "tablet", "chatsync");
+    for node in cluster.nodes() {
+        let status = run(node, "status", 1);
+        assert!(status.starts_with("denied_publishes: The ACL has denied messages of 2 of the 2 userids"), "{status}");
+        assert!(status.contains(r#"on the topic "chatsync". [critical]"#), "{status}");
+        assert!(status.contains("acl.publish_topics") && !status.contains("bob"), "{status}");
+    }
+
+    for node in cluster.nodes() {
+        reload(node, &[("chatsync/{userid}", "chatsync")], "configuration reloaded");
+    }
+    publish(&cluster[1], &ann, "phone", "chatsync");
+    publish(&cluster[2], &bob, "tablet", "chatsync");
+    assert_eq!(run(&cluster[1], "status", 0).trim(), "no problems");
+}
+
+#[test]
+fn a_minority_is_no_problem_and_the_topic_of_a_majority_names_nobody() {
+    let broker = Broker::start(site());
+    for name in ["u1", "u2", "u3"] {
+        publish(&broker, &broker.user(name), name, &format!("chatsync/{name}"));
+    }
+    let mallory = broker.user("mallory");
+    (0..20).for_each(|number| publish(&broker, &mallory, &format!("mallory{number}"), "loud"));
+    let write_to_friend = |name| publish(&broker, &broker.user(name), name, &format!("chat/{name}/friend-of-{name}"));
+    write_to_friend("u4");
+    write_to_friend("u5");
+    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+
+    write_to_friend("u6");
+    let status = run(&broker, "status", 1);
+    assert!(status.contains("4 of the 7 userids") && status.contains(r#"the topic "chat/{userid}/#"."#), "{status}");
+}

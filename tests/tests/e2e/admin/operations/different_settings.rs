@@ -1,0 +1,107 @@
+//! The nodes compare the settings on which they must agree.
+
+use std::env;
+
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, WAIT, eventually, eventually_within};
+use serde_json::Value;
+
+use crate::process::reload::reload;
+use crate::storage::backup::run;
+
+const RELOADED: &str = "configuration reloaded";
+
+/// A difference becomes a problem after 30 s.
+fn site(url: &str) -> BrokerOptions {
+    BrokerOptions::new()
+        .env("CIQADAMQ_TEST_SHORT_TIMERS", "1")
+        .set("http_groups.backend.url", url)
+        .set("http_groups.backend.filters", ["chatsync/+"])
+        .set("http_groups.backend.secret", "whsec_b3BlbiBzZXNhbWUgb3BlbiBzZXNhbWUh")
+}
+
+fn problems(node: &Broker) -> Value {
+    node.rest.get("/api/v1/problems").json()
+}
+
+/// The cause of the problem, or an empty text.
+fn cause(node: &Broker) -> String {
+    let list = problems(node);
+    let problem = list["problems"].as_array().unwrap().iter().find(|problem| problem["kind"] == "different_settings");
+    problem.map_or("", |problem| problem["cause"].as_str().unwrap()).into()
+}
+
+fn wait_for_cause(node: &Broker, keys: &str) {
+    let expected = format!("The nodes differ in {keys}: one value on nodes 1 and 2, another on node 3.");
+    eventually_within(6 * WAIT, &expected, || (cause(node) == expected).then_some(()));
+}
+
+#[test]
+fn status_names_the_keys_and_the_nodes_until_the_same_values_are_in_force() {
+    let mut cluster = Cluster::start_lean(3, |node| match node {
+        3 => site("http://127.0.0.1:9/in?key=hidden-three")
+            .set("acl.publish_topics", ["wrong"])
+            .set("mqtt.idempotency_keys", 777),
+        _ => site("http://127.0.0.1:9/in?key=hidden-common")
+            .set("acl.publish_topics", ["right"])
+            .set("mqtt.idempotency_keys", 5000),
+    });
+    let all = "acl.publish_topics, http_groups.backend.url, mqtt.idempotency_keys";
+    eventually("the difference is a note", || problems(&cluster[1])["notes"].to_string().contains(all).then_some(()));
+    let early = run(&cluster[1], "status", 0);
+    assert!(early.contains("no problems") && early.contains(&format!("note: The nodes differ in {all}")), "{early}");
+
+    wait_for_cause(&cluster[1], all);
+    let status = run(&cluster[1], "status", 1);
+    assert!(status.starts_with("different_settings: ") && status.contains("check-config --print"), "{status}");
+    for node in cluster.nodes() {
+        let shown = [problems(node).to_string(), node.rest.get("/api/v1/cluster").text(), node.log()].concat();
+        assert!(!shown.contains("hidden-") && !shown.contains("b3BlbiBz"), "{shown}");
+    }
+
+    // The restarted node learns from the others how long the difference has lasted.
+    cluster[3].restart();
+    eventually("the restarted node reports it", || cause(&cluster[3]).contains(all).then_some(()));
+
+    let edits = [("wrong", "right"), ("hidden-three", "hidden-common"), ("keys = 777", "keys = 5000")];
+    reload(&cluster[3], &edits, RELOADED);
+    assert!(cause(&cluster[1]).starts_with("The nodes differ in mqtt.idempotency_keys: "));
+
+    cluster.kill(3);
+    assert_eq!(cause(&cluster[1]), "");
+    cluster[3].start_again();
+    cluster.wait_ready();
+    for node in cluster.nodes() {
+        eventually("all is well", || problems(node)["problems"].as_array().unwrap().is_empty().then_some(()));
+        assert_eq!(run(node, "status", 0).trim(), "no problems");
+    }
+}
+
+#[test]
+fn a_missing_section_and_a_secret_from_a_variable_are_named_and_a_local_key_is_not() {
+    let cluster = Cluster::start_lean(2, |node| {
+        let options = BrokerOptions::new().env("API_READ_TOKEN", &format!("hidden-token-of-the-node-number-{node}"));
+        let options = options.set("auth.hash_concurrency", i64::from(node));
+        if node == 1 { options.set("api.tokens.prometheus.scopes", ["read"]) } else { options }
+    });
+    let status = eventually("notes", || Some(run(&cluster[2], "status", 0)).filter(|text| text.contains("note: ")));
+    let facts: Vec<_> = status.lines().filter_map(|line| line.strip_prefix("note: ")?.split(". ").next()).collect();
+    let expected = [
+        "The nodes differ in api.read_token: one value on node 1, another on node 2",
+        "The nodes differ in api.tokens.prometheus: set on node 1, but missing on node 2",
+    ];
+    assert_eq!(facts, expected);
+}
+
+#[test]
+#[ignore = "needs the binary of 2.7.0 in CIQADAMQ_2_7_BIN"]
+fn binary_of_2_7_is_not_compared() {
+    let mut cluster =
+        Cluster::prepare_lean(3, |node| BrokerOptions::new().set("mqtt.idempotency_keys", i64::from(node)));
+    cluster[2].binary =
+        Some(env::var_os("CIQADAMQ_2_7_BIN").expect("set CIQADAMQ_2_7_BIN to the binary of 2.7.0").into());
+    cluster.launch();
+    cluster.wait_session_voters(&[1, 2, 3]);
+    let status = eventually("a note", || Some(run(&cluster[1], "status", 0)).filter(|text| text.contains("note: ")));
+    assert!(status.contains("mqtt.idempotency_keys: one value on node 1, another on node 3."), "{status}");
+    assert_eq!(run(&cluster[2], "status", 0).trim(), "no problems");
+}
