@@ -307,7 +307,7 @@ tests:
       - alertname: CiqadamqBacklogWithoutConsumer
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {job: ciqadamq, kind: group, name: workers/chatsync}
+          - exp_labels: {job: ciqadamq, kind: group, name: workers/chatsync, severity: critical}
             exp_annotations:
               summary: the group workers/chatsync has no consumer, and 1 messages wait
               runbook: docs/operating/recover.md#no_consumer
@@ -346,7 +346,7 @@ tests:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 12m
         exp_samples:
-          - labels: ALERTS{alertname="CiqadamqBacklogGettingOlder",alertstate="firing",job="ciqadamq",kind="queue",name="behind"}
+          - labels: ALERTS{alertname="CiqadamqBacklogGettingOlder",alertstate="firing",job="ciqadamq",kind="queue",name="behind",severity="warning"}
             value: 1
 
   - name: alerts precede the first refusal, which has its own

@@ -22,6 +22,17 @@ fn rules_use_only_documented_metrics() {
 }
 
 #[test]
+fn each_rule_has_a_severity_that_the_manual_explains() {
+    let rules = include_str!("../../../../deploy/prometheus/alerts.yml");
+    let manual = include_str!("../../../../docs/operating/monitor.md");
+    assert_eq!(rules, include_str!("../../../../deploy/helm/alerts.yml"));
+    for rule in rules.split("- alert: ").skip(1) {
+        let severity = rule.split_once("labels: {severity: ").and_then(|(_, rest)| rest.split('}').next());
+        assert!(severity.is_some_and(|level| manual.contains(&format!("\n| `{level}` |"))), "{rule}");
+    }
+}
+
+#[test]
 fn each_runbook_link_leads_to_a_row() {
     let rules = include_str!("../../../../deploy/prometheus/alerts.yml");
     let runbook = include_str!("../../../../docs/operating/recover.md");
