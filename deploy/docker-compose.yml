@@ -9,7 +9,7 @@
 #   node 3     1885   8085        8092
 #
 # The API is plain HTTP, so it is published only on 127.0.0.1 unless you set API_PUBLISH_ADDR.
-# The cluster ports 5363 and 6003 stay on the Compose network.
+# The cluster ports 5363 and 6003 stay on the Compose network. docker-compose.chat.yml adds the recommended settings.
 
 x-environment: &environment
   CIQADAMQ_CONFIG: /etc/ciqadamq/deploy/cluster.toml
@@ -18,6 +18,7 @@ x-environment: &environment
   AUTH_PEPPER: ${AUTH_PEPPER?must be set in .env, see .env.example}
   VAULT_ADDR: ${VAULT_ADDR:-}
   RUST_LOG: ${RUST_LOG:-}
+  AWAIT_RESTORE: ${AWAIT_RESTORE:-}
 
 # The directory is mounted, because a mounted file keeps its old content when an editor replaces it.
 x-configuration: &configuration ./:/etc/ciqadamq/deploy:ro

@@ -8,6 +8,16 @@ image:
   # Names of Secrets for a private registry. The jobs do not get those of the service account `default`.
   pullSecrets: []
 
+# "chat" is recommended for a new site. It gives the settings of a chat service, and limits that follow from `memory` and
+# `volume.size`. It needs an image of 2.8.0 or later. Before you set it for a running site, read docs/operating/upgrade.md.
+preset: ""
+# With the preset, the broker posts messages and events here, as in http://backend.chat.svc:3000/events.
+# Give a URL with a query as the variable PRESET_BACKEND_URL in `extraEnv`, from a Secret.
+backendUrl: ""
+
+# An empty cluster serves nobody until `ciqadamq restore` has succeeded. This has no effect on a cluster with data.
+awaitRestore: false
+
 # 1, 3 or 5 nodes. Before you lower it, remove the nodes from the cluster.
 replicas: 3
 
@@ -25,7 +35,8 @@ volume:
   storageClass: ""
 
 # The broker's configuration as TOML, as in `--set-file config=configs/chat.toml`. The chart adds the nodes, the
-# listeners and the store's limits. This text is an annotation of each pod, so keep secrets out of it.
+# listeners and the store's limits. These keys override the preset. This text is an annotation of each pod, so keep
+# secrets out of it.
 config: ""
 # Refuse `mqtt.msg_max_bytes` and `mqtt.msg_max_msgs` in `config` if a full store might exceed the memory or the volume.
 checkStoreLimits: true
@@ -34,6 +45,7 @@ checkStoreLimits: true
 allowStoreOverflow: false
 
 # A Secret of your own with the keys api-token, repl-token and pepper, and api-token-prometheus for `prometheus`.
+# The preset also needs api-token-backend, and with a backend's URL webhook-secret-backend.
 # Empty: the first installation generates one, and Helm never changes or deletes it.
 existingSecret: ""
 

@@ -9,7 +9,7 @@ mod storage;
 
 use std::fmt;
 
-pub use self::machine::machine_risks;
+pub use self::machine::{machine_risks, memory_risk};
 pub use self::network::plain_ports;
 use crate::Config;
 

@@ -4,11 +4,23 @@
 {{- with $own.Error }}{{ fail (print "config is not valid TOML: " .) }}{{ end -}}
 {{- include "ciqadamq.refuseKeys" $own -}}
 
-{{- $store := include "ciqadamq.store" . | fromYaml -}}
-{{- $mqtt := dict "msg_max_bytes" (int64 $store.bytes) "msg_max_msgs" (int64 $store.messages) -}}
+{{- include "ciqadamq.checkValues" . -}}
+
+{{- $mqtt := dict -}}
 {{- /* A changed Secret reaches the pods minutes apart, and the backend needs a time in which all accept both tokens. */ -}}
 {{- $api := dict "token_overlap_secs" 300 -}}
 {{- $config := dict "mqtt" $mqtt "api" $api "db" (dict "url" "sled:///var/lib/ciqadamq/users") -}}
+
+{{- if .Values.preset -}}
+  {{- $_ := set $config "preset" (include "ciqadamq.preset" . | fromYaml) -}}
+  {{- with .Values.backendUrl }}{{ $_ := set $config.preset "backend_url" . }}{{ end -}}
+{{- else -}}
+  {{- $store := include "ciqadamq.store" . | fromYaml -}}
+  {{- $_ := set $mqtt "msg_max_bytes" (int64 $store.bytes) -}}
+  {{- $_ := set $mqtt "msg_max_msgs" (int64 $store.messages) -}}
+{{- end -}}
+{{- /* An older image refuses this key, but would ignore the variable. */ -}}
+{{- if .Values.awaitRestore }}{{ $_ := set $config "await_restore" true }}{{ end -}}
 
 {{- if gt (int .Values.replicas) 1 -}}
   {{- $name := include "ciqadamq.name" . -}}
@@ -18,7 +30,8 @@
     {{- $grpc = append $grpc (printf "%d@%s-%d.%s-nodes:5363" $id $name $id $name) -}}
     {{- $raft = append $raft (printf "%d@%s-%d.%s-nodes:6003" $id $name $id $name) -}}
   {{- end -}}
-  {{- $_ := set $config "cluster" (dict "enabled" true "leader_id" 1 "node_grpc_addrs" $grpc "raft_peer_addrs" $raft) -}}
+  {{- $_ := set $config "cluster" (dict "enabled" true "leader_id" 1 "node_grpc_addrs" $grpc) -}}
+  {{- if include "ciqadamq.hasRoutingPort" . }}{{ $_ := set $config.cluster "raft_peer_addrs" $raft }}{{ end -}}
 {{- end -}}
 
 {{- if .Values.tls.secretName -}}
@@ -38,9 +51,27 @@
 {{- end -}}
 
 {{- $config = mergeOverwrite $config $own -}}
+{{- if .Values.preset }}{{ include "ciqadamq.declarePrivatePorts" (dict "chart" . "config" $config) }}{{ end -}}
 {{- /* With `[::]`, an image of 2.6 fails on a machine without IPv6. */ -}}
 {{- if not (regexMatch `^v?2\.6(\.|$)` (toString .Values.image.tag)) }}{{ include "ciqadamq.serveIPv6" $config }}{{ end -}}
 {{- toToml $config -}}
+{{- end }}
+
+{{/* Refuses the values that the schema cannot judge, or for which it could show only a pattern. */}}
+{{- define "ciqadamq.checkValues" -}}
+{{- if not (regexMatch "^[1-9][0-9]*[MG]i$" .Values.memory) -}}
+  {{- fail "memory must be a whole number of Mi or Gi, such as 1536Mi or 12Gi" -}}
+{{- else if not (regexMatch "^[1-9][0-9]*[GT]i$" .Values.volume.size) -}}
+  {{- fail "volume.size must be a whole number of Gi or Ti, such as 50Gi" -}}
+{{- else if lt (include "ciqadamq.bytes" .Values.memory | int64) (mul 256 1024 1024) -}}
+  {{- fail "memory must be at least 256Mi, because the node needs 100 MB before it stores a message" -}}
+{{- else if and (or .Values.preset .Values.awaitRestore) (regexMatch `^v?2\.[0-7]([.-]|$)` (toString .Values.image.tag)) -}}
+  {{- fail (printf "preset and awaitRestore need an image of 2.8.0 or later, but image.tag is %v; upgrade the image first" .Values.image.tag) -}}
+{{- else if and .Values.backendUrl (not .Values.preset) -}}
+  {{- fail "backendUrl has no effect without a preset; set preset to chat, or remove it" -}}
+{{- else if regexMatch `\?|//[^/]*@` (.Values.backendUrl | default "") -}}
+  {{- fail "backendUrl has a query or a login, which all who can list the pods would see; give the URL as PRESET_BACKEND_URL in extraEnv, with a secretKeyRef" -}}
+{{- end -}}
 {{- end }}
 
 {{/* Moves the listeners on 0.0.0.0 to `[::]`, which serves the pod's addresses of either family. */}}
@@ -67,6 +98,8 @@
 {{- $refused := dict
   "the chart derives it from replicas" (list "cluster.enabled" "cluster.node_id" "cluster.leader_id"
     "cluster.node_grpc_addrs" "cluster.raft_peer_addrs" "cluster.node_api_addrs")
+  "the chart derives it from preset, memory, volume.size and backendUrl" (list "preset.name" "preset.memory"
+    "preset.disk" "preset.backend_url")
   "the data belongs on the pod's volume" (list "db.url")
   "the secrets come from a Secret; see existingSecret" (list "api.token" "api.read_token" "api.repl_token" "auth.pepper"
     "secrets.provider" "secrets.dir")
@@ -81,7 +114,7 @@
   {{- end -}}
 {{- end -}}
 {{- range $name, $token := dig "api" "tokens" dict $own -}}
-  {{- if hasKey $token "token" -}}
+  {{- if and (kindIs "map" $token) (hasKey $token "token") -}}
     {{- fail (printf "remove api.tokens.%s.token from config: it is the key api-token-%s of the Secret" $name $name) -}}
   {{- end -}}
 {{- end -}}

@@ -1,18 +1,13 @@
 {{/*
-The store's limits, and the number of connected devices that fit beside a full store, as YAML.
+The store's limits of a release without a preset, and the number of connected devices that fit beside a full store, as YAML.
 
-The figures are those of `ciqadamq check-config` for a cluster, in crates/ciqadamq-config/src/capacity.rs. They also
-apply to a single node, so that it can grow.
+This formula is frozen, because other limits could make a running store drop or refuse messages. It counts a cluster's
+disk also for a single node, so that it can grow. It leaves no room for the queues of HTTP groups, and only warns of them.
 */}}
 {{- define "ciqadamq.store" -}}
 {{- $own := fromToml .Values.config -}}
 {{- $mqtt := $own.mqtt | default dict -}}
-{{- /* The schema could show only these patterns. */ -}}
-{{- if not (regexMatch "^[1-9][0-9]*[MG]i$" .Values.memory) -}}
-  {{- fail "memory must be a whole number of Mi or Gi, such as 1536Mi or 12Gi" -}}
-{{- else if not (regexMatch "^[1-9][0-9]*[GT]i$" .Values.volume.size) -}}
-  {{- fail "volume.size must be a whole number of Gi or Ti, such as 50Gi" -}}
-{{- end -}}
+{{- include "ciqadamq.checkValues" . -}}
 {{- $volume := include "ciqadamq.bytes" .Values.volume.size | float64 -}}
 {{- $memory := include "ciqadamq.bytes" .Values.memory | float64 -}}
 {{- $ownLimit := dig "limits" "memory_bytes" 0 $own | include "ciqadamq.bytes" | float64 -}}
@@ -65,6 +60,11 @@ messages: {{ int64 $messages }}
 devices: {{ divf (subf $room $peak) 15e3 | int64 | max 0 }}
 {{- if and .Values.checkStoreLimits (gt $needed (mulf $memory 0.75)) }}
 wantedMemory: {{ divf $needed 0.75 1073741824 | ceil }}Gi
+{{- end }}
+{{- /* Work queues can hold three quarters of the entries, and each takes 75 bytes more. */ -}}
+{{- $withWorkQueues := addf $needed (mulf $most 0.75 75) }}
+{{- if and $own.http_groups (gt $withWorkQueues $memory) }}
+memoryWithHttpGroups: {{ include "ciqadamq.gigabytes" $withWorkQueues }}
 {{- end }}
 {{- end }}
 

@@ -1,6 +1,6 @@
 {{- /*
 Runs before Helm changes anything. It stops an image that does not start, a configuration that this image refuses, a store
-that is too small for its messages, and a number of replicas that leaves a member without a pod.
+that is too small for its messages or too large for its pod, and a number of replicas that leaves a member without a pod.
 */ -}}
 {{- $name := include "ciqadamq.name" . -}}
 {{- $claims := list -}}
@@ -64,6 +64,9 @@ spec:
             - {{ quote .Values.replicas }}
             {{- if .Values.allowStoreOverflow }}
             - --allow-store-overflow
+            {{- end }}
+            {{- if and .Values.preset (not .Values.checkStoreLimits) }}
+            - --allow-large-store
             {{- end }}
             {{- include "ciqadamq.apiArgs" . | nindent 12 }}
           env:

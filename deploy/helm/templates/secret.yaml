@@ -6,6 +6,7 @@ rotation, and an uninstallation keeps the Secret as it keeps the volumes.
 {{- /* A list from a cluster has its metadata, even if it has no items. */ -}}
 {{- $seesCluster := lookup "v1" "ServiceAccount" .Release.Namespace "" -}}
 {{- $secret := lookup "v1" "Secret" .Release.Namespace $name -}}
+{{- $ofPreset := include "ciqadamq.presetSecrets" . | fromYaml -}}
 {{- if not $seesCluster -}}
   {{- if not .Values.existingSecret -}}
     {{- fail "set existingSecret: `helm template`, Argo CD and a client-side dry run cannot see the cluster, so each run would replace the tokens" -}}
@@ -14,8 +15,18 @@ rotation, and an uninstallation keeps the Secret as it keeps the volumes.
   {{- if and .Values.prometheus.enabled (not (dig "data" "api-token-prometheus" "" $secret)) -}}
     {{- fail (printf "prometheus needs a token; add the key api-token-prometheus to the Secret %s" $name) -}}
   {{- end -}}
+  {{- $commands := list -}}
+  {{- range $key, $generate := $ofPreset -}}
+    {{- if not (dig "data" $key "" $secret) -}}
+      {{- $patch := printf "kubectl -n %s patch secret %s --patch-file /dev/stdin" $.Release.Namespace $name -}}
+      {{- $commands = append $commands (printf `echo "stringData: {%s: '$(%s)'}" | %s` $key $generate $patch) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- with $commands -}}
+    {{- fail (printf "the preset needs further keys in the Secret %s; add them with:\n  %s" $name (join "\n  " .)) -}}
+  {{- end -}}
 {{- else if or .Values.existingSecret .Release.IsUpgrade -}}
-  {{- fail (printf "the Secret %s is missing from the namespace %s; create it with the keys api-token, repl-token and pepper, and with the current values if pods are running" $name .Release.Namespace) -}}
+  {{- fail (printf "the Secret %s is missing from the namespace %s; create it with the keys %s and pepper, and with the current values if pods are running" $name .Release.Namespace (concat (keys $ofPreset | sortAlpha) (list "api-token" "repl-token") | join ", ")) -}}
 {{- else -}}
 apiVersion: v1
 kind: Secret
@@ -27,5 +38,9 @@ metadata:
 data:
   {{- range list "api-token" "repl-token" "pepper" "api-token-prometheus" }}
   {{ . }}: {{ randAlphaNum 48 | b64enc }}
+  {{- end }}
+  {{- if .Values.preset }}
+  api-token-backend: {{ randAlphaNum 48 | b64enc }}
+  webhook-secret-backend: {{ print "whsec_" (randBytes 32) | b64enc }}
   {{- end }}
 {{- end }}

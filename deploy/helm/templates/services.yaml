@@ -13,7 +13,9 @@ spec:
   ports:
     - {name: api, port: 8090}
     - {name: grpc, port: 5363}
+    {{- if include "ciqadamq.hasRoutingPort" . }}
     - {name: raft, port: 6003}
+    {{- end }}
 {{- range $suffix, $ports := dict "" $clientPorts "-api" (dict "api" 8090) "-amqp" $amqpPorts }}
 {{- if $ports }}
 ---
@@ -31,6 +33,7 @@ spec:
 {{- end }}
 ---
 # Only the nodes may reach ports 5363 and 6003. The network plugin must enforce policies.
+# A port's name opens it only on the pods that declare it, so `raft` stays for pods that predate a preset.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,5 +1,5 @@
 {{- $name := include "ciqadamq.name" . -}}
-{{- $store := include "ciqadamq.store" . | fromYaml -}}
+{{- include "ciqadamq.checkValues" . -}}
 {{- $delay := include "ciqadamq.shutdownDelay" . -}}
 {{- include "ciqadamq.checkVolumes" . -}}
 apiVersion: apps/v1
@@ -9,7 +9,12 @@ metadata:
   labels: {{- include "ciqadamq.labels" . | nindent 4 }}
   annotations:
     # The next check compares its limits with these if no broker responds.
+    {{- if .Values.preset }}
+    ciqadamq/store-settings: {{ include "ciqadamq.storeSettings" . | quote }}
+    {{- else }}
+    {{- $store := include "ciqadamq.store" . | fromYaml }}
     ciqadamq/store-limits: "[{{ int64 $store.messages }}, {{ int64 $store.bytes }}]"
+    {{- end }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ .Values.replicas }}
@@ -66,8 +71,10 @@ spec:
             {{- end }}
             - {name: api, containerPort: 8090}
             - {name: grpc, containerPort: 5363}
+            {{- if include "ciqadamq.hasRoutingPort" . }}
             - {name: raft, containerPort: 6003}
-          # Liveness uses /health. With /ready, a node that waits for a quorum would be restarted.
+            {{- end }}
+          # Liveness uses /health. With /ready, a node that waits for a quorum or a restore would be restarted.
           startupProbe:
             httpGet: {path: /health, port: api}
             periodSeconds: 2

@@ -46,6 +46,9 @@ pub enum KubernetesCommand {
         /// Accept a store that is too small, although it may then refuse or delete messages
         #[arg(long)]
         allow_store_overflow: bool,
+        /// Accept limits that override a preset, although a full store may then exceed its memory or its disk
+        #[arg(long)]
+        allow_large_store: bool,
     },
     /// Replace the outdated pods of a StatefulSet one at a time, and add its new pods to the cluster; runs in a pod
     Rollout {
@@ -63,10 +66,13 @@ pub(super) async fn run(global: &Global, args: &ApiArgs, command: &KubernetesCom
     }
     let cluster = Cluster { global, args };
     match command {
-        KubernetesCommand::Check { name, replicas, allow_store_overflow } => {
+        KubernetesCommand::Check { name, replicas, allow_store_overflow, allow_large_store } => {
             // The warnings would describe the limits of the job's container, which is smaller than a node's.
             let loaded =
                 load_strictly(&global.overrides()).map_err(|problems| Failure::Refused(problems.to_string()))?;
+            if !allow_large_store {
+                store::check_size(&loaded.config).map_err(|problem| Failure::Refused(problem.to_string()))?;
+            }
             let store = (!allow_store_overflow).then(|| NewStore::of(&loaded.config));
             check(&cluster, &Change { name, replicas: u64::from(*replicas), store }).await
         }
@@ -92,6 +98,13 @@ impl Cluster<'_> {
         let members = self.members().await?;
         let store = Api::open(self.global, self.args)?.get("/api/v1/store?limit=1").await?;
         Ok((members, read(&store)?))
+    }
+
+    /// Whether all pods await a restore. No service of ready pods leads to them, so this asks the first by its name.
+    async fn awaits_restore(&self, name: &str, replicas: u64) -> Result<bool, Failure> {
+        let args = ApiArgs { api: Some(format!("http://{name}-1.{name}-nodes:8090")), ..self.args.clone() };
+        let view = Api::open(self.global, &args)?.get("/api/v1/cluster").await?;
+        Ok(members::awaiting_restore(&read(&view)?) == replicas)
     }
 
     async fn add(&self, member: &AddMember) -> Result<(), Failure> {
@@ -166,8 +179,8 @@ async fn roll_out(cluster: &Cluster<'_>, name: &str, timeout: Duration) -> Resul
     let mut last_obstacle = String::new();
     loop {
         match advance(cluster, &server, name).await.map_err(|obstacle| format!("{obstacle:#}")) {
-            Ok(None) => return Ok("all pods are ready and up to date".to_owned().into()),
-            Ok(Some(action)) => {
+            Ok(Progress::Complete(result)) => return Ok(result.to_owned().into()),
+            Ok(Progress::Step(action)) => {
                 eprintln!("{action}");
                 deadline = Instant::now() + timeout;
             }
@@ -188,12 +201,22 @@ async fn roll_out(cluster: &Cluster<'_>, name: &str, timeout: Duration) -> Resul
     }
 }
 
-/// Takes the next step and describes it, or returns `None` if the rollout is complete. The error is a reason to wait.
-async fn advance(cluster: &Cluster<'_>, server: &ApiServer, name: &str) -> anyhow::Result<Option<String>> {
+/// What a rollout has achieved, with its description.
+enum Progress {
+    Step(String),
+    Complete(&'static str),
+}
+
+/// Takes the next step. The error is a reason to wait.
+async fn advance(cluster: &Cluster<'_>, server: &ApiServer, name: &str) -> anyhow::Result<Progress> {
     let set = server.stateful_set(name).await?;
+    // If the first pod does not respond, the plan names the reason to wait.
+    if set.is_current_and_unready() && cluster.awaits_restore(name, set.replicas).await.unwrap_or(false) {
+        return Ok(Progress::Complete("all pods await a restore; run `ciqadamq restore` in pod 1"));
+    }
     let members = cluster.members().await.map_err(anyhow::Error::msg);
     let action = match plan::next_step(&set, members)? {
-        Step::Finish => return Ok(None),
+        Step::Finish => return Ok(Progress::Complete("all pods are ready and up to date")),
         Step::Evict(pod) => {
             server.evict(pod).await?;
             format!("evicted {}", pod.name)
@@ -207,5 +230,5 @@ async fn advance(cluster: &Cluster<'_>, server: &ApiServer, name: &str) -> anyho
             format!("added node {id}")
         }
     };
-    Ok(Some(action))
+    Ok(Progress::Step(action))
 }

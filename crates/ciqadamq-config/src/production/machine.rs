@@ -14,7 +14,7 @@ use crate::{Config, SecretsProvider, memory_limit};
 /// The risks of running this configuration on this machine.
 pub fn machine_risks(config: &Config) -> Vec<Risk> {
     let open_files = files::limits().and_then(|limits| file_warning(promised_connections(config), limits.hard));
-    let mut risks = Vec::from_iter(memory(config));
+    let mut risks = Vec::from_iter(memory_limit(config).and_then(|limit| memory_risk(config, limit)));
     risks.extend(open_files.map(|text| Risk::new("mqtt.max_connections", text)));
     for (key, path) in secret_files(config).into_iter().filter(|(_, path)| is_readable_by_all(path)) {
         risks.push(Risk::new(key, format!("all users can read `{}`; {}", path.display(), privacy_remedy(&path))));
@@ -28,8 +28,9 @@ fn promised_connections(config: &Config) -> usize {
     if config.preset.sizing().is_some_and(|sizing| sizing.connections == limit as u64) { 0 } else { limit }
 }
 
-fn memory(config: &Config) -> Option<Risk> {
-    let limit = memory_limit(config)? as f64;
+/// The risk of a full store on a node with this much memory.
+pub fn memory_risk(config: &Config, limit_bytes: u64) -> Option<Risk> {
+    let limit = limit_bytes as f64;
     let needed = most_node_memory(config);
     let text = format!(
         "the node has {}, but takes up to {} with a full store; add memory, or lower {}",

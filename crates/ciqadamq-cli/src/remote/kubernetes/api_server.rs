@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::plan::{Pod, StatefulSet};
 use super::scale::Scale;
+use super::store::noted_limits;
 use crate::remote::Failure;
 use crate::remote::api::encode;
 
@@ -60,7 +61,7 @@ impl ApiServer {
     /// The limits in messages and bytes that the chart has noted on the StatefulSet, if that exists.
     pub async fn store_limits(&self, name: &str) -> anyhow::Result<Option<[u64; 2]>> {
         let set = self.get_stateful_set(name).await?.unwrap_or_default();
-        Ok(serde_json::from_str(&text(&set["metadata"]["annotations"]["ciqadamq/store-limits"])).ok())
+        Ok(noted_limits(&set["metadata"]["annotations"]))
     }
 
     /// Whether any of these pods has a volume claim. The claims outlive the StatefulSet.

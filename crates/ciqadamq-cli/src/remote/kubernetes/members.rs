@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ciqadamq_api::{ClusterNode, ClusterView};
+use ciqadamq_core::Health;
 
 use crate::remote::Failure;
 use crate::remote::status::{this_state, troubles};
@@ -60,4 +61,10 @@ impl Members {
             )
         })
     }
+}
+
+/// The number of nodes that await a restore. A starting node meets the condition until it knows that it has no data.
+pub(super) fn awaiting_restore(view: &ClusterView) -> u64 {
+    let conditions = view.nodes.iter().filter_map(|node| node.state.as_ref()?.conditions.get(Health::AWAIT_RESTORE));
+    conditions.filter(|condition| *condition != "met").count() as u64
 }

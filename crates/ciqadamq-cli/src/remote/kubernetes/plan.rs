@@ -21,6 +21,14 @@ pub(super) struct StatefulSet {
     pub pods: BTreeMap<u64, Pod>,
 }
 
+impl StatefulSet {
+    /// Whether every pod exists and is up to date, but none is ready.
+    pub fn is_current_and_unready(&self) -> bool {
+        let waiting = self.pods.values().filter(|pod| !pod.is_outdated && pod.unready.is_some());
+        waiting.count() as u64 == self.replicas
+    }
+}
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Pod {
     pub name: String,

@@ -1,6 +1,6 @@
-//! Judges new limits of the store by the messages that it holds.
+//! Judges new limits of the store by the messages that it holds, and by the size of a node.
 //!
-//! The chart derives the limits from other values, so they can fall without the operator's intent. A store above its
+//! The chart or a preset derives the limits from other values, so they can fall without the operator's intent. A store above its
 //! limits refuses publishers, or with `drop_oldest` deletes acknowledged messages.
 
 #[cfg(test)]
@@ -8,7 +8,9 @@ mod tests;
 
 use anyhow::{anyhow, bail};
 use ciqadamq_api::Store;
-use ciqadamq_config::{Config, settings};
+use ciqadamq_config::production::{memory_risk, risks};
+use ciqadamq_config::{Config, from_text, settings};
+use serde_json::Value;
 
 const KEYS: [&str; 2] = ["mqtt.msg_max_msgs", "mqtt.msg_max_bytes"];
 
@@ -43,8 +45,8 @@ impl NewStore {
             };
             let result = if self.drops_oldest { "delete acknowledged messages" } else { "refuse publishers" };
             return Err(anyhow!(
-                "{problem}, so it could {result}. The limit follows memory, volume.size and mqtt.max_connections \
-                 unless config sets it. Raise it, wait until the queues are shorter, or set allowStoreOverflow=true"
+                "{problem}, so it could {result}. The limit follows memory, volume.size and preset, or without a \
+                 preset also mqtt.max_connections, unless config sets it. Raise it, wait until the queues are shorter, or set allowStoreOverflow=true"
             ));
         }
         Ok(())
@@ -62,6 +64,30 @@ impl NewStore {
             );
         }
         Ok(())
+    }
+}
+
+/// Refuses limits that override a preset and do not fit its sizes. Without a preset, the chart's template checks them.
+pub(super) fn check_size(config: &Config) -> anyhow::Result<()> {
+    let Some(of_pod) = config.preset.memory else { return Ok(()) };
+    let memory = Some(config.limits.memory_bytes).filter(|bytes| *bytes > 0).map_or(of_pod, |bytes| bytes.min(of_pod));
+    let of_disk = risks(config).into_iter().filter(|risk| ["preset.disk", "mqtt.msg_max_bytes"].contains(&&*risk.key));
+    let mut found = memory_risk(config, memory).into_iter().chain(of_disk);
+    match found.find(|risk| !config.production.accept.contains(&risk.key)) {
+        Some(risk) => Err(anyhow!(
+            "{risk}. The values memory and volume.size give the preset's sizes. To keep these limits, set \
+             checkStoreLimits=false"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The limits in messages and bytes, from the annotations of the chart's StatefulSet. With a preset, the chart notes
+/// only the settings from which they follow.
+pub(super) fn noted_limits(annotations: &Value) -> Option<[u64; 2]> {
+    match annotations["ciqadamq/store-settings"].as_str() {
+        Some(settings) => Some(NewStore::of(&from_text(settings).ok()?).limits),
+        None => serde_json::from_str(annotations["ciqadamq/store-limits"].as_str()?).ok(),
     }
 }
 

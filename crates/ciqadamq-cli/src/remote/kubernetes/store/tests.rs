@@ -51,3 +51,35 @@ fn with_an_unknown_usage_only_a_store_that_refuses_may_shrink() {
     }
     dropping([100, 2000]).check_limits(Some([100, 1000])).unwrap();
 }
+
+const PRESET: &str = "preset = { name = 'chat', memory = '1Gi', disk = '2Gi' }\n";
+
+#[test]
+fn limits_that_override_a_preset_must_fit_its_sizes() {
+    let check = |keys: &str| check_size(&from_text(&format!("{PRESET}{keys}")).unwrap());
+    for fitting in
+        ["", "mqtt.msg_max_msgs = 1000", "mqtt.max_connections = 90000\nproduction.accept = ['limits.memory_bytes']"]
+    {
+        check(fitting).unwrap();
+    }
+    for (keys, finding) in [
+        ("mqtt.max_connections = 90000", "limits.memory_bytes: the node has 1.1 GB"),
+        ("mqtt.max_connections = 90000\nlimits.memory_bytes = '8GB'", "limits.memory_bytes: the node has 1.1 GB"),
+        ("limits.memory_bytes = '256MB'", "limits.memory_bytes: the node has 269 MB"),
+        ("mqtt.checkpoint_bytes = '1GB'", "preset.disk: "),
+        ("mqtt.msg_max_bytes = 0", "mqtt.msg_max_bytes: "),
+    ] {
+        let refusal = check(keys).unwrap_err().to_string();
+        assert!(refusal.starts_with(finding), "{keys}: {refusal}");
+    }
+    check_size(&from_text("mqtt.msg_max_bytes = 0").unwrap()).unwrap();
+}
+
+#[test]
+fn the_previous_limits_follow_from_either_annotation() {
+    let settings = format!("{PRESET}mqtt.msg_max_bytes = 5000000");
+    assert_eq!(noted_limits(&json!({"ciqadamq/store-settings": settings})), Some([555_000, 5_000_000]));
+    assert_eq!(noted_limits(&json!({"ciqadamq/store-limits": "[1, 2]"})), Some([1, 2]));
+    assert_eq!(noted_limits(&json!({"ciqadamq/store-settings": "["})), None);
+    assert_eq!(noted_limits(&Value::Null), None);
+}
