@@ -126,6 +126,11 @@ pub fn helm() -> Command {
     env::var_os("CIQADAMQ_HELM").map_or_else(|| find("helm"), Command::new)
 }
 
+/// `CIQADAMQ_COMPOSE`, or else `docker-compose`.
+pub fn compose() -> Command {
+    env::var_os("CIQADAMQ_COMPOSE").map_or_else(|| find("docker-compose"), Command::new)
+}
+
 /// `CIQADAMQ_MOSQUITTO_PASSWD`, or else `mosquitto_passwd`.
 pub fn mosquitto_passwd() -> Command {
     env::var_os("CIQADAMQ_MOSQUITTO_PASSWD").map_or_else(|| find("mosquitto_passwd"), Command::new)

@@ -42,6 +42,9 @@ const PHP_TESTS: &str = "servers::error_pages::php_";
 const SITE_TESTS: &[&str] =
     &["clustering::dialling::", "overload::handshakes::", HTTP_PROMISE_TEST, BACKEND_ADDRESS_TESTS, RESTORED_APPS_TEST];
 
+/// The tests that run the sites of `init`, the chart and Compose in namespaces.
+const PLATFORM_TESTS: &[&str] = &["deploying::platforms::"];
+
 /// The test that builds the manual and searches it.
 const MANUAL_TEST: &str = "chromium_finds_a_key_in_the_manual";
 
@@ -109,7 +112,16 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     ),
     (Requirement::Tool(tools::VAULT), &["hashicorp_vault::", "kubernetes::the_vault_"]),
     (Requirement::Tool(tools::KUBERNETES), &["deploying::kubernetes::", "deploying::helm::"]),
-    (Requirement::Tool(tools::HELM), &["deploying::helm::", "real_brokers::the_chart_", "the_downloads_of_a_release_"]),
+    (
+        Requirement::Tool(tools::HELM),
+        &["deploying::helm::", "real_brokers::the_chart_", "real_brokers::preset::", "the_downloads_of_a_release_"],
+    ),
+    (Requirement::Tool(tools::KUBERNETES), PLATFORM_TESTS),
+    (Requirement::Tool(tools::HELM), PLATFORM_TESTS),
+    (Requirement::Tool(tools::COMPOSE), PLATFORM_TESTS),
+    (Requirement::Tool(tools::CHAT_PYTHON), PLATFORM_TESTS),
+    (Requirement::Programs(&["haproxy", "ip", "nsenter", "setpriv", "unshare"]), PLATFORM_TESTS),
+    (Requirement::Probe(mount), PLATFORM_TESTS),
     (Requirement::Tool(tools::SYFT), &["the_downloads_of_a_release_"]),
     (Requirement::Programs(&["ss"]), &["deployment::the_listen_backlog_", INIT_CHAT_TESTS]),
     (Requirement::Programs(&["redis-server", "redis-cli"]), &["official_plugins::redis::"]),

@@ -306,6 +306,15 @@ pub const HELM: Tool = Tool {
     install: |dir| conda_install(&dir.join("helm"), &["kubernetes-helm=4"]),
 };
 
+/// Docker Compose. The tests use only its command `config`, which needs no Docker engine.
+pub const COMPOSE: Tool = Tool {
+    variable: "CIQADAMQ_COMPOSE",
+    program: None,
+    path: "compose/bin/docker-compose",
+    works: |compose| is_there(Command::new(compose).arg("version")),
+    install: |dir| conda_install(&dir.join("compose"), &["docker-compose=5"]),
+};
+
 /// mdBook, from conda-forge or else from its crate. A program on `PATH` may be too old for `docs/book.toml`.
 pub const MDBOOK: Tool = Tool {
     variable: "CIQADAMQ_MDBOOK",

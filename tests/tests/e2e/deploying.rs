@@ -10,3 +10,5 @@ mod init;
 mod kubernetes;
 #[cfg(target_os = "linux")]
 mod nginx;
+#[cfg(target_os = "linux")]
+mod platforms;

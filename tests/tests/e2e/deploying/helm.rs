@@ -4,6 +4,7 @@
 mod addresses;
 mod manifests;
 mod parent;
+mod preset;
 mod store;
 
 use std::collections::BTreeMap;
@@ -20,11 +21,11 @@ use crate::vaults::secrets::text;
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm");
 
 /// Objects by `Kind/name`.
-type Objects = BTreeMap<String, Value>;
+pub type Objects = BTreeMap<String, Value>;
 
 #[test]
 fn the_chart_passes_the_linter() {
-    for values in [json!({}), every_option()] {
+    for values in [json!({}), every_option(), json!({"preset": "chat", "backendUrl": "http://backend"})] {
         let output = helm(&["lint", "--strict"], &values);
         assert!(output.status.success() && !text(&output).contains("funcMap"), "{}", text(&output));
     }
@@ -72,6 +73,14 @@ fn a_mistake_in_the_values_is_refused_with_its_place() {
         (json!({"config": "api.read_token = 'secret'"}), "remove api.read_token from config"),
         (json!({"config": "api.tokens.shop.token = 'secret'"}), "the key api-token-shop of the Secret"),
         (json!({"config": "api.addr = '127.0.0.1:8090'"}), "api.addr in config must be 0.0.0.0:8090"),
+        (json!({"preset": "iot"}), "must be one of '', 'chat'"),
+        (json!({"preset": "chat", "memory": "255Mi"}), "memory must be at least 256Mi"),
+        (json!({"preset": "chat", "image": {"tag": "2.7.0"}}), "need an image of 2.8.0 or later"),
+        (json!({"awaitRestore": true, "image": {"tag": "v2.6"}}), "need an image of 2.8.0 or later"),
+        (json!({"backendUrl": "http://backend"}), "backendUrl has no effect without a preset"),
+        (json!({"preset": "chat", "backendUrl": "https://a/?key=1"}), "PRESET_BACKEND_URL in extraEnv"),
+        (json!({"preset": "chat", "backendUrl": "https://user:word@a/"}), "PRESET_BACKEND_URL in extraEnv"),
+        (json!({"config": "preset.name = 'chat'"}), "remove preset.name from config"),
         (json!({"config": "mqtt.msg_max_bytes = 0"}), "lets the store fill the volume"),
         (json!({"config": "mqtt.msg_max_bytes = 'large'"}), "`large` is not a size"),
         (json!({"config": "mqtt.max_connections = 500000"}), "of memory; raise memory"),
@@ -118,6 +127,7 @@ fn prometheus_gets_the_shipped_alerts_for_the_job_of_its_monitor() {
     assert_eq!(rules.len(), include_str!("../../../../deploy/prometheus/alerts.yml").matches("- alert:").count());
     for rule in rules {
         assert_eq!(rule["labels"]["job"], "mqtt/ciqadamq", "{rule}");
+        assert!(rule["labels"]["severity"].is_string(), "{rule}");
         for series in rule["expr"].as_str().unwrap().split("ciqadamq_").skip(1) {
             let matchers = series.trim_start_matches(|letter: char| letter.is_alphanumeric() || letter == '_');
             assert!(matchers.starts_with(r#"{job="mqtt/ciqadamq""#) && !matchers.contains("}{"), "{rule}");
@@ -239,12 +249,16 @@ fn every_option() -> Value {
 
 /// Runs Helm on the chart, with the values that it needs without a cluster, and then these.
 fn helm(args: &[&str], values: &Value) -> Output {
+    helm_with(CHART, args, values)
+}
+
+pub fn helm_with(chart: &str, args: &[&str], values: &Value) -> Output {
     let dir = TempDir::new().unwrap();
     let needed = json!({"image": {"repository": "registry.example/ciqadamq"}, "existingSecret": "ciqadamq"});
     fs::write(dir.path().join("needed.json"), needed.to_string()).unwrap();
     fs::write(dir.path().join("values.json"), values.to_string()).unwrap();
     let mut helm = offline(programs::helm(), dir.path());
-    helm.args(args).args([CHART, "--namespace=mqtt", "--values=needed.json", "--values=values.json"]).output().unwrap()
+    helm.args(args).args([chart, "--namespace=mqtt", "--values=needed.json", "--values=values.json"]).output().unwrap()
 }
 
 #[track_caller]
@@ -261,7 +275,7 @@ fn refusal(values: &Value) -> String {
     text(&output)
 }
 
-fn parse(yaml: &[u8]) -> Objects {
+pub fn parse(yaml: &[u8]) -> Objects {
     let dir = TempDir::new().unwrap();
     fs::write(dir.path().join("objects.yaml"), yaml).unwrap();
     let convert = ["patch", "--local", "--filename=objects.yaml", "--type=merge", "--patch={}", "--output=json"];
@@ -282,7 +296,7 @@ fn offline(mut command: Command, dir: &Path) -> Command {
 }
 
 /// The text in a pod's volume `config`. It must be a part of the pod, so that an upgrade cannot change it.
-fn configuration(objects: &Objects) -> &str {
+pub fn configuration(objects: &Objects) -> &str {
     let pod = &objects["StatefulSet/ciqadamq"]["spec"]["template"];
     let file = json!({"path": "ciqadamq.toml", "fieldRef": {"fieldPath": "metadata.annotations['ciqadamq/config']"}});
     assert_eq!(pod["spec"]["volumes"][0], json!({"name": "config", "downwardAPI": {"items": [file]}}));

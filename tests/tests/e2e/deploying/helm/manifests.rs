@@ -17,7 +17,7 @@ fn the_manifests_agree_with_the_chart() {
     let mut chart = render(&json!({"loadBalancer": {"enabled": true, "plainPorts": true},
         "config": "[mqtt]\nmsg_max_bytes = '2GB'\nmsg_max_msgs = 2000000\n[api]\ntoken_overlap_secs = 60"}));
     let map = manifests.values().find(|object| object["kind"] == "ConfigMap").unwrap();
-    assert_eq!(check_config(map["data"]["ciqadamq.toml"].as_str().unwrap()), check_config(configuration(&chart)));
+    assert_eq!(values(map["data"]["ciqadamq.toml"].as_str().unwrap()), values(configuration(&chart)));
 
     // In a shared namespace, the manifests' services and budget must not select the chart's pods.
     let pod_name =
@@ -33,6 +33,11 @@ fn the_manifests_agree_with_the_chart() {
     for (name, object) in &manifests {
         assert_eq!(object["spec"], chart[name]["spec"], "{name}");
     }
+}
+
+/// The output of `check-config --print` without the sources of the values.
+fn values(config: &str) -> Vec<String> {
+    check_config(config).lines().filter(|line| !line.starts_with("# from ")).map(String::from).collect()
 }
 
 fn remove_intended_differences(objects: &mut Objects) {

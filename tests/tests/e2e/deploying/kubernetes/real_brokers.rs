@@ -1,5 +1,6 @@
 //! The chart and the manifests with real brokers in their pods, under restricted Pod Security.
 
+mod preset;
 mod site;
 
 use std::net::TcpStream;

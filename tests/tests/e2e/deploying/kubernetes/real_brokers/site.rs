@@ -38,9 +38,14 @@ impl Site {
 
     /// Installs or upgrades the chart.
     pub fn upgrade(&self, values: &Value) -> Result<String, String> {
+        self.upgrade_with(&["--wait"], values)
+    }
+
+    pub fn upgrade_with(&self, options: &[&str], values: &Value) -> Result<String, String> {
         let file = NamedTempFile::new().unwrap();
         fs::write(&file, values.to_string()).unwrap();
-        self.helm(&["upgrade", "--install", "--wait", "ciqadamq", CHART, "--values", file.path().to_str().unwrap()])
+        let args = ["upgrade", "--install", "ciqadamq", CHART, "--values", file.path().to_str().unwrap()];
+        self.helm(&[&args, options].concat())
     }
 
     /// Returns the output of Helm and of the chart's jobs.

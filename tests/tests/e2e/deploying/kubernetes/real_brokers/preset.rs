@@ -1,0 +1,71 @@
+//! The chart's preset and its restore, by the manual's steps.
+
+use ciqadamq_tests::{Random, Traffic};
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::site::Site;
+use super::{CONFIG, with};
+use crate::clustering::middleboxes::in_namespace;
+
+#[test]
+#[ignore = "takes three minutes"]
+fn the_chart_adopts_the_preset_under_traffic() {
+    in_namespace(|| {
+        let site = Site::start();
+        let mut values = json!({"image": {"repository": "ciqadamq"}, "memory": "1Gi", "config": CONFIG});
+        site.upgrade(&values).unwrap();
+        let traffic = Traffic::start(&site.nodes(3), &mut Random::from_env());
+        site.check_step("install", 0, &traffic);
+
+        values["preset"] = "chat".into();
+        values["backendUrl"] = "http://backend.chat.svc:3000/events".into();
+        let refusal = site.upgrade(&values).unwrap_err();
+        for command in refusal.lines().filter(|line| line.starts_with("  echo ")) {
+            site.shell(command).unwrap();
+        }
+        let old_limits = format!("{CONFIG}msg_max_msgs = 1250517\nmsg_max_bytes = 500206641\n");
+        let refusal = site.upgrade(&with(&values, "config", old_limits.into())).unwrap_err();
+        assert!(refusal.contains("limits.memory_bytes: the node has 1.1 GB"), "{refusal}");
+
+        site.upgrade(&with(&values, "memory", "3Gi".into())).unwrap();
+        site.check_members(3);
+        site.check_step("adopt the preset", 2, &traffic);
+        site.shell("kubectl -n mqtt exec ciqadamq-1 -- ciqadamq check-config --production").unwrap();
+        traffic.finish();
+    });
+}
+
+#[test]
+#[ignore = "takes three minutes"]
+fn the_chart_awaits_a_restore() {
+    in_namespace(|| {
+        let site = Site::start();
+        let values = json!({"image": {"repository": "ciqadamq"}, "memory": "1Gi", "preset": "chat",
+            "backendUrl": "http://backend.chat.svc:3000/events"});
+        site.upgrade(&values).unwrap();
+        site.shell("kubectl -n mqtt exec ciqadamq-1 -- ciqadamq check-config --production").unwrap();
+        site.nodes(1)[0].user("u1");
+        let dir = TempDir::new().unwrap();
+        let backup = dir.path().join("broker.backup").display().to_string();
+        site.shell(&format!("kubectl -n mqtt exec ciqadamq-1 -- ciqadamq backup - > {backup}")).unwrap();
+
+        site.helm(&["uninstall", "ciqadamq", "--cascade=foreground", "--wait"]).unwrap();
+        site.shell("kubectl -n mqtt delete pvc data-ciqadamq-1 data-ciqadamq-2 data-ciqadamq-3").unwrap();
+        let awaiting = with(&values, "awaitRestore", true.into());
+        let said = site.upgrade_with(&[], &awaiting).unwrap();
+        assert!(said.contains("all pods await a restore"), "{said}");
+        // No broker reports the store's usage now, so the check compares the limits with the noted ones.
+        let refusal = site.upgrade_with(&[], &with(&awaiting, "memory", "512Mi".into())).unwrap_err();
+        assert!(refusal.contains("no broker reports the store's usage"), "{refusal}");
+        let notes = site.upgrade_with(&[], &awaiting).unwrap();
+
+        // The stand-in for `kubectl exec` always passes its input on.
+        site.follow(&notes.replace("exec -i", "exec").replace("broker.backup", &backup), "ciqadamq restore");
+        site.check_members(3);
+        site.kubelet.take_fewest_ready();
+        site.upgrade(&values).unwrap();
+        assert!(site.kubelet.take_fewest_ready() >= 2);
+        assert_eq!(site.nodes(3)[2].rest.get("/api/v1/users/u1-token").status, 200);
+    });
+}

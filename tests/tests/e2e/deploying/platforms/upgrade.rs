@@ -1,0 +1,93 @@
+//! Sites of 2.7.0 with their own edits keep their settings through an upgrade.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use ciqadamq_tests::fixtures::Release;
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::compose::{DEPLOY, Project};
+use super::machine::{Container, Machine};
+use super::{chart, differences, settings};
+use crate::clustering::middleboxes::in_namespace;
+
+const GROUP: &str = "[http_groups.app]\nurl = 'https://app.example/events'\nfilters = ['chatsync']\n";
+const OVERRIDE: &str = "services: {node1: {mem_limit: 3g, environment: {MSG_MAX_MSGS: '500000'}}}";
+
+#[test]
+fn the_new_chart_and_compose_files_give_the_settings_of_those_of_2_7() {
+    in_namespace(|| {
+        let machine = Machine::new();
+        compare_sites(&machine, |old, new| {
+            assert_eq!(differences(&effective(&machine, old), &effective(&machine, new)), [""; 0]);
+        });
+    });
+}
+
+#[test]
+#[ignore = "needs the binary of 2.7.0 in CIQADAMQ_2_7_BIN"]
+fn binary_of_2_7_has_the_same_settings_as_each_upgraded_site() {
+    in_namespace(|| {
+        let released = env::var_os("CIQADAMQ_2_7_BIN").expect("set CIQADAMQ_2_7_BIN to the binary of 2.7.0");
+        let machine = Machine::new();
+        let current = machine.binary.replace(PathBuf::from(&released));
+        let compare = |old: &Container, new: &Container| {
+            let before = effective(&machine, old);
+            let released = machine.binary.replace(current.clone());
+            let mut after = effective(&machine, new);
+            machine.binary.replace(released);
+            // New keys have their defaults, which another test holds.
+            after.retain(|key, _| before.contains_key(key));
+            let groups = after.get_mut("http_groups").unwrap();
+            *groups = groups.replace(" headers = false, batches = false,", "");
+            assert_eq!(differences(&before, &after), [""; 0]);
+        };
+        compare_sites(&machine, compare);
+
+        let options = "--memory 4GB --backend https://app.example/events --accept api.addr,mqtt.tcp_addr,mqtt.ws_addr,\
+            api.internal_addr,cluster.grpc_laddr";
+        let node = machine.init(8 << 30, options);
+        let site = Path::new(node.mounts[0].split(':').next().unwrap()).join("site/node1.toml");
+        let edited = fs::read_to_string(&site).unwrap().replace("max_mqueue_len = 10000", "max_mqueue_len = 123");
+        fs::write(site, edited).unwrap();
+        assert_eq!(effective(&machine, &node)["mqtt.max_mqueue_len"], "123");
+        compare(&node, &node);
+    });
+}
+
+/// Calls `compare` with a node of each site, before and after the upgrade.
+fn compare_sites(machine: &Machine, compare: impl Fn(&Container, &Container)) {
+    let release = TempDir::new().unwrap();
+    Release::V2_7.unpack("deploy", release.path());
+    let deploy = release.path().join("deploy");
+
+    let chat = include_str!("../../../../../configs/chat.toml");
+    for values in [
+        json!({}),
+        json!({"memory": "256Mi", "replicas": 1, "volume": {"size": "1Gi"}}),
+        json!({"config": format!("[mqtt]\nmax_connections = 150000\n{GROUP}"), "amqp": {"enabled": true}}),
+        json!({"config": chat, "memory": "12Gi", "volume": {"size": "50Gi"}, "prometheus": {"enabled": true}}),
+    ] {
+        let old = chart::pods_of(deploy.join("helm").to_str().unwrap(), machine, &values);
+        compare(&old[0], &chart::pods(machine, &values)[0]);
+    }
+
+    let project = Project::new(&deploy, "PUBLISH_ADDR=192.0.2.1\nRUST_LOG=warn");
+    project.edit("cluster.toml", "[db]", &format!("msg_max_bytes = '1GB'\n{GROUP}[db]"));
+    project.write("docker-compose.override.yml", OVERRIDE);
+    let old_ports = project.public_ports();
+    let old = project.nodes();
+    project.check_out(Path::new(DEPLOY), &["cluster.toml"]);
+    assert_eq!(project.public_ports(), old_ports);
+    for (old, new) in old.iter().zip(project.nodes()) {
+        assert_eq!(old.memory_bytes, new.memory_bytes);
+        compare(old, &new);
+    }
+}
+
+#[track_caller]
+fn effective(machine: &Machine, node: &Container) -> BTreeMap<String, String> {
+    settings(&machine.run(node, "check-config --print").unwrap())
+}
