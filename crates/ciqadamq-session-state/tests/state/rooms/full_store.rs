@@ -88,6 +88,21 @@ fn a_newer_private_message_outside_the_room_does_not_take_the_private_messages_o
 }
 
 #[test]
+fn outside_a_room_a_private_message_is_dropped_by_its_age() {
+    let mut rig = site(LATEST_VERSION, Overflow::DropOldest, SMALL);
+    let users = rig.absent_members(201);
+    let (outsider, members) = users.split_first().unwrap();
+    rig.publish(private(outsider, "older")).unwrap();
+    send_to_room(&mut rig, members, 0..250);
+    rig.publish(private(outsider, "newer")).unwrap();
+    send_to_room(&mut rig, members, 250..300);
+    rig.check();
+    assert_eq!(rig.fetch(outsider), ["newer"]);
+    let texts = rig.fetch(&members[0]);
+    assert!((100..250).contains(&texts.len()) && texts.ends_with(&numbers(200..300)), "{texts:?}");
+}
+
+#[test]
 fn an_active_room_does_not_keep_old_private_messages_at_the_cost_of_new_ones() {
     let mut rig = site(LATEST_VERSION, Overflow::DropOldest, Limits { store_messages: 1000, ..CHAT });
     let users = rig.absent_members(40);
