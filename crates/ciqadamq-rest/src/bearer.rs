@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::{AUDIT, ApiScope, NAMED_TOKEN_PREFIX, Pattern, excerpt};
+use ciqadamq_core::{AUDIT, ApiScope, NAMED_TOKEN_PREFIX, Pattern, UserId, excerpt};
 use salvo::http::StatusCode;
 
 use crate::app::Call;
 use crate::error::ApiError;
+
+/// Adding this scope is the obvious remedy, and removes every limit of the token.
+const ADMIN: &str = "the scope `admin`, which allows everything; do not add it to a service's token, but change the \
+    request or let an operator make it";
 
 /// The token of a request.
 #[derive(Clone)]
@@ -76,18 +80,37 @@ impl Call {
     pub(crate) fn forbid(&self, scopes: &[ApiScope], action: &str) -> ApiError {
         match scopes {
             [] => self.forbid_without("the token that the nodes use among themselves", action),
+            [ApiScope::Admin] => self.forbid_without(ADMIN, action),
             _ => self.forbid_without(&describe(scopes), action),
         }
     }
 
     /// Like [`Self::forbid`]. `needed` continues "that needs".
     pub(crate) fn forbid_without(&self, needed: &str, action: &str) -> ApiError {
+        self.refuse(action, &format!("that needs {needed}"))
+    }
+
+    /// Refuses a userid that does not match the token's pattern.
+    pub(crate) fn require_userid(&self, userid: &UserId) -> Result<(), ApiError> {
+        let Bearer::Named(token) = &self.bearer else { return Ok(()) };
+        if token.userids.as_ref().is_none_or(|pattern| pattern.is_match(userid.as_str())) {
+            return Ok(());
+        }
+        let remedy = format!(
+            "use a userid that matches api.tokens.{}.userid_pattern, which `ciqadamq check-config --print` shows, or set \
+             that key to a regex for all your userids and restart the nodes",
+            token.name
+        );
+        Err(self.refuse(&format!("the userid `{userid}`, which is outside its userid_pattern"), &remedy))
+    }
+
+    fn refuse(&self, action: &str, remedy: &str) -> ApiError {
         self.app.metrics.token_refusals.with_label_values(&["forbidden"]).inc();
         let token = match &self.bearer {
             Bearer::Named(token) => format!("the token `{}`", token.name),
             _ => "the read-only token".into(),
         };
-        let detail = format!("{token} does not allow {action}; that needs {needed}");
+        let detail = format!("{token} does not allow {action}; {remedy}");
         if let Some(suppressed) = self.app.forbidden.spend_for(self.by) {
             tracing::warn!(
                 target: AUDIT,

@@ -111,9 +111,7 @@ impl Call {
 
     /// The logins of one userid read the same topics and can take over each other's sessions.
     fn check_owners(&self, userid: &UserId) -> Result<(), ApiError> {
-        if self.bearer.userid_pattern().is_some_and(|pattern| !pattern.is_match(userid.as_str())) {
-            return Err(self.needs_admin(&format!("using the userid `{userid}`, which is outside its userid_pattern")));
-        }
+        self.require_userid(userid)?;
         let refuse = |kind| self.needs_admin(&format!("using the userid `{userid}`, whose owner is {kind}"));
         let trusted = self.trusted_names();
         // An external login has no record, and its userid is usually its name.

@@ -33,4 +33,5 @@ fn api(broker: &Broker, scope: &str) -> Rest {
 fn assert_needs(response: &Response, scope: &str) {
     assert_eq!(response.status, 403, "{}", response.text());
     assert!(response.text().contains(&format!("needs the scope `{scope}`")), "{}", response.text());
+    assert_eq!(response.text().contains("do not add it"), scope == "admin", "{}", response.text());
 }

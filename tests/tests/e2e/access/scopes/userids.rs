@@ -72,13 +72,18 @@ fn a_pattern_confines_a_provisioner_to_its_userids() {
         users.post("/api/v1/users", &json!({"username": name, "userid": userid, "password": "chosen"}))
     };
     assert_eq!(create("ann", "u1").status, 201);
+    let assert_outside = |response: &Response| {
+        let text = response.text();
+        assert_eq!(response.status, 403, "{text}");
+        assert!(text.contains("matches api.tokens.only-users.userid_pattern") && !text.contains("admin"), "{text}");
+    };
     for userid in ["config", "u1-jobs", "no-guest"] {
-        assert_needs(&create("reader", userid), "admin");
-        assert_needs(&users.patch("/api/v1/users/ann", &json!({"userid": userid})), "admin");
-        change_all(&users, userid).iter().for_each(|response| assert_needs(response, "admin"));
+        assert_outside(&create("reader", userid));
+        assert_outside(&users.patch("/api/v1/users/ann", &json!({"userid": userid})));
+        change_all(&users, userid).iter().for_each(assert_outside);
     }
     broker.create("service", "config", false, false);
-    assert_needs(&users.patch("/api/v1/users/service", &json!({"password": "chosen"})), "admin");
+    assert_outside(&users.patch("/api/v1/users/service", &json!({"password": "chosen"})));
 
     retain(&broker, "chat/u1/state");
     assert_eq!(users.delete("/api/v1/userids/u1").status, 204);
