@@ -79,6 +79,22 @@ pub struct QueueUse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(value_type = crate::WorkQueue, required = false))]
     pub work: Option<crate::WorkQueue>,
+    /// only for an HTTP group
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(value_type = HttpTarget, required = false))]
+    pub http: Option<HttpTarget>,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[salvo(schema(name = HttpTarget))]
+pub struct HttpTarget {
+    /// the scheme, host and port of the backend's URL
+    pub origin: String,
+    /// the longest time for one request
+    pub timeout_secs: u64,
+    /// the median time of the last 20 requests; null before the first, and while the backend is unreachable
+    #[salvo(schema(required))]
+    pub latency_millis: Option<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -122,8 +138,9 @@ impl From<ciqadamq_core::QueuedMessage> for QueuedMessage {
 
 impl From<QueueDetails> for QueueUse {
     fn from(details: QueueDetails) -> Self {
-        let QueueDetails { is_backend, creator, lacks_trusted_creator, consumers, losses, declaration, work, .. } =
-            details;
+        let QueueDetails {
+            is_backend, creator, lacks_trusted_creator, consumers, losses, declaration, work, http, ..
+        } = details;
         let consumers = consumers.into_iter().map(Into::into).collect();
         let declaration = declaration.map(Into::into);
         Self {
@@ -134,7 +151,15 @@ impl From<QueueDetails> for QueueUse {
             losses,
             declaration,
             work: work.map(Into::into),
+            http: http.map(Into::into),
         }
+    }
+}
+
+impl From<ciqadamq_core::HttpTarget> for HttpTarget {
+    fn from(target: ciqadamq_core::HttpTarget) -> Self {
+        let latency_millis = target.latency.map(|latency| latency.as_millis().try_into().unwrap_or(u64::MAX));
+        Self { origin: target.origin, timeout_secs: target.timeout.as_secs(), latency_millis }
     }
 }
 

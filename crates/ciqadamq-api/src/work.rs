@@ -37,6 +37,7 @@ pub enum DeclareWork {
 pub struct WorkQueue {
     /// whether each sender has at most one message in flight
     pub ordered: bool,
+    /// 4294967295 means no limit, as for an HTTP group, whose requests have a timeout of their own
     pub ack_wait_secs: u32,
     pub park_after_secs: u32,
     /// messages that have failed and will be tried again

@@ -15,5 +15,6 @@ pub(crate) mod official;
 pub(crate) mod recorder;
 pub(crate) mod send_sync;
 pub(crate) mod settings;
+pub(crate) mod targets;
 pub(crate) mod tasks;
 pub(crate) mod trust;

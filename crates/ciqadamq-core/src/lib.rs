@@ -165,11 +165,11 @@ pub use publishing::{MessageProperties, PublishRequest, PublishResult, RESERVED_
 pub use purpose::{AllowedEvents, EVENTS_PROPERTY, ONLINE_ONLY_PROPERTY, PURPOSE_PROPERTIES, Purpose, PurposeFault};
 pub use queues::{
     AMQP_PROTOCOL, AnnexReader, AppliedPolicies, Assignment, ConsumerRank, DeadLettering, Death, DeathReason,
-    POLICIES_MAX, PolicyDefinition, PolicyName, PolicyScope, PolicyValue, Provenance, Publication, PublishOutcome,
-    QUEUE_NAME_BYTES_MAX, QueueArgument, QueueConnection, QueueConnector, QueueConsumer, QueueDeclaration,
-    QueueDetails, QueueError, QueueLogin, QueueLoginRefusal, QueueOptions, QueuePolicies, QueuePolicy, QueueProgress,
-    QueueReply, QueueRequest, QueueSettings, QueueStatus, QueueTraffic, Queues, RABBITMQ_VERSION, Routing, Settlement,
-    StoredMessage,
+    HttpTarget, POLICIES_MAX, PolicyDefinition, PolicyName, PolicyScope, PolicyValue, Provenance, Publication,
+    PublishOutcome, QUEUE_NAME_BYTES_MAX, QueueArgument, QueueConnection, QueueConnector, QueueConsumer,
+    QueueDeclaration, QueueDetails, QueueError, QueueLogin, QueueLoginRefusal, QueueOptions, QueuePolicies,
+    QueuePolicy, QueueProgress, QueueReply, QueueRequest, QueueSettings, QueueStatus, QueueTraffic, Queues,
+    RABBITMQ_VERSION, Routing, Settlement, StoredMessage,
 };
 pub use retained::RetainedQuota;
 pub use secret::Secret;

@@ -19,7 +19,7 @@ pub use self::connection::{
     QueueLoginRefusal, QueueProgress, Routing, Settlement, StoredMessage,
 };
 pub use self::dead_letters::{AnnexReader, DeadLettering, Death, DeathReason, Provenance, QueueDeclaration};
-pub use self::details::{QueueConsumer, QueueDetails};
+pub use self::details::{HttpTarget, QueueConsumer, QueueDetails};
 pub use self::options::QueueOptions;
 pub use self::policies::{
     AppliedPolicies, POLICIES_MAX, PolicyDefinition, PolicyName, PolicyScope, PolicyValue, QueuePolicies, QueuePolicy,

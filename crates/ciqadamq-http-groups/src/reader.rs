@@ -1,5 +1,6 @@
 //! Reads one queue whenever no other node does, and carries out what its [`Health`] decides.
 
+mod latency;
 mod queue;
 mod report;
 
@@ -15,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{debug, warn};
 
+use self::latency::Latency;
 use crate::backend::Backend;
 use crate::body::Body;
 use crate::credentials::{Credentials, Missing};
@@ -47,6 +49,7 @@ pub(crate) struct Reader {
     health: Health<Job>,
     reporter: BridgeReporter,
     metrics: QueueMetrics,
+    latency: Latency,
     log: LogBudget,
 }
 
@@ -67,6 +70,7 @@ impl Reader {
             filter: filter.into(),
             reporter: bridges.reporter(&format!("HTTP group {name}")).for_queues(HTTP_QUEUE_KIND, name),
             metrics: metrics.of(queue.name()),
+            latency: Latency::default(),
             credentials: Credentials::current(&secrets, settings).map(Arc::new),
             health: Health::new(queue::rules(settings, filter)),
             queue,
@@ -88,6 +92,7 @@ impl Reader {
                 Ok(Some(consumer)) => {
                     let result = self.consume(consumer).await;
                     self.health.release();
+                    self.latency.clear();
                     match result {
                         Ok(()) if self.queue.is_draining() => return,
                         Ok(()) => defers_until = Instant::now() + HANDOVER_REMEMBERED,
@@ -180,6 +185,12 @@ impl Reader {
 
     fn finish(&mut self, Attempt { request, result, ended }: Attempt) {
         self.metrics.count(request.items.len(), &result, ended - request.began);
+        // A refused connection would look like a fast backend.
+        if matches!(result, Err(RequestError::NoConnection(_))) {
+            self.latency.clear();
+        } else {
+            self.latency.add(ended - request.began);
+        }
         if let Err(error) = &result {
             self.warn("a request of an HTTP group failed", error);
         }
@@ -201,7 +212,7 @@ impl Reader {
         }
     }
 
-    /// Follows a reload and a rotation, and updates the list of problems.
+    /// Follows a reload and a rotation, and updates what the operator sees.
     fn refresh(&mut self) {
         if self.updates.has_changed().unwrap_or(false) {
             self.backend = self.updates.borrow_and_update().clone();
@@ -216,6 +227,8 @@ impl Reader {
             self.reread_secret();
         }
         self.report();
+        let timeout = self.backend.settings.timeout;
+        self.reporter.set_target(self.queue.name(), self.backend.origin(), timeout, self.latency.median());
     }
 
     fn reread_secret(&mut self) {

@@ -22,7 +22,7 @@ import { confirmed, dialog, input } from "./forms.js";
 import { laneList, loadLanes } from "./lanes.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
 import { consumerList, GROUP, loadQueue, lossList, queue } from "./queue.js";
-import { failedList, loadFailed, readWork, workBadge, workCard, workFields, workWarnings } from "./work.js";
+import { backendCard, failedList, loadFailed, readWork, workBadge, workCard, workFields, workWarnings } from "./work.js";
 
 const PURPOSE =
   "A declared group keeps its messages until you delete it, also without members. Only trusted logins can join it.";
@@ -69,6 +69,7 @@ export const group = (params, signal) => {
         const { use, page, failed, lanes } = found;
         return [
           declarationCard(group, use),
+          use.http && backendCard(use.http),
           use.work && workCard(use.work),
           ...failed.map((list) => failedList(params, list)),
           lanes && laneList(params, lanes),

@@ -10,6 +10,7 @@ import { showPayload } from "./queue.js";
 /** @typedef {{ state: State, page: Schemas["FailedMessageList"] | string }} Failed A string is an error. */
 
 const PAGE_SIZE = "10";
+const NO_LIMIT_SECS = 2 ** 32 - 1;
 const DEFAULTS = { ordered: true, ack_wait_secs: 60, park_after_secs: 3600 };
 const STATES = {
   failing: {
@@ -37,11 +38,23 @@ export const workCard = (work) =>
     "Work queue",
     facts({
       Order: work.ordered ? "by sender" : "none",
-      "Time to acknowledge": duration(work.ack_wait_secs),
+      ...(work.ack_wait_secs < NO_LIMIT_SECS && { "Time to acknowledge": duration(work.ack_wait_secs) }),
       "Parks after": duration(work.park_after_secs),
       Failing: number(work.failing),
       Parked: number(work.parked),
     }),
+  );
+
+/** @param {Schemas["HttpTarget"]} target */
+export const backendCard = ({ origin, timeout_secs, latency_millis }) =>
+  card(
+    "HTTP backend",
+    facts({
+      Origin: code(origin),
+      Latency: latency_millis === null ? "not known" : `${number(latency_millis)} ms`,
+      Timeout: duration(timeout_secs),
+    }),
+    hint("The latency is the median time of the last 20 requests."),
   );
 
 /**

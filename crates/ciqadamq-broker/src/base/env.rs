@@ -22,6 +22,7 @@ use crate::base::metrics::Metrics;
 use crate::base::recorder::Recorder;
 use crate::base::send_sync::impl_send_sync;
 use crate::base::settings::Settings;
+use crate::base::targets::Targets;
 
 /// rmqtt's listener id for plain TCP. Stored sessions contain these ids.
 pub(crate) const TCP_LISTENER: ListenerId = 1;
@@ -41,11 +42,14 @@ pub(crate) struct Env {
     recorder: Recorder,
     faults: Faults,
     suspects: Suspects,
+    targets: Targets,
     memory: Memory,
     log_budget: LineBudgets,
 }
 
-impl_send_sync!(Env: scx, settings, listener, queue_bytes_max, metrics, recorder, faults, suspects, memory, log_budget);
+impl_send_sync!(
+    Env: scx, settings, listener, queue_bytes_max, metrics, recorder, faults, suspects, targets, memory, log_budget
+);
 
 impl Env {
     pub(crate) fn new(scx: ServerContext, settings: Settings, metrics: Arc<Metrics>) -> Self {
@@ -60,6 +64,7 @@ impl Env {
             recorder,
             faults: Faults::default(),
             suspects: Suspects::default(),
+            targets: Targets::default(),
             log_budget: LineBudgets::default(),
         }
     }
@@ -105,6 +110,10 @@ impl Env {
 
     pub(crate) fn suspects(&self) -> &Suspects {
         &self.suspects
+    }
+
+    pub(crate) fn targets(&self) -> &Targets {
+        &self.targets
     }
 
     pub(crate) fn memory(&self) -> &Memory {

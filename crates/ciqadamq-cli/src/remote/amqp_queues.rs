@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use ciqadamq_api::{Purged, Queue, QueueDetails, QueueList, QueueUse, QueuedMessageList};
+use ciqadamq_api::{HttpTarget, Purged, Queue, QueueDetails, QueueList, QueueUse, QueuedMessageList};
 use clap::Subcommand;
 use serde_json::{Value, json};
 
@@ -144,6 +144,11 @@ fn queue_text(QueueDetails { queue, details, binding_keys, other_bindings }: &Qu
 
 fn group_text(name: &str, details: &QueueUse, backlog: usize) -> String {
     let mut rows = vec![("name", cell(name)), ("backlog", cell(backlog))];
+    if let Some(HttpTarget { origin, timeout_secs, latency_millis }) = &details.http {
+        rows.push(("origin", cell(origin)));
+        rows.push(("timeout_secs", cell(timeout_secs)));
+        rows.push(("latency_millis", optional(latency_millis)));
+    }
     rows.extend(use_rows(details, "member"));
     rows_text(rows)
 }

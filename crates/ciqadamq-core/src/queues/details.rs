@@ -1,5 +1,7 @@
 //! What an operator wants to know about one named queue or group, beyond its counts.
 
+use std::time::Duration;
+
 use crate::NodeId;
 
 /// Who uses a queue or a group, and what it does with its messages.
@@ -20,6 +22,20 @@ pub struct QueueDetails {
     pub declaration: Option<crate::GroupDeclaration>,
     /// `None` unless it is a work queue.
     pub work: Option<crate::WorkStatus>,
+    /// `None` unless it is the queue of a configured HTTP group.
+    pub http: Option<HttpTarget>,
+}
+
+/// The backend of an HTTP group.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct HttpTarget {
+    /// The scheme, host and port of its URL. The path and the query may be secrets.
+    pub origin: String,
+    /// The longest time for one request.
+    pub timeout: Duration,
+    /// The median time of the latest requests. `None` if none is known.
+    pub latency: Option<Duration>,
 }
 
 /// A connection that consumes from a queue, or a member of a group.

@@ -7,6 +7,8 @@ use ciqadamq_session_state::{Creator, Feature, Millis, Service, Session, ShareId
 use crate::admin::connections::Connections;
 use crate::base::limits::amounts;
 use crate::base::limits::members::members_at_qos_0;
+use crate::base::targets::Target;
+use crate::delivery::cluster::surveys::Call;
 
 const CONSUMERS_MAX: usize = 100;
 
@@ -16,7 +18,7 @@ pub(super) async fn of_group(
 ) -> Result<Option<QueueDetails>, OperationError> {
     let replica = connections.started()?.replica();
     connections.calls().refresh().await;
-    Ok(replica.read(|state| {
+    let found = replica.read(|state| {
         let mut details = describe(state, state.share(key)?, replica.log.now())?;
         details.declaration = state.group_declaration(key);
         details.work = state.work_status(key);
@@ -25,7 +27,21 @@ pub(super) async fn of_group(
             format!("It forgets a message as it sends it to {}, which has QoS 0.", excerpt(&member.client_id))
         }));
         Some(details)
-    }))
+    });
+    let Some(mut details) = found else { return Ok(None) };
+    details.http = http_target(connections, key, &details.consumers).await.map(Into::into);
+    Ok(Some(details))
+}
+
+/// Prefers the word of the node that reads the queue, because only that one makes requests.
+async fn http_target(connections: &Connections, key: &SubscriptionKey, members: &[QueueConsumer]) -> Option<Target> {
+    let group = format!("{}/{}", key.share.as_deref()?, key.filter);
+    let own = connections.env().targets().get(&group)?;
+    let without_latency = Target { latency: None, ..own.clone() };
+    let Some(reader) = members.iter().find_map(|member| member.node) else { return Some(without_latency) };
+    // An older node refuses the call.
+    let response = connections.surveys().ask(reader, Call::Target(group), async { Some(own) }).await;
+    Some(response.ok().flatten().unwrap_or(without_latency))
 }
 
 pub(super) fn of_queue(connections: &Connections, name: &str) -> Result<Option<QueueDetails>, OperationError> {

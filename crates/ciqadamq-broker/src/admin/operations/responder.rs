@@ -128,6 +128,7 @@ impl InternalService for Responder {
             }
             Call::Settings => postcard::to_stdvec(&self.agreement.report()),
             Call::Publishers => postcard::to_stdvec(&self.env.recorder().publishers(self.sessions.replica().log.now())),
+            Call::Target(group) => postcard::to_stdvec(&self.env.targets().get(&group)),
             Call::Faults => postcard::to_stdvec(&self.env.faults().current()),
             Call::Subscribed(template, userids) => {
                 postcard::to_stdvec(&self.surveys.subscribed(&template, userids).await)

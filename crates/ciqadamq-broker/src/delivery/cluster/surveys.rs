@@ -45,6 +45,8 @@ pub(crate) enum Call {
     Settings,
     /// Asks for [`crate::base::recorder::PublisherSample`].
     Publishers,
+    /// Asks for the [`crate::base::targets::Target`] of the group with this `NAME/FILTER`.
+    Target(String),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -1,12 +1,14 @@
 //! How a bridge puts its own faults and losses on the list of problems.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::base::env::Env;
 use crate::base::limits::Limit;
 use crate::base::limits::faults::{Fault, ReporterId};
 use crate::base::limits::holder::Holder;
 use crate::base::limits::incidents::Severity;
+use crate::base::targets::Target;
 
 /// Reports for one worker of a bridge. The reports of all workers and nodes with the same title make one problem.
 ///
@@ -43,6 +45,11 @@ impl BridgeReporter {
     /// Takes this reporter's fault off the list, if it has one.
     pub fn clear_fault(&self) {
         self.env.faults().clear(self.id);
+    }
+
+    /// Describes the backend of the queue `group`, which is a `NAME/FILTER`. See [`ciqadamq_core::HttpTarget`].
+    pub fn set_target(&self, group: &str, origin: String, timeout: Duration, latency: Option<Duration>) {
+        self.env.targets().set(group, Target { origin, timeout, latency });
     }
 
     /// Lists lost messages for five minutes. Losses with the same `reason` are added up.

@@ -5,10 +5,12 @@ use std::process::Command;
 use std::{env, fs};
 
 use ciqadamq_tests::programs::{find, script};
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, free_addresses, random_token};
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Version, free_addresses, random_token};
 use serde_json::json;
 
 use super::amqp_queues::{declare_exchange, declare_queue};
+use crate::backends::http_groups;
+use crate::backends::http_groups::application::Application;
 use crate::process::official_plugins::external::{SECRET, token, with_secret};
 use crate::process::official_plugins::shipped;
 use crate::vaults::secrets::text;
@@ -88,6 +90,24 @@ fn chromium_operates_three_nodes() {
     let mut node = find("node");
     node.env("NODE_PATH", env::var_os("CIQADAMQ_BROWSER_MODULES").unwrap_or_default());
     assert!(node.arg(script("console.js")).env("SETUP", setup.to_string()).status().unwrap().success());
+}
+
+#[test]
+fn chromium_shows_the_backend_of_an_http_group() {
+    let app = Application::start();
+    let url = format!("http://{}/events?key=private-value", app.addr);
+    let broker = Broker::start(http_groups::options(&app).set("http_groups.app.url", url));
+    broker.client(&broker.user("u1"), Version::V5, "phone").publish_ok("chatsync", "hello", 1);
+    let setup = json!({
+        "chromium": find("chromium").get_program().to_str(),
+        "api": format!("http://{}", broker.rest.addr),
+        "token": broker.rest.token,
+        "origin": format!("http://{}", app.addr),
+        "screenshot": concat!(env!("CARGO_TARGET_TMPDIR"), "/console/http-group.png"),
+    });
+    let mut node = find("node");
+    node.env("NODE_PATH", env::var_os("CIQADAMQ_BROWSER_MODULES").unwrap_or_default());
+    assert!(node.arg(script("console_http_group.js")).env("SETUP", setup.to_string()).status().unwrap().success());
 }
 
 #[test]

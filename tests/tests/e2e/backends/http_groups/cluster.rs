@@ -1,5 +1,8 @@
 //! Three nodes, and an older cluster version.
 
+use std::thread;
+use std::time::Duration;
+
 use ciqadamq_tests::Cluster;
 
 use super::*;
@@ -25,6 +28,28 @@ fn every_node_names_the_error_and_another_takes_over_from_a_killed_one() {
     assert_eq!(app.held(2)[1].id(), open.id());
     app.respond(|_| Some(200));
     assert_eq!(texts_of("ann", &app.accepted(21)), [numbers(0..11), numbers(10..20)].concat());
+}
+
+#[test]
+fn every_node_shows_the_origin_and_the_latency_but_no_path_or_query() {
+    let app = Application::start();
+    app.respond(|_| {
+        thread::sleep(Duration::from_millis(50));
+        Some(200)
+    });
+    let url = format!("http://{}/private-path?key=private-value", app.addr);
+    let cluster = Cluster::start_lean(3, |_| options(&app).set("http_groups.app.url", url.as_str()));
+    send(&mut phone(&cluster[1], "ann"), 0..3);
+    for node in cluster.nodes() {
+        let details = eventually("the node knows the latency", || {
+            let details = node.rest.get("/api/v1/groups/http%2Bapp%2Fchatsync").json();
+            details["http"]["latency_millis"].is_u64().then_some(details)
+        });
+        assert!(details["http"]["latency_millis"].as_u64().unwrap() >= 50, "{details}");
+        let shown = run(node, &format!("queues show --group {GROUP}"), 0);
+        assert!(shown.contains(&format!(" http://{}\n", app.addr)) && shown.contains("latency_millis"), "{shown}");
+        assert!(!format!("{details}{shown}").contains("private-"), "{details}");
+    }
 }
 
 #[cfg(unix)]
