@@ -1,5 +1,7 @@
 //! The first lines of the log: version, configuration source, listeners, plugins and durability.
 
+use std::net::SocketAddr;
+
 use ciqadamq_config::{Config, Durability, Loaded, plugins};
 use tracing::{info, warn};
 
@@ -11,17 +13,19 @@ pub fn print(loaded: &Loaded) {
     let Loaded { config, source, warnings, .. } = loaded;
     info!(version = env!("CARGO_PKG_VERSION"), engine = ENGINE, pid = std::process::id(), "ciqadamq");
     info!(%source, "configuration");
-    for (key, addr) in config.mqtt.listeners() {
-        info!(protocol = protocol(key), %addr, "mqtt listener");
-    }
-    for (key, addr) in config.rabbitmq.amqp_listeners() {
-        info!(key, %addr, "amqp listener");
-    }
-    info!(addr = %config.api.addr, "api listener");
     info!(started = %plugins::running(config).join(", "), "plugins");
     info!("{}", durability(config));
     for warning in warnings {
         warn!("{warning}");
+    }
+}
+
+/// Logs a listener with the address that it has bound. `key` is its key in the configuration.
+pub fn listener(key: &str, addr: SocketAddr) {
+    match key.split('.').next() {
+        Some("mqtt") => info!(protocol = protocol(key), %addr, "mqtt listener"),
+        Some("rabbitmq") => info!(key, %addr, "amqp listener"),
+        _ => info!(%addr, "api listener"),
     }
 }
 

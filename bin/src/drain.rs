@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use ciqadamq_auth::Authenticator;
 use ciqadamq_broker::{Bridges, Connections, ResourceMonitor};
 use ciqadamq_certificates::Certificates;
+use ciqadamq_cli::Listeners;
 use ciqadamq_cluster::Cluster;
 use ciqadamq_core::{AccessRules, Condition, Health};
 use ciqadamq_gate::GateHandle;
@@ -41,6 +42,7 @@ pub struct Running {
     pub auth: Option<Arc<Authenticator>>,
     pub gate: Option<GateHandle>,
     pub rest: Option<RestHandle>,
+    pub listeners: Listeners,
     pub log: Arc<SessionLog>,
     /// A plugin may be keeping the Retained Messages.
     pub has_retainer: bool,

@@ -8,6 +8,7 @@ mod drain;
 mod embedded;
 mod engine;
 mod limits;
+mod listeners;
 mod reload;
 mod restart;
 mod serve;
@@ -16,7 +17,7 @@ mod start;
 
 use std::process::ExitCode;
 
-use ciqadamq_cli::{Global, LogFormat, NO_SECRET, Request, failed, is_journal};
+use ciqadamq_cli::{Global, LogFormat, NO_SECRET, Request, TestSite, failed, is_journal, said};
 use ciqadamq_config::LogFilter;
 use ciqadamq_logging::Format;
 use ciqadamq_secrets::StartError;
@@ -28,12 +29,20 @@ const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (engine rmqtt 0.24.0)
 /// Does what the command line asks for.
 pub fn run() -> ExitCode {
     match ciqadamq_cli::parse(VERSION) {
-        Request::Serve(global) => serve(&global),
+        Request::Serve(global) => serve(&global, None),
+        Request::TestBroker(global, args) => match TestSite::prepare(&global, &args) {
+            Ok(site) => serve(&Global { config: Some(site.config()), ..global }, Some(&site)),
+            Err(error) => failed(&format!("{error:#}")),
+        },
+        Request::OpenApi => match ciqadamq_rest::openapi(env!("CARGO_PKG_VERSION")) {
+            Ok(document) => said(&document),
+            Err(error) => failed(&error),
+        },
         Request::Tool(tool) => tool.run(),
     }
 }
 
-fn serve(global: &Global) -> ExitCode {
+fn serve(global: &Global, test_site: Option<&TestSite>) -> ExitCode {
     let loaded = match ciqadamq_config::load(&global.overrides()) {
         Ok(loaded) => loaded,
         Err(problems) => return failed(&problems),
@@ -46,13 +55,16 @@ fn serve(global: &Global) -> ExitCode {
     // its threads crash when the handler frees their memory.
     openssl::init();
     banner::print(&loaded);
+    if test_site.is_some() {
+        tracing::warn!("this broker is for tests only: it has no TLS, and weak password hashes");
+    }
     let runtime = match runtime() {
         Ok(runtime) => runtime,
         Err(error) => return failed(&format!("runtime cannot be started: {error}")),
     };
     // A reload must read the same file, and must not fall back to the defaults if that is missing.
     let global = Global { config: loaded.source.path().map(Into::into), ..global.clone() };
-    let result = runtime.block_on(serve::serve(&global, loaded.config));
+    let result = runtime.block_on(serve::serve(&global, loaded.config, test_site));
     // All required work is finished. Dropping the runtime would wait forever for the threads of the official plugins'
     // stores.
     runtime.shutdown_background();

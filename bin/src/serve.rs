@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use ciqadamq_cli::Global;
+use ciqadamq_cli::{Global, TestSite};
 use ciqadamq_config::Config;
 use tracing::info;
 
 use crate::restart::lost::{Lost, lost};
-use crate::{reload, signals, start};
+use crate::{listeners, reload, signals, start};
 
 /// Why the broker ended.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub enum End {
 }
 
 /// Runs the broker until a signal asks for a drain, or the cluster requires a restart.
-pub async fn serve(global: &Global, config: Config) -> anyhow::Result<End> {
+pub async fn serve(global: &Global, config: Config, test_site: Option<&TestSite>) -> anyhow::Result<End> {
     let delay = Duration::from_secs(config.shutdown_delay_secs.into());
     let mut shutdown = signals::listen(delay)?;
     // A node may wait for its cluster for a long time.
@@ -34,6 +34,10 @@ pub async fn serve(global: &Global, config: Config) -> anyhow::Result<End> {
             return restart.map_err(|error| start::data_directory::explain(&config, error));
         }
     };
+    if let Some(Err(error)) = test_site.map(|site| site.announce(&running.listeners)) {
+        running.drain().await?;
+        return Err(error);
+    }
     if !running.health.awaits_restore() {
         info!("ready");
     }
@@ -50,6 +54,7 @@ pub async fn serve(global: &Global, config: Config) -> anyhow::Result<End> {
         never = reload::run(&signals::RELOAD, global, &config, &running) => match never {},
         Lost(why) = lost(running.cluster.as_ref()) => End::Restart(why),
     };
+    listeners::forget(&config);
     running.drain().await?;
     Ok(end)
 }

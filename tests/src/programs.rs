@@ -146,6 +146,11 @@ pub fn generator_python() -> Command {
     env::var_os("CIQADAMQ_GENERATOR_PYTHON").map_or_else(|| find("python3"), Command::new)
 }
 
+/// Python with OpenAPI Generator: `CIQADAMQ_OPENAPI_GENERATOR_PYTHON`, or else `python3`.
+pub fn openapi_generator_python() -> Command {
+    env::var_os("CIQADAMQ_OPENAPI_GENERATOR_PYTHON").map_or_else(|| find("python3"), Command::new)
+}
+
 /// A script that comes with the tests.
 pub fn script(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients").join(name)

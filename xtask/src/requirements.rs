@@ -39,8 +39,17 @@ const BACKEND_ADDRESS_TESTS: &str = "servers::addresses::";
 const PHP_TESTS: &str = "servers::error_pages::php_";
 
 /// The tests on the recommended site, whose nodes have network and mount namespaces.
-const SITE_TESTS: &[&str] =
-    &["clustering::dialling::", "overload::handshakes::", HTTP_PROMISE_TEST, BACKEND_ADDRESS_TESTS, RESTORED_APPS_TEST];
+const SITE_TESTS: &[&str] = &[
+    "clustering::dialling::",
+    "overload::handshakes::",
+    HTTP_PROMISE_TEST,
+    BACKEND_ADDRESS_TESTS,
+    RESTORED_APPS_TEST,
+    CONTAINER_TEST,
+];
+
+/// The test in which namespaces stand in for the containers of a test broker and its backend.
+const CONTAINER_TEST: &str = "test_broker::container::";
 
 /// The tests that run the sites of `init`, the chart and Compose in namespaces.
 const PLATFORM_TESTS: &[&str] = &["deploying::platforms::"];
@@ -181,7 +190,9 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Tool(tools::MDBOOK), &[MANUAL_TEST]),
     (Requirement::Programs(&["git"]), &[MANUAL_TEST]),
     (Requirement::Programs(&["git", "sha256sum"]), &["the_downloads_of_a_release_"]),
-    (Requirement::Tool(tools::CONSOLE_TYPES), &["console::typescript_"]),
+    (Requirement::Tool(tools::CONSOLE_TYPES), &["console::typescript_", "openapi::generated_typescript_"]),
+    (Requirement::Tool(tools::OPENAPI_GENERATOR), &["openapi::generated_"]),
+    (Requirement::Programs(&["java"]), &["openapi::generated_"]),
     (Requirement::Tool(tools::GENERATOR_PYTHON), &["a_generated_client_"]),
     (Requirement::Tool(tools::SCHEMATHESIS), &["console::schemathesis_"]),
     (Requirement::Programs(&["dpkg-deb", "dpkg-shlibdeps", "git", "npm"]), &["both_packages_"]),
@@ -233,6 +244,7 @@ const REQUIREMENTS: &[(Requirement, &[&str])] = &[
     (Requirement::Programs(&["unshare", "perl"]), &["deployment::update::"]),
     (Requirement::Probe(change_owner), &["file_permissions::"]),
     (Requirement::Programs(&["ip"]), &["middleboxes::", "helm::addresses::"]),
+    (Requirement::Programs(&["unshare", "setpriv"]), &[CONTAINER_TEST]),
     (Requirement::Probe(tun_device), SITE_TESTS),
     (Requirement::Probe(mount), SITE_TESTS),
     (Requirement::Programs(&["nginx"]), &[HTTP_PROMISE_TEST, PHP_TESTS]),

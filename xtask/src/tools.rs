@@ -265,6 +265,20 @@ pub const GENERATOR_PYTHON: Tool = Tool {
     install: |dir| pip_install(&dir.join("generator"), "openapi-python-client>=0.26,<1"),
 };
 
+/// Python with OpenAPI Generator, which needs `java`, and with the packages that its Python clients import.
+pub const OPENAPI_GENERATOR: Tool = Tool {
+    variable: "CIQADAMQ_OPENAPI_GENERATOR_PYTHON",
+    program: None,
+    path: "openapi-generator/venv/bin/python",
+    works: |python| {
+        is_there(Command::new(python).args(["-c", "import openapi_generator_cli, dateutil, pydantic, urllib3"]))
+    },
+    install: |dir| {
+        let packages = ["openapi-generator-cli==7.26.0", "python-dateutil>=2,<3", "pydantic>=2,<3", "urllib3>=2,<3"];
+        packages.into_iter().try_for_each(|package| pip_install(&dir.join("openapi-generator"), package))
+    },
+};
+
 /// The OpenBao server.
 pub const OPENBAO: Tool = Tool {
     variable: "CIQADAMQ_BAO",

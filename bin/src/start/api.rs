@@ -1,5 +1,6 @@
 //! The REST API.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -9,10 +10,11 @@ use ciqadamq_rest::{RestDeps, RestHandle, RestTransport};
 use tracing::warn;
 
 use super::{Node, has_acl, secrets};
+use crate::banner;
 
 impl Node<'_> {
     /// Opens the REST API and RabbitMQ's management API, unless they are switched off.
-    pub(super) async fn open_api(&self, sessions: Arc<dyn SessionControl>) -> anyhow::Result<Option<RestHandle>> {
+    pub(super) async fn open_api(&mut self, sessions: Arc<dyn SessionControl>) -> anyhow::Result<Option<RestHandle>> {
         self.register_rabbitmq(sessions.clone()).await.context("ciqadamq-rabbitmq")?;
         if !self.starts("ciqadamq-rest") {
             return Ok(None);
@@ -37,15 +39,22 @@ impl Node<'_> {
             proxy_protocol: settings::proxy_protocol(&self.config.mqtt),
         };
         let rest = ciqadamq_rest::register_with(&self.scx, config, transport, deps).await.context("ciqadamq-rest")?;
-        self.record_api_url();
+        if let Some(addr) = rest.local_addr() {
+            banner::listener("api.addr", addr);
+            self.listeners.add("api.addr", addr);
+            self.record_api_url(addr);
+        }
+        if let Some(addr) = rest.internal_addr() {
+            self.listeners.add("api.internal_addr", addr);
+        }
         Ok(Some(rest))
     }
 
     /// Writes the API's URL to a file, because `ciqadamq health` must find this process whatever happens to the
     /// configuration file.
-    fn record_api_url(&self) {
+    fn record_api_url(&self, addr: SocketAddr) {
         let path = self.config.db.api_url_file();
-        if let Err(error) = std::fs::write(&path, ciqadamq_cli::local_url(self.config, self.config.api.addr) + "\n") {
+        if let Err(error) = std::fs::write(&path, ciqadamq_cli::local_url(self.config, addr) + "\n") {
             warn!(path = %path.display(), %error, "the API's address was not recorded; `ciqadamq health` needs a valid configuration");
         }
     }

@@ -22,6 +22,7 @@ use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashPool};
 use ciqadamq_broker::ResourceMonitor;
 use ciqadamq_certificates::Certificates;
+use ciqadamq_cli::Listeners;
 use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::Config;
 use ciqadamq_config::settings::{has_acl, http_backends};
@@ -63,6 +64,8 @@ struct Node<'a> {
     users: Arc<ReplicatedUsers>,
     log: Arc<SessionLog>,
     scx: ServerContext,
+    /// The addresses that are bound so far.
+    listeners: Listeners,
     /// Set in a cluster, until [`Self::prepare_cluster`] takes them.
     loopback_ports: Option<LoopbackPorts>,
 }
@@ -118,9 +121,10 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     };
     unless(lost(cluster.as_ref()), restored).await??;
     let gate = gate.map(|gate| connections.serve(gate));
+    crate::listeners::record(config, &node.listeners);
     node.health.set(LISTENERS, Condition::Met);
     let has_retainer = !node.logs_retained();
-    let Node { health, log, users, secrets, rules, certificates, rotation_tasks, .. } = node;
+    let Node { health, log, users, secrets, rules, certificates, rotation_tasks, listeners, .. } = node;
     Ok(Running {
         health,
         connections,
@@ -129,6 +133,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
         auth: plugins.auth,
         gate,
         rest,
+        listeners,
         log,
         has_retainer,
         users,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ciqadamq_auth::HashPool;
 use ciqadamq_certificates::Certificates;
+use ciqadamq_cli::Listeners;
 use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::{Config, settings};
 use ciqadamq_core::{ClusterPart as _, ClusterParts, Condition, Health, InternalServices, NodeId, Principals};
@@ -17,7 +18,7 @@ use prometheus::Registry;
 use tracing::warn;
 
 use super::{LISTENERS, Node, peers, secrets};
-use crate::engine;
+use crate::{banner, engine};
 
 impl<'a> Node<'a> {
     /// Opens the node's parts and binds its listeners. Also returns the unreplicated session store, if it has not been
@@ -35,6 +36,11 @@ impl<'a> Node<'a> {
         let (internal, parts) = (Arc::new(InternalServices::new()), Arc::new(ClusterParts::new()));
 
         let mut gate = settings::gate(config)?.map(|settings| Gate::bind(settings, &metrics)).transpose()?;
+        let mut listeners = Listeners::default();
+        for (key, addr) in gate.iter().flat_map(Gate::local_addrs) {
+            banner::listener(key, addr);
+            listeners.add(key, addr);
+        }
         if let Some((gate, bytes)) = gate.as_mut().zip(config.mqtt.tls_max_record_size) {
             gate.limit_tls_records(bytes as usize);
         }
@@ -54,6 +60,8 @@ impl<'a> Node<'a> {
         let certificates = Certificates::open(config, gate.as_ref(), peers.clone(), health.clone(), &metrics)?;
         let has_lost_sessions = has_lost_sessions(config);
         let store = UserStore::open(StoreConfig::at(&config.db.url.path)).context("user store")?;
+        // The open store shows that no other process runs here.
+        crate::listeners::forget(config);
         let auth = settings::auth(config, secrets.pepper());
         let pool = HashPool::start(auth.hash_concurrency, auth.hash_queue, auth.hash_deadline, auth.params);
         let pool = Arc::new(pool.context("threads for password hashing")?);
@@ -96,6 +104,7 @@ impl<'a> Node<'a> {
             users,
             log,
             scx,
+            listeners,
             loopback_ports,
         };
         Ok((node, gate, old_store))

@@ -18,12 +18,12 @@ impl Node<'_> {
         }
         let (mqtt, rabbitmq) = (&self.config.mqtt, &self.config.rabbitmq);
         let listeners = [
-            ("mqtt", mqtt.tcp_addr),
-            ("mqtt/ssl", mqtt.tls_addr),
-            ("http/web-mqtt", mqtt.ws_addr),
-            ("https/web-mqtt", mqtt.wss_addr),
-            ("amqp", rabbitmq.amqp_addr),
-            ("amqp/ssl", rabbitmq.amqp_tls_addr),
+            ("mqtt", "mqtt.tcp_addr"),
+            ("mqtt/ssl", "mqtt.tls_addr"),
+            ("http/web-mqtt", "mqtt.ws_addr"),
+            ("https/web-mqtt", "mqtt.wss_addr"),
+            ("amqp", "rabbitmq.amqp_addr"),
+            ("amqp/ssl", "rabbitmq.amqp_tls_addr"),
         ];
         let userid_pattern = rabbitmq.userid_pattern.as_deref().map(Pattern::with_one_group).transpose();
         let config = RabbitmqConfig {
@@ -32,7 +32,10 @@ impl Node<'_> {
             management_addr: rabbitmq.management_addr,
             userid_pattern: userid_pattern.map_err(anyhow::Error::msg)?,
             has_acl: has_acl(self.config),
-            listeners: listeners.into_iter().filter_map(|(protocol, addr)| Some((protocol, addr?))).collect(),
+            listeners: listeners
+                .into_iter()
+                .filter_map(|(protocol, key)| Some((protocol, self.listeners.get(key)?)))
+                .collect(),
             payload_bytes_max: mqtt.max_packet_size as usize,
             allow_control_characters: mqtt.allow_control_characters,
             version: env!("CARGO_PKG_VERSION"),

@@ -36,7 +36,7 @@ fn on_stock_rmqtt(story: impl FnOnce(&Stock)) {
     (config.api.addr, config.api.token) = (api, Some(Secret::new(token.as_bytes())));
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _running = runtime.block_on(async {
-        let (node, ..) = Node::open(&config).await.unwrap();
+        let (mut node, ..) = Node::open(&config).await.unwrap();
         let sessions = Arc::new(Sessions::new(node.scx.clone(), node.principals.clone(), None));
         let rest = node.open_api(sessions.clone()).await.unwrap();
         ciqadamq_user_store::register(&node.scx, &node.users).await.unwrap();

@@ -10,7 +10,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 pub use self::files::{UserFormat, UsersExportArgs, UsersImportArgs};
 use crate::check_config::CheckConfigArgs;
-use crate::init::InitArgs;
+use crate::init::{InitArgs, TEST_SECRETS, TestBrokerArgs};
 use crate::remote::{RemoteCommand, StoreArgs};
 use crate::store::StoreCommand;
 
@@ -66,6 +66,9 @@ pub enum Command {
     Serve,
     /// Write the configuration and the secrets of a new site, and print the commands that start it
     Init(Box<InitArgs>),
+    /// Run a broker for your application's tests, with the preset chat and without TLS
+    #[command(after_help = TEST_SECRETS)]
+    TestBroker(TestBrokerArgs),
     /// Validate the configuration and exit
     CheckConfig(CheckConfigArgs),
     #[command(flatten)]
@@ -92,6 +95,8 @@ pub enum Command {
         #[command(subcommand)]
         command: SecretsCommand,
     },
+    /// Print the OpenAPI document of the REST API; needs no running node
+    Openapi,
     /// Print a completion script for a shell
     Completions {
         /// The shell

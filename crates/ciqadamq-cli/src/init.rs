@@ -13,6 +13,7 @@ mod shell;
 mod site;
 mod size;
 mod steps;
+mod test_broker;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -24,6 +25,7 @@ use toml_edit::DocumentMut;
 
 pub use self::args::InitArgs;
 use self::site::Site;
+pub use self::test_broker::{TEST_SECRETS, TestBrokerArgs, TestSite};
 use crate::print::{failed, said};
 use crate::production::require_accepted;
 

@@ -7,6 +7,7 @@ mod args;
 mod check_config;
 mod init;
 mod journal;
+mod listeners;
 mod manual;
 mod print;
 mod production;
@@ -22,8 +23,10 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 
 use args::{Cli, Command, SecretsCommand, StoreAction};
 pub use args::{Global, LogFormat};
+pub use init::{TestBrokerArgs, TestSite};
 pub use journal::is_journal;
-pub use print::failed;
+pub use listeners::Listeners;
+pub use print::{failed, said};
 pub use remote::local_url;
 pub use secrets_check::NO_SECRET;
 
@@ -36,6 +39,8 @@ pub fn parse(version: &'static str) -> Request {
     let Cli { global, command } = parsed.unwrap_or_else(|error| error.exit());
     match command {
         None | Some(Command::Serve) => Request::Serve(global),
+        Some(Command::TestBroker(args)) => Request::TestBroker(global, Box::new(args)),
+        Some(Command::Openapi) => Request::OpenApi,
         Some(command) => Request::Tool(Box::new(Tool { global, command, version })),
     }
 }
@@ -46,6 +51,10 @@ pub fn parse(version: &'static str) -> Request {
 pub enum Request {
     /// Run the broker, which is the launcher's job.
     Serve(Global),
+    /// Prepare a [`TestSite`], and run its broker.
+    TestBroker(Global, Box<TestBrokerArgs>),
+    /// Print the OpenAPI document, which the REST plugin makes.
+    OpenApi,
     /// Run any other command.
     Tool(Box<Tool>),
 }
@@ -63,7 +72,9 @@ impl Tool {
     pub fn run(self) -> ExitCode {
         let Self { global, command, version } = self;
         match command {
-            Command::Serve => unreachable!("`parse` returns this command as `Request::Serve`"),
+            Command::Serve | Command::TestBroker(_) | Command::Openapi => {
+                unreachable!("`parse` gives it to the launcher")
+            }
             Command::Init(args) => init::run(&args),
             Command::CheckConfig(args) => check_config::run(&global, &args),
             Command::Remote(command) => command.run(&global),

@@ -11,6 +11,7 @@ const ENTRIES: &[&str] = &[
     "api-token",
     "api-url",
     "http-api-token",
+    "listeners.json",
     "oidc-keys",
     "token-hashes",
     "vault-refusal",

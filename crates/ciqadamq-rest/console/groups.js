@@ -22,7 +22,16 @@ import { confirmed, dialog, input } from "./forms.js";
 import { laneList, loadLanes } from "./lanes.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
 import { consumerList, GROUP, loadQueue, lossList, queue } from "./queue.js";
-import { backendCard, failedList, loadFailed, readWork, workBadge, workCard, workFields, workWarnings } from "./work.js";
+import {
+  backendCard,
+  failedList,
+  loadFailed,
+  readWork,
+  workBadge,
+  workCard,
+  workFields,
+  workWarnings,
+} from "./work.js";
 
 const PURPOSE =
   "A declared group keeps its messages until you delete it, also without members. Only trusted logins can join it.";

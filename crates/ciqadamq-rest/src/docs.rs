@@ -4,6 +4,7 @@
 //! `openapi.json` with it. Everything is in the page: it works without the internet, and its Content-Security-Policy
 //! lets it talk to this node and nobody else.
 
+mod generators;
 mod nullable;
 mod webhooks;
 
@@ -12,12 +13,11 @@ use std::sync::LazyLock;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ciqadamq_core::ApiScope;
+use salvo::Depot;
 use salvo::http::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use salvo::http::{Method, Response};
 use salvo::oapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use salvo::oapi::{Info, License, OpenApi, Operation, PathItemType, SecurityRequirement, endpoint};
-use salvo::{Depot, Router};
-use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 
 use crate::app::Call;
@@ -25,12 +25,17 @@ use crate::bearer::describe;
 use crate::error::ApiError;
 use crate::reply::{Answer, Reply};
 use crate::route::Guard;
-use crate::routes::ROUTES;
+use crate::routes::{ROUTES, router};
 
+/// Every guarded operation lists this scheme. A Java client from OpenAPI Generator gives its token only to the first
+/// scheme of a `HashMap`, and this name comes first there.
+const ANY: &str = "access_token";
 const MANAGEMENT: &str = "management_token";
 const NAMED: &str = "named_token";
 const READ_ONLY: &str = "read_only_token";
 const REPLICATION: &str = "replication_token";
+
+const LICENSE: &str = env!("CARGO_PKG_LICENSE");
 
 const SCRIPT: &str = include_str!("docs/page.js");
 const STYLE: &str = include_str!("docs/page.css");
@@ -48,18 +53,19 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// The OpenAPI document of `router`, as JSON.
-pub(crate) fn openapi(router: &Router, version: &str) -> serde_json::Result<String> {
+/// The OpenAPI document that a node of this version serves, as JSON.
+pub fn openapi(version: &str) -> serde_json::Result<String> {
     let scheme = |description: &str| SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer).description(description));
     let info = Info::new("ciqadamq", version)
         .description("Users, sessions and state of a ciqadamq broker.")
-        .license(License::new("MIT OR Apache-2.0"));
+        .license(License::new(LICENSE));
     let mut document = OpenApi::with_info(info)
+        .add_security_scheme(ANY, scheme("any token that the operation's other schemes allow"))
         .add_security_scheme(MANAGEMENT, scheme("the management token"))
         .add_security_scheme(REPLICATION, scheme("the replication token if there is one, else the management token"))
         .add_security_scheme(READ_ONLY, scheme("the read-only token, `api.read_token`"))
         .add_security_scheme(NAMED, scheme("a token of `api.tokens` with the given scope; `admin` includes the others"))
-        .merge_router(router);
+        .merge_router(&router());
     for route in ROUTES.iter() {
         let security = match route.guard {
             Guard::Open => continue,
@@ -68,7 +74,8 @@ pub(crate) fn openapi(router: &Router, version: &str) -> serde_json::Result<Stri
         };
         if let Some(item) = document.paths.get_mut(route.path) {
             for (method, operation) in item.operations.iter_mut() {
-                operation.securities = std::iter::once(SecurityRequirement::new(security, [] as [&str; 0])).collect();
+                operation.securities =
+                    [security, ANY].map(|name| SecurityRequirement::new(name, [] as [&str; 0])).into();
                 let method = match method {
                     PathItemType::Get => Method::GET,
                     PathItemType::Post => Method::POST,
@@ -90,7 +97,8 @@ pub(crate) fn openapi(router: &Router, version: &str) -> serde_json::Result<Stri
     let webhooks = webhooks::describe(&mut document.components);
     let mut document = serde_json::to_value(document)?;
     document["webhooks"] = webhooks;
-    unwrap_references(&mut document);
+    document["info"]["license"]["identifier"] = LICENSE.into();
+    generators::adapt(&mut document);
     nullable::mark_optional_request_fields(&mut document);
     serde_json::to_string(&document)
 }
@@ -106,30 +114,6 @@ fn add_scopes(operation: &mut Operation, scopes: &[ApiScope]) {
         Some(description) => format!("{description}\n\n{needed}"),
         None => needed,
     });
-}
-
-/// Turns `allOf: [$ref, {description}]` into a `$ref` with a description, as OpenAPI 3.1 allows.
-///
-/// Generators of clients take every `allOf` for a merge of objects, and fail at a reference to an enumeration.
-fn unwrap_references(value: &mut Value) {
-    if let Some([reference, remark]) = value["allOf"].as_array().map(Vec::as_slice)
-        && let Some(target) = reference.get("$ref").cloned()
-        && let Some(mut unwrapped) = remark.as_object().filter(|remark| is_annotation(remark)).cloned()
-        && let Some(schema) = value.as_object_mut()
-    {
-        unwrapped.insert("$ref".into(), target);
-        schema.remove("allOf");
-        schema.append(&mut unwrapped);
-    }
-    match value {
-        Value::Object(fields) => fields.values_mut().for_each(unwrap_references),
-        Value::Array(items) => items.iter_mut().for_each(unwrap_references),
-        _ => {}
-    }
-}
-
-fn is_annotation(schema: &Map<String, Value>) -> bool {
-    schema.keys().all(|key| ["description", "default", "deprecated"].contains(&key.as_str()))
 }
 
 /// This document

@@ -34,6 +34,11 @@ impl RestHandle {
         self.running.lock().as_ref().map(Server::local_addr)
     }
 
+    /// Like [`Self::local_addr`], for the listener of `/internal/*`, if there is one.
+    pub fn internal_addr(&self) -> Option<SocketAddr> {
+        self.running.lock().as_ref()?.internal_addr()
+    }
+
     /// Stops it as [`Server::shutdown`] does; nothing happens if it is stopped.
     pub async fn shutdown(&self) {
         let server = self.running.lock().take();

@@ -71,7 +71,7 @@ impl App {
         if !problems.is_empty() {
             return Err(RestError::Config(problems));
         }
-        let openapi = docs::openapi(&routes::router(), &config.version)?;
+        let openapi = docs::openapi(&config.version)?;
         let metrics = Metrics::register(&deps.metrics)?;
         let this = Arc::new(ThisNode {
             view: node,

@@ -6,6 +6,7 @@ mod dashboard;
 mod errors;
 mod input;
 mod metrics;
+mod openapi;
 pub mod operations;
 mod other_versions;
 mod pipes;

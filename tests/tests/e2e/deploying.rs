@@ -12,3 +12,5 @@ mod kubernetes;
 mod nginx;
 #[cfg(target_os = "linux")]
 mod platforms;
+#[cfg(target_os = "linux")]
+mod test_broker;

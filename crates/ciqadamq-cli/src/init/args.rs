@@ -68,7 +68,7 @@ impl InitArgs {
 }
 
 /// Drops the spaces and line ends that come from pasting.
-fn url(text: &str) -> Result<String, Infallible> {
+pub fn url(text: &str) -> Result<String, Infallible> {
     Ok(text.trim().into())
 }
 

@@ -30,7 +30,7 @@ pub fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<DocumentMut> {
     proxies(&mut root, site);
     backend(&mut root, site);
     logins(&mut root, site);
-    directories(&mut root, site, node);
+    directories(&mut root, &node.data_dir, &site.secrets_dir());
     cluster(&mut root, site, node)?;
     Ok(document)
 }
@@ -155,13 +155,13 @@ fn logins(root: &mut Section<'_>, site: &Site<'_>) {
     oidc.set("audience", Value::from_iter(&site.args.audience));
 }
 
-fn directories(root: &mut Section<'_>, site: &Site<'_>, node: &Node) {
-    let url = format!("sled://{}", node.data_dir.join("users").display());
+pub fn directories(root: &mut Section<'_>, data_dir: &Path, secrets_dir: &Path) {
+    let url = format!("sled://{}", data_dir.join("users").display());
     root.section("db").explain("url", url, "Sessions and messages are stored beside the users.");
     let mut secrets = root.section("secrets");
     secrets.set("provider", "files");
     let comment = "Replace a token's file to rotate it. Keep this directory out of the copies of the data.";
-    secrets.explain("dir", text(&site.secrets_dir()), comment);
+    secrets.explain("dir", text(secrets_dir), comment);
 }
 
 fn cluster(root: &mut Section<'_>, site: &Site<'_>, node: &Node) -> anyhow::Result<()> {
@@ -188,11 +188,11 @@ fn cluster(root: &mut Section<'_>, site: &Site<'_>, node: &Node) -> anyhow::Resu
     Ok(())
 }
 
-struct Section<'a>(&'a mut Table);
+pub struct Section<'a>(pub &'a mut Table);
 
 impl Section<'_> {
     /// Finds or adds the section with this dotted name. A section without keys gets no header.
-    fn section(&mut self, path: &str) -> Section<'_> {
+    pub fn section(&mut self, path: &str) -> Section<'_> {
         let mut table = &mut *self.0;
         for name in path.split('.') {
             let item = table.entry(name).or_insert_with(toml_edit::table);
@@ -203,12 +203,12 @@ impl Section<'_> {
     }
 
     /// An existing key keeps its place and its comment.
-    fn set(&mut self, key: &str, value: impl Into<Value>) {
+    pub fn set(&mut self, key: &str, value: impl Into<Value>) {
         self.0[key] = Item::Value(value.into());
     }
 
     /// Sets a key and its comment.
-    fn explain(&mut self, key: &str, value: impl Into<Value>, comment: &str) {
+    pub fn explain(&mut self, key: &str, value: impl Into<Value>, comment: &str) {
         self.set(key, value);
         if let Some(mut key) = self.0.key_mut(key) {
             key.leaf_decor_mut().set_prefix(format!("# {comment}\n"));

@@ -1,4 +1,4 @@
-//! Creates all files of a site, or none. It replaces nothing.
+//! Writes the files of a site.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
@@ -6,6 +6,7 @@ use std::path::{self, Component, Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use ciqadamq_permissions::explain_create;
+use tempfile::NamedTempFile;
 
 use super::site::Site;
 
@@ -25,7 +26,7 @@ pub fn absolute(path: &Path) -> anyhow::Result<PathBuf> {
     Ok(result)
 }
 
-/// Writes each text to its path. Only the owner can read the files.
+/// Writes each text to its path, or none, and replaces nothing. Only the owner can read the files.
 pub fn create(site: &Site<'_>, contents: &[(PathBuf, String)]) -> anyhow::Result<()> {
     check_unused(site, contents)?;
     let secrets_dir = site.secrets_dir();
@@ -46,6 +47,17 @@ pub fn create(site: &Site<'_>, contents: &[(PathBuf, String)]) -> anyhow::Result
     written
 }
 
+/// Replaces a file in one step. Only the owner can read it.
+pub fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
+    let write = || {
+        let mut file = NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+        file.write_all(text.as_bytes())?;
+        file.persist(path)?;
+        Ok(())
+    };
+    write().map_err(|error| cannot_create(path, error))
+}
+
 /// An existing store counts too, because smaller limits would drop its messages.
 fn check_unused(site: &Site<'_>, contents: &[(PathBuf, String)]) -> anyhow::Result<()> {
     let directories = site.nodes.iter().map(|node| &node.data_dir).chain([&site.dir]);
@@ -61,7 +73,7 @@ fn check_unused(site: &Site<'_>, contents: &[(PathBuf, String)]) -> anyhow::Resu
     Ok(())
 }
 
-fn private_dir(path: &Path) -> io::Result<()> {
+pub fn private_dir(path: &Path) -> io::Result<()> {
     #[cfg_attr(not(unix), allow(unused_mut))]
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
@@ -76,7 +88,7 @@ fn private_file(path: &Path) -> io::Result<File> {
     options.write(true).create_new(true).open(path)
 }
 
-fn cannot_create(path: &Path, error: io::Error) -> anyhow::Error {
+pub fn cannot_create(path: &Path, error: io::Error) -> anyhow::Error {
     let error = explain_create(path.parent().unwrap_or(path), error);
     anyhow::anyhow!("cannot create `{}`: {error}", path.display())
 }

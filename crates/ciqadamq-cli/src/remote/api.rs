@@ -19,6 +19,7 @@ use serde_json::Value;
 use self::errors::refusal;
 use super::Failure;
 use crate::args::{ApiArgs, Global, reachable};
+use crate::listeners::Listeners;
 
 /// The characters to encode in a path segment or a query: all but the unreserved ones.
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -51,8 +52,10 @@ impl Api {
         };
         let base = match (&args.api, &local) {
             (Some(url), _) => url.clone(),
-            (None, Some(local)) if secret == SecretName::ReplToken => local_url(local, local.api.for_nodes()),
-            (None, Some(local)) => local_url(local, local.api.addr),
+            (None, Some(local)) => match local.api.internal_addr.filter(|_| secret == SecretName::ReplToken) {
+                Some(addr) => bound_url(local, "api.internal_addr", addr)?,
+                None => bound_url(local, "api.addr", local.api.addr)?,
+            },
             (None, None) => return Err(Failure::Usage("use --api URL".into())),
         };
         let token = match (&args.token_file, &local) {
@@ -179,6 +182,22 @@ fn local(global: &Global) -> Result<Config, Failure> {
 /// Where a node of this configuration has its API, for callers on its machine.
 pub fn local_url(local: &Config, addr: SocketAddr) -> String {
     format!("{}://{}", if local.api.tls_cert.is_some() { "https" } else { "http" }, reachable(addr))
+}
+
+/// Like [`local_url`], but replaces the port 0 by the one that the running node has for `key`.
+pub fn bound_url(local: &Config, key: &str, addr: SocketAddr) -> Result<String, Failure> {
+    if addr.port() != 0 {
+        return Ok(local_url(local, addr));
+    }
+    let unknown = |cause: &dyn std::fmt::Display| {
+        let path = local.db.listeners_file();
+        Failure::Unreachable(format!(
+            "{key} has the port 0, and `{}` does not give the real one: {cause}; wait until the node is ready, or use --api",
+            path.display()
+        ))
+    };
+    let listeners = Listeners::recorded(local).map_err(|error| unknown(&error))?;
+    Ok(local_url(local, listeners.get(key).ok_or_else(|| unknown(&"the node has no such listener"))?))
 }
 
 /// The token as a node of this configuration would find it; `None` if the node generates its own.

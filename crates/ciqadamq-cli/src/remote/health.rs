@@ -5,7 +5,7 @@ use std::time::Duration;
 use ciqadamq_api::Readiness;
 use ciqadamq_config::{Config, Problems};
 
-use super::api::{read, read_bounded};
+use super::api::{bound_url, read, read_bounded};
 use super::{Api, Done, Failure, local_url};
 use crate::args::Global;
 
@@ -22,7 +22,7 @@ pub fn candidates(global: &Global, url: Option<&str>) -> Result<Vec<Api>, Failur
     }
     let mut urls = match ciqadamq_config::load_values(&global.overrides()) {
         Ok(loaded) => {
-            let configured = local_url(&loaded.config, loaded.config.api.addr);
+            let configured = bound_url(&loaded.config, "api.addr", loaded.config.api.addr)?;
             std::iter::once(configured).chain(recorded_url(&loaded.config)).collect()
         }
         Err(problems) => {

@@ -318,6 +318,11 @@ impl Db {
         self.data_dir().join("api-url")
     }
 
+    /// The file in which a ready node lists the addresses of its listeners.
+    pub fn listeners_file(&self) -> PathBuf {
+        self.data_dir().join("listeners.json")
+    }
+
     /// The file with the hashes of the tokens that the nodes have used among themselves.
     pub fn token_hashes_file(&self) -> PathBuf {
         self.data_dir().join("token-hashes")

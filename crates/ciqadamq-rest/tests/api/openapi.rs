@@ -91,9 +91,9 @@ async fn the_document_describes_every_route_with_its_credential_and_the_error_sh
             }
             let expected = match *path {
                 "/health" | "/ready" => "null",
-                "/metrics" | "/docs" => r#"[{"management_token":[]},{}]"#,
-                internal if internal.starts_with("/internal") => r#"[{"replication_token":[]}]"#,
-                _ => r#"[{"management_token":[]}]"#,
+                "/metrics" | "/docs" => r#"[{"management_token":[]},{"access_token":[]},{}]"#,
+                internal if internal.starts_with("/internal") => r#"[{"replication_token":[]},{"access_token":[]}]"#,
+                _ => r#"[{"management_token":[]},{"access_token":[]}]"#,
             };
             assert_eq!(security, expected, "{method} {path}");
             assert!(operation["summary"].is_string() && operation["operationId"].is_string(), "{method} {path}");
