@@ -10,6 +10,7 @@
 ARG BUILD_IMAGE=rust:1-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
+# A release replaces this stage with the files of its tarball; see xtask/src/image/package.rs.
 FROM ${BUILD_IMAGE} AS build
 # For librdkafka.
 RUN command -v cmake || { apt-get update && apt-get install -y --no-install-recommends cmake; }
