@@ -22,20 +22,16 @@ jobs:
       group: ${{ github.workflow }}-${{ github.ref }}
       cancel-in-progress: true
     container:
-      image: rust:1-bookworm
+      image: rust:1.95.0-bookworm
       # The tests mount file systems, filter packets and create network namespaces.
       options: --privileged --init --shm-size=1g --ulimit nofile=65536
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # The slow checks compare the code with the last release.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - name: Install nextest
-        run: |
-          micromamba create --yes --quiet --channel conda-forge --prefix /opt/nextest cargo-nextest==0.9.132
-          ln -s /opt/nextest/bin/cargo-nextest /usr/local/bin/
       - run: .ci/run ${FLAG:+"$FLAG"}
         env:
           FLAG: ${{ inputs.flag }}

@@ -18,9 +18,9 @@ jobs:
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    container: rust:1-bookworm
+    container: rust:1.95.0-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup

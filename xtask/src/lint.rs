@@ -174,6 +174,6 @@ fn workflows() -> anyhow::Result<()> {
     for workflow in fs::read_dir(root().join(".github/workflows"))? {
         actionlint.arg(workflow?.path());
     }
-    let scripts = [".ci/run", "deploy/debian/postinst", "deploy/debian/prerm", "deploy/debian/postrm"];
+    let scripts = [".ci/run", ".ci/install", "deploy/debian/postinst", "deploy/debian/prerm", "deploy/debian/postrm"];
     execute(&mut actionlint).and(execute(Command::new(shellcheck).args(scripts).current_dir(root())))
 }
