@@ -9,14 +9,16 @@ permissions:
 
 env:
   CIQADAMQ_REGISTRY: ${{ vars.CIQADAMQ_REGISTRY }}
+  # Buildah's default driver cannot work on the overlay file system of a container.
+  STORAGE_DRIVER: vfs
 
 jobs:
   tag:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    container: rust:1-bookworm
+    container: rust:1.95.0-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: cargo xtask release check
@@ -35,14 +37,19 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     # The packages need this image's glibc or a newer one.
-    container: rust:1-bookworm
+    container:
+      image: rust:1.95.0-bookworm
+      # Buildah mounts file systems, and the image's test creates network namespaces.
+      options: --privileged --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
+      - run: apt-get update && apt-get install --yes --no-install-recommends buildah curl iproute2 mosquitto-clients
       - run: cargo xtask dist
-      - uses: actions/upload-artifact@v4
+      - run: cargo xtask release image
+      - uses: actions/upload-artifact@v7
         with:
           name: packages-${{ runner.arch }}
           path: target/dist/ciqadamq*
@@ -50,15 +57,17 @@ jobs:
 
   client:
     needs: tag
-    # This job needs the runner's Node.js, so it has no container.
     runs-on: ubuntu-24.04
     timeout-minutes: 20
+    container: rust:1.95.0-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: .ci/install node
       - run: cargo xtask dist --client
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages-client
           path: target/dist/ciqadamq-client-*
@@ -66,27 +75,29 @@ jobs:
 
   publish:
     needs: [tests, packages, client]
-    # This job needs the runner's Docker and gh, so it has no container.
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init
     permissions:
       contents: write
       packages: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - uses: actions/download-artifact@v5
+      - run: apt-get update && apt-get install --yes --no-install-recommends buildah gh
+      - uses: actions/download-artifact@v8
         with:
           pattern: packages-*
           merge-multiple: true
           path: target/dist
       - run: cargo xtask release assemble
-      - run: cargo xtask image
       - name: Publish
         run: |
-          printenv GH_TOKEN | docker login "$CIQADAMQ_REGISTRY" --username "$GITHUB_ACTOR" --password-stdin
+          printenv GH_TOKEN | buildah login --username "$GITHUB_ACTOR" --password-stdin "$CIQADAMQ_REGISTRY"
           GH_HOST=${GITHUB_SERVER_URL#*://} cargo xtask release publish
         env:
           GH_TOKEN: ${{ github.token }}

@@ -4,24 +4,26 @@ mod bases;
 #[cfg(test)]
 mod context;
 mod hosts;
+pub mod package;
 mod trial;
 
 use std::env;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::cargo::{execute, is_there, locate, root};
+use crate::cargo::{execute, is_there, locate, root, target_directory};
 use crate::dist::Features;
 use crate::e2e;
 
-const DEFAULT_NAME: &str = "ciqadamq";
+const ROOT_CERTIFICATES: &str = "etc/ssl/certs/ca-certificates.crt";
 
 /// What to build.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The name of the image
-    #[arg(long, env = "CIQADAMQ_IMAGE", default_value = DEFAULT_NAME)]
+    #[arg(long, env = "CIQADAMQ_IMAGE", default_value = "ciqadamq")]
     tag: String,
     /// The cargo profile; `dev` builds faster
     #[arg(long, env = "PROFILE", default_value = "release")]
@@ -50,7 +52,13 @@ enum Engine {
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let engine = Engine::find()?;
     if !args.no_build {
-        build(engine, args)?;
+        let mut options = vec![
+            format!("--build-arg=PROFILE={}", args.profile),
+            format!("--build-arg=FEATURES={}", args.features.further),
+        ];
+        options.extend(bases::BUILD.option(engine, args.local_bases)?);
+        options.extend(bases::RUNTIME.option(engine, args.local_bases)?);
+        build(engine, &args.tag, &options)?;
     }
     match engine {
         _ if !args.test => Ok(()),
@@ -59,32 +67,26 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     }
 }
 
-/// Pushes the image that was built under the default name. The engine must be logged in to the registry.
-pub fn push(destination: &str) -> anyhow::Result<()> {
-    let engine = Engine::find()?;
-    execute(engine.command().args(["tag", DEFAULT_NAME, destination]))?;
-    execute(engine.command().args(["push", destination]))
+/// Builds the image with Buildah, from the binary in a tarball of `cargo xtask dist`, and tests it.
+pub fn build_and_test_package(tarball: &Path, name: &str, local_bases: bool) -> anyhow::Result<()> {
+    ensure!(locate("buildah").is_some(), "a release's image needs the package buildah");
+    let stage = package::unpack(tarball, target_directory()?.join("xtask/image-stage"))?;
+    let mut options = vec![format!("--build-context=build={}", stage.display())];
+    options.extend(bases::RUNTIME.option(Engine::Buildah, local_bases)?);
+    build(Engine::Buildah, name, &options)?;
+    trial::run(name)
 }
 
-/// `BUILD_IMAGE` and `RUNTIME_IMAGE` name other base images, as they do for Compose.
-fn build(engine: Engine, args: &Args) -> anyhow::Result<()> {
+fn build(engine: Engine, name: &str, options: &[String]) -> anyhow::Result<()> {
     let mut build = engine.command();
     match engine {
         Engine::Docker => build.arg("build"),
         // The OCI format has no health check.
         Engine::Buildah => build.args(["bud", "--format", "docker"]),
     };
-    build.args(["--file", "deploy/Dockerfile", "--tag", &args.tag]);
-    build.args(["--build-arg", &format!("PROFILE={}", args.profile)]);
-    build.args(["--build-arg", &format!("FEATURES={}", args.features.further)]);
-    for base in &bases::ALL {
-        let name = if args.local_bases { Some(base.provide(engine)?) } else { env::var(base.argument).ok() };
-        if let Some(name) = name {
-            build.args(["--build-arg", &format!("{}={name}", base.argument)]);
-        }
-    }
-    execute(build.arg("."))?;
-    println!("{} has built the image {}", engine.program(), args.tag);
+    build.args(["--file", "deploy/Dockerfile", "--tag", name]);
+    execute(build.args(options).arg("."))?;
+    println!("{} has built the image {name}", engine.program());
     Ok(())
 }
 

@@ -77,7 +77,7 @@ enum Task {
     Notices(dist::Features),
     /// Build the container image, with Docker or Buildah
     Image(image::Args),
-    /// Check a release's tag, complete its downloads, or publish it
+    /// Check a release's tag, make its image, complete its downloads, or publish it
     Release(release::Args),
     /// Run the session log and the user directory under simulated faults
     Simulate(simulate::Args),

@@ -1,6 +1,7 @@
-//! `cargo xtask release`: turns a tag, the packages of `dist` and the image of `image` into a release.
+//! `cargo xtask release`: turns a tag and the packages of `dist` into a release.
 
 mod downloads;
+mod images;
 mod tag;
 
 use std::path::{self, Path, PathBuf};
@@ -10,7 +11,7 @@ use anyhow::ensure;
 
 use self::tag::Release;
 use crate::cargo::{execute, root, target_directory};
-use crate::{dist, image};
+use crate::dist;
 
 /// What to release, and where.
 #[derive(Debug, clap::Args)]
@@ -28,15 +29,20 @@ pub struct Args {
     /// The directory with the packages [default: target/dist]
     #[arg(long)]
     dir: Option<PathBuf>,
+    /// Make the image's base with debootstrap, instead of pulling it
+    #[arg(long)]
+    local_bases: bool,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Step {
     /// Only compare the tag with the broker's version, the client, the chart and the changelog, as every step does
     Check,
+    /// Make the image from this machine's tarball, test it, and save it beside the packages; needs root and Buildah
+    Image,
     /// Add the chart, the SBOM and the checksums to the packages
     Assemble,
-    /// Push the image, and upload the downloads with `gh`
+    /// Push the saved images, and upload the downloads with `gh`
     Publish,
 }
 
@@ -53,6 +59,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
             println!("{} matches the broker, the client, the chart and the changelog", args.tag);
             Ok(())
         }
+        Step::Image => images::prepare(&dir, &release.version, args.local_bases),
         Step::Assemble => downloads::assemble(&dir, &release.version, &image),
         Step::Publish => publish(args, &release, &dir, &image),
     }
@@ -63,10 +70,11 @@ fn publish(args: &Args, release: &Release, dir: &Path, image: &str) -> anyhow::R
     // The page of a release is not beside the manual.
     let notes = notes.replace("](docs/", &format!("](/{}/blob/{}/docs/", args.repository, args.tag));
     let files = downloads::verified(dir, version)?;
+    let archives = images::archives(dir, version)?;
     let notes_file = target_directory()?.join("xtask/release-notes.md");
     dist::write(&notes_file, &format!("The container image is `{image}:{version}`.\n\n{notes}\n"))?;
     // The image goes first, because the chart needs it.
-    image::push(&format!("{image}:{version}"))?;
+    images::push(dir, &archives, &format!("{image}:{version}"))?;
     let mut create = Command::new("gh");
     create.args(["release", "create", &args.tag, "--verify-tag", "--repo", &args.repository, "--title", version]);
     execute(create.arg("--notes-file").arg(notes_file).args(files).current_dir(dir))

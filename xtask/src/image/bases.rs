@@ -1,46 +1,51 @@
 //! Base images for a machine that reaches Debian's packages and crates.io, but no image registry.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::{env, fs};
 
 use anyhow::{Context as _, ensure};
 
-use super::Engine;
+use super::{Engine, ROOT_CERTIFICATES};
 use crate::cargo::{execute, is_there, locate, output, root, target_directory};
 
 /// The release of the Dockerfile's default images.
 const SUITE: &str = "bookworm";
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-const ROOT_CERTIFICATES: &str = "etc/ssl/certs/ca-certificates.crt";
 
 /// One of the Dockerfile's base images.
 pub(super) struct Base {
     /// The build argument that names it.
-    pub(super) argument: &'static str,
+    argument: &'static str,
     name: &'static str,
     packages: &'static str,
     has_toolchain: bool,
 }
 
-pub(super) const ALL: [Base; 2] = [
-    Base {
-        argument: "BUILD_IMAGE",
-        name: "localhost/ciqadamq-base-build",
-        packages: "ca-certificates,cmake,g++,make,perl,pkg-config",
-        has_toolchain: true,
-    },
-    Base {
-        argument: "RUNTIME_IMAGE",
-        name: "localhost/ciqadamq-base-runtime",
-        packages: "libgcc-s1",
-        has_toolchain: false,
-    },
-];
+pub(super) const BUILD: Base = Base {
+    argument: "BUILD_IMAGE",
+    name: "localhost/ciqadamq-base-build",
+    packages: "ca-certificates,cmake,g++,make,perl,pkg-config",
+    has_toolchain: true,
+};
+
+pub(super) const RUNTIME: Base = Base {
+    argument: "RUNTIME_IMAGE",
+    name: "localhost/ciqadamq-base-runtime",
+    packages: "libgcc-s1",
+    has_toolchain: false,
+};
 
 impl Base {
+    /// The option that replaces the Dockerfile's default: with a local image, or with the one that the variable of the
+    /// argument's name gives, as it does for Compose.
+    pub(super) fn option(&self, engine: Engine, is_local: bool) -> anyhow::Result<Option<String>> {
+        let name = if is_local { Some(self.provide(engine)?) } else { env::var(self.argument).ok() };
+        Ok(name.map(|name| format!("--build-arg={}={name}", self.argument)))
+    }
+
     /// Makes the image unless the engine has it, and returns its name.
-    pub(super) fn provide(&self, engine: Engine) -> anyhow::Result<String> {
+    fn provide(&self, engine: Engine) -> anyhow::Result<String> {
         if !is_there(engine.command().args(["inspect", "--type", "image", self.name])) {
             let tree = target_directory()?.join("xtask/base-image");
             self.fill(&tree)?;

@@ -48,7 +48,7 @@ pub fn verified(dir: &Path, version: &str) -> anyhow::Result<Vec<String>> {
 }
 
 /// The sorted names of this version's files. The directory may hold other versions too.
-fn files(dir: &Path, version: &str) -> anyhow::Result<Vec<String>> {
+pub fn files(dir: &Path, version: &str) -> anyhow::Result<Vec<String>> {
     let starts = [
         format!("ciqadamq-{version}-"),
         format!("ciqadamq-{version}."),
