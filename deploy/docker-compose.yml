@@ -19,6 +19,8 @@ x-environment: &environment
   VAULT_ADDR: ${VAULT_ADDR:-}
   RUST_LOG: ${RUST_LOG:-}
   AWAIT_RESTORE: ${AWAIT_RESTORE:-}
+  # A node refuses this without the preset, so a COMPOSE_FILE that has lost docker-compose.chat.yml is noticed.
+  PRESET_BACKEND_URL: ${PRESET_BACKEND_URL:-}
 
 # The directory is mounted, because a mounted file keeps its old content when an editor replaces it.
 x-configuration: &configuration ./:/etc/ciqadamq/deploy:ro

@@ -31,7 +31,10 @@ pub fn run() -> ExitCode {
     match ciqadamq_cli::parse(VERSION) {
         Request::Serve(global) => serve(&global, None),
         Request::TestBroker(global, args) => match TestSite::prepare(&global, &args) {
-            Ok(site) => serve(&Global { config: Some(site.config()), ..global }, Some(&site)),
+            Ok(site) => {
+                forget_variables();
+                serve(&Global { config: Some(site.config()), ..global }, Some(&site))
+            }
             Err(error) => failed(&format!("{error:#}")),
         },
         Request::OpenApi => match ciqadamq_rest::openapi(env!("CARGO_PKG_VERSION")) {
@@ -39,6 +42,14 @@ pub fn run() -> ExitCode {
             Err(error) => failed(&error),
         },
         Request::Tool(tool) => tool.run(),
+    }
+}
+
+/// A test broker runs in the environment of an application, whose own variables have names such as `DB_URL`.
+fn forget_variables() {
+    for name in ciqadamq_config::variables().filter(|name| *name != "RUST_LOG") {
+        // SAFETY: no other thread runs yet that could read the environment.
+        unsafe { std::env::remove_var(name) };
     }
 }
 

@@ -57,8 +57,10 @@ pub fn describe(log: &LogConfig, keeps_sessions: bool) -> Option<String> {
         if messages == log.limits.store_messages as f64 { "" } else { ", which is all that mqtt.msg_max_bytes allows" };
     let mut text = format!(
         "store: up to {messages:.0} messages{cause}\n  \
+         size: up to {}MB, whichever limit comes first\n  \
          peak memory: {} if each message waits for three devices, and up to {} with rooms, push events and receipts\n  \
          add 100 MB for the node, 3 kB for each session, and {} kB for each connection",
+        log.limits.store_bytes >> 20,
         show_bytes(store.usual_memory()),
         show_bytes(store.most_memory()),
         CONNECTION_BYTES / 1000,
@@ -217,7 +219,7 @@ mod tests {
         log.limits.store_messages = 10_000_000;
         log.limits.store_bytes = 4_800_000_000;
         let text = describe(&log, true).unwrap();
-        assert!(text.starts_with("store: up to 10000000 messages\n"), "{text}");
+        assert!(text.starts_with("store: up to 10000000 messages\n  size: up to 4577MB,"), "{text}");
         assert!(text.contains(": 1.2 GB if each message waits for three devices, and up to 4.4 GB with"), "{text}");
         assert!(text.contains("and 12 kB for each connection"), "{text}");
         assert!(text.contains("disk: 12.1 GB on a single node, and"), "{text}");

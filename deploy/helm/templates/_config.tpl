@@ -83,7 +83,8 @@
   "cluster" (dict "grpc_laddr" 5363 "raft_laddr" 6003)
   "rabbitmq" (dict "amqp_addr" 0 "amqp_tls_addr" 0 "management_addr" 0) -}}
 {{- range $name, $ports := $defaultPorts -}}
-  {{- with $section := get $config $name -}}
+  {{- if hasKey $config $name -}}
+    {{- $section := get $config $name -}}
     {{- range $key, $port := $ports -}}
       {{- $addr := dig $key (eq $port 0 | ternary "" (print "0.0.0.0:" $port)) $section | toString -}}
       {{- if hasPrefix "0.0.0.0:" $addr }}{{ $_ := set $section $key (replace "0.0.0.0" "[::]" $addr) }}{{ end -}}

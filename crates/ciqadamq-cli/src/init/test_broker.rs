@@ -11,6 +11,7 @@ use std::{env, io};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use ciqadamq_config::preset::{BACKEND, USERID_PATTERN};
+use ciqadamq_config::{Overrides, load_values};
 use ciqadamq_core::{Secret, SecretName};
 use ciqadamq_secrets::{SecretId, value};
 use clap::Args;
@@ -106,8 +107,10 @@ impl TestSite {
     /// Writes `backend.env` with the real ports. Call it when the broker is ready.
     pub fn announce(&self, listeners: &Listeners) -> anyhow::Result<()> {
         let url = |scheme, key| listeners.get(key).map(|addr| format!("{scheme}://{}", reachable(addr)));
+        let overrides = Overrides { file: Some(self.config()), ..Overrides::default() };
+        let api_scheme = if load_values(&overrides)?.config.api.tls_cert.is_some() { "https" } else { "http" };
         let settings = BackendSettings {
-            api_urls: Vec::from_iter(url("http", "api.addr")),
+            api_urls: Vec::from_iter(url(api_scheme, "api.addr")),
             token: &self.token,
             websocket_urls: Vec::from_iter(url("ws", "mqtt.ws_addr")),
             ca: None,

@@ -20,13 +20,16 @@ pub fn describe_users(config: &Config) -> String {
     let messages = limit(mqtt.msg_max_msgs).min(limit(mqtt.msg_max_bytes) / message_bytes);
     let days = f64::from(mqtt.message_expiry_secs.min(mqtt.max_session_expiry_secs)) / DAY_SECS;
     let messages_per_user = ABSENT_SHARE * TEXTS_A_DAY * MESSAGES_PER_TEXT * days;
-    let users = (messages / messages_per_user).min(limit(mqtt.max_connections as u64) / DEVICES);
+    let by_store = messages / messages_per_user;
+    let by_connections = limit(mqtt.max_connections as u64) / DEVICES;
+    let users = by_store.min(by_connections);
     if users.is_infinite() {
         return "users: no limit".into();
     }
     let users = two_digits(users);
+    let end = if by_store <= by_connections { "the store drops a message" } else { "a node refuses a connection" };
     format!(
-        "users: {users}, with {:.2} texts a second on average, before the store drops a message\n  \
+        "users: {users}, with {:.2} texts a second on average, before {end}\n  \
          this assumes three devices and 20 texts a day for each user, three stored messages for each text,\n  \
          and that one user in five has a device that stays away",
         users as f64 * TEXTS_A_DAY / DAY_SECS

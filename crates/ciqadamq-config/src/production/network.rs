@@ -81,7 +81,10 @@ pub(super) fn risks(config: &Config) -> Vec<Risk> {
         ),
     ]);
     for (name, _) in config.http_groups.iter().filter(|(_, group)| is_exposed(&group.url.address)) {
-        risks.push(Risk::new(format!("http_groups.{name}.url"), "messages cross the network unencrypted; use https"));
+        let private = ", or a private address or a name that ends in .svc, .local or .internal";
+        let alternative = if config.production.tls_at_proxy { private } else { "" };
+        let text = format!("messages cross the network unencrypted; use https{alternative}");
+        risks.push(Risk::new(format!("http_groups.{name}.url"), text));
     }
     risks.extend(config.certificate_files().iter().filter_map(expiry));
     risks.extend(config.refusal_by_nodes().map(|refusal| Risk::new(refusal.key(), refusal.to_string())));

@@ -13,7 +13,7 @@ use super::kinds::{Checked, Input, Kind, List, Opt, excerpt, invalid, wrong_type
 use super::model::{Config, SecretsProvider};
 use super::read::Reading;
 
-const KEY: &str = "api.tokens";
+pub(super) const KEY: &str = "api.tokens";
 /// An unknown token makes the node read each of them from the vault.
 const TOKENS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 40;
@@ -77,6 +77,14 @@ impl Kind for ApiTokens {
             (name.clone(), Value::from(table))
         };
         Some(tokens.iter().map(show).collect::<InlineTable>().to_string())
+    }
+}
+
+/// Removes a lower layer's `userid_pattern` if a higher one gives the token scopes that cannot have a pattern.
+pub(super) fn drop_needless_pattern(lower: &mut InlineTable, higher: &InlineTable) {
+    let Some(Ok(scopes)) = higher.get("scopes").map(|scopes| read_scopes(Input::Toml(scopes))) else { return };
+    if !(ApiToken { scopes, token: None, userid_pattern: None }).is_provisioner() {
+        lower.remove("userid_pattern");
     }
 }
 

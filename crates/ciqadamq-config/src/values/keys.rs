@@ -353,6 +353,11 @@ pub fn changed_keys(old: &Config, new: &Config) -> Vec<&'static str> {
     KEYS.iter().filter(|key| value(key, old) != value(key, new)).map(|key| key.path).collect()
 }
 
+/// The environment variables that override keys.
+pub fn variables() -> impl Iterator<Item = &'static str> {
+    KEYS.iter().filter_map(|key| key.env)
+}
+
 /// The key of that name.
 pub fn find(path: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.path == path)

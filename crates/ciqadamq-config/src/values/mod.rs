@@ -44,7 +44,7 @@ pub use cluster::ROUTING_PLUGIN;
 pub use duration::show_secs;
 pub use files::Source;
 pub use http_groups::{HTTP_GROUPS, HttpGroup};
-pub use keys::changed_keys;
+pub use keys::{changed_keys, variables};
 #[cfg(feature = "vault")]
 pub use model::VaultAuth;
 pub use model::{Config, Durability, LogFilter, Mqtt, OnDeny, RetainFor, SecretsProvider};

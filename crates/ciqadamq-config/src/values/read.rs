@@ -6,7 +6,9 @@ use std::path::PathBuf;
 
 use toml_edit::{Document, InlineTable, Item, TableLike, Value};
 
+use super::api_tokens;
 use super::error::ValueError;
+use super::http_groups::HTTP_GROUPS;
 use super::keys::{self, KEYS};
 use super::kinds::Input;
 use super::model::Config;
@@ -112,7 +114,7 @@ impl Reading {
             }
         }
         super::http_groups::read_environment(self, &lookup);
-        super::api_tokens::read_environment(self, lookup);
+        api_tokens::read_environment(self, lookup);
     }
 
     fn table(&mut self, place_of: &dyn Fn(usize) -> Place, table: &dyn TableLike, above: &str) {
@@ -128,7 +130,7 @@ impl Reading {
             let inline = section.map(|table| Item::Value(table.clone().into_inline_table().into()));
             match (keys::find(&path), inline.as_ref().unwrap_or(item)) {
                 (Some(key), Item::Value(Value::InlineTable(entries))) if keys::TABLES.contains(&key.path) => {
-                    merge(self.tables.entry(key.path).or_default(), entries);
+                    merge(key.path, self.tables.entry(key.path).or_default(), entries);
                     self.places.entry(key.path).or_default().push(place);
                 }
                 (Some(key), Item::Value(value)) => {
@@ -153,15 +155,17 @@ impl Reading {
 
 /// Overrides the entries of a table key by key, so that a layer can change one setting of a group or a token. The value
 /// `false` removes such an entry.
-fn merge(lower: &mut InlineTable, higher: &InlineTable) {
+fn merge(path: &str, lower: &mut InlineTable, higher: &InlineTable) {
+    let has_sections = [HTTP_GROUPS, api_tokens::KEY].contains(&path);
     for (name, value) in higher {
         match (lower.get_mut(name), value) {
-            (Some(Value::InlineTable(entry)), Value::InlineTable(changes)) => {
+            (Some(Value::InlineTable(entry)), Value::InlineTable(changes)) if has_sections => {
+                api_tokens::drop_needless_pattern(entry, changes);
                 for (key, value) in changes {
                     entry.insert(key, value.clone());
                 }
             }
-            (Some(Value::InlineTable(_)), Value::Boolean(is_kept)) if !is_kept.value() => {
+            (_, Value::Boolean(is_kept)) if has_sections && !is_kept.value() => {
                 lower.remove(name);
             }
             _ => {

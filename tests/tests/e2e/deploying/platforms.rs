@@ -101,6 +101,14 @@ fn compose_with_the_preset_publishes_only_tls_to_the_outside() {
 }
 
 #[test]
+fn compose_tells_the_nodes_of_a_backend_whose_preset_is_not_selected() {
+    let project = Project::with_preset("COMPOSE_FILE=docker-compose.yml:docker-compose.amqp.yml");
+    let environment = &project.services()["node1"]["environment"];
+    assert!(environment["CIQADAMQ_CONFIG"].as_str().unwrap().ends_with("cluster.toml"));
+    assert_eq!(environment["PRESET_BACKEND_URL"], BACKEND_URL);
+}
+
+#[test]
 fn one_edit_overrides_the_preset_on_all_nodes_of_compose() {
     in_namespace(|| {
         let machine = Machine::new();

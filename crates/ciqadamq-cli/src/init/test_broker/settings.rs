@@ -1,10 +1,11 @@
 //! The configuration of a test broker.
 
+use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 
 use ciqadamq_config::preset::{BACKEND, CHAT, USERID_PATTERN};
-use toml_edit::DocumentMut;
+use toml_edit::{DocumentMut, Table, TableLike};
 
 use super::TestBrokerArgs;
 use crate::init::configuration::{Section, directories};
@@ -39,12 +40,29 @@ pub fn render(args: &TestBrokerArgs, data_dir: &Path, secrets_dir: &Path) -> any
     let mut hashes = root.section("auth.argon2");
     hashes.explain("m_cost", 64, "Cheap hashes make tests fast. `check-config --production` refuses them.");
     hashes.set("t_cost", 1);
-    directories(&mut root, data_dir, secrets_dir);
 
-    // The start checks the included file, and names its lines.
     parse(&document.to_string())?;
     if let Some(file) = &args.include {
+        // The start reports an included file that is missing or invalid, and names its lines.
+        if let Some(included) = fs::read_to_string(file).ok().and_then(|text| text.parse::<DocumentMut>().ok()) {
+            give_way(document.as_table_mut(), included.as_table());
+        }
         document["include"] = toml_edit::value(absolute(file)?.display().to_string());
     }
+    directories(&mut Section(document.as_table_mut()), data_dir, secrets_dir);
     Ok(format!("{HEADER}{document}"))
+}
+
+/// Removes the keys that the included file sets, because they would override it.
+fn give_way(own: &mut Table, included: &dyn TableLike) {
+    own.retain(|key, item| match (item.as_table_mut(), included.get(key)) {
+        (_, None) => true,
+        (Some(section), Some(theirs)) => {
+            if let Some(theirs) = theirs.as_table_like() {
+                give_way(section, theirs);
+            }
+            true
+        }
+        (None, Some(_)) => false,
+    });
 }

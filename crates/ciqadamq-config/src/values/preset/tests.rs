@@ -135,6 +135,11 @@ fn a_site_changes_adds_and_removes_entries_of_the_preset_s_tables() {
     assert_eq!(group.filters.len(), 5);
 
     assert!(good(&[PRESET, "api.tokens.backend = false"]).api.tokens.is_empty());
+    assert!(good(&["http_groups.backend = false"]).http_groups.is_empty());
+    for (scopes, has_pattern) in [("'publish'", false), ("'users', 'admin'", false), ("'users'", true)] {
+        let config = good(&[PRESET, &format!("api.tokens.backend.scopes = [{scopes}]")]);
+        assert_eq!(config.api.tokens["backend"].userid_pattern.is_some(), has_pattern, "{scopes}");
+    }
     let found = problems(&[PRESET, "\nhttp_groups.backend.timeout = 5"]);
     assert!(found.len() == 1 && found[0].starts_with("b.toml:2:"), "{found:?}");
 }

@@ -53,6 +53,18 @@ fn a_pod_with_both_families_serves_both_and_reports_plain_ipv4_addresses() {
 }
 
 #[test]
+fn the_preset_listens_on_the_same_addresses() {
+    let addresses = |preset: &str| {
+        let manifests = render(&json!({"replicas": 3, "preset": preset}));
+        let listeners =
+            configuration(&manifests).lines().filter(|line| line.contains("[::]") && !line.contains("raft"));
+        listeners.map(String::from).collect::<Vec<_>>()
+    };
+    assert_eq!(addresses("chat"), addresses(""));
+    assert_eq!(addresses("chat").len(), 4);
+}
+
+#[test]
 fn a_pod_without_ipv6_serves_ipv4() {
     in_namespace(|| {
         create_bridge();

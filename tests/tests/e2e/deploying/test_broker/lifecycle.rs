@@ -18,6 +18,8 @@ impl Running {
     fn start(dir: &Path, options: &[&str]) -> Self {
         let mut broker = command(dir);
         broker.args(["test-broker", "site", "--free-ports"]).args(options);
+        // These belong to the application under test.
+        broker.env("DB_URL", "postgres://localhost/app").env("API_TOKEN", "test");
         let process = broker.stdout(File::create(dir.join("log")).unwrap()).spawn().unwrap();
         let mut running = Self { process, settings: Settings(BTreeMap::new()) };
         let file = eventually("the broker is ready", || fs::read_to_string(dir.join("site/backend.env")).ok());
@@ -113,4 +115,13 @@ fn a_mistake_changes_no_file() {
     let before = files();
     assert_fails(&mut start(), 1, "is not from a test broker");
     assert_eq!(files(), before);
+}
+
+#[test]
+fn an_included_file_overrides_the_broker_s_own_settings() {
+    let dir = TempDir::new().unwrap();
+    fs::write(dir.path().join("own.toml"), "preset.memory = '256MB'\n[mqtt]\nws_addr = ''").unwrap();
+    let broker = Running::start(dir.path(), &["--include", "own.toml"]);
+    assert!(!broker.settings.0["WS_URLS"].contains("ws://"));
+    assert!(output(&mut tool(dir.path(), "check-config --print")).contains("\nmsg_max_msgs = 79000\n"));
 }

@@ -165,7 +165,7 @@ fn pika_example_backend_responds_to_every_message_after_a_refusal_and_a_crash() 
     let userid_of = |message: &Message| message.topic.split('/').nth(1).unwrap().into();
     let mut inbox = Inbox::open(&broker, &backend, "receipts/+/all", userid_of);
     let mut devices = broker.client(&backend, Version::V5, "devices");
-    devices.publish_burst((0..80).map(|userid| Publish::new(format!("chat/{userid}/m"), "hello", 1)));
+    devices.publish_burst((0..80).map(|userid| Publish::new(format!("chatsync/{userid}"), "hello", 1)));
     assert!(!eventually("the refusal ends the program", || first.child.try_wait().unwrap()).success());
     archive.delete_after(1);
     let second = start_backend();
