@@ -111,7 +111,11 @@ fn compare_with_other_nodes(in_force: &Config, running: &Running) {
     if in_force.cluster.enabled {
         let shared = SharedSettings::of(in_force);
         let tokens = settings::credentials(&running.secrets);
-        running.connections.compare_settings(move || tokens().first().map(|token| shared.fingerprints(token)));
+        let config = in_force.clone();
+        let secrets = running.secrets.clone();
+        running.connections.compare_settings(move || {
+            tokens().first().map(|token| shared.with_secret_files(&config, &secrets).fingerprints(token))
+        });
     }
 }
 

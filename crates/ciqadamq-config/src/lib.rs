@@ -6,6 +6,7 @@
 //! This crate is a part of the `ciqadamq` program. Its items are wiring and may change in any release; the keys and
 //! environment variables are the stable interface.
 
+mod agreement;
 pub mod capacity;
 pub mod data_directory;
 pub mod official;
@@ -19,11 +20,12 @@ pub mod thresholds;
 mod unused_mount;
 mod values;
 
+pub use agreement::SharedSettings;
 pub use system_limits::{connection_limit, lowered_alarm, memory_limit};
 pub use values::{
     CertificateFile, Config, Durability, Loaded, LogFilter, Mqtt, Overrides, PeerRefusal, PeerTrust, Problems,
-    SecretsProvider, SharedSettings, Source, changed_keys, effective, effective_with_sources, parse_size, preset,
-    salvage, show_large_size, show_secs, variables,
+    SecretsProvider, Source, changed_keys, effective, effective_with_sources, parse_size, preset, salvage,
+    show_large_size, show_secs, variables,
 };
 
 /// Reads and checks the configuration, the files that it names, and the settings of the official plugins.

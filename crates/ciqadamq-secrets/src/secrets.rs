@@ -289,7 +289,8 @@ impl Secrets {
         self.slots.iter().find(|slot| slot.name() == id)
     }
 
-    fn value_of(&self, id: &SecretId) -> Option<Secret> {
+    /// The current value of a secret, as its source gives it.
+    pub fn value_of(&self, id: &SecretId) -> Option<Secret> {
         match self.slot(id) {
             Some(slot) => slot.current(),
             None => self.fixed.get(id).cloned(),

@@ -4,7 +4,6 @@
 //! All problems are reported together, each with its place and remedy. A node does not start if there is any. Reading
 //! and checking are pure (`read`, `checks`); only [`load`], `include`, `files`, `layout` and `certificates` look at the disk.
 
-mod agreement;
 mod api_tokens;
 mod auth_http;
 mod certificates;
@@ -15,7 +14,7 @@ mod error;
 mod files;
 mod http_groups;
 mod include;
-mod keys;
+pub(crate) mod keys;
 mod kinds;
 mod layout;
 mod model;
@@ -36,7 +35,6 @@ mod tests;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-pub use agreement::SharedSettings;
 pub use auth_http::{AUTH_HTTP_PLUGIN, HttpMethod};
 pub use certificates::CertificateFile;
 pub use checks::{OTHER_AUTHENTICATION, OWN_PLUGINS};

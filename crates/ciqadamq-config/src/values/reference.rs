@@ -7,8 +7,8 @@ use std::{env, fs};
 
 use self::sample::{Block, Setting};
 use super::Config;
-use super::agreement::Agreement;
 use super::keys::{KEYS, Key};
+use crate::agreement::Agreement;
 use crate::reload::{self, API_TLS, MANAGEMENT_TLS, MQTT_TLS, PEER_TLS};
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");

@@ -1,6 +1,6 @@
 //! The nodes compare the settings on which they must agree.
 
-use std::env;
+use std::{env, fs};
 
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, WAIT, eventually, eventually_within};
 use serde_json::Value;
@@ -104,4 +104,28 @@ fn binary_of_2_7_is_not_compared() {
     let status = eventually("a note", || Some(run(&cluster[1], "status", 0)).filter(|text| text.contains("note: ")));
     assert!(status.contains("mqtt.idempotency_keys: one value on node 1, another on node 3."), "{status}");
     assert_eq!(run(&cluster[2], "status", 0).trim(), "no problems");
+}
+
+#[test]
+fn a_secret_s_file_that_one_machine_lacks_is_named_until_it_is_copied() {
+    let write = |node: &Broker, name: &str, value: &str| {
+        fs::create_dir_all(node.dir().join("secrets")).unwrap();
+        fs::write(node.dir().join("secrets").join(name), value).unwrap();
+    };
+    let options = site("http://127.0.0.1:9/in").set("api.tokens.backend.scopes", ["read"]);
+    let options = options.set("secrets.provider", "files").set("secrets.dir", "secrets").set("secrets.refresh_secs", 1);
+    let mut cluster = Cluster::prepare_lean(2, |_| options.clone());
+    for (node, letter) in cluster.nodes().iter().zip(["A", "B"]) {
+        write(node, "api-token", &node.rest.token);
+        write(node, "api-token-backend", &format!("hidden-token-of-the-backend-{letter}"));
+        write(node, "webhook-secret-backend", &format!("whsec_{}", letter.repeat(32)));
+    }
+    cluster.launch();
+    let notes = || problems(&cluster[1])["notes"].to_string();
+    let both = "differ in api.tokens.backend.token, http_groups.backend.secret:";
+    eventually("both are named", || notes().contains(both).then_some(()));
+    assert!(!notes().contains("hidden-"));
+
+    write(&cluster[2], "api-token-backend", "hidden-token-of-the-backend-A");
+    eventually("one is left", || notes().contains("differ in http_groups.backend.secret:").then_some(()));
 }

@@ -12,8 +12,9 @@ const KEYS_MAX: usize = 30;
 
 pub(super) fn differing(facts: &Facts<'_>) -> Vec<Finding> {
     let step = "Compare `ciqadamq check-config --print` on these nodes, in the environment of the service. It shows \
-                each value with its source. Give all nodes the same value, and reload them. Then restart, one at a \
-                time, those whose log says `changed keys need a restart`.";
+                each value with its source. For a secret, compare its file in secrets.dir instead. Give all nodes the \
+                same value, and reload them. Then restart, one at a time, those whose log says `changed keys need a \
+                restart`, or whose pepper you have changed.";
     let finding = |fact| Finding::new(Kind::DifferentSettings, &Holder::settings(), fact, step);
     sentences(facts.differences.iter().filter(|difference| difference.lasts)).into_iter().map(finding).collect()
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use ciqadamq_core::Secret;
+use ciqadamq_secrets::{SecretId, Secrets};
 use toml_edit::Value;
 
 use super::Agreement;
 use crate::settings::cluster_settings;
-use crate::values::http_groups::HTTP_GROUPS;
 use crate::values::keys::KEYS;
-use crate::values::model::{Config, SecretsProvider};
+use crate::values::{Config, HTTP_GROUPS, SecretsProvider};
 
 const API_TOKENS: &str = "api.tokens";
 /// The keys whose sections the operator names.
@@ -101,6 +101,24 @@ fn replace_secrets(texts: &mut Texts, config: &Config) {
         replace(&format!("{section}.secret"), group.secret.as_ref(), has_no_provider);
         replace(&format!("{section}.headers.*"), group.headers.fallback(), sends_headers);
     }
+}
+
+/// The secrets of a secrets directory, of which each machine has its own copy. Those of a vault are left out, because
+/// the nodes share them, and may read a new value an hour apart.
+pub(super) fn secret_files(config: &Config, secrets: &Secrets) -> Texts {
+    if config.secrets.provider() != SecretsProvider::Files {
+        return Texts::new();
+    }
+    let mut found = vec![("auth.pepper".to_owned(), secrets.pepper())];
+    for name in config.api.tokens.keys() {
+        found.push((format!("{API_TOKENS}.{name}.token"), secrets.token(name)));
+    }
+    for name in config.http_groups.keys() {
+        found
+            .push((format!("{HTTP_GROUPS}.{name}.secret"), secrets.value_of(&SecretId::Webhook(name.as_str().into()))));
+    }
+    let text = |secret: Option<Secret>| Secret::new(secret.as_ref().map(sorted_lines).unwrap_or_default());
+    found.into_iter().map(|(key, secret)| (key, text(secret))).collect()
 }
 
 /// A group's secrets and headers have one line each.

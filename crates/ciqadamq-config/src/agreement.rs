@@ -8,6 +8,7 @@ mod tests;
 
 use ciqadamq_broker::Fingerprints;
 use ciqadamq_core::Secret;
+use ciqadamq_secrets::Secrets;
 use hmac::{Hmac, Mac as _};
 use sha2::Sha256;
 
@@ -151,6 +152,12 @@ impl SharedSettings {
     /// Takes them from the configuration that is in force.
     pub fn of(config: &Config) -> Self {
         Self(compared::texts(config))
+    }
+
+    /// Adds the current values of a secrets directory, which change without a reload.
+    #[must_use]
+    pub fn with_secret_files(&self, config: &Config, secrets: &Secrets) -> Self {
+        Self(self.0.clone().into_iter().chain(compared::secret_files(config, secrets)).collect())
     }
 
     /// Hashes each value with the nodes' token as the key, so that nobody else can test a guess of a secret.
