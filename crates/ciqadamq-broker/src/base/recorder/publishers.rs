@@ -11,16 +11,21 @@ use serde::{Deserialize, Serialize};
 
 const SAMPLE_MAX: usize = 1000;
 const KEPT_FOR: Millis = 5 * 60 * 1000;
+const ALLOWED_KEPT_FOR: Millis = 24 * 3600 * 1000;
 const SWEEP_INTERVAL: Millis = 10_000;
 
-/// The userids by their hashes, each with the topic of its denial.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PublisherSample(BTreeMap<u32, Option<String>>);
+pub(crate) struct PublisherSample {
+    /// The userids by their hashes, each with the topic of its denial.
+    by_hash: BTreeMap<u32, Option<String>>,
+    has_allowed_any: bool,
+}
 
 #[derive(Default)]
 pub(super) struct Publishers {
     by_hash: BTreeMap<u32, Publisher>,
     swept_at: Millis,
+    allowed_at: Option<Millis>,
 }
 
 #[derive(Default)]
@@ -36,8 +41,9 @@ impl Publishers {
         }
         let publisher = self.by_hash.entry(crc32fast::hash(subject.userid.as_bytes())).or_default();
         publisher.published_at = now;
-        if let Some(topic) = denied_topic {
-            publisher.denial = Some((template(topic, subject), now));
+        match denied_topic {
+            Some(topic) => publisher.denial = Some((template(topic, subject), now)),
+            None => self.allowed_at = Some(now),
         }
         if self.by_hash.len() > SAMPLE_MAX {
             self.by_hash.pop_last();
@@ -51,7 +57,10 @@ impl Publishers {
     pub(super) fn sample(&mut self, now: Millis) -> PublisherSample {
         self.sweep(now);
         let topic = |publisher: &Publisher| publisher.denial.as_ref().map(|(topic, _)| topic.clone());
-        PublisherSample(self.by_hash.iter().map(|(hash, publisher)| (*hash, topic(publisher))).collect())
+        PublisherSample {
+            by_hash: self.by_hash.iter().map(|(hash, publisher)| (*hash, topic(publisher))).collect(),
+            has_allowed_any: self.allowed_at.is_some_and(|at| (now - at).abs() <= ALLOWED_KEPT_FOR),
+        }
     }
 
     /// A record also ends if the clock was set back by that much.
@@ -68,25 +77,33 @@ impl Publishers {
 impl PublisherSample {
     /// Adds the sample of another node.
     pub(crate) fn merge(mut self, other: Self) -> Self {
-        for (hash, topic) in other.0 {
-            let own = self.0.entry(hash).or_default();
+        for (hash, topic) in other.by_hash {
+            let own = self.by_hash.entry(hash).or_default();
             *own = own.take().or(topic);
         }
-        Self(self.0.into_iter().take(SAMPLE_MAX).collect())
+        Self {
+            by_hash: self.by_hash.into_iter().take(SAMPLE_MAX).collect(),
+            has_allowed_any: self.has_allowed_any || other.has_allowed_any,
+        }
+    }
+
+    /// Whether the ACL has allowed a user's message in the last day.
+    pub(crate) fn has_allowed_any(&self) -> bool {
+        self.has_allowed_any
     }
 
     pub(crate) fn userids(&self) -> usize {
-        self.0.len()
+        self.by_hash.len()
     }
 
     /// Whether further userids may have published.
     pub(crate) fn is_full(&self) -> bool {
-        self.0.len() == SAMPLE_MAX
+        self.by_hash.len() == SAMPLE_MAX
     }
 
     /// One topic for each denied userid.
     pub(crate) fn denied_topics(&self) -> Vec<&str> {
-        self.0.values().flatten().map(String::as_str).collect()
+        self.by_hash.values().flatten().map(String::as_str).collect()
     }
 }
 

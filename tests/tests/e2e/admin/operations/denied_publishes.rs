@@ -60,3 +60,20 @@ fn a_minority_is_no_problem_and_the_topic_of_a_majority_names_nobody() {
     let status = run(&broker, "status", 1);
     assert!(status.contains("4 of the 7 userids") && status.contains(r#"the topic "chat/{userid}/#"."#), "{status}");
 }
+
+#[test]
+fn a_few_denied_users_of_many_are_a_problem_only_while_no_message_is_allowed() {
+    let broker = Broker::start(site());
+    let users = ["u1", "u2", "u3", "u4"].map(|name| broker.user(name));
+    for number in 0..40 {
+        let device = users[3].connect(Version::V5, &format!("asleep{number}")).persistent(600);
+        broker.connect(&device).accepted().0.disconnect();
+    }
+    for user in &users[..3] {
+        publish(&broker, user, &user.userid, "chatsync");
+    }
+    assert!(run(&broker, "status", 1).contains("3 of the 3 userids"));
+
+    publish(&broker, &users[3], "awake", "chatsync/u4");
+    assert!(!broker.rest.get("/api/v1/problems").text().contains("denied_publishes"));
+}

@@ -14,7 +14,9 @@ pub(super) fn of_most_userids(facts: &Facts<'_>) -> Vec<Finding> {
     let topics = facts.publishers.denied_topics();
     let denied = topics.len();
     let userids = facts.publishers.userids();
-    if !are_most(denied, userids, facts.state.session_count()) {
+    // Without any allowed message, the app itself is at fault, however few of the users are awake.
+    let sessions = if facts.publishers.has_allowed_any() { facts.state.session_count() } else { 0 };
+    if !are_most(denied, userids, sessions) {
         return Vec::new();
     }
     let counted = if facts.publishers.is_full() { "sampled userids" } else { "userids" };
@@ -27,8 +29,8 @@ pub(super) fn of_most_userids(facts: &Facts<'_>) -> Vec<Finding> {
          {place}."
     );
     let step = "Make the app publish to a topic of acl.publish_topics, such as chatsync/{userid}. Or add its topic to \
-                that key on every node, let the backend read it, and reload. The audit event `publish_refused` gives \
-                the reason of a denial.";
+                that key and to the backend's filters, beside the values that `ciqadamq check-config --print` shows, \
+                and restart the nodes one at a time. The audit event `publish_refused` gives the reason of a denial.";
     vec![Finding::new(Kind::DeniedPublishes, &Holder::acl(), fact, step)]
 }
 

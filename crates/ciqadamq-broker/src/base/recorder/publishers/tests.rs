@@ -51,7 +51,9 @@ fn a_small_site_is_counted_exactly() {
                 history.retain(|record| !denied.iter().any(|other| (other.0, &other.1) == (record.0, &record.1)));
             }
         }
-        assert_eq!(merged(&mut nodes, now + KEPT_FOR + 1), PublisherSample::default());
+        let later = merged(&mut nodes, now + KEPT_FOR + 1);
+        assert!(later.userids() == 0 && later.has_allowed_any(), "seed {seed}");
+        assert_eq!(merged(&mut nodes, now + ALLOWED_KEPT_FOR + 1), PublisherSample::default());
     }
 }
 
