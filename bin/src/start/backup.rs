@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ciqadamq_backup::protocol::SERVICE;
-use ciqadamq_backup::{BackupDeps, BackupService};
+use ciqadamq_backup::{BackupDeps, BackupService, await_key};
 use ciqadamq_broker::{Bridges, Connections};
 use ciqadamq_core::{Condition, Health, watched};
 use tracing::{info, warn};
@@ -24,12 +24,18 @@ impl Node<'_> {
         };
         let service = BackupService::start(deps);
         self.internal.offer(SERVICE, service.clone());
+        if self.config.await_restore {
+            await_key::announce(&self.internal);
+        }
         service
     }
 
-    /// Applies `await_restore`, once both logs have caught up. A task ends the wait, so that the node finishes its start.
+    /// Applies this or another node's `await_restore`, once both logs have caught up. A task ends the wait, so that the
+    /// node finishes its start.
     pub(super) async fn await_restore(&self, service: Arc<BackupService>, bridges: Arc<Bridges>) {
-        if !self.config.await_restore {
+        let has_key = self.config.await_restore;
+        let holders = if !has_key && service.is_empty() { await_key::holders(&*self.peers).await } else { Vec::new() };
+        if !has_key && holders.is_empty() {
             return;
         }
         if !service.lacks_data().await {
@@ -39,8 +45,12 @@ impl Node<'_> {
         self.health.set(Health::AWAIT_RESTORE, Condition::Unmet(AWAITING.into()));
         warn!("awaiting a restore; run `ciqadamq restore FILE`, or restart the nodes without await_restore");
         let health = self.health.clone();
+        let peers = self.peers.clone();
         tokio::spawn(watched("the wait for a restore", async move {
-            service.until_data().await;
+            tokio::select! {
+                () = service.until_data() => {}
+                () = await_key::until_removed(&*peers, holders), if !has_key => {}
+            }
             // The backup may lack a queue, which would miss the messages of the first clients.
             if !bridges.until_queues_exist().await {
                 warn!("{MISSING_QUEUE}");

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 pub mod archive;
+pub mod await_key;
 pub mod protocol;
 mod service;
 pub mod user_file;

@@ -21,9 +21,7 @@ impl BackupService {
         if let Some(is_done) = is_restored() {
             return !is_done;
         }
-        // The revision outlasts the deletion of all users.
-        let has_had_users = deps.directory.revision() != Revision::default();
-        if !has_had_users && !has_data(&deps.log.state()) {
+        if self.is_empty() {
             return true;
         }
         // The users may come from a restore whose beginning this replica has not applied yet.
@@ -31,6 +29,14 @@ impl BackupService {
             return true;
         }
         is_restored() == Some(false)
+    }
+
+    /// Whether this node's replicas have no data, and no restore has begun.
+    pub fn is_empty(&self) -> bool {
+        // The revision outlasts the deletion of all users.
+        let has_had_users = self.deps.directory.revision() != Revision::default();
+        let state = self.deps.log.state();
+        !has_had_users && state.restore_progress().is_none() && !has_data(&state)
     }
 
     /// Waits until [`Self::lacks_data`] is false.

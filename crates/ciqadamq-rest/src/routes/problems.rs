@@ -94,7 +94,9 @@ fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
     {
         facts.push(format!("Node {} reports {name}: {condition}.", node.id));
         let remedy = remedy_of(name, state.conditions.get("memory-alarm").map_or("", String::as_str));
-        if !remedies.contains(&remedy) {
+        // Once a restore has begun, a restart without the key no longer helps.
+        let is_overtaken = name == Health::AWAIT_RESTORE && state.conditions.contains_key("restore");
+        if !is_overtaken && !remedies.contains(&remedy) {
             remedies.push(remedy);
         }
         refuses |= REFUSING.contains(&name.as_str());
@@ -164,7 +166,10 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
         Health::SHUTDOWN_DELAY | Health::RUNNING => {
             "The node is stopping. Wait until it is ready again before you stop another."
         }
-        "restore" => "Wait for the restore. If it was interrupted, run `ciqadamq restore` again with the same file.",
+        "restore" => {
+            "Wait for the restore. If it was interrupted, run `ciqadamq restore` again with the same file. To give it \
+             up, stop all nodes and empty their data directories."
+        }
         Health::AWAIT_RESTORE => {
             "Run `ciqadamq restore FILE` on one node. To start without a backup, restart the nodes without await_restore."
         }

@@ -160,7 +160,7 @@ fn a_cluster_waits_through_an_interrupted_restore_and_strands_no_node_afterwards
 }
 
 #[test]
-fn a_restore_waits_for_its_cluster_and_only_nodes_with_the_key_wait_for_it() {
+fn a_restore_waits_for_its_cluster() {
     let (ann, saved) = backup();
     let mut cluster = Cluster::prepare_lean(3, |_| awaiting());
     fs::write(cluster[2].dir().join("saved"), &saved).unwrap();
@@ -176,13 +176,35 @@ fn a_restore_waits_for_its_cluster_and_only_nodes_with_the_key_wait_for_it() {
     let output = restore.join().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(cluster[1].connect_when_available(&phone(&ann)).1.session_present);
-    drop(cluster);
+}
 
-    let mut cluster = Cluster::prepare_lean(3, |n| if n == 1 { BrokerOptions::new() } else { awaiting() });
+fn start_with_the_key_on_node_3() -> Cluster {
+    let options = BrokerOptions::new().set("mqtt.close_when_unavailable", false);
+    let mut cluster = Cluster::prepare_lean(3, |n| options.clone().set("await_restore", n == 3));
     (1..=3).for_each(|n| cluster[n].spawn());
-    cluster[1].wait_ready().unwrap();
-    wait_awaiting(&cluster[2]);
-    let bob = cluster[1].user("bob");
+    cluster.nodes().iter().for_each(wait_awaiting);
+    cluster
+}
+
+#[test]
+fn a_node_without_the_key_waits_with_the_others() {
+    let (ann, saved) = backup();
+    let mut cluster = start_with_the_key_on_node_3();
+    assert_eq!(cluster[1].connect(&phone(&ann)).refused(), UNAVAILABLE);
+    assert!(run(&cluster[1], "backup empty", 1).contains("awaits a restore"));
+
+    fs::write(cluster[1].dir().join("saved"), saved).unwrap();
+    run(&cluster[1], "restore saved --wait 90", 0);
     cluster.wait_ready();
-    cluster[2].connect_when_available(&phone(&bob));
+    assert!(cluster[2].connect_when_available(&phone(&ann)).1.session_present);
+}
+
+#[test]
+fn the_wait_of_all_nodes_ends_with_the_last_key() {
+    let mut cluster = start_with_the_key_on_node_3();
+    cluster.kill(3);
+    cluster[3].set("await_restore", false);
+    cluster[3].spawn();
+    cluster.wait_ready();
+    cluster[2].connect_when_available(&phone(&cluster[1].user("bob")));
 }
