@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ciqadamq_core::Secret;
+use ciqadamq_core::{Secret, SecretName};
 use ciqadamq_secrets::{SecretId, Secrets};
 use toml_edit::Value;
 
@@ -109,13 +109,20 @@ pub(super) fn secret_files(config: &Config, secrets: &Secrets) -> Texts {
     if config.secrets.provider() != SecretsProvider::Files {
         return Texts::new();
     }
-    let mut found = vec![("auth.pepper".to_owned(), secrets.pepper())];
+    let mut found = vec![
+        ("api.token".to_owned(), secrets.value_of(&SecretName::ApiToken.into())),
+        ("auth.pepper".to_owned(), secrets.pepper()),
+    ];
     for name in config.api.tokens.keys() {
         found.push((format!("{API_TOKENS}.{name}.token"), secrets.token(name)));
     }
-    for name in config.http_groups.keys() {
-        found
-            .push((format!("{HTTP_GROUPS}.{name}.secret"), secrets.value_of(&SecretId::Webhook(name.as_str().into()))));
+    for (name, group) in &config.http_groups {
+        let section = format!("{HTTP_GROUPS}.{name}");
+        found.push((format!("{section}.secret"), secrets.value_of(&SecretId::Webhook(name.as_str().into()))));
+        if group.headers.are_needed() {
+            let headers = secrets.value_of(&SecretId::WebhookHeaders(name.as_str().into()));
+            found.push((format!("{section}.headers.*"), headers.or_else(|| group.headers.fallback().cloned())));
+        }
     }
     let text = |secret: Option<Secret>| Secret::new(secret.as_ref().map(sorted_lines).unwrap_or_default());
     found.into_iter().map(|(key, secret)| (key, text(secret))).collect()

@@ -117,6 +117,7 @@ fn a_secret_s_file_that_one_machine_lacks_is_named_until_it_is_copied() {
     let mut cluster = Cluster::prepare_lean(2, |_| options.clone());
     for (node, letter) in cluster.nodes().iter().zip(["A", "B"]) {
         write(node, "api-token", &node.rest.token);
+        write(node, "repl-token", "hidden-replication-token-of-both");
         write(node, "api-token-backend", &format!("hidden-token-of-the-backend-{letter}"));
         write(node, "webhook-secret-backend", &format!("whsec_{}", letter.repeat(32)));
     }
@@ -128,4 +129,6 @@ fn a_secret_s_file_that_one_machine_lacks_is_named_until_it_is_copied() {
 
     write(&cluster[2], "api-token-backend", "hidden-token-of-the-backend-A");
     eventually("one is left", || notes().contains("differ in http_groups.backend.secret:").then_some(()));
+    write(&cluster[2], "api-token", "hidden-management-token-of-node-2");
+    eventually("the management token differs", || notes().contains("api.token,").then_some(()));
 }
