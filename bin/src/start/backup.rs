@@ -36,14 +36,16 @@ impl Node<'_> {
         let has_key = self.config.await_restore;
         let holders = if !has_key && service.is_empty() { await_key::holders(&*self.peers).await } else { Vec::new() };
         if !has_key && holders.is_empty() {
-            return;
+            return self.health.remove(Health::AWAIT_RESTORE);
         }
         if !service.lacks_data().await {
             self.health.remove(Health::AWAIT_RESTORE);
             return info!("await_restore has no effect, because the cluster has data");
         }
-        self.health.set(Health::AWAIT_RESTORE, Condition::Unmet(AWAITING.into()));
-        warn!("awaiting a restore; run `ciqadamq restore FILE`, or restart the nodes without await_restore");
+        let cause =
+            if has_key { String::new() } else { format!("; at this node's start, the nodes {holders:?} had it") };
+        self.health.set(Health::AWAIT_RESTORE, Condition::Unmet(format!("{AWAITING}{cause}")));
+        warn!("awaiting a restore; run `ciqadamq restore FILE`, or restart all nodes without await_restore");
         let health = self.health.clone();
         let peers = self.peers.clone();
         tokio::spawn(watched("the wait for a restore", async move {

@@ -9,7 +9,10 @@ use ciqadamq_certificates::Certificates;
 use ciqadamq_cli::Listeners;
 use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::{Config, settings};
-use ciqadamq_core::{ClusterPart as _, ClusterParts, Condition, Health, InternalServices, NodeId, Principals};
+use ciqadamq_core::{
+    ClusterPart as _, ClusterParts, Condition, Health, InternalServices, NodeId, Principals, Revision,
+    UserDirectory as _,
+};
 use ciqadamq_gate::Gate;
 use ciqadamq_session_log::{Durability, LogOptions, SessionLog};
 use ciqadamq_session_store::migration::OldStore;
@@ -28,9 +31,6 @@ impl<'a> Node<'a> {
         let health = Arc::new(Health::new());
         health.watch_tasks();
         health.set(LISTENERS, Condition::Unmet("not open yet".into()));
-        if config.await_restore {
-            health.set(Health::AWAIT_RESTORE, Condition::Met);
-        }
         let principals = Arc::new(Principals::new());
         let rules = Arc::new(settings::access_rules(config)?);
         let (internal, parts) = (Arc::new(InternalServices::new()), Arc::new(ClusterParts::new()));
@@ -68,6 +68,10 @@ impl<'a> Node<'a> {
         let users =
             ReplicatedUsers::start(store, settings::users(config), peers.clone(), &internal, health.clone()).await;
         let users = users.context("user store")?;
+        // Another node may have the key, and a sign-up here would end its wait before this node has asked.
+        if config.await_restore || config.cluster.enabled && users.revision() == Revision::default() {
+            health.set(Health::AWAIT_RESTORE, Condition::Met);
+        }
         ciqadamq_user_store::register_metrics(&users, &metrics)?;
         parts.enter("users", users.clone());
         // This process now owns the data directory. The probes should end before the API refuses a token that is needed.

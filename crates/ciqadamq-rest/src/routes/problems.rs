@@ -171,7 +171,8 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
              up, stop all nodes and empty their data directories."
         }
         Health::AWAIT_RESTORE => {
-            "Run `ciqadamq restore FILE` on one node. To start without a backup, restart the nodes without await_restore."
+            "Run `ciqadamq restore FILE` on one node. To start without a backup, restart all nodes without \
+             await_restore. None is ready before the last."
         }
         "tasks" => "Restart the node, and report the panic that its log shows.",
         "reload" => {

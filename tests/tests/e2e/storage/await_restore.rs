@@ -182,6 +182,13 @@ fn start_with_the_key_on_node_3() -> Cluster {
     let options = BrokerOptions::new().set("mqtt.close_when_unavailable", false);
     let mut cluster = Cluster::prepare_lean(3, |n| options.clone().set("await_restore", n == 3));
     (1..=3).for_each(|n| cluster[n].spawn());
+    // A backend signs users up throughout the start.
+    cluster[1].rest.wait_listening();
+    let sign_up = json!({"username": "early", "userid": "early", "password": "a long password"});
+    eventually("node 1 waits for node 3", || {
+        assert_eq!(cluster[1].rest.post("/api/v1/users", &sign_up).status, 503);
+        cluster[1].rest.get("/ready").text().contains("the nodes [3] had it").then_some(())
+    });
     cluster.nodes().iter().for_each(wait_awaiting);
     cluster
 }
