@@ -52,5 +52,8 @@ fn the_printed_configuration_can_be_read_back() {
         String::from_utf8(output.stdout).unwrap()
     };
     let printed = print("acl.enabled = false\nmqtt.ws_addr = ''\ndb.url = 'sled://a \"b\"\\ü/users'\n".as_bytes());
-    assert_eq!(print(printed.as_bytes()), printed);
+    // Read back, every value has that file as its source.
+    let values =
+        |text: &str| Vec::from_iter(text.lines().filter(|line| !line.starts_with("# from ")).map(String::from));
+    assert_eq!(values(&print(printed.as_bytes())), values(&printed));
 }
