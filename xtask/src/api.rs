@@ -121,6 +121,10 @@ fn describe_baseline(commit: &str, cache: &Path, work: &Path) -> anyhow::Result<
         fs::copy(described.join(json_name(&name)), incomplete.join(format!("{name}.json")))
             .with_context(|| format!("rustdoc did not describe {name}"))?;
     }
+    for used in [&described, &source] {
+        fs::remove_dir_all(used).with_context(|| used.display().to_string())?;
+    }
+    fs::remove_file(&archive).with_context(|| archive.display().to_string())?;
     fs::rename(&incomplete, &cached).with_context(|| cached.display().to_string())?;
     Ok(cached)
 }

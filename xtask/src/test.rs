@@ -11,7 +11,7 @@ use crate::slow_checks::{Check, Plan};
 use crate::suite::Suite;
 use crate::targets::Selection;
 use crate::workspace::{self, BROKER, END_TO_END, Package};
-use crate::{api, changed, fuzz, inventory, lint, perf, plugins, simulate};
+use crate::{api, changed, fuzz, inventory, lint, perf, plugins, simulate, tools};
 
 /// The end-to-end modules of the quick tier. Their tests start one broker, need no other program and wait for no timeout.
 pub const QUICK_E2E: &[&str] = &["main_job::", "access_rule::", "credentials::", "qos::", "withdrawal::"];
@@ -88,6 +88,10 @@ fn run_all(phases: &Phases, with_checks: bool, plan: &Plan) {
     let (Some(suite), Some(setup)) = (suite, setup) else { return };
     thread::scope(|scope| {
         scope.spawn(|| {
+            if plan.runs(Check::Api) {
+                // Its build needs 600 MB for a while, which a hosted runner has only before the builds below.
+                phases.run_in_background("install the API checker", || tools::SEMVER_CHECKS.provide());
+            }
             phases.run_in_background("documentation tests", run_doc_tests);
             if with_checks {
                 for (name, check) in lint::CHECKS {

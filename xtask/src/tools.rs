@@ -2,11 +2,12 @@
 
 use std::path::{self, Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::{env, fs};
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{cargo, execute, is_there, locate, root, target_directory};
+use crate::cargo::{cargo, execute, is_there, locate, output, root, target_directory};
 use crate::{client, cross};
 
 /// A third party's package of the OpenBao binary, and therefore pinned. Debian 12 does not ship OpenBao.
@@ -493,10 +494,21 @@ fn unpack_debian_package(dir: &Path, package: &str) -> anyhow::Result<()> {
     Ok(fs::remove_dir_all(downloads)?)
 }
 
+/// Keeps each file once on the disk. micromamba links a prefix's files to its package cache only within one mount, so
+/// that cache is beside the tools.
 fn conda_install(prefix: &Path, packages: &[&str]) -> anyhow::Result<()> {
+    // The removal of the archives must not meet another installation.
+    static CACHE: Mutex<()> = Mutex::new(());
     ensure!(locate("micromamba").is_some(), "`micromamba` is not installed, and is needed for {}", packages.join(", "));
-    let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"];
-    execute(Command::new("micromamba").args(create).arg(prefix).args(packages))
+    let _exclusive = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let cache = target_directory()?.join("tools/conda-packages");
+    let micromamba = |task: &str| {
+        let mut command = Command::new("micromamba");
+        command.args([task, "--yes", "--quiet"]).env("CONDA_PKGS_DIRS", &cache);
+        command
+    };
+    execute(micromamba("create").args(["--channel", "conda-forge", "--prefix"]).arg(prefix).args(packages))?;
+    output(micromamba("clean").arg("--tarballs")).map(drop)
 }
 
 pub fn npm_install(dir: &Path, packages: &[&str]) -> anyhow::Result<()> {
