@@ -2,6 +2,7 @@
 
 mod downloads;
 mod images;
+mod notes;
 mod tag;
 
 use std::path::{self, Path, PathBuf};
@@ -67,8 +68,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 
 fn publish(args: &Args, release: &Release, dir: &Path, image: &str) -> anyhow::Result<()> {
     let Release { version, notes } = release;
-    // The page of a release is not beside the manual.
-    let notes = notes.replace("](docs/", &format!("](/{}/blob/{}/docs/", args.repository, args.tag));
+    let notes = notes::with_links_into(&format!("/{}/blob/{}", args.repository, args.tag), notes);
     let files = downloads::verified(dir, version)?;
     let archives = images::archives(dir, version)?;
     let notes_file = target_directory()?.join("xtask/release-notes.md");

@@ -10,7 +10,7 @@ use crate::client;
 
 const MANIFEST: &str = "bin/Cargo.toml";
 const CHART: &str = "deploy/helm/Chart.yaml";
-const CHANGELOG: &str = "CHANGELOG.md";
+pub const CHANGELOG: &str = "CHANGELOG.md";
 const UNRELEASED: &str = "Not released yet";
 
 /// What a valid tag names.
