@@ -36,7 +36,7 @@ pub fn root() -> &'static Path {
 pub fn cargo(args: &[&str]) -> anyhow::Result<Command> {
     static HAS_OPENSSL: LazyLock<bool> =
         LazyLock::new(|| is_there(Command::new("pkg-config").args(["--atleast-version=3", "openssl"])));
-    let mut command = portable_cargo(args)?;
+    let mut command = prepare(own_cargo(), args)?;
     if env::var_os(SYSTEM_OPENSSL).is_none() && *HAS_OPENSSL {
         command.env(SYSTEM_OPENSSL, "1");
     }
@@ -45,14 +45,21 @@ pub fn cargo(args: &[&str]) -> anyhow::Result<Command> {
 
 /// A cargo command for a binary that other machines run, which must not need their OpenSSL.
 pub fn portable_cargo(args: &[&str]) -> anyhow::Result<Command> {
-    prepare(Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into())), args)
+    let mut command = own_cargo();
+    command.env_remove(SYSTEM_OPENSSL);
+    prepare(command, args)
 }
 
 /// Like [`portable_cargo`], with the toolchain in `sysroot`.
 pub fn toolchain_cargo(sysroot: &Path, args: &[&str]) -> anyhow::Result<Command> {
     let mut command = Command::new(sysroot.join("bin/cargo"));
-    command.env("RUSTC", sysroot.join("bin/rustc"));
+    command.env("RUSTC", sysroot.join("bin/rustc")).env_remove(SYSTEM_OPENSSL);
     prepare(command, args)
+}
+
+/// The cargo that has started xtask.
+fn own_cargo() -> Command {
+    Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
 fn prepare(mut command: Command, args: &[&str]) -> anyhow::Result<Command> {
@@ -231,4 +238,16 @@ fn show(command: &Command) -> String {
     let program = Path::new(command.get_program()).file_stem().unwrap_or(command.get_program());
     let words = std::iter::once(program).chain(command.get_args());
     words.map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_build_for_other_machines_ignores_the_shells_choice_of_openssl() {
+        for command in [portable_cargo(&["metadata"]), toolchain_cargo(Path::new("sysroot"), &["metadata"])] {
+            assert!(command.unwrap().get_envs().any(|variable| variable == (OsStr::new(SYSTEM_OPENSSL), None)));
+        }
+    }
 }

@@ -30,8 +30,6 @@ pub fn build(profile: &str, features: &Features) -> anyhow::Result<Build> {
     let mut cargo = cross_cargo("build", TARGET, profile)?;
     cargo.args([&features.argument(), "--message-format=json-render-diagnostics"]);
     cargo.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
-    // This machine's OpenSSL is for another processor.
-    cargo.env_remove("OPENSSL_NO_VENDOR");
     let messages: Vec<Value> = output(&mut cargo)?.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let binary = messages.iter().find_map(|message| message["executable"].as_str());
     Ok(Build { binary: binary.context("cargo names no binary")?.into(), messages })
