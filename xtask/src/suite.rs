@@ -96,6 +96,8 @@ impl Suite {
             // Most tests spend their time waiting for brokers. Some long checks measure speed and need an idle machine.
             let threads = if self.long { 1 } else { 3 * std::thread::available_parallelism()?.get() };
             tests = cargo(&["nextest", "run", "--no-fail-fast", "--test-threads", &threads.to_string()])?;
+            // The inventory would not notice a test that nextest's configuration leaves out.
+            tests.arg("--ignore-default-filter");
             tests.arg("--cargo-metadata").arg(&described.packages);
             tests.arg("--binaries-metadata").arg(&described.binaries).arg("--");
         } else {
