@@ -29,9 +29,18 @@ pub(crate) enum Scope {
     PrivateCopies,
 }
 
+/// The order in which connections are closed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Stalled,
+    Behind,
+    /// The memory alarm pauses a backend with a whole message in its buffers, which is often more than any receiver holds.
+    TrustedUpload,
+}
+
 struct Candidate<T> {
     owner: T,
-    has_stalled: bool,
+    rank: Rank,
     /// How far the client is behind.
     queued_bytes: usize,
     memory_bytes: usize,
@@ -46,7 +55,7 @@ pub(crate) fn shed(
     kept_bytes: usize,
 ) -> usize {
     let now = Instant::now();
-    let candidates = sessions.filter_map(|session| measure(env.memory(), &session.mailbox, scope, now));
+    let candidates = sessions.filter_map(|session| measure(env.memory(), &session, scope, now));
     let chosen = choose(candidates.collect(), excess_bytes, kept_bytes);
     for Candidate { owner, queued_bytes, .. } in &chosen {
         owner.request_close(Close::shed());
@@ -59,7 +68,8 @@ pub(crate) fn shed(
 }
 
 /// Measures a connection's memory. Returns `None` if closing the connection would free nothing.
-fn measure(memory: &Memory, mailbox: &Arc<Mailbox>, scope: Scope, now: Instant) -> Option<Candidate<Arc<Mailbox>>> {
+fn measure(memory: &Memory, session: &Session, scope: Scope, now: Instant) -> Option<Candidate<Arc<Mailbox>>> {
+    let mailbox = &session.mailbox;
     mailbox.with(|state| {
         let (progress, queue) = (&state.progress, &state.queue);
         let is_silent_in_alarm = memory.has_alarm() && progress.silence(now) >= SILENCE_IN_ALARM;
@@ -79,14 +89,22 @@ fn measure(memory: &Memory, mailbox: &Arc<Mailbox>, scope: Scope, now: Instant) 
         };
         let (queued_bytes, memory_bytes) = (buffered + in_queue, buffered + of_queue);
         let counts = queued_bytes > 0 && state.close.is_none() && !state.has_ended;
-        counts.then(|| Candidate { owner: mailbox.clone(), has_stalled, queued_bytes, memory_bytes })
+        let is_upload = !mailbox.holds_output() && buffered > in_queue;
+        let rank = if has_stalled {
+            Rank::Stalled
+        } else if is_upload && session.caller.is_trusted() {
+            Rank::TrustedUpload
+        } else {
+            Rank::Behind
+        };
+        counts.then(|| Candidate { owner: mailbox.clone(), rank, queued_bytes, memory_bytes })
     })
 }
 
 fn choose<T>(mut candidates: Vec<Candidate<T>>, excess_bytes: usize, kept_bytes: usize) -> Vec<Candidate<T>> {
     let total: usize = candidates.iter().map(|candidate| candidate.memory_bytes).sum();
     let mut wanted = excess_bytes.min(total.saturating_sub(kept_bytes));
-    candidates.sort_unstable_by_key(|candidate| Reverse((candidate.has_stalled, candidate.queued_bytes)));
+    candidates.sort_unstable_by_key(|candidate| (candidate.rank, Reverse(candidate.queued_bytes)));
     candidates.retain(|candidate| {
         let is_needed = wanted > 0;
         wanted = wanted.saturating_sub(candidate.memory_bytes);
@@ -105,11 +123,25 @@ mod tests {
             let queues = [('a', 10), ('b', 50), ('c', 30), ('d', 5)];
             let all = queues.map(|(owner, bytes)| Candidate {
                 owner,
-                has_stalled: owner == 'd',
+                rank: if owner == 'd' { Rank::Stalled } else { Rank::Behind },
                 queued_bytes: bytes,
                 memory_bytes: bytes,
             });
             let chosen: String = choose(all.into(), excess, kept).iter().map(|one| one.owner).collect();
+            assert_eq!(chosen, expected);
+        }
+    }
+
+    #[test]
+    fn a_trusted_upload_is_shed_last_and_only_if_it_exceeds_the_kept_bytes() {
+        for (kept, expected) in [(50, "b"), (49, "ba")] {
+            let all = [('a', Rank::TrustedUpload, 50), ('b', Rank::Behind, 10)].map(|(owner, rank, bytes)| Candidate {
+                owner,
+                rank,
+                queued_bytes: bytes,
+                memory_bytes: bytes,
+            });
+            let chosen: String = choose(all.into(), 999, kept).iter().map(|one| one.owner).collect();
             assert_eq!(chosen, expected);
         }
     }

@@ -4,10 +4,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::{self, Event, Packet, Publish, kind};
-use ciqadamq_tests::{Version, WAIT, eventually};
+use ciqadamq_tests::{Client, Host, Version, WAIT, eventually};
 
-use super::phones::TICK;
-use super::{clean, connect, options, payload, persistent, subscriber};
+use super::phones::{CLEAN, TICK, with_own_topics};
+use super::{LIMIT_BYTES, clean, connect, limited, options, payload, persistent, shed_connections, subscriber};
 use crate::backends::amqp::native::Native;
 
 /// The upload takes over 6 s, and the Keep Alive would end after 4.5 s.
@@ -58,4 +58,34 @@ fn incomplete_uploads_above_the_budget_stop_no_delivery() {
         sender.send(rest);
         assert!(sender.expect_ack(kind::PUBACK, 1) < 0x80);
     }
+}
+
+#[test]
+fn a_backend_that_the_alarm_pauses_keeps_its_connection_while_users_hold_memory() {
+    let host = Host::build();
+    let node = Native::start(host.run(limited()));
+    let set_percent = |percent| host.set_resident_bytes(Some(LIMIT_BYTES as i64 / 100 * percent));
+    set_percent(50);
+    let mut backend = connect(&node, &clean(&node, "backend"));
+    let mut phones = with_own_topics(&node, 60, CLEAN);
+    let begin_upload = |client: &mut Client, topic: &str, bytes| {
+        let mut upload = mqtt::publish(Version::V5, &Publish::new(topic, payload(0, 1, bytes), 1), 1);
+        let rest = upload.split_off(upload.len() - 1);
+        client.send(&upload);
+        rest
+    };
+    // The backend holds more than any phone, and for longer.
+    let rest = begin_upload(&mut backend, "upload", 900_000);
+    for (phone, topic) in &mut phones {
+        begin_upload(phone, topic, 400_000);
+    }
+    let metric = |name| node.broker.rest.metric(name, &[]);
+    eventually("the node has read the uploads", || (metric("ciqadamq_buffered_bytes") > 24.9e6).then_some(()));
+
+    set_percent(91);
+    eventually("the alarm is on", || (metric("ciqadamq_memory_alarm") == 1.0).then_some(()));
+    backend.send(&rest);
+    eventually("the node disconnects a client", || (shed_connections(&node) > 0.0).then_some(()));
+    set_percent(50);
+    assert!(backend.expect_ack(kind::PUBACK, 1) < 0x80);
 }
