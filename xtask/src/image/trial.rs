@@ -17,27 +17,36 @@ const UID: &str = "10001";
 const TOKEN_FILE: &str = "/var/lib/ciqadamq/api-token";
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const QUICK_START_SECS_MAX: &str = "60";
-const EXPECTED: [&str; 2] = ["chat/u1/m/all hello, all devices of u1", "chatsync hello, backend"];
+const EXPECTED: [&str; 2] = ["chat/u1/m/all hello, all devices of u1", " hello, backend"];
 
 pub(super) fn run(image: &str) -> anyhow::Result<()> {
     let dir = target_directory()?.join("xtask/image");
     fs::create_dir_all(dir.join("data")).with_context(|| dir.display().to_string())?;
     let logs = || format!("the logs are in {}", dir.display());
-    single_node(image, &dir).with_context(logs)?;
+    single_node(image, &[], &script(), &dir).with_context(logs)?;
     println!("the quick start works on a single node, which runs as user {UID}");
+    let [_, config] = quick_start::ARGUMENTS;
+    let options = [
+        format!("--volume={}:/etc/ciqadamq/chat.toml:ro", root().join(config).display()),
+        "--env=CIQADAMQ_CONFIG=/etc/ciqadamq/chat.toml".to_owned(),
+        "--env=DB_URL=sled:///var/lib/ciqadamq/users".to_owned(),
+    ];
+    let as_written = quick_start::lines().collect::<Vec<_>>().join("\n");
+    single_node(image, &options, &as_written, &dir).with_context(logs)?;
+    println!("the quick start works as it is written, with {config}");
     three_nodes(image, &dir).with_context(logs)?;
     println!("the quick start works across three nodes with deploy/cluster.toml");
     Ok(())
 }
 
-fn single_node(image: &str, dir: &Path) -> anyhow::Result<()> {
+fn single_node(image: &str, options: &[String], script: &str, dir: &Path) -> anyhow::Result<()> {
     let mut hosts = Hosts::create(image, 1)?;
-    hosts.start(1, &[], &dir.join("single.log"))?;
-    wait_ready(&hosts, 1, &[])?;
+    hosts.start(1, options, &dir.join("single.log"))?;
+    wait_ready(&hosts, 1, options)?;
     let owner = output(hosts.inside(1, "stat").args(["--format=%u", TOKEN_FILE]))?;
     ensure!(owner == UID, "the broker runs as user {owner}");
     let token = output(hosts.inside(1, "cat").arg(TOKEN_FILE))?;
-    follow(hosts.beside(1, "timeout"), &script(), &token, dir)
+    follow(hosts.beside(1, "timeout"), script, &token, dir)
 }
 
 fn three_nodes(image: &str, dir: &Path) -> anyhow::Result<()> {
@@ -76,6 +85,7 @@ fn wait_ready(hosts: &Hosts, node: u8, options: &[String]) -> anyhow::Result<()>
     Ok(())
 }
 
+/// The quick start for a broker with the default ACL.
 fn script() -> String {
     quick_start::lines_for_defaults().collect::<Vec<_>>().join("\n")
 }
