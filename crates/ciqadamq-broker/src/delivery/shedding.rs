@@ -29,18 +29,10 @@ pub(crate) enum Scope {
     PrivateCopies,
 }
 
-/// The order in which connections are closed.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
-    Stalled,
-    Behind,
-    /// The memory alarm pauses a backend with a whole message in its buffers, which is often more than any receiver holds.
-    TrustedUpload,
-}
-
 struct Candidate<T> {
     owner: T,
-    rank: Rank,
+    has_stalled: bool,
+    is_trusted_upload: bool,
     /// How far the client is behind.
     queued_bytes: usize,
     memory_bytes: usize,
@@ -89,22 +81,25 @@ fn measure(memory: &Memory, session: &Session, scope: Scope, now: Instant) -> Op
         };
         let (queued_bytes, memory_bytes) = (buffered + in_queue, buffered + of_queue);
         let counts = queued_bytes > 0 && state.close.is_none() && !state.has_ended;
-        let is_upload = !mailbox.holds_output() && buffered > in_queue;
-        let rank = if has_stalled {
-            Rank::Stalled
-        } else if is_upload && session.caller.is_trusted() {
-            Rank::TrustedUpload
-        } else {
-            Rank::Behind
-        };
-        counts.then(|| Candidate { owner: mailbox.clone(), rank, queued_bytes, memory_bytes })
+        let is_trusted_upload = session.caller.is_trusted() && !mailbox.holds_output() && buffered > in_queue;
+        counts.then(|| Candidate { owner: mailbox.clone(), has_stalled, is_trusted_upload, queued_bytes, memory_bytes })
     })
 }
 
 fn choose<T>(mut candidates: Vec<Candidate<T>>, excess_bytes: usize, kept_bytes: usize) -> Vec<Candidate<T>> {
     let total: usize = candidates.iter().map(|candidate| candidate.memory_bytes).sum();
     let mut wanted = excess_bytes.min(total.saturating_sub(kept_bytes));
-    candidates.sort_unstable_by_key(|candidate| (candidate.rank, Reverse(candidate.queued_bytes)));
+    candidates.sort_unstable_by_key(|candidate| Reverse((candidate.has_stalled, candidate.queued_bytes)));
+    // The memory alarm pauses a backend with a whole message in its buffers, which is often more than any receiver holds.
+    // Such uploads get only half of the kept bytes, or a few of them would cost every small queue its connection.
+    let mut spared_room = kept_bytes / 2;
+    candidates.retain(|candidate| {
+        let is_spared = candidate.is_trusted_upload && candidate.memory_bytes <= spared_room;
+        if is_spared {
+            spared_room -= candidate.memory_bytes;
+        }
+        !is_spared
+    });
     candidates.retain(|candidate| {
         let is_needed = wanted > 0;
         wanted = wanted.saturating_sub(candidate.memory_bytes);
@@ -123,7 +118,8 @@ mod tests {
             let queues = [('a', 10), ('b', 50), ('c', 30), ('d', 5)];
             let all = queues.map(|(owner, bytes)| Candidate {
                 owner,
-                rank: if owner == 'd' { Rank::Stalled } else { Rank::Behind },
+                has_stalled: owner == 'd',
+                is_trusted_upload: false,
                 queued_bytes: bytes,
                 memory_bytes: bytes,
             });
@@ -133,16 +129,20 @@ mod tests {
     }
 
     #[test]
-    fn a_trusted_upload_is_shed_last_and_only_if_it_exceeds_the_kept_bytes() {
-        for (kept, expected) in [(50, "b"), (49, "ba")] {
-            let all = [('a', Rank::TrustedUpload, 50), ('b', Rank::Behind, 10)].map(|(owner, rank, bytes)| Candidate {
-                owner,
-                rank,
-                queued_bytes: bytes,
-                memory_bytes: bytes,
-            });
-            let chosen: String = choose(all.into(), 999, kept).iter().map(|one| one.owner).collect();
-            assert_eq!(chosen, expected);
+    fn trusted_uploads_stay_within_half_of_the_kept_bytes_and_cost_no_small_queue_its_connection() {
+        // `u` is a trusted upload, `p` a phone's picture and `t` a text.
+        for (holders, expected) in [("upppptt", "pp"), ("uuuuutt", "uuu"), ("uuuupptt", "uuu")] {
+            let candidate = |owner| {
+                let bytes = match owner {
+                    'u' => 40,
+                    'p' => 30,
+                    _ => 1,
+                };
+                let is_trusted_upload = owner == 'u';
+                Candidate { owner, has_stalled: false, is_trusted_upload, queued_bytes: bytes, memory_bytes: bytes }
+            };
+            let chosen = choose(holders.chars().map(candidate).collect(), 999, 110);
+            assert_eq!(chosen.iter().map(|one| one.owner).collect::<String>(), expected, "{holders}");
         }
     }
 }
