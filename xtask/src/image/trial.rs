@@ -17,7 +17,6 @@ const UID: &str = "10001";
 const TOKEN_FILE: &str = "/var/lib/ciqadamq/api-token";
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const QUICK_START_SECS_MAX: &str = "60";
-const EXPECTED: [&str; 2] = ["chat/u1/m/all hello, all devices of u1", " hello, backend"];
 
 pub(super) fn run(image: &str) -> anyhow::Result<()> {
     let dir = target_directory()?.join("xtask/image");
@@ -94,6 +93,9 @@ fn script() -> String {
 fn follow(mut timeout: Command, script: &str, token: &str, dir: &Path) -> anyhow::Result<()> {
     fs::write(dir.join("data/api-token"), token).with_context(|| dir.display().to_string())?;
     let said = output(timeout.args([QUICK_START_SECS_MAX, "bash", "-eu", "-c", script]).current_dir(dir))?;
-    ensure!(EXPECTED.iter().all(|line| said.contains(line)), "a message of the quick start is missing:\n{said}");
+    let topic = script.lines().find_map(|line| line.strip_suffix(" -m 'hello, backend'")?.rsplit(' ').next());
+    let topic = topic.context("the quick start sends nothing to the backend")?;
+    let expected = ["chat/u1/m/all hello, all devices of u1", &format!("{topic} hello, backend")];
+    ensure!(expected.iter().all(|line| said.contains(line)), "a message of the quick start is missing:\n{said}");
     Ok(())
 }
