@@ -16,7 +16,7 @@ use crate::options::{BrokerOptions, Toml};
 use crate::ports::free_addresses;
 use crate::rest::Rest;
 use crate::socket::Security;
-use crate::wait::eventually_within;
+use crate::wait::{WAIT, eventually_within, happens_within};
 use crate::watcher::Watcher;
 use crate::zones::bind_mounts;
 
@@ -178,6 +178,17 @@ impl Broker {
     /// The resident memory in KiB. `None` on a system without `/proc`.
     pub fn resident_kb(&self) -> Option<u64> {
         self.status_kb("VmRSS:")
+    }
+
+    /// Waits for the resident memory to fall below `kb`. One sample after a burst shows no leak, because the log keeps
+    /// a copy of its entries until the next sync, and the allocator returns memory a second later.
+    ///
+    /// # Panics
+    /// If the memory stays higher, and on a system without `/proc`.
+    #[track_caller]
+    pub fn wait_resident_below(&self, kb: u64) {
+        let resident_kb = || self.resident_kb().expect("this test needs /proc");
+        assert!(happens_within(WAIT, || resident_kb() < kb), "{} KB stay resident, instead of {kb}", resident_kb());
     }
 
     /// The highest resident memory so far.

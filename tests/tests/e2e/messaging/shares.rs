@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ciqadamq_tests::mqtt::{Connect, id};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Cluster, Version, WAIT};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Cluster, Version, WAIT, eventually};
 
 const JOBS: u32 = 10;
 
@@ -201,10 +201,12 @@ fn nothing_is_lost_while_members_come_and_go() {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-/// A message that is too large for its member is skipped and not redistributed, so it must not stay in memory.
+/// A message that is too large for its member is skipped and not redistributed, so it must stay neither in the store
+/// nor in memory.
 #[test]
 fn what_is_too_large_for_a_member_leaves_nothing() {
     const KB: u64 = 200;
+    const MESSAGES: u32 = 500;
     let broker = Broker::start_default();
     let root = broker.superuser("root");
     let mut connect = root.connect(Version::V5, "small");
@@ -213,14 +215,15 @@ fn what_is_too_large_for_a_member_leaves_nothing() {
     small.subscribe(&["$share/workers/jobs"]);
     let mut backend = broker.client(&root, Version::V5, "backend");
     let payload = "x".repeat(KB as usize * 1024);
-    let mut publish = |times: u64| {
-        for _ in 0..times {
-            backend.publish_ok("jobs", &payload, 1);
-        }
-        broker.resident_kb()
-    };
-    let before = publish(20).expect("this test needs /proc");
-    let grown = publish(200).unwrap().saturating_sub(before);
-    assert!(grown < 200 * KB / 2, "{grown} KB");
+    let before = broker.resident_kb().expect("this test needs /proc");
+    for _ in 0..MESSAGES {
+        backend.publish_ok("jobs", &payload, 1);
+    }
+    eventually("each message is skipped once, and leaves the store", || {
+        let skipped = broker.rest.metric("ciqadamq_delivery_too_large_total", &[]);
+        let stored = broker.rest.metric("ciqadamq_session_store_messages", &[]);
+        (skipped == f64::from(MESSAGES) && stored == 0.0).then_some(())
+    });
+    broker.wait_resident_below(before + u64::from(MESSAGES) * KB / 4);
     assert!(small.ping());
 }

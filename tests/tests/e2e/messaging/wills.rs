@@ -221,12 +221,12 @@ fn a_client_that_comes_and_goes_leaves_nothing_of_its_connections() {
             let (phone, _) = broker.connect(&connect.will(will(500))).accepted();
             phone.disconnect_with(reason::WITH_WILL, &Properties::new());
         }
-        broker.resident_kb()
     };
-    let before = come_and_go(20).expect("this test needs /proc");
+    come_and_go(20);
+    let before = broker.resident_kb().expect("this test needs /proc");
     let times = 300;
-    let grown = come_and_go(times).unwrap().saturating_sub(before);
-    assert!(grown < times * KB / 2, "{grown} KB");
+    come_and_go(times);
+    broker.wait_resident_below(before + times * KB / 2);
 }
 
 #[test]
