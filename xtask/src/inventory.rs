@@ -100,7 +100,7 @@ fn left_out(sources: &[Source], binaries: &[Binary], root: &Path) -> Vec<String>
     for source in sources {
         let file = source.path.strip_prefix(root).unwrap_or(&source.path).display();
         let built: Vec<&Binary> = binaries.iter().filter(|binary| binary.sources.contains(&source.path)).collect();
-        if built.is_empty() && (source.generates_tests || !source.tests.is_empty()) {
+        if built.is_empty() && !source.tests.is_empty() {
             problems
                 .push(format!("{file}: no test binary includes it; check its `mod`, `test` and `required-features`"));
             continue;

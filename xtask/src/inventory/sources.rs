@@ -19,10 +19,8 @@ const SCRIPT_RUNNERS: [&str; 6] =
 pub struct Source {
     /// Its path, below the directory that was read.
     pub path: PathBuf,
-    /// The names of its test functions, without their modules.
+    /// The names of its test functions, without their modules. Of the tests that a macro call makes, it has the first.
     pub tests: Vec<String>,
-    /// Whether it calls a macro that makes tests. Only the compiler knows their names.
-    pub generates_tests: bool,
     /// Whether its documentation has Rust examples, or includes a page that may have some.
     pub has_examples: bool,
     /// Whether it has tests in JavaScript or Python.
@@ -50,10 +48,10 @@ pub fn read(dir: &Path) -> anyhow::Result<Vec<Source>> {
     let declared: Vec<Declared<'_>> = rust.iter().map(|(text, _)| Declared::scan(text)).collect();
     let calls: Vec<String> = declared.iter().flat_map(|it| &it.macros).map(|name| format!("{name}!")).collect();
     for ((text, path), declared) in rust.iter().zip(&declared) {
+        let generated = calls.iter().flat_map(|call| first_arguments(call, text));
         sources.push(Source {
             path: path.clone(),
-            tests: declared.tests.iter().map(ToString::to_string).collect(),
-            generates_tests: text.lines().any(|line| calls.iter().any(|call| line.trim_start().starts_with(call))),
+            tests: declared.tests.iter().copied().chain(generated).map(String::from).collect(),
             has_examples: has_examples(text),
             has_script_tests: false,
         });
@@ -101,6 +99,20 @@ impl<'a> Declared<'a> {
         }
         declared
     }
+}
+
+/// The first word after each `call` that begins a line. A macro that makes tests must name one of them by that word.
+fn first_arguments<'a>(call: &str, text: &'a str) -> Vec<&'a str> {
+    let mut lines = text.lines().map(str::trim_start).filter(|line| !line.starts_with("//"));
+    let mut arguments = Vec::new();
+    while let Some(rest) = lines.find_map(|line| line.strip_prefix(call)) {
+        arguments.extend(first_word(rest).or_else(|| first_word(lines.next()?)));
+    }
+    arguments
+}
+
+fn first_word(text: &str) -> Option<&str> {
+    text.split(|letter: char| !letter.is_alphanumeric() && letter != '_').find(|word| !word.is_empty())
 }
 
 /// Whether a line starts with `#[test]` or an attribute such as `#[tokio::test(...)]`, perhaps in a macro's repetition.

@@ -5,6 +5,8 @@ use super::*;
 const MANIFEST: &str = "[workspace]\n[package]\nname = \"sample\"\nedition = \"2024\"\n[features]\nrare = []\n";
 const TEST: &str = "#[test]\nfn works() {}\n";
 const EXAMPLE: &str = "/// ```\n/// assert!(true);\n/// ```\npub fn documented() {}\n";
+/// In two parts, or `targets` would take this crate for one whose tests a macro names.
+const MACRO: &str = concat!("macro_rules! cases {\n($($name:ident)*) => {\n$(#[test]\nfn ", "$name() {})*\n};\n}\n");
 
 fn write(files: &[(&str, &str)]) -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
@@ -47,11 +49,8 @@ fn doctest_false_is_found_if_the_crate_has_examples() {
 
 #[test]
 fn a_required_feature_and_a_missing_mod_are_found() {
-    // In two parts, or `targets` would take this crate for one whose tests a macro names.
-    let with_macro =
-        concat!("macro_rules! cases {\n($($name:ident)*) => {\n$(#[test]\nfn ", "$name() {})*\n};\n}\nmod listed;");
     let files = [
-        ("src/lib.rs", with_macro),
+        ("src/lib.rs", &*format!("{MACRO}mod listed;")),
         ("src/listed.rs", "cases!(one two);"),
         ("src/unlisted.rs", "cases!(one two);"),
         ("tests/forgotten/cases.rs", "#[tokio::test(flavor = \"multi_thread\")]\n#[ignore]\nasync fn works() {}"),
@@ -68,6 +67,15 @@ fn a_required_feature_and_a_missing_mod_are_found() {
 fn a_test_behind_a_cfg_is_found_even_if_another_has_its_name() {
     let library = format!("#[test]\nfn other() {{}}\n#[cfg(feature = \"rare\")]\nmod rare {{\n{TEST}}}\n{TEST}");
     assert_eq!(problems("", &[("src/lib.rs", &library)]), ["src/lib.rs: a test named `works` is not compiled"; 2]);
+}
+
+#[test]
+fn a_macro_call_behind_a_cfg_is_found() {
+    let calls = "cases!(one two);\n#[cfg(feature = \"rare\")]\ncases! {\n// A comment.\nthree\nfour\n}\n";
+    assert_eq!(
+        problems("", &[("src/lib.rs", &format!("{MACRO}{calls}"))]),
+        ["src/lib.rs: a test named `three` is not compiled"]
+    );
 }
 
 #[test]
