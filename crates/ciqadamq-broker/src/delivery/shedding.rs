@@ -21,6 +21,9 @@ use crate::sessions::session::Session;
 const SILENCE_IN_ALARM: Duration = Duration::from_secs(3);
 /// Input and unstored payloads count after this time, by which a fast client has completed its packet.
 const GRACE: Duration = Duration::from_secs(1);
+/// The same for the input of a trusted login. The memory alarm pauses a backend with a whole message in its buffers, and
+/// closing the slow receivers ends the alarm within this time. If that does not, the paused uploads may be keeping it on.
+const TRUSTED_INPUT_GRACE: Duration = Duration::from_secs(10);
 
 /// The memory that is to be freed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,7 +35,6 @@ pub(crate) enum Scope {
 struct Candidate<T> {
     owner: T,
     has_stalled: bool,
-    is_trusted_upload: bool,
     /// How far the client is behind.
     queued_bytes: usize,
     memory_bytes: usize,
@@ -62,13 +64,14 @@ pub(crate) fn shed(
 /// Measures a connection's memory. Returns `None` if closing the connection would free nothing.
 fn measure(memory: &Memory, session: &Session, scope: Scope, now: Instant) -> Option<Candidate<Arc<Mailbox>>> {
     let mailbox = &session.mailbox;
+    let grace = if session.caller.is_trusted() && !mailbox.holds_output() { TRUSTED_INPUT_GRACE } else { GRACE };
     mailbox.with(|state| {
         let (progress, queue) = (&state.progress, &state.queue);
         let is_silent_in_alarm = memory.has_alarm() && progress.silence(now) >= SILENCE_IN_ALARM;
         let has_stalled = mailbox.holds_output() && (progress.has_stalled(now) || is_silent_in_alarm);
         let buffered = match scope {
             Scope::PrivateCopies if has_stalled => mailbox.private_bytes(),
-            Scope::All if progress.age(now) < GRACE => 0,
+            Scope::All if progress.age(now) < grace => 0,
             Scope::All if has_stalled || !mailbox.holds_output() => mailbox.held_bytes(),
             Scope::All => memory.payloads().unstored_share(mailbox, state),
             Scope::PrivateCopies => 0,
@@ -81,8 +84,7 @@ fn measure(memory: &Memory, session: &Session, scope: Scope, now: Instant) -> Op
         };
         let (queued_bytes, memory_bytes) = (buffered + in_queue, buffered + of_queue);
         let counts = queued_bytes > 0 && state.close.is_none() && !state.has_ended;
-        let is_trusted_upload = session.caller.is_trusted() && !mailbox.holds_output() && buffered > in_queue;
-        counts.then(|| Candidate { owner: mailbox.clone(), has_stalled, is_trusted_upload, queued_bytes, memory_bytes })
+        counts.then(|| Candidate { owner: mailbox.clone(), has_stalled, queued_bytes, memory_bytes })
     })
 }
 
@@ -90,16 +92,6 @@ fn choose<T>(mut candidates: Vec<Candidate<T>>, excess_bytes: usize, kept_bytes:
     let total: usize = candidates.iter().map(|candidate| candidate.memory_bytes).sum();
     let mut wanted = excess_bytes.min(total.saturating_sub(kept_bytes));
     candidates.sort_unstable_by_key(|candidate| Reverse((candidate.has_stalled, candidate.queued_bytes)));
-    // The memory alarm pauses a backend with a whole message in its buffers, which is often more than any receiver holds.
-    // Such uploads get only half of the kept bytes, or a few of them would cost every small queue its connection.
-    let mut spared_room = kept_bytes / 2;
-    candidates.retain(|candidate| {
-        let is_spared = candidate.is_trusted_upload && candidate.memory_bytes <= spared_room;
-        if is_spared {
-            spared_room -= candidate.memory_bytes;
-        }
-        !is_spared
-    });
     candidates.retain(|candidate| {
         let is_needed = wanted > 0;
         wanted = wanted.saturating_sub(candidate.memory_bytes);
@@ -119,30 +111,11 @@ mod tests {
             let all = queues.map(|(owner, bytes)| Candidate {
                 owner,
                 has_stalled: owner == 'd',
-                is_trusted_upload: false,
                 queued_bytes: bytes,
                 memory_bytes: bytes,
             });
             let chosen: String = choose(all.into(), excess, kept).iter().map(|one| one.owner).collect();
             assert_eq!(chosen, expected);
-        }
-    }
-
-    #[test]
-    fn trusted_uploads_stay_within_half_of_the_kept_bytes_and_cost_no_small_queue_its_connection() {
-        // `u` is a trusted upload, `p` a phone's picture and `t` a text.
-        for (holders, expected) in [("upppptt", "pp"), ("uuuuutt", "uuu"), ("uuuupptt", "uuu")] {
-            let candidate = |owner| {
-                let bytes = match owner {
-                    'u' => 40,
-                    'p' => 30,
-                    _ => 1,
-                };
-                let is_trusted_upload = owner == 'u';
-                Candidate { owner, has_stalled: false, is_trusted_upload, queued_bytes: bytes, memory_bytes: bytes }
-            };
-            let chosen = choose(holders.chars().map(candidate).collect(), 999, 110);
-            assert_eq!(chosen.iter().map(|one| one.owner).collect::<String>(), expected, "{holders}");
         }
     }
 }
