@@ -21,9 +21,6 @@ use crate::sessions::session::Session;
 const SILENCE_IN_ALARM: Duration = Duration::from_secs(3);
 /// Input and unstored payloads count after this time, by which a fast client has completed its packet.
 const GRACE: Duration = Duration::from_secs(1);
-/// The same for the input of a trusted login. The memory alarm pauses a backend with a whole message in its buffers, and
-/// closing the slow receivers ends the alarm within this time. If that does not, the paused uploads may be keeping it on.
-const TRUSTED_INPUT_GRACE: Duration = Duration::from_secs(10);
 
 /// The memory that is to be freed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,7 +46,7 @@ pub(crate) fn shed(
     kept_bytes: usize,
 ) -> usize {
     let now = Instant::now();
-    let candidates = sessions.filter_map(|session| measure(env.memory(), &session, scope, now));
+    let candidates = sessions.filter_map(|session| measure(env.memory(), &session.mailbox, scope, now));
     let chosen = choose(candidates.collect(), excess_bytes, kept_bytes);
     for Candidate { owner, queued_bytes, .. } in &chosen {
         owner.request_close(Close::shed());
@@ -62,16 +59,14 @@ pub(crate) fn shed(
 }
 
 /// Measures a connection's memory. Returns `None` if closing the connection would free nothing.
-fn measure(memory: &Memory, session: &Session, scope: Scope, now: Instant) -> Option<Candidate<Arc<Mailbox>>> {
-    let mailbox = &session.mailbox;
-    let grace = if session.caller.is_trusted() && !mailbox.holds_output() { TRUSTED_INPUT_GRACE } else { GRACE };
+fn measure(memory: &Memory, mailbox: &Arc<Mailbox>, scope: Scope, now: Instant) -> Option<Candidate<Arc<Mailbox>>> {
     mailbox.with(|state| {
         let (progress, queue) = (&state.progress, &state.queue);
         let is_silent_in_alarm = memory.has_alarm() && progress.silence(now) >= SILENCE_IN_ALARM;
         let has_stalled = mailbox.holds_output() && (progress.has_stalled(now) || is_silent_in_alarm);
         let buffered = match scope {
             Scope::PrivateCopies if has_stalled => mailbox.private_bytes(),
-            Scope::All if progress.age(now) < grace => 0,
+            Scope::All if progress.age(now) < GRACE => 0,
             Scope::All if has_stalled || !mailbox.holds_output() => mailbox.held_bytes(),
             Scope::All => memory.payloads().unstored_share(mailbox, state),
             Scope::PrivateCopies => 0,

@@ -1,6 +1,7 @@
 //! A node's memory does not depend on slow receivers, and its memory alarm stops the publishers.
 
 mod alarm;
+mod backend;
 mod checkpoints;
 mod crowds;
 mod mid_packet;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Cgroup, Client, Host, WAIT, eventually, eventually_within};
 
+use super::backend::Backend;
 use super::phones::{CLEAN, PERSISTENT, Phone, Session, TICK, with_own_topics};
 use super::{assert_peak_within_limit, clean, connect, limited, options, picture, shed_connections, subscriber};
 use crate::backends::amqp::native::Native;
@@ -99,7 +100,7 @@ fn serve_the_fast_phones(node: &Native, phones: usize, session: Session, bytes_m
         }
     }
     slow.iter().for_each(Phone::limit_receive_buffer);
-    let (picture, mut backend) = (&picture(PICTURE_BYTES), connect(node, &clean(node, "backend")));
+    let (picture, mut backend) = (&picture(PICTURE_BYTES), Backend::connect(node));
     thread::scope(|scope| {
         let (running, has_ended) = mpsc::channel::<()>();
         let reading = scope.spawn(move || {
@@ -110,7 +111,7 @@ fn serve_the_fast_phones(node: &Native, phones: usize, session: Session, bytes_m
             slow
         });
         for (topic, fast) in &mut receivers {
-            send_both(&mut backend, topic, picture);
+            backend.publish(&both(topic, picture));
             fast.iter_mut().for_each(|fast| expect_both(fast, picture));
         }
         assert!(receivers.iter_mut().flat_map(|(_, fast)| fast).all(Client::ping));
@@ -119,8 +120,8 @@ fn serve_the_fast_phones(node: &Native, phones: usize, session: Session, bytes_m
     })
 }
 
-fn send_both(backend: &mut Client, topic: &str, picture: &[u8]) {
-    backend.publish_burst([Publish::new(topic, picture, 1), Publish::new(topic, "text", 1)]);
+fn both(topic: &str, picture: &[u8]) -> [Publish; 2] {
+    [Publish::new(topic, picture, 1), Publish::new(topic, "text", 1)]
 }
 
 fn expect_both(phone: &mut Client, picture: &[u8]) {
@@ -162,7 +163,7 @@ mod in_a_cgroup {
                 }
                 let slow = scope.spawn(|| read_slowly(slow, picture));
                 let send = |topic: &String| {
-                    send_both(&mut backend, topic, picture);
+                    backend.publish_burst(both(topic, picture));
                     Instant::now()
                 };
                 let acknowledged: Vec<_> = topics.iter().map(send).collect();
@@ -187,7 +188,7 @@ mod in_a_cgroup {
                 // The first picture shows the broker that the link is fast.
                 backend.send_publish(&Publish::new(&*topic, &picture, 0));
                 assert!(phone.message().payload == picture);
-                send_both(&mut backend, topic, &picture);
+                backend.publish_burst(both(topic, &picture));
             }
             phones.iter_mut().for_each(|(phone, _)| expect_both(phone, &picture));
         });

@@ -10,6 +10,7 @@ use ciqadamq_tests::amqp::{self, Queue};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{BrokerOptions, Cgroup, Client, Connect, eventually_within};
 
+use super::backend::Backend;
 use super::{
     LIMIT_BYTES, assert_peak_within_limit, clean, connect, limited, number_of, options, payload, persistent,
     shed_connections, subscriber,
@@ -183,10 +184,10 @@ fn topic(stream: usize) -> String {
 
 /// No two receivers share a payload.
 fn publish(node: &Native, streams: usize, messages: usize) {
-    let mut backend = connect(node, &clean(node, "backend"));
+    let mut backend = Backend::connect(node);
     for number in 0..messages {
         for stream in 0..streams {
-            backend.publish_burst([Publish::new(topic(stream), payload(stream, number, BYTES), 1)]);
+            backend.publish(&[Publish::new(topic(stream), payload(stream, number, BYTES), 1)]);
         }
     }
 }
