@@ -41,6 +41,7 @@ fuzz_target!(|data: &[u8]| {
                         assert_eq!(object.string(key).expect("a string").as_deref(), Some(text.as_str()));
                     }
                     Value::Bool(flag) => assert_eq!(object.boolean(key).expect("a boolean"), Some(*flag)),
+                    Value::Null => assert!(object.is_null(key) && object.string(key).expect("left out").is_none()),
                     // Of any other type: refused by whoever asks for a string.
                     _ => assert!(object.string(key).is_err()),
                 }
