@@ -11,6 +11,7 @@ mod libraries;
 mod members;
 mod opt_in;
 
+use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
 use ciqadamq_tests::mqtt::{Publish, kind, packet};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Message, Outcome, Response, Version, eventually};
 use serde_json::{Value, json};
@@ -27,7 +28,6 @@ const EPOCH: &str = "$session/epoch";
 const KEY: &str = "x-idempotency-key";
 const DUPLICATES: &str = "ciqadamq_idempotency_duplicates_total";
 const UNSPECIFIED_ERROR: u8 = 0x80;
-const QUOTA_EXCEEDED: u8 = 0x97;
 
 fn with_keys() -> BrokerOptions {
     BrokerOptions::new().set("mqtt.idempotency_keys", 1000)

@@ -12,10 +12,9 @@ mod trust;
 mod untidy;
 mod work;
 
+use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
 use ciqadamq_tests::{Broker, Client, Version, eventually};
 use serde_json::Value;
-
-const QUOTA_EXCEEDED: u8 = 0x97;
 
 /// A superuser with a clean session.
 #[track_caller]

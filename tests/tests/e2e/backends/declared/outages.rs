@@ -1,13 +1,12 @@
 //! A declared group keeps its messages while the backend is down.
 
 use ciqadamq_tests::mqtt::id;
+use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
 use ciqadamq_tests::{BrokerOptions, Outcome, eventually};
 
 use super::*;
 use crate::backends::chat::{event, leave_session};
 use crate::storage::backup::run;
-
-const QUOTA_EXCEEDED: u8 = 0x97;
 
 /// An undeclared group on the same topic shows when the broker would have discarded the messages.
 fn leave_witness(broker: &Broker, account: &Account) {

@@ -5,11 +5,10 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 
 use ciqadamq_tests::Outcome;
+use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
 use ciqadamq_tests::mqtt::{self, id};
 
 use super::*;
-
-const QUOTA_EXCEEDED: u8 = 0x97;
 
 #[test]
 fn messages_and_push_events_outlast_a_crash_while_the_application_is_down() {
