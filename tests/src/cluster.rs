@@ -159,8 +159,18 @@ impl Cluster {
 
     /// Routes the other nodes' messages for node `n` through a proxy. Call it before they start.
     pub fn detour(&mut self, n: u8) -> Detour {
-        let detour = Detour::to(SocketAddr::from((ip(n), self.grpc)));
-        let (straight, around) = (format!("{n}@{}:{}", ip(n), self.grpc), format!("{n}@{}", detour.addr));
+        self.reroute(&format!("{n}@"), SocketAddr::from((ip(n), self.grpc)))
+    }
+
+    /// Like [`Self::detour`], for their calls to its API, which carry the logs and snapshots.
+    pub fn detour_api(&self, n: u8) -> Detour {
+        self.reroute(&format!("{n}@http://"), self[n].rest.addr)
+    }
+
+    /// Puts the address of a new proxy wherever the nodes' files have `target` after `prefix`.
+    fn reroute(&self, prefix: &str, target: SocketAddr) -> Detour {
+        let detour = Detour::to(target);
+        let [straight, around] = [target, detour.addr].map(|addr| format!("{prefix}{addr}"));
         for node in &self.nodes {
             let config = std::fs::read_to_string(node.config()).unwrap();
             std::fs::write(node.config(), config.replace(&straight, &around)).unwrap();
@@ -257,13 +267,6 @@ impl Cluster {
     #[track_caller]
     pub fn stop(&self, n: u8) {
         self[n].signal(Signal::Stop);
-    }
-
-    /// Resumes a paused node. Does nothing if the node is dead.
-    pub fn resume_if_stopped(&mut self, n: u8) {
-        if self[n].runs() {
-            self.resume(n);
-        }
     }
 
     /// Whether nodes can be partitioned. The packet filters identify nodes by their Unix users, which needs root.

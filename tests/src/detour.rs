@@ -2,7 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -20,7 +20,8 @@ pub struct Detour {
 #[derive(Debug)]
 struct State {
     target: Mutex<SocketAddr>,
-    closed: AtomicBool,
+    /// The bytes that may still pass, in both directions together.
+    allowance: AtomicUsize,
     ended: AtomicBool,
 }
 
@@ -29,7 +30,7 @@ impl Detour {
     pub fn to(target: SocketAddr) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let addr = listener.local_addr().unwrap();
-        let state = Arc::new(State { target: target.into(), closed: false.into(), ended: false.into() });
+        let state = Arc::new(State { target: target.into(), allowance: usize::MAX.into(), ended: false.into() });
         let shared = state.clone();
         thread::spawn(move || {
             for from in listener.incoming().map_while(Result::ok) {
@@ -40,6 +41,7 @@ impl Detour {
                 let Ok(to) = TcpStream::connect(target) else { continue };
                 let halves = [(from.try_clone().unwrap(), to.try_clone().unwrap()), (to, from)];
                 for (from, to) in halves {
+                    drop(to.set_nodelay(true));
                     let state = shared.clone();
                     thread::spawn(move || pass(from, to, &state));
                 }
@@ -60,12 +62,17 @@ impl Detour {
 
     /// Stops forwarding, and leaves the connections open.
     pub fn close(&self) {
-        self.state.closed.store(true, Ordering::Release);
+        self.close_after(0);
+    }
+
+    /// Like [`Self::close`], as soon as this many more bytes have passed. The last read may exceed them.
+    pub fn close_after(&self, bytes: usize) {
+        self.state.allowance.store(bytes, Ordering::Release);
     }
 
     /// Resumes forwarding, starting with the bytes that were held back.
     pub fn open(&self) {
-        self.state.closed.store(false, Ordering::Release);
+        self.close_after(usize::MAX);
     }
 }
 
@@ -81,7 +88,8 @@ fn pass(mut from: TcpStream, mut to: TcpStream, state: &State) {
     let mut buffer = [0; 16 * 1024];
     let ended = || state.ended.load(Ordering::Acquire);
     while let Ok(len @ 1..) = from.read(&mut buffer) {
-        while state.closed.load(Ordering::Acquire) && !ended() {
+        let take = |allowance: usize| (allowance > 0).then(|| allowance.saturating_sub(len));
+        while state.allowance.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).is_err() && !ended() {
             thread::sleep(LOOK_EVERY);
         }
         if ended() || to.write_all(&buffer[..len]).is_err() {

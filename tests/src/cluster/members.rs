@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Cluster, FORMED};
+use crate::damage;
 use crate::wait::{eventually, eventually_within};
 
 /// A node's role in the session log.
@@ -50,6 +51,16 @@ impl Cluster {
         voters.sort_unstable();
         eventually_within(FORMED, &format!("the session log has the voters {voters:?}"), || {
             voters.iter().all(|n| self.rafts(*n)["sessions"]["voters"] == json!(voters)).then_some(())
+        });
+    }
+
+    /// Waits until the leader's session log no longer has a text that an absent member has missed. Only then does that
+    /// member need a snapshot, because the leader keeps much more of its log for one that has only just fallen silent.
+    #[track_caller]
+    pub fn wait_log_purged(&self, leader: u8, missed: &str) {
+        let log = self[leader].dir().join("data/sessions/raft/log");
+        eventually_within(FORMED, &format!("the leader has purged `{missed}` from its log"), || {
+            damage::find(&log, missed).is_none().then_some(())
         });
     }
 

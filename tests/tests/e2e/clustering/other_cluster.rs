@@ -1,10 +1,9 @@
 //! A staging site has our replication token, and the name of our node 2 leads to its node 2 for a while.
 
-use std::fs;
 use std::time::Duration;
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Detour, Version, eventually_within, random_token};
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Version, eventually_within, random_token};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const MEMBERS_CHANGED: &str = "the members of the session log have changed";
@@ -14,7 +13,7 @@ fn a_node_of_another_cluster_is_unreachable_until_the_name_leads_to_ours_again()
     let options = BrokerOptions::new().set("api.repl_token", random_token());
     let mut ours = Cluster::prepare(3, |_| options.clone());
     let mut staging = Cluster::prepare(2, |_| options.clone());
-    let (api, links) = (detour_api(&ours, 2), ours.detour(2));
+    let (api, links) = (ours.detour_api(2), ours.detour(2));
     let (our_links, staging_links) = (links.target(), staging.detour(2));
     ours.launch();
     ours.wait_session_voters(&[1, 2, 3]);
@@ -66,7 +65,7 @@ fn a_node_of_another_cluster_is_unreachable_until_the_name_leads_to_ours_again()
 #[test]
 fn a_node_does_not_respond_in_the_place_of_another_of_its_cluster() {
     let mut cluster = Cluster::prepare_lean(3, |_| BrokerOptions::new());
-    let api = detour_api(&cluster, 2);
+    let api = cluster.detour_api(2);
     cluster.launch();
     cluster.wait_session_voters(&[1, 2, 3]);
 
@@ -78,16 +77,6 @@ fn a_node_does_not_respond_in_the_place_of_another_of_its_cluster() {
     api.redirect(cluster[2].rest.addr);
     cluster[2].spawn();
     wait_for_status(&cluster[1], "no problems");
-}
-
-/// Routes the other nodes' calls to the API of node `n` through a proxy.
-fn detour_api(cluster: &Cluster, n: u8) -> Detour {
-    let detour = Detour::to(cluster[n].rest.addr);
-    let [straight, around] = [cluster[n].rest.addr, detour.addr].map(|addr| format!("{n}@http://{addr}"));
-    for node in cluster.nodes() {
-        fs::write(node.config(), fs::read_to_string(node.config()).unwrap().replace(&straight, &around)).unwrap();
-    }
-    detour
 }
 
 #[track_caller]

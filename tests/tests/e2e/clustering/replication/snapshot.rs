@@ -1,24 +1,24 @@
 //! A crash interrupts the transfer of a session snapshot. The user store's own tests cover its raft group.
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{BrokerOptions, Cluster, Role, Signal, Version, WAIT};
+use ciqadamq_tests::{BrokerOptions, Cluster, Detour, Role, Version, WAIT, eventually_within};
 
-use super::devices::Devices;
+use super::devices::{Devices, PAYLOAD};
 use super::files;
 
-/// Together 16 MiB, so that the transfer has many parts.
 const MESSAGES: u8 = 64;
+/// 16 MiB, so that the transfer has many parts.
+const BULK_BYTES: usize = 16 << 20;
 
 fn payload(number: u8) -> Vec<u8> {
-    vec![number; 256 << 10]
+    vec![number; BULK_BYTES / usize::from(MESSAGES)]
 }
 
 #[test]
 fn install_survives_a_kill_of_the_receiver_and_of_the_sender() {
-    let mut cluster = Cluster::start(3, |_| BrokerOptions::new().set("mqtt.checkpoint_bytes", 1 << 20));
+    let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new().set("mqtt.checkpoint_bytes", 1 << 20));
+    let detours: Vec<_> = cluster.ids().map(|node| cluster.detour_api(node)).collect();
+    cluster.launch();
     let mut devices = Devices::create(&cluster[1]);
     for role in [Role::Follower, Role::Leader] {
         let [leader, receiver, _] = cluster.by_role(Role::Leader);
@@ -29,11 +29,13 @@ fn install_survives_a_kill_of_the_receiver_and_of_the_sender() {
         devices.publish(&cluster[leader], 20);
         let mut backend = devices.backend(&cluster[leader]);
         (0..MESSAGES).for_each(|n| backend.publish_burst([Publish::new(&topic, payload(n), 1)]));
+        cluster.wait_log_purged(leader, PAYLOAD);
 
-        pause_during_install(&mut cluster, receiver);
+        let detour = &detours[usize::from(receiver) - 1];
+        stall_transfer(&mut cluster, receiver, detour);
         let victim = if role == Role::Leader { leader } else { receiver };
         cluster.kill(victim);
-        cluster.resume_if_stopped(receiver);
+        detour.open();
         cluster[victim].spawn();
         cluster.wait_ready();
 
@@ -45,19 +47,11 @@ fn install_survives_a_kill_of_the_receiver_and_of_the_sender() {
     }
 }
 
-/// Starts the node and lets it run in short steps, until it has a part of a snapshot on disk.
-fn pause_during_install(cluster: &mut Cluster, node: u8) {
+/// Starts the node, and waits until it has a part of a snapshot on disk. Its detour holds back the second half.
+fn stall_transfer(cluster: &mut Cluster, node: u8, detour: &Detour) {
     let incoming = cluster[node].dir().join("data/sessions/raft/incoming");
     assert!(files(&incoming).is_empty(), "an earlier transfer left files behind");
+    detour.close_after(BULK_BYTES / 2);
     cluster[node].spawn();
-    let deadline = Instant::now() + 4 * WAIT;
-    loop {
-        cluster[node].signal(Signal::Stop);
-        if !files(&incoming).is_empty() {
-            return;
-        }
-        cluster[node].signal(Signal::Continue);
-        assert!(Instant::now() < deadline, "node {node} received no snapshot");
-        thread::sleep(Duration::from_millis(5));
-    }
+    eventually_within(4 * WAIT, "the node has a part of a snapshot", || files(&incoming).pop());
 }

@@ -96,7 +96,9 @@ fn a_cluster_repairs_a_damaged_byte_and_a_snapshot_closes_the_connection() {
     assert!(first.message_within(4 * WAIT).unwrap().payload == video());
 
     cluster.stop(follower);
+    backend.publish_burst([Publish::new("filler", "during the pause", 1).retained()]);
     (0..12).for_each(|_| checkpoint(&cluster[leader], &mut backend));
+    cluster.wait_log_purged(leader, "during the pause");
     cluster.resume(follower);
     eventually_within(4 * WAIT, "a snapshot is installed", || {
         cluster[follower].log().contains("installed a snapshot of the sessions").then_some(())
