@@ -1,5 +1,7 @@
 //! Checkpoints and rewrites of sled that fail, crash or run concurrently with changes.
 
+mod saving;
+
 use std::path::Path;
 
 use super::*;

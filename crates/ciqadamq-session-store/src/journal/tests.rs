@@ -248,3 +248,58 @@ fn the_replay_rewrites_frames_that_may_not_be_durable() {
         assert_eq!(fs::read(segment(dir.path(), 0)).unwrap(), before);
     }
 }
+
+/// Saves logs for the reader's tests in the directory `CIQADAMQ_STORES`.
+#[test]
+#[ignore = "writes fixtures"]
+fn save_logs() {
+    let out = PathBuf::from(std::env::var_os("CIQADAMQ_STORES").unwrap());
+    let begin = |name: &str| {
+        let dir = out.join(name);
+        fs::create_dir_all(&dir).unwrap();
+        let mut journal = Journal::new(&dir, STORE, SEGMENT);
+        journal.rotate().unwrap();
+        (dir, journal)
+    };
+    let size = |n: usize| 1 + n * 2657 % (2 * PAGE);
+
+    let (dir, mut journal) = begin("log-unsynced");
+    let frames: Vec<_> = (0..29).map(|n| (size(n), n < 20 && n % 3 == 1)).collect();
+    let (count, offset) = fill_log(&mut journal, &frames);
+    fs::write(dir.join("durable"), format!("{count} {offset}")).unwrap();
+
+    let (dir, mut journal) = begin("log-synced");
+    let frames: Vec<_> = (0..29).map(|n| (size(n), true)).collect();
+    let (count, offset) = fill_log(&mut journal, &frames);
+    write(&mut journal, 255, 1);
+    fs::write(dir.join("durable"), format!("{count} {offset}")).unwrap();
+
+    let (dir, mut journal) = begin("log-forged");
+    write(&mut journal, 1, 100);
+    journal.sync().unwrap();
+    fs::write(dir.join("durable"), format!("1 {}", journal.end())).unwrap();
+    write(&mut journal, 2, 100);
+    let mut forged = frame(3, 2 << 10);
+    let end = journal.end() as usize;
+    for at in (2 * FRAME_ALIGN..forged.len() - FRAME).step_by(2 * FRAME_ALIGN) {
+        let head = &mut forged[at..at + FRAME];
+        let offset = (end + at) as u64;
+        head[..4].copy_from_slice(&16u32.to_le_bytes());
+        head[8..16].copy_from_slice(&offset.to_le_bytes());
+        head[16..24].copy_from_slice(&offset.to_le_bytes());
+        let own = checksum(STORE + 1, offset, &head[..FRAME - 4]);
+        head[FRAME - 4..].copy_from_slice(&own.to_le_bytes());
+    }
+    journal.append(&mut forged).unwrap();
+
+    let (dir, mut journal) = begin("log-gap");
+    write(&mut journal, 1, 20);
+    journal.sync().unwrap();
+    fs::write(dir.join("durable"), format!("1 {}", journal.end())).unwrap();
+    write(&mut journal, 2, 20);
+    journal.soiled = true;
+    journal.rotate().unwrap();
+    write(&mut journal, 3, 20);
+    journal.sync().unwrap();
+    write(&mut journal, 4, 20);
+}
