@@ -15,7 +15,7 @@ use ciqadamq_core::{
 };
 use ciqadamq_gate::Gate;
 use ciqadamq_session_log::{Durability, LogOptions, SessionLog};
-use ciqadamq_session_store::migration::OldStore;
+use ciqadamq_session_store::OldStore;
 use ciqadamq_user_store::{ReplicatedUsers, StoreConfig, UserStore};
 use prometheus::Registry;
 use tracing::warn;

@@ -10,7 +10,7 @@ use ciqadamq_core::{
     Admission, AnnexReader, FilterCache, Forwarding, Health, Principals, RetainedQuota, UserDirectory,
 };
 use ciqadamq_session_log::{ClusterDeps, SessionLog};
-use ciqadamq_session_store::migration::OldStore;
+use ciqadamq_session_store::OldStore;
 use prometheus::{IntCounterVec, Registry};
 use rmqtt::Result;
 use rmqtt::context::ServerContext;

@@ -12,7 +12,7 @@ use ciqadamq_core::{
 };
 use ciqadamq_gate::{Gate, GateHandle, Handler};
 use ciqadamq_session_log::{ClusterDeps, SessionLog};
-use ciqadamq_session_store::migration::OldStore;
+use ciqadamq_session_store::OldStore;
 use parking_lot::Mutex;
 use prometheus::{IntCounterVec, Registry};
 use rmqtt::Result;

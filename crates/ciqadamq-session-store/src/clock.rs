@@ -1,6 +1,6 @@
 //! The wall clock.
 
-use crate::Millis;
+use crate::records::Millis;
 
 /// The current Unix time in milliseconds.
 pub(crate) fn now() -> Millis {

@@ -4,7 +4,7 @@
 //! Replaying a command that the state has already seen is safe, if all later commands are replayed too.
 
 use crate::records::{
-    Inbound, MessageId, Millis, Origin, Owed, Reached, Seq, SessionNo, SessionRecord, decode_recipient,
+    Inbound, MessageId, Millis, Origin, Owed, Seq, SessionNo, SessionRecord, decode_recipient,
 };
 use crate::wire::{Malformed, Take};
 
@@ -72,7 +72,7 @@ impl<'a> Command<'a> {
                     0 => None,
                     _ => {
                         let (no, packet_id, hash) = (from.u64()?, from.u16()?, from.u64()?);
-                        Some((no, Inbound { packet_id, hash, reached: Reached::Here(id) }))
+                        Some((no, Inbound { packet_id, hash }))
                     }
                 };
                 Self::Publish { id, expires_at, recipients, inbound, message: from.bytes()? }

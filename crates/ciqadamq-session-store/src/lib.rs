@@ -1,54 +1,24 @@
-//! The unreplicated store of sessions, queues and Retained Messages, and its [`migration`] into the session log.
+//! Reads the unreplicated session store of version 2.0.0, and turns it into the steps of an import into the session log.
 //!
-//! The broker uses only [`migration`]. [`Store`], [`engine`] and [`codec`] remain for programs that embed them,
-//! behind the default feature `compat`.
+//! The `reader` loads the sled database (`base`) and replays the log (`journal`) on top of it. [`OldStore`] converts the result.
 
 mod base;
-#[cfg(feature = "compat")]
-mod checkpoint;
 mod clock;
-#[cfg(feature = "compat")]
-pub mod codec;
 mod command;
-#[cfg(feature = "compat")]
-mod compat;
-mod config;
-#[cfg(feature = "compat")]
-mod core;
-#[cfg(feature = "compat")]
-mod encode;
-#[cfg(feature = "compat")]
-pub mod engine;
 mod error;
 mod journal;
-pub mod migration;
-mod open;
+mod migration;
+mod reader;
 mod records;
 mod state;
-#[cfg(feature = "compat")]
-mod store;
 mod subscription;
 #[cfg(test)]
-mod trial;
+mod tests;
 mod wire;
-#[cfg(feature = "compat")]
-mod writer;
 
-#[cfg(feature = "compat")]
-#[allow(deprecated)]
-pub use compat::{Arrived, Notes, Shelves};
-pub use config::{Durability, StoreConfig};
 pub use error::OpenError;
-#[cfg(feature = "compat")]
-pub use error::Refusal;
-pub use open::BEAT_EVERY;
-pub use records::{
-    Heard, Inbound, Leaving, MessageId, Millis, Origin, Owed, Owner, PACKET_IDS, Reached, Seq, SessionNo,
-    SessionRecord, SessionState, Stage, packet_id,
-};
-#[cfg(feature = "compat")]
-pub use store::{Commit, Recipient, Status, Store};
+pub use migration::OldStore;
 
-#[cfg(all(doctest, feature = "compat"))]
+#[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

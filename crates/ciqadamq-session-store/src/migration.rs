@@ -1,11 +1,7 @@
 //! Reads a node's unreplicated store as the steps that import it into the session log.
 
 mod outboxes;
-mod reader;
 mod sessions;
-#[cfg(test)]
-#[cfg(feature = "compat")]
-mod tests;
 
 use std::fs::{self, File};
 use std::io;
@@ -21,10 +17,9 @@ use rmqtt::types::{From, Publish};
 use tracing::error;
 
 use crate::clock::now;
-use crate::journal::sync_dir;
-use crate::open::{aside, base_path, generations};
-use crate::{Millis, OpenError};
-use reader::Reader;
+use crate::error::OpenError;
+use crate::reader::{Reader, bases};
+use crate::records::Millis;
 
 /// The file that marks a store as imported.
 const MARKER: &str = "imported";
@@ -35,6 +30,7 @@ type Emit<'a> = dyn FnMut(Import) -> anyhow::Result<()> + 'a;
 ///
 /// A record that cannot be read is logged and skipped, so that it does not keep the others from their clients.
 pub struct OldStore {
+    dir: PathBuf,
     store: Reader,
     node: NodeId,
     message_expiry_secs: u32,
@@ -56,16 +52,16 @@ impl OldStore {
             return Ok(None);
         }
         let secs = u32::try_from(message_expiry.as_secs()).ok().filter(|secs| *secs > 0);
-        match Reader::open(dir) {
-            Err(OpenError::Corrupt { reason, .. }) => {
-                let path = set_aside(dir).map_err(failed)?;
-                error!(path = %path.display(), reason, "the session store was damaged: it is set aside, and a new one is in use");
-                let text = format!("a damaged store was set aside as {}: {reason}", path.display());
-                health.set("session-store-damage", Condition::Degraded(text));
-                Ok(None)
-            }
-            opened => Ok(Some(Self { store: opened?, node, message_expiry_secs: secs.unwrap_or(u32::MAX) })),
-        }
+        let message_expiry_secs = secs.unwrap_or(u32::MAX);
+        let reason = match Reader::open(dir) {
+            Ok(store) => return Ok(store.map(|store| Self { dir: dir.into(), store, node, message_expiry_secs })),
+            Err(fault) => fault.into_damage(dir)?,
+        };
+        let path = set_aside(dir).map_err(failed)?;
+        error!(path = %path.display(), reason, "the session store was damaged: it is set aside, and a new one is in use");
+        let text = format!("a damaged store was set aside as {}: {reason}", path.display());
+        health.set("session-store-damage", Condition::Degraded(text));
+        Ok(None)
     }
 
     /// Emits all steps before [`Import::SessionsDone`].
@@ -83,8 +79,8 @@ impl OldStore {
 
     /// Closes the store and marks it as imported. Call this after [`Import::Done`] is committed.
     pub fn finish(self) -> io::Result<()> {
-        let dir = self.store.dir().to_owned();
-        drop(self);
+        let Self { dir, store, .. } = self;
+        drop(store);
         File::create(dir.join(MARKER))?.sync_all()?;
         sync_dir(&dir)
     }
@@ -142,17 +138,27 @@ fn parts(dir: &Path) -> io::Result<Vec<PathBuf>> {
         return Ok(Vec::new());
     }
     let log = dir.join("log");
-    let bases = generations(dir)?.into_iter().map(|generation| base_path(dir, generation));
-    Ok(bases.chain(log.try_exists()?.then_some(log)).collect())
+    Ok(bases(dir)?.into_iter().chain(log.try_exists()?.then_some(log)).collect())
 }
 
 fn set_aside(dir: &Path) -> io::Result<PathBuf> {
-    let target = aside(dir);
-    crate::open::make_private(&target)?;
+    let mut name = dir.file_name().unwrap_or_default().to_owned();
+    name.push(format!(".corrupt-{}", now() / 1000));
+    let target = dir.with_file_name(name);
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(&target)?;
     for part in parts(dir)? {
         fs::rename(&part, target.join(part.file_name().unwrap_or_default()))?;
     }
     sync_dir(&target)?;
     sync_dir(dir)?;
     Ok(target)
+}
+
+/// Makes the names in a directory durable.
+fn sync_dir(dir: &Path) -> io::Result<()> {
+    // Other systems cannot open a directory, and leave its durability to the file system.
+    if cfg!(unix) { File::open(dir)?.sync_all() } else { Ok(()) }
 }

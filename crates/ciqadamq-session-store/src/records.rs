@@ -5,91 +5,86 @@ use std::collections::{HashMap, VecDeque};
 use crate::wire::{Malformed, Take};
 
 /// A session of this store; never given out twice.
-pub type SessionNo = u64;
+pub(crate) type SessionNo = u64;
 
 /// A message of this store, in the order in which messages were accepted; never given out twice.
-pub type MessageId = u64;
+pub(crate) type MessageId = u64;
 
 /// Position of a message in one session's queue.
-pub type Seq = u64;
+pub(crate) type Seq = u64;
 
 /// Milliseconds since 1970, UTC.
-pub type Millis = i64;
+pub(crate) type Millis = i64;
 
 /// The store assigns the Packet Identifiers from 1 to this. Higher ones are for messages that are not stored.
-pub const PACKET_IDS: u64 = 49_151;
+const PACKET_IDS: u64 = 49_151;
 
 /// Identifies one hand-over of a session.
 type MoveTag = u64;
 
 /// Identifies a message across nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Origin {
+pub(crate) struct Origin {
     /// The node where it was published.
-    pub node: u64,
+    pub(crate) node: u64,
     /// The low half of its number in that node's store.
-    pub message: u32,
+    pub(crate) message: u32,
 }
 
 /// The owner of a session.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Owner {
+pub(crate) struct Owner {
     /// The user name.
-    pub username: Option<String>,
+    pub(crate) username: Option<String>,
     /// The userid, or `None` if the user directory did not check the login.
-    pub userid: Option<String>,
+    pub(crate) userid: Option<String>,
     /// The directory's revision when the password was checked.
-    pub login: u64,
+    pub(crate) login: u64,
 }
 
 /// A hand-over to another node that has not confirmed it yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Leaving {
+pub(crate) struct Leaving {
     /// The receiving node.
-    pub to: u64,
+    pub(crate) to: u64,
     /// Identifies the hand-over on both nodes.
-    pub tag: MoveTag,
+    pub(crate) tag: MoveTag,
 }
 
 /// A session's attributes, without its subscriptions and queue. It is always replaced as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SessionRecord {
+pub(crate) struct SessionRecord {
     /// The Client Identifier.
-    pub client_id: String,
+    pub(crate) client_id: String,
     /// The session's owner.
-    pub owner: Owner,
+    pub(crate) owner: Owner,
     /// The encoded CONNECT details, without the password.
-    pub connection: Vec<u8>,
+    pub(crate) connection: Vec<u8>,
     /// When the session began.
-    pub created_at: Millis,
+    pub(crate) created_at: Millis,
     /// When its connection ended; `None` while it is online.
-    pub disconnected_at: Option<Millis>,
+    pub(crate) disconnected_at: Option<Millis>,
     /// The Session Expiry Interval in seconds, counted from `disconnected_at`.
-    pub expiry_secs: u32,
+    pub(crate) expiry_secs: u32,
     /// The Will Message in `connection` has yet to be published.
-    pub will_pending: bool,
+    pub(crate) will_pending: bool,
     /// Set while the session moves to another node. It must not be used here.
-    pub leaving: Option<Leaving>,
+    pub(crate) leaving: Option<Leaving>,
     /// The session is still arriving from another node. After a crash, that node keeps it.
-    pub arriving: bool,
+    pub(crate) arriving: bool,
     /// The client's Receive Maximum. After a crash, at most this many queued messages may have been sent; 0 means none.
-    pub receive_maximum: u16,
+    pub(crate) receive_maximum: u16,
 }
 
 impl SessionRecord {
     /// When the session ends; `None` while it is online.
-    pub fn expires_at(&self) -> Option<Millis> {
+    pub(crate) fn expires_at(&self) -> Option<Millis> {
         Some(self.disconnected_at? + i64::from(self.expiry_secs) * 1000)
     }
 
     /// Whether it holds data for another node. No Client Identifier contains U+0000.
     pub(crate) fn is_internal(&self) -> bool {
         self.client_id.starts_with('\0')
-    }
-
-    /// An upper limit on its encoded bytes.
-    pub(crate) fn size(&self) -> u64 {
-        (256 + self.client_id.len() + self.connection.len()) as u64
     }
 
     pub(crate) fn decode(from: &mut Take<'_>) -> Result<Self, Malformed> {
@@ -115,18 +110,13 @@ impl SessionRecord {
     }
 }
 
-/// Bytes that a subscription takes in its session.
-pub(crate) fn size_of_subscription(filter: &str, options: &[u8]) -> u64 {
-    (filter.len() + options.len() + 8) as u64
-}
-
 fn optional(from: &mut Take<'_>) -> Result<Option<String>, Malformed> {
     Ok(if from.u8()? != 0 { Some(from.text()?.to_owned()) } else { None })
 }
 
 /// How far the delivery of a message has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// Not sent yet.
     Queued,
     /// Sent, but not acknowledged.
@@ -137,21 +127,21 @@ pub enum Stage {
 
 /// An entry in a session's queue. All sessions share one copy of the message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Owed {
+pub(crate) struct Owed {
     /// The message's number.
-    pub message: MessageId,
+    pub(crate) message: MessageId,
     /// The position in the session's queue.
-    pub seq: Seq,
+    pub(crate) seq: Seq,
     /// The progress of the delivery.
-    pub stage: Stage,
+    pub(crate) stage: Stage,
     /// QoS 2: the message is queued, but may have been sent just before a crash.
-    pub perhaps_sent: bool,
+    pub(crate) perhaps_sent: bool,
     /// The QoS of the delivery, which is the lower of the publisher's and the subscription's.
-    pub qos: u8,
+    pub(crate) qos: u8,
     /// The RETAIN flag of the delivery.
-    pub retain: bool,
+    pub(crate) retain: bool,
     /// Subscription Identifiers
-    pub subscription_ids: Option<Box<[u32]>>,
+    pub(crate) subscription_ids: Option<Box<[u32]>>,
 }
 
 impl Owed {
@@ -168,12 +158,12 @@ impl Owed {
 
     /// The delivery's Packet Identifier. It derives from the queue position, so it needs no write before sending and
     /// stays the same after a crash.
-    pub fn packet_id(&self) -> u16 {
-        packet_id(self.seq)
+    pub(crate) fn packet_id(&self) -> u16 {
+        (self.seq % PACKET_IDS + 1) as u16
     }
 
     /// Whether the entry still needs its message. After PUBREC it does not.
-    pub fn holds_message(&self) -> bool {
+    pub(crate) fn holds_message(&self) -> bool {
         self.stage != Stage::Received
     }
 
@@ -194,11 +184,6 @@ impl Owed {
     }
 }
 
-/// The Packet Identifier of the message at this position of a queue.
-pub fn packet_id(seq: Seq) -> u16 {
-    (seq % PACKET_IDS + 1) as u16
-}
-
 pub(crate) fn decode_recipient(from: &mut Take<'_>, message: MessageId) -> Result<Owed, Malformed> {
     let seq = from.u64()?;
     let flags = from.u8()?;
@@ -209,42 +194,17 @@ pub(crate) fn decode_recipient(from: &mut Take<'_>, message: MessageId) -> Resul
 
 /// A QoS 2 message that a session's client has published, and not released (PUBREL).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Inbound {
+pub(crate) struct Inbound {
     /// The client's Packet Identifier.
-    pub packet_id: u16,
+    pub(crate) packet_id: u16,
     /// The message's fingerprint. It distinguishes a resent message from a new one with the same identifier.
-    pub hash: u64,
-    /// How far the message has spread. [`Store::publish`](crate::Store::publish) sets it.
-    pub reached: Reached,
+    pub(crate) hash: u64,
 }
 
 impl Inbound {
     pub(crate) fn decode(from: &mut Take<'_>) -> Result<Self, Malformed> {
-        Ok(Self { packet_id: from.u16()?, hash: from.u64()?, reached: Reached::decode(from.u64()?) })
-    }
-}
-
-/// How far a message has got that a client has sent at QoS 2.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reached {
-    /// This store has it under this number. Other nodes may not have it yet.
-    Here(MessageId),
-    /// The node where it was published has stored it. This node and others may not have it yet.
-    There(Origin),
-    /// All nodes have it.
-    All,
-}
-
-impl Reached {
-    /// The tag bit of `There`. Message numbers count up from 1 and never reach it.
-    pub(crate) const THERE: u64 = 1 << 63;
-
-    fn decode(number: u64) -> Self {
-        match number {
-            u64::MAX => Self::All,
-            Self::THERE.. => Self::There(Origin { node: number >> 32 & 0xffff, message: number as u32 }),
-            message => Self::Here(message),
-        }
+        let (packet_id, hash, _nodes_reached) = (from.u16()?, from.u64()?, from.u64()?);
+        Ok(Self { packet_id, hash })
     }
 }
 
@@ -253,15 +213,15 @@ pub(crate) const HEARD_MAX: usize = 1024;
 
 /// Receipts for the latest messages and sessions from another node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Heard {
+pub(crate) struct Heard {
     /// The sending process of that node.
-    pub boot: u64,
+    pub(crate) boot: u64,
     /// The link numbers of that process's messages, in the order in which they were stored.
-    pub numbers: VecDeque<u64>,
+    pub(crate) numbers: VecDeque<u64>,
     /// The messages' numbers in that node's store, from any of its processes and by any route.
-    pub origins: VecDeque<u32>,
+    pub(crate) origins: VecDeque<u32>,
     /// The hand-overs of sessions from that node.
-    pub taken: VecDeque<MoveTag>,
+    pub(crate) taken: VecDeque<MoveTag>,
 }
 
 impl Heard {
@@ -305,29 +265,23 @@ pub(crate) fn remember<T: PartialEq>(all: &mut VecDeque<T>, new: T) {
 
 /// The complete state of one session.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SessionState {
+pub(crate) struct SessionState {
     /// The session's attributes.
-    pub record: SessionRecord,
+    pub(crate) record: SessionRecord,
     /// The encoded options of each Topic Filter. Most sessions have one or two, for which a tree would take three times
     /// the memory.
-    pub subscriptions: HashMap<String, Vec<u8>>,
+    pub(crate) subscriptions: HashMap<String, Vec<u8>>,
     /// The queue, ordered by `seq` and therefore also by message number.
-    pub queue: VecDeque<Owed>,
+    pub(crate) queue: VecDeque<Owed>,
     /// The client's unreleased QoS 2 messages, in order of arrival.
-    pub inbound: Vec<Inbound>,
-    /// The next position in the queue.
-    pub next_seq: Seq,
-    /// sled has a record of this session.
-    pub(crate) in_base: bool,
-    /// The next checkpoint must write this session.
-    pub(crate) touched: bool,
+    pub(crate) inbound: Vec<Inbound>,
 }
 
 impl SessionState {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let from = &mut Take::new(bytes);
         let record = SessionRecord::decode(from)?;
-        let next_seq = from.u64()?;
+        let _next_seq = from.u64()?;
         let subscriptions = (0..from.u32()?)
             .map(|_| Ok((from.text()?.to_owned(), from.bytes()?.to_vec())))
             .collect::<Result<_, Malformed>>()?;
@@ -336,13 +290,7 @@ impl SessionState {
         if !from.is_empty() {
             return Err(Malformed("a session has something behind it"));
         }
-        Ok(Self { record, subscriptions, queue, inbound, next_seq, in_base: true, touched: false })
-    }
-
-    /// An upper limit on the encoded size of the record and the subscriptions.
-    pub(crate) fn size_of_facts(&self) -> u64 {
-        let subscriptions = self.subscriptions.iter().map(|(filter, options)| size_of_subscription(filter, options));
-        self.record.size() + subscriptions.sum::<u64>()
+        Ok(Self { record, subscriptions, queue, inbound })
     }
 
     /// The position before which QoS 2 messages may have been sent when the process died. A send is logged afterwards,

@@ -1,46 +1,9 @@
 //! The binary encoding of records: fixed-width little-endian numbers, and length-prefixed bytes.
-//!
-//! It uses no serialisation library, so that a publish copies its message only once, and so that the log knows the
-//! message's offset within a frame.
 
 /// The bytes are not a valid record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("malformed record: {0}")]
-pub struct Malformed(pub &'static str);
-
-/// Appends values to a buffer.
-#[cfg_attr(not(feature = "compat"), expect(dead_code, reason = "only a writer needs every type"))]
-pub(crate) trait Put {
-    fn u8(&mut self, value: u8);
-    fn u16(&mut self, value: u16);
-    fn u32(&mut self, value: u32);
-    fn u64(&mut self, value: u64);
-    fn i64(&mut self, value: i64);
-    fn bytes(&mut self, value: &[u8]);
-}
-
-impl Put for Vec<u8> {
-    fn u8(&mut self, value: u8) {
-        self.push(value);
-    }
-    fn u16(&mut self, value: u16) {
-        self.extend_from_slice(&value.to_le_bytes());
-    }
-    fn u32(&mut self, value: u32) {
-        self.extend_from_slice(&value.to_le_bytes());
-    }
-    fn u64(&mut self, value: u64) {
-        self.extend_from_slice(&value.to_le_bytes());
-    }
-    fn i64(&mut self, value: i64) {
-        self.extend_from_slice(&value.to_le_bytes());
-    }
-    fn bytes(&mut self, value: &[u8]) {
-        // A packet is at most 256 MiB, so a length fits.
-        self.u32(value.len() as u32);
-        self.extend_from_slice(value);
-    }
-}
+pub(crate) struct Malformed(pub(crate) &'static str);
 
 /// Takes values from the front of a buffer.
 #[derive(Clone, Copy)]

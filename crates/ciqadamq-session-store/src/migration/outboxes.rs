@@ -10,7 +10,7 @@ use rmqtt::types::{Publish, SubRelation, Subscribe};
 use tracing::error;
 
 use super::{Emit, OldStore};
-use crate::{Leaving, MessageId, SessionRecord, SessionState};
+use crate::records::{Leaving, MessageId, SessionRecord, SessionState};
 
 const OUTBOX: &str = "\0outbox/";
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use ciqadamq_core::{Condition, Health};
 use ciqadamq_session_state::{Command, Import, ImportPhase, NodeId, Refusal};
-use ciqadamq_session_store::migration::OldStore;
+use ciqadamq_session_store::OldStore;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;

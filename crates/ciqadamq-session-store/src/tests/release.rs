@@ -1,20 +1,21 @@
 //! The data directories that d2901d0 wrote. `tests/fixtures/README.md` lists their contents.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use ciqadamq_codec::{decode_connection, from_subscription, to_subscription};
-use ciqadamq_core::Condition;
+use ciqadamq_core::{Condition, Health};
+use ciqadamq_session_state::{Blob, Import, RetainHandling};
 use tempfile::TempDir;
 
-use super::*;
+use super::extract;
+use super::replica::{Replica, open, steps};
+use crate::OldStore;
 
 fn unpack(name: &str) -> (TempDir, PathBuf) {
-    let root = TempDir::new().unwrap();
-    let archive = format!("{}/../../tests/fixtures/d2901d0/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-    assert!(
-        std::process::Command::new("tar").args(["-xzf", &archive, "-C"]).arg(root.path()).status().unwrap().success()
-    );
+    let root = extract(&format!("../../tests/fixtures/d2901d0/{name}.tar.gz"), &[]);
     let dir = root.path().join("data/sessions");
     (root, dir)
 }

@@ -1,8 +1,5 @@
 //! Imports old stores into a `State`.
 
-mod fixtures;
-mod records;
-
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -10,16 +7,17 @@ use std::time::Duration;
 use ciqadamq_codec::Decoder;
 use ciqadamq_core::Health;
 use ciqadamq_session_state::*;
-use ciqadamq_session_store::migration::OldStore;
+
+use crate::OldStore;
 
 const PROCESS: Process = Process { node: 1, boot: 1 };
 
-fn open(dir: &Path, node: NodeId) -> Option<OldStore> {
+pub(super) fn open(dir: &Path, node: NodeId) -> Option<OldStore> {
     OldStore::open(dir, node, Duration::ZERO, &Health::new()).unwrap()
 }
 
 /// All steps of the nodes 1, 2, ..., in an order in which they could be committed.
-fn steps(dirs: &[impl AsRef<Path>]) -> Vec<(NodeId, Import)> {
+pub(super) fn steps(dirs: &[impl AsRef<Path>]) -> Vec<(NodeId, Import)> {
     let (mut first, mut second) = (Vec::new(), Vec::new());
     for (node, dir) in (1..).zip(dirs) {
         let store = open(dir.as_ref(), node).unwrap();
@@ -36,15 +34,15 @@ fn steps(dirs: &[impl AsRef<Path>]) -> Vec<(NodeId, Import)> {
 }
 
 #[derive(Default)]
-struct Replica {
-    state: State,
-    payloads: BTreeMap<PayloadId, Blob>,
+pub(super) struct Replica {
+    pub(super) state: State,
+    pub(super) payloads: BTreeMap<PayloadId, Blob>,
     sequences: BTreeMap<NodeId, u64>,
 }
 
 impl Replica {
     /// Applies the steps, and restarts from a snapshot.
-    fn import(mut self, steps: &[(NodeId, Import)]) -> Self {
+    pub(super) fn import(mut self, steps: &[(NodeId, Import)]) -> Self {
         steps.iter().for_each(|(node, step)| self.apply(*node, Command::Import(Box::new(step.clone()))));
         let restored = State::decode(RaftGroupId(1), &self.state.encode(RaftGroupId(1)).unwrap()).unwrap();
         assert!(restored == self.state);
@@ -65,13 +63,13 @@ impl Replica {
         effects.released.iter().for_each(|id| drop(self.payloads.remove(id)));
     }
 
-    fn text(&self, delivery: &Delivery) -> String {
+    pub(super) fn text(&self, delivery: &Delivery) -> String {
         let message = Decoder::default().message(&self.payloads[&delivery.payload].0);
         message.map_or("PUBREL".into(), |(_, publish)| String::from_utf8_lossy(&publish.payload).into())
     }
 
     /// Resumes a session, and returns all its messages.
-    fn resume(&mut self, client_id: &str) -> Vec<String> {
+    pub(super) fn resume(&mut self, client_id: &str) -> Vec<String> {
         let session = self.state.session(client_id).unwrap();
         let attach = Attach {
             client_id: client_id.into(),
