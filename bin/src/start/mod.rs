@@ -102,7 +102,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
         filter_cache: plugins.filter_cache,
         shortcuts: node.hook_shortcuts(plugins.acl),
         // A node without an AMQP listener may lead too.
-        annex_reader: Some(Box::new(ciqadamq_amqp::StoredMessages)),
+        annex_reader: Some(Arc::new(ciqadamq_amqp::StoredMessages)),
         dropped: plugins.dropped,
     };
     let restored = async {

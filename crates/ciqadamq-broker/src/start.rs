@@ -40,6 +40,7 @@ use crate::engine::dollar_levels::{self, EscapingRouter};
 use crate::engine::session_hooks::Reports;
 use crate::engine::store::import::{Importer, Rebuilt};
 use crate::engine::{acl_hooks, plugin, store, stream_hooks};
+use crate::front::amqp::resolve_referrals;
 use crate::front::broker::{Broker, BrokerDeps, Restored};
 use crate::front::login::client_events::{self, ClientEvents};
 use crate::front::login::handover::HandoverService;
@@ -89,6 +90,7 @@ pub struct StoragePlugins(());
 pub struct Store(Arc<Retention>);
 
 /// What the other plugins give to the broker.
+#[derive(Default)]
 pub struct Plugins {
     /// Decides who owns a session. With `None`, any accepted login may take any session.
     pub admission: Option<Arc<dyn Admission>>,
@@ -97,7 +99,7 @@ pub struct Plugins {
     /// The hooks that a message may skip.
     pub shortcuts: HookShortcuts,
     /// Lets this node, while it leads, route the dead letters whose content matters.
-    pub annex_reader: Option<Box<dyn AnnexReader<Publish>>>,
+    pub annex_reader: Option<Arc<dyn AnnexReader<Publish>>>,
     /// Counters with the label `reason` for the dropped messages of streams, for which no hook fires.
     pub dropped: Option<IntCounterVec>,
 }
@@ -133,7 +135,6 @@ impl Start {
         log.start(replica, cluster).await?;
         let tasks = Tasks::new(health.clone());
         tasks.spawn("the health of the log", log_watch.clone().watch_log());
-        let annex_reader = Arc::default();
         let connections = Arc::new(Connections {
             env: env.clone(),
             sessions,
@@ -143,7 +144,6 @@ impl Start {
             backlogs,
             health,
             restored,
-            annex_reader,
             tasks,
         });
         let rebuilt = Arc::new(Rebuilt::new());
@@ -240,11 +240,11 @@ impl Start {
     async fn build(&self, Membership(cluster): Membership, Store(retention): Store, plugins: Plugins) -> Arc<Broker> {
         let Plugins { admission, filter_cache, shortcuts, annex_reader, dropped } = plugins;
         let connections = &self.connections;
-        if let Some(reader) = annex_reader {
-            connections.route_dead_letters_with(reader);
+        if let Some(reader) = &annex_reader {
+            connections.tasks.spawn("dead letters", resolve_referrals(connections.restored.clone(), reader.clone()));
         }
         if let Some(counters) = dropped {
-            connections.count_dropped_in(counters);
+            connections.env.metrics().dropped.get_or_init(|| counters);
         }
         let scx = connections.env.scx();
         let file_acl = acl_hooks::add_hooks(scx).await;
@@ -259,7 +259,7 @@ impl Start {
             admission,
             file_acl,
             shortcuts,
-            annex_reader: connections.annex_reader.clone(),
+            annex_reader,
             directory: self.directory.clone(),
             changed_users: self.changed_users.clone(),
             events: self.events.clone(),
@@ -306,11 +306,6 @@ impl StoragePlugins {
         Self(())
     }
 
-    /// Leaves the stores as they are. The released API of `ciqadamq-connection` allows that.
-    #[doc(hidden)]
-    pub fn unchanged() -> Self {
-        Self(())
-    }
 }
 
 impl Store {

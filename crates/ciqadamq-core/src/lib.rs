@@ -98,10 +98,6 @@ mod work;
 /// stable; see `docs/reference/audit.md`.
 pub const AUDIT: &str = "audit";
 
-/// The text of the refusal of a malformed packet. The code that responds to the client maps it to the MQTT 5.0 Reason
-/// Code 0x81.
-pub const MALFORMED: &str = "malformed packet";
-
 /// The [`InternalService`] to which the REST API passes the requests of `ciqadamq import rabbitmq`.
 pub const RABBITMQ_IMPORT_SERVICE: &str = "rabbitmq-import";
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AccessRules, FilterPrefix, Grant, MALFORMED, Principal, Principals, PublishRefusal, Rate, RetainedQuota,
+    AccessRules, FilterPrefix, Grant, Principal, Principals, PublishRefusal, Rate, RetainedQuota,
     ServiceAction, ServiceRefusal, Subject, SubscribeRefusal, TopicNameFault, USER_PROPERTIES_MAX, USERIDS_PROPERTY,
     has_malformed_properties,
 };
@@ -346,7 +346,7 @@ fn answer(refusal: PublishRefusal, on_deny: OnDeny) -> PublishResult {
     let disconnect = matches!(on_deny, OnDeny::Disconnect);
     match refusal {
         PublishRefusal::Malformed | PublishRefusal::TopicName(TopicNameFault::Nul) => {
-            PublishResult::reason_code(PublishAckReason::UnspecifiedError, Some(MALFORMED.into()), true)
+            PublishResult::reason_code(PublishAckReason::UnspecifiedError, Some("malformed packet".into()), true)
         }
         PublishRefusal::Left => PublishResult::reason_code(PublishAckReason::UnspecifiedError, None, true),
         PublishRefusal::TopicName(_) => {

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{AnnexReader, FrameHandler, Health, OperationError, QueueConnector};
+use ciqadamq_core::{FrameHandler, Health, OperationError, QueueConnector};
 use ciqadamq_gate::{Gate, GateHandle, Handler};
-use prometheus::IntCounterVec;
 use rmqtt::types::Publish;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -22,9 +21,9 @@ use crate::base::tasks::Tasks;
 use crate::delivery::cluster::surveys::Surveys;
 use crate::delivery::shedding::{self, Scope};
 use crate::engine::calls::Calls;
-use crate::front::amqp::{Connector, resolve_referrals};
+use crate::front::amqp::Connector;
 use crate::front::bridges::Bridges;
-use crate::front::broker::{Broker, Restored, SharedAnnexReader};
+use crate::front::broker::{Broker, Restored};
 use crate::front::{mqtt, reload};
 use crate::sessions::Sessions;
 
@@ -40,11 +39,10 @@ pub struct Connections {
     pub(crate) backlogs: Arc<Backlogs>,
     pub(crate) health: Arc<Health>,
     pub(crate) restored: Restored,
-    pub(crate) annex_reader: SharedAnnexReader,
     pub(crate) tasks: Tasks,
 }
 
-impl_send_sync!(Connections: env, sessions, calls, surveys, responder, backlogs, health, restored, annex_reader, tasks);
+impl_send_sync!(Connections: env, sessions, calls, surveys, responder, backlogs, health, restored, tasks);
 
 /// Receives the frames that other nodes send.
 struct Frames(Restored);
@@ -176,19 +174,6 @@ impl Connections {
         self.sessions.table().all().for_each(|session| session.mailbox.request_close(Close::shutting_down()));
         self.tasks.cancel_all();
         is_drained
-    }
-
-    /// Sets [`crate::Plugins::dropped`]. The released API of `ciqadamq-connection` allows that at any time.
-    #[doc(hidden)]
-    pub fn count_dropped_in(&self, counters: IntCounterVec) {
-        self.env.metrics().dropped.get_or_init(|| counters);
-    }
-
-    /// Sets [`crate::Plugins::annex_reader`]. The released API of `ciqadamq-connection` allows that at any time.
-    #[doc(hidden)]
-    pub fn route_dead_letters_with(&self, reader: Box<dyn AnnexReader<Publish>>) {
-        let reader = self.annex_reader.get_or_init(|| reader.into()).clone();
-        self.tasks.spawn("dead letters", resolve_referrals(self.restored.clone(), reader));
     }
 
     /// Returns the broker, or an error while the node starts. The API opens before the sessions are restored.

@@ -59,8 +59,6 @@ pub struct Settings {
     pub messages_per_sec: u32,
     /// Whether an AMQP login that may declare durable queues is trusted. Otherwise it must be able to configure every queue.
     pub trusts_amqp_logins: bool,
-    /// The Reason String with which a plugin's refusal of a message asks for Malformed Packet.
-    pub malformed_reason: Option<&'static str>,
     /// The names that plugins see, each `ID@HOST:PORT`. rmqtt-cluster-raft may know only the addresses of loopback tunnels.
     pub node_names: Vec<String>,
 }
@@ -72,8 +70,6 @@ impl Settings {
     }
 }
 
-/// A program that uses `ciqadamq-connection` gets these values for the settings that it cannot name, so the default of
-/// a new setting must keep the released behaviour.
 impl Default for Settings {
     fn default() -> Self {
         Self {
@@ -100,7 +96,6 @@ impl Default for Settings {
             has_acl: true,
             messages_per_sec: 0,
             trusts_amqp_logins: false,
-            malformed_reason: None,
             node_names: Vec::new(),
         }
     }

@@ -37,9 +37,6 @@ use crate::sessions::access::plugin_acl::FileAcl;
 use crate::sessions::parked::Parked;
 use crate::sessions::retention::Retention;
 
-/// Reads the AMQP part of stored messages. It is empty on a node that has no such reader.
-pub(crate) type SharedAnnexReader = Arc<OnceLock<Arc<dyn AnnexReader<Publish>>>>;
-
 /// Everything that a [`Broker`] is built from.
 pub(crate) struct BrokerDeps {
     pub(crate) env: Arc<Env>,
@@ -51,7 +48,7 @@ pub(crate) struct BrokerDeps {
     pub(crate) admission: Option<Arc<dyn Admission>>,
     pub(crate) file_acl: Option<Arc<FileAcl>>,
     pub(crate) shortcuts: HookShortcuts,
-    pub(crate) annex_reader: SharedAnnexReader,
+    pub(crate) annex_reader: Option<Arc<dyn AnnexReader<Publish>>>,
     pub(crate) directory: Option<Arc<dyn UserDirectory>>,
     pub(crate) changed_users: Arc<ChangedUsers>,
     pub(crate) events: Arc<ClientEvents>,
@@ -73,7 +70,7 @@ pub(crate) struct Broker {
     publisher: Arc<Publisher>,
     wills: Arc<Wills>,
     delays: Arc<Delays>,
-    annex_reader: SharedAnnexReader,
+    annex_reader: Option<Arc<dyn AnnexReader<Publish>>>,
 }
 
 impl_send_sync! {
@@ -227,7 +224,7 @@ impl Broker {
     }
 
     pub(crate) fn annex_reader(&self) -> Option<&dyn AnnexReader<Publish>> {
-        self.annex_reader.get().map(|reader| &**reader)
+        self.annex_reader.as_deref()
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {

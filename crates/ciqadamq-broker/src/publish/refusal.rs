@@ -47,11 +47,11 @@ impl Refused {
         PublishAckReason::try_from(self.code).unwrap_or(PublishAckReason::UnspecifiedError)
     }
 
-    fn by_hook(verdict: &PublishResult, publish: &Publish, malformed_reason: Option<&str>) -> Self {
+    fn by_hook(verdict: &PublishResult, publish: &Publish) -> Self {
         let reason = verdict.reason_string.as_deref();
         // A hook can return only the Reason Codes of PUBACK, which has none for a Malformed Packet.
         let is_unspecified = verdict.reason_code == PublishAckReason::UnspecifiedError;
-        let is_malformed = is_unspecified && is_malformed(publish) || reason.is_some() && reason == malformed_reason;
+        let is_malformed = is_unspecified && is_malformed(publish);
         let code = if is_malformed { code::MALFORMED_PACKET } else { verdict.reason_code.into() };
         Self { code, reason: reason.map(Into::into), reason_string: None, disconnect: verdict.disconnect }
     }
@@ -90,7 +90,7 @@ impl Publisher {
             let verdict = hooks.message_publish_check_acl(publish).await.pub_res();
             if !verdict.is_success() {
                 self.env.scx().metrics.client_publish_auth_error_inc();
-                return Err(Refused::by_hook(&verdict, publish, self.env.settings().malformed_reason));
+                return Err(Refused::by_hook(&verdict, publish));
             }
         }
         if !event_topics::allows(&self.owners, &publish.topic, caller.is_superuser()) {

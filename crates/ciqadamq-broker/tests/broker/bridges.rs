@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_connection::{BridgeConsumer, BridgeMessage, BridgeQueue, Bridges, Connections, Unpublishable};
+use ciqadamq_broker::{Leftovers, BridgeConsumer, BridgeMessage, BridgeQueue, Bridges, Connections, Unpublishable};
 use ciqadamq_core::{SessionControl as _, SessionQuery, split_prefix};
 use ciqadamq_tests::{Client, Connect, Link, Version, WAIT, free_addresses};
 use prometheus::Registry;
@@ -15,9 +15,7 @@ use crate::support;
 
 async fn start() -> Arc<Connections> {
     let scx = ServerContext::new().busy_check_enable(false).build().await;
-    let connections = support::register(&scx, &Registry::new()).await;
-    connections.restore(None, None).await.unwrap();
-    connections
+    support::start(&scx, &Registry::new()).await
 }
 
 fn message(topic: &str, payload: &str, qos: QoS) -> Publish {
@@ -91,7 +89,7 @@ async fn only_a_queue_that_is_not_declared_is_removed() {
     }
     let bridges = connections.bridges();
     let _kept = bridges.queue("test", "out", "kept");
-    assert!(bridges.start().await);
+    assert!(bridges.start(Leftovers::Remove).await);
     let left = eventually(async || {
         Some(connections.list(&SessionQuery { limit: 10, ..Default::default() }).await).filter(|all| all.len() < 2)
     });

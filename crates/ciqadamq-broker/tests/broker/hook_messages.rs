@@ -47,8 +47,7 @@ fn hooks_get_the_acknowledged_and_the_unacknowledged_messages() {
             register.add(hook, Box::new(recorder.clone())).await;
         }
         register.start().await;
-        let connections = support::register(&scx, &registry).await;
-        connections.restore(None, None).await.unwrap();
+        let connections = support::start(&scx, &registry).await;
         (connections.serve(support::gate(addr, &registry)), connections)
     });
     let connect = |client_id: &str| Connect::new(Version::V5, Link::Tcp, client_id).login("user", "password");

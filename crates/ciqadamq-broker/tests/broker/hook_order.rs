@@ -101,8 +101,7 @@ fn with_rmqtt(runtime: &Runtime, addr: SocketAddr, version: Version) -> Vec<Type
 fn with_the_plugin(runtime: &Runtime, addr: SocketAddr, version: Version) -> Vec<Type> {
     let (recorder, registry) = (Recorder::default(), Registry::new());
     let _gate = runtime.block_on(async {
-        let connections = support::register(&recorder.context().await, &registry).await;
-        connections.restore(None, None).await.unwrap();
+        let connections = support::start(&recorder.context().await, &registry).await;
         (connections.serve(support::gate(addr, &registry)), connections)
     });
     recorder.story(addr, version)

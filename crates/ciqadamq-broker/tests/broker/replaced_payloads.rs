@@ -35,8 +35,7 @@ fn a_replaced_payload_waits_until_the_previous_one_is_written() {
         let register = scx.extends.hook_mgr().register();
         register.add(Type::MessageDelivered, Box::new(Repeater)).await;
         register.start().await;
-        let connections = support::register(&scx, &registry).await;
-        connections.restore(None, None).await.unwrap();
+        let connections = support::start(&scx, &registry).await;
         (connections.serve(support::gate(addr, &registry)), connections)
     });
     let _context = runtime.enter();

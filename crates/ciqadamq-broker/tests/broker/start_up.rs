@@ -1,6 +1,5 @@
-//! A caller that comes before the plugin is complete waits or gets an error.
+//! A caller that comes before the plugin is complete waits.
 
-use ciqadamq_connection::RetainedBy;
 use ciqadamq_tests::{Client, Connect, Link, Version, eventually, free_addresses};
 use prometheus::{Registry, TextEncoder};
 use rmqtt::context::ServerContext;
@@ -14,9 +13,9 @@ fn a_client_that_comes_before_the_restore_is_served_after_it() {
     let _context = runtime.enter();
     let registry = Registry::new();
     let scx = runtime.block_on(ServerContext::new().busy_check_enable(false).build());
-    let connections = runtime.block_on(support::register(&scx, &registry));
+    let start = runtime.block_on(support::register(&scx, &registry));
     let [addr] = free_addresses();
-    let _gate = connections.serve(support::gate(addr, &registry));
+    let _gate = start.connections().serve(support::gate(addr, &registry));
 
     let client = std::thread::spawn(move || {
         let connect = Connect::new(Version::V5, Link::Tcp, "early").login("user", "password");
@@ -29,17 +28,6 @@ fn a_client_that_comes_before_the_restore_is_served_after_it() {
         let metrics = TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
         metrics.contains("ciqadamq_gate_connections{listener=\"tcp\"} 1").then_some(())
     });
-    runtime.block_on(connections.restore(None, None)).unwrap();
+    let _connections = runtime.block_on(support::restore(&scx, start));
     client.join().unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_step_of_start_up_fails_after_the_restore() {
-    let registry = Registry::new();
-    let connections = support::register(&ServerContext::new().build().await, &registry).await;
-    connections.restore(None, None).await.unwrap();
-
-    let late_store = connections.register_store(RetainedBy::Log, &registry).await;
-    assert_eq!(late_store.err().unwrap().to_string(), "call register_store before restore");
-    assert_eq!(connections.restore(None, None).await.unwrap_err().to_string(), "call restore only once");
 }

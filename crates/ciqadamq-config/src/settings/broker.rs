@@ -40,7 +40,6 @@ pub fn broker(config: &Config) -> Settings {
         has_acl: has_acl(config),
         messages_per_sec: if has_acl(config) { config.limits.publish_messages_per_sec } else { 0 },
         trusts_amqp_logins: config.rabbitmq.trust_amqp_logins,
-        malformed_reason: None,
         node_names: if config.cluster.enabled { config.cluster.node_grpc_addrs.clone() } else { Vec::new() },
     }
 }
