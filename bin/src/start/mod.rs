@@ -13,7 +13,7 @@ mod peers;
 mod plugins;
 mod rabbitmq;
 mod secrets;
-#[cfg(all(test, feature = "compat"))]
+#[cfg(test)]
 mod tests;
 
 use std::sync::Arc;

@@ -60,7 +60,7 @@ impl Node<'_> {
         let storage = StoragePlugins::adapt(scx).await;
         if self.starts("ciqadamq-expiry") {
             let cap = NonZeroU32::new(self.config.mqtt.message_expiry_secs).unwrap_or(NonZeroU32::MIN);
-            ciqadamq_expiry::register_for_connections(scx, cap).await.context("ciqadamq-expiry")?;
+            ciqadamq_expiry::register(scx, cap).await.context("ciqadamq-expiry")?;
         }
         let store =
             broker.register_store(storage, self.retained_by(), metrics).await.context("ciqadamq-session-store")?;

@@ -37,7 +37,7 @@ fn on_stock_rmqtt(story: impl FnOnce(&Stock)) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _running = runtime.block_on(async {
         let (mut node, ..) = Node::open(&config).await.unwrap();
-        let sessions = Arc::new(Sessions::new(node.scx.clone(), node.principals.clone(), None));
+        let sessions = Arc::new(Sessions::new(node.scx.clone(), node.principals.clone()));
         let rest = node.open_api(sessions.clone()).await.unwrap();
         ciqadamq_user_store::register(&node.scx, &node.users).await.unwrap();
         node.register_acl(None).await.unwrap();

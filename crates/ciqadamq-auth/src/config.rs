@@ -35,10 +35,6 @@ pub struct AuthConfig {
     pub max_connections: usize,
     /// Sessions of one user, online or not; 0 is no limit. Superusers have none. Only for [`crate::register`].
     pub sessions_per_user: usize,
-    /// Ignored, and kept for compatibility. `ciqadamq-connection` has this limit.
-    pub lag_max: Duration,
-    /// Ignored, and kept for compatibility. `ciqadamq-gate` has these limits.
-    pub silent: Option<Silent>,
     /// Set if another authentication plugin decides on names that are not built-in users. Otherwise such names are
     /// refused like wrong passwords.
     pub defer_unknown: bool,
@@ -64,19 +60,6 @@ pub enum ExternalUserid {
     Claim(String),
 }
 
-/// Limits on connections that have sent no CONNECT. See [`AuthConfig::silent`].
-#[derive(Debug, Clone, Copy)]
-pub struct Silent {
-    /// The listener's port.
-    pub port: u16,
-    /// The time until CONNACK.
-    pub timeout: Duration,
-    /// The number of such connections.
-    pub max: usize,
-    /// The same for one address.
-    pub max_per_address: usize,
-}
-
 impl Default for AuthConfig {
     fn default() -> Self {
         Self {
@@ -92,8 +75,6 @@ impl Default for AuthConfig {
             brake_window: Duration::from_secs(60),
             max_connections: 0,
             sessions_per_user: 0,
-            lag_max: Duration::ZERO,
-            silent: None,
             defer_unknown: false,
         }
     }

@@ -17,7 +17,6 @@ mod metrics;
 mod phc;
 mod pool;
 mod rejected;
-#[cfg(feature = "compat")]
 mod stock;
 mod throttle;
 mod upkeep;
@@ -25,12 +24,10 @@ mod verifiers;
 
 pub use admission::Authenticator;
 pub use admission::plugin::{AdmissionDeps, register_admission, register_open_admission};
-pub use config::{AuthConfig, ExternalUserid, LoginOptions, Silent};
+pub use config::{AuthConfig, ExternalUserid, LoginOptions};
 pub use hooks::PRIORITY;
 pub use login::Refusal;
 pub use login::rabbitmq::HttpLogins;
 pub use phc::HashParams;
 pub use pool::HashPool;
-#[cfg(feature = "compat")]
-#[allow(deprecated)]
-pub use stock::{Auth, AuthDeps, Connection, EnginePeer, MaySubscribe, Sessions, register, register_disabled};
+pub use stock::{Auth, AuthDeps, MaySubscribe, Sessions, register};

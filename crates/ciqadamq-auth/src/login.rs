@@ -4,8 +4,6 @@ mod anonymous;
 mod external;
 mod freshness;
 pub(crate) mod rabbitmq;
-#[cfg(feature = "compat")]
-mod restore;
 mod service;
 mod token;
 

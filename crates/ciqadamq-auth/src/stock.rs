@@ -1,28 +1,22 @@
 //! The plugin on a stock rmqtt server, which runs the connections itself. It uses hooks only.
 
 mod attach;
-mod compat;
 mod hooks;
 mod sessions;
 
 use std::sync::Arc;
 
-use ciqadamq_core::{
-    AccessRules, DirectoryError, Principals, RemoteOwners, Revision, Subject, UserDirectory, login_tag,
-};
+use ciqadamq_core::{AccessRules, Principals, RemoteOwners, Subject, UserDirectory};
 use moka::sync::Cache;
 use prometheus::{IntCounter, Registry};
 use rmqtt::Result;
 use rmqtt::context::ServerContext;
-use rmqtt::types::{Id, SubscriptionOptions, TopicFilter};
-use tracing::warn;
+use rmqtt::types::{SubscriptionOptions, TopicFilter};
 
 use crate::admission::plugin;
 use crate::{AdmissionDeps, AuthConfig, Authenticator, HashPool};
 
-#[allow(deprecated)]
-pub use compat::Connection;
-pub use sessions::{EnginePeer, Sessions};
+pub use sessions::Sessions;
 
 /// Whether a subject may have a subscription.
 pub type MaySubscribe = Arc<dyn Fn(&Subject<'_>, &TopicFilter, &SubscriptionOptions) -> bool + Send + Sync>;
@@ -60,23 +54,6 @@ pub struct Auth {
 }
 
 impl Auth {
-    /// Gives a restored session its principal. Returns `false` if the login is revoked. A session without a `userid` is
-    /// not checked.
-    ///
-    /// # Errors
-    /// If the user directory is unavailable.
-    pub fn adopt(
-        &self,
-        id: &Id,
-        username: &str,
-        userid: Option<&str>,
-        login: Revision,
-    ) -> std::result::Result<bool, DirectoryError> {
-        let Some(userid) = userid else { return Ok(true) };
-        let (judge, principals) = (&self.authenticator.judge, &self.sessions.principals);
-        Ok(judge.restore(principals, &id.client_id, login_tag(id), username, userid, login)?.is_some())
-    }
-
     /// Writes the fast verifiers to disk. Call it at shutdown.
     pub fn flush(&self) {
         self.authenticator.flush();
@@ -90,9 +67,6 @@ pub async fn register(
     deps: AuthDeps,
     registry: &Registry,
 ) -> Result<Arc<Auth>> {
-    if config.silent.is_some() || !config.lag_max.is_zero() {
-        warn!("`silent` and `lag_max` have no effect on rmqtt's listeners; use ciqadamq-connection for these limits");
-    }
     let counter = |name: &str, help: &str| -> Result<IntCounter> {
         let counter = IntCounter::new(format!("ciqadamq_auth_{name}_total"), help)?;
         registry.register(Box::new(counter.clone()))?;
@@ -114,9 +88,4 @@ pub async fn register(
     });
     plugin::register(scx, Some(auth.authenticator.clone()), Some(auth.clone())).await?;
     Ok(auth)
-}
-
-/// Like [`register`], but accepts every client as a superuser. For tests only.
-pub async fn register_disabled(scx: &ServerContext) -> Result<()> {
-    crate::register_open_admission(scx).await
 }

@@ -106,7 +106,7 @@ impl Upkeep {
     }
 }
 
-#[cfg(all(test, unix, feature = "compat"))]
+#[cfg(test)]
 mod tests {
     use ciqadamq_core::{PasswordHash, Secret, User, Username};
     use prometheus::Registry;

@@ -1,7 +1,5 @@
 //! Lists of users as CSV, JSON or JSON Lines, and the password files of Mosquitto and EMQX.
 
-#[cfg(feature = "compat")]
-mod compat;
 mod emqx;
 mod error;
 mod foreign;
@@ -20,9 +18,6 @@ use ciqadamq_core::{PASSWORD_BYTES_MAX, PasswordHash, UserId, Username};
 use encoding_rs::UTF_8;
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "compat")]
-#[allow(deprecated)]
-pub use self::compat::{read, read_with};
 pub use self::error::{EmqxError, FileError, MosquittoError, RowError};
 pub use self::foreign::{Origin, Source};
 use self::heading::{Heading, column};

@@ -41,8 +41,6 @@ mod budget;
 mod causes;
 mod cluster;
 mod command;
-#[cfg(feature = "compat")]
-mod compat;
 mod credentials;
 mod directives;
 mod directory;
@@ -66,7 +64,6 @@ mod loopback_users;
 mod meter;
 mod new_values;
 mod operations;
-#[cfg(feature = "compat")]
 mod owners;
 mod pattern;
 mod payload_reader;
@@ -112,9 +109,6 @@ pub use budget::LogBudget;
 pub use causes::with_causes;
 pub use cluster::{ClusterPart, ClusterParts, ClusterVersion, MembersError, RaftPeer, RaftRole, RaftView};
 pub use command::{Applied, Command, Decision, Rejection, UserPatch, decide};
-#[cfg(feature = "compat")]
-#[allow(deprecated)]
-pub use compat::*;
 pub use directives::directive_names;
 pub use directory::{DirectoryError, DirectoryStatus, ExecuteError, UserDirectory, UserObserver, UserPage, UserQuery};
 pub use event_keys::{is_reserved_topic, names_event};
@@ -149,7 +143,6 @@ pub use operations::{
     ApplicationMessage, ClientHistory, Denial, Diagnosis, NodeStatistics, OperationError, Operations, RetainedInfo,
     Statistics, Trace, TraceBatch, TraceEvent,
 };
-#[cfg(feature = "compat")]
 pub use owners::RemoteOwners;
 pub use pattern::Pattern;
 pub use payload_reader::PayloadReader;

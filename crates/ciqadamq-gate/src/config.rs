@@ -79,13 +79,9 @@ pub struct GateConfig {
     /// From accept until the first MQTT packet, which must be a CONNECT, is complete and handed over: the PROXY
     /// header, the TLS handshake and the HTTP upgrade all fall into it.
     pub connect_timeout: Duration,
-    /// How long a client may read nothing while data waits for it, before its connection is closed. The gate needs its
-    /// own timeout, because rmqtt's close would queue behind the unread data. It should not be below rmqtt's send
-    /// timeout. Only the deprecated `Gate::serve` uses it.
-    pub stall_timeout: Duration,
     /// Connections that have not sent their CONNECT yet, over all listeners. `0` is unlimited. One more is closed at once.
     ///
-    /// With [`Gate::serve_with`](crate::Gate::serve_with), TCP listeners without PROXY protocol have a count of their own.
+    /// TCP listeners without PROXY protocol have a count of their own.
     /// It covers only connections older than a second, and at the limit the oldest one is closed.
     pub max_pending: usize,
     /// The same for one client address (for IPv6 one /64 network, which is what a single host can choose from). `0` is
@@ -95,19 +91,17 @@ pub struct GateConfig {
     pub max_packet_size: u32,
     /// Connections the kernel completes before they are accepted. The kernel has its own limit too (`somaxconn`).
     pub backlog: i32,
-    /// `TCP_NODELAY` for client sockets. Sockets to the engine always have it, so that a packet is delayed at most
-    /// once.
+    /// `TCP_NODELAY` for client sockets.
     pub nodelay: bool,
 }
 
 impl GateConfig {
-    /// The given listeners with the defaults: 10 s to connect, 30 s of stall, 4096 pending connections and 256 per
+    /// The given listeners with the defaults: 10 s to connect, 4096 pending connections and 256 per
     /// address, packets of 1 MiB, a backlog of 1024, and no `TCP_NODELAY`.
     pub fn new(listeners: Vec<GateListener>) -> Self {
         Self {
             listeners,
             connect_timeout: Duration::from_secs(10),
-            stall_timeout: Duration::from_secs(30),
             max_pending: 4096,
             max_pending_per_ip: 256,
             max_packet_size: 1024 * 1024,

@@ -18,11 +18,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{GateConfig, GateListener};
 use crate::connection::{Door, DoorTls, NewConnection, Shared, TcpClosed, serve};
-#[cfg(feature = "compat")]
-use crate::loopback::Loopback;
 use crate::metrics::Metrics;
-#[cfg(feature = "compat")]
-use crate::peers::EnginePeers;
 use crate::socket::bind_socket;
 use crate::stream::Handler;
 use crate::{HandshakePool, ServerTls};
@@ -79,8 +75,6 @@ pub(crate) enum Stage {
     Open,
     /// No new connections are accepted.
     Closed,
-    /// Connections close after delivering their data.
-    Drain,
     /// Connections are closed at once.
     Abort,
 }
@@ -101,8 +95,6 @@ pub struct Gate {
     diverted: Vec<(&'static str, Handler)>,
     tls_record_bytes_max: Option<usize>,
     http_proxies: Vec<IpNet>,
-    #[cfg(feature = "compat")]
-    peers: EnginePeers,
 }
 
 impl std::fmt::Debug for Gate {
@@ -160,8 +152,6 @@ impl Gate {
             diverted: Vec::new(),
             tls_record_bytes_max: None,
             http_proxies: Vec::new(),
-            #[cfg(feature = "compat")]
-            peers: EnginePeers::default(),
         })
     }
 
@@ -203,12 +193,6 @@ impl Gate {
         self.listeners.iter().filter_map(|(_, door)| door.tls.as_ref()).map(|tls| tls.acceptor.clone()).collect()
     }
 
-    /// The table behind [`GateHandle::engine_peer`], for code that is set up before the gate serves.
-    #[cfg(feature = "compat")]
-    #[deprecated(note = "use `serve_with`, which needs no second socket")]
-    pub fn engine_peers(&self) -> EnginePeers {
-        self.peers.clone()
-    }
 
     /// Reports each plain TCP connection that [`Gate::serve_with`] closes for lack of a CONNECT. The argument is `timeout`,
     /// `unauthenticated` (over `max_pending`) or `unauthenticated_per_address` (over `max_pending_per_ip`). The gate's own
@@ -242,19 +226,9 @@ impl Gate {
         }
         GateHandle {
             stage: Arc::new(self.stage),
-            #[cfg(feature = "compat")]
-            peers: self.peers,
         }
     }
 
-    /// Starts accepting, and copies each stream to the rmqtt listener at `upstream`, which must expect a PROXY header.
-    #[cfg(feature = "compat")]
-    #[deprecated(note = "use `serve_with` and ciqadamq-connection")]
-    pub fn serve(self, upstream: SocketAddr) -> GateHandle {
-        let (config, peers, metrics) = (self.config.clone(), self.peers.clone(), self.metrics.clone());
-        let loopback = Loopback { upstream, config, peers, metrics, stage: self.stage.subscribe() };
-        self.serve_with(loopback.handler())
-    }
 }
 
 /// A gate that serves. All clones are one gate; when the last is dropped, the gate and its connections end at once.
@@ -263,8 +237,6 @@ impl Gate {
 #[must_use = "the gate ends when its last handle is dropped"]
 pub struct GateHandle {
     stage: Arc<watch::Sender<Stage>>,
-    #[cfg(feature = "compat")]
-    peers: EnginePeers,
 }
 
 impl GateHandle {
@@ -273,10 +245,10 @@ impl GateHandle {
         self.advance(Stage::Closed);
     }
 
-    /// Closes the listeners and ends all connections: what the engine has sent already is delivered, WebSockets get a close
-    /// frame with 1001, and what is left after `deadline` is cut. Returns when all are gone.
+    /// Like [`Self::stop_accepting`], and waits until the unfinished handshakes have ended. It cuts off those that are left
+    /// after `deadline`.
     pub async fn shutdown(&self, deadline: Duration) {
-        self.advance(Stage::Drain);
+        self.advance(Stage::Closed);
         // Every task of the gate holds a receiver until it ends.
         if timeout(deadline, self.stage.closed()).await.is_ok() {
             return;
@@ -287,12 +259,6 @@ impl GateHandle {
         }
     }
 
-    /// The local address of the gate's loopback socket towards the engine for the connection whose client address is
-    /// `client`, see [`EnginePeers::engine_peer`].
-    #[cfg(feature = "compat")]
-    pub fn engine_peer(&self, client: SocketAddr) -> Option<SocketAddr> {
-        self.peers.engine_peer(client)
-    }
 
     fn advance(&self, to: Stage) {
         self.stage.send_if_modified(|stage| {

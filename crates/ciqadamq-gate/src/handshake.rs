@@ -124,7 +124,6 @@ pub(crate) async fn reject(stream: &mut Stream, reason: Failure) {
         Failure::NotConnect => stream.set_close_frame(code::PROTOCOL, "the first packet must be CONNECT"),
         Failure::Refused(_) => stream.set_close_frame(code::POLICY, "too many connections"),
         Failure::TooLarge => stream.set_close_reason(CloseReason::PacketTooLarge),
-        Failure::Engine => stream.set_close_reason(CloseReason::InternalError),
         Failure::Shutdown => stream.set_close_reason(CloseReason::GoingAway),
         _ => return,
     }

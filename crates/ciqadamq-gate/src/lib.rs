@@ -11,7 +11,6 @@
 //! | `proxy`, `tls`, `ws` | the transport protocols |
 //! | `stream`, `io` | the byte stream and the socket under it |
 //! | `pending`, `eviction`, `tls::pool`, `metrics` | limits and counters |
-//! | `loopback`, `peers` | the deprecated `Gate::serve`, behind the default feature `compat` |
 
 mod config;
 mod connection;
@@ -20,11 +19,7 @@ mod first_packet;
 mod gate;
 mod handshake;
 mod io;
-#[cfg(feature = "compat")]
-mod loopback;
 mod metrics;
-#[cfg(feature = "compat")]
-mod peers;
 mod pending;
 mod proxy;
 mod socket;
@@ -34,8 +29,6 @@ mod ws;
 
 pub use config::{GateConfig, GateListener, ProxyProtocol, Transport};
 pub use gate::{Gate, GateError, GateHandle};
-#[cfg(feature = "compat")]
-pub use peers::EnginePeers;
 pub use proxy::{read_proxy_source, skip_proxy_header};
 pub use socket::bind_socket;
 pub use stream::{Accepted, CloseReason, Handler, Stream};

@@ -76,8 +76,6 @@ pub(crate) enum Failure {
     NotConnect,
     /// The CONNECT says it is larger than `max_packet_size`.
     TooLarge,
-    /// The engine does not take the connection.
-    Engine,
     /// The gate is being shut down.
     Shutdown,
     /// A limit on pending connections that could be checked only after the accept.
@@ -85,7 +83,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 10] = [
         Self::Timeout,
         Self::Closed,
         Self::ProxyHeader,
@@ -95,7 +93,6 @@ impl Failure {
         Self::WebSocket,
         Self::NotConnect,
         Self::TooLarge,
-        Self::Engine,
         Self::Shutdown,
     ];
 
@@ -110,7 +107,6 @@ impl Failure {
             Self::WebSocket => "websocket",
             Self::NotConnect => "not_connect",
             Self::TooLarge => "too_large",
-            Self::Engine => "engine",
             Self::Shutdown => "shutdown",
             Self::Refused(refusal) => refusal.as_str(),
         }
@@ -126,7 +122,7 @@ impl Failure {
             Self::WebSocket => "a WebSocket frame is invalid, or is a text frame",
             Self::NotConnect => "the first packet is not a CONNECT; the client may expect TLS or WebSocket",
             Self::TooLarge => "the CONNECT is larger than mqtt.max_packet_size",
-            Self::Closed | Self::Tls | Self::Engine | Self::Shutdown | Self::Refused(_) => return None,
+            Self::Closed | Self::Tls | Self::Shutdown | Self::Refused(_) => return None,
         })
     }
 }
@@ -146,7 +142,6 @@ pub(crate) struct Metrics {
     refused: IntCounterVec,
     failures: IntCounterVec,
     refusal_lines: [Brake; Refusal::ALL.len()],
-    engine_lines: Brake,
     /// Each kind of failure has its own, so that a port scanner does not hide the certificate errors of devices.
     handshake_lines: [LogBudget; Failure::ALL.len()],
 }
@@ -160,7 +155,6 @@ impl Metrics {
             refused: table::GATE_REFUSED_TOTAL.register(registry)?,
             failures: table::GATE_HANDSHAKE_FAILURES_TOTAL.register(registry)?,
             refusal_lines: Default::default(),
-            engine_lines: Brake::default(),
             handshake_lines: Failure::ALL.map(|_| LogBudget::new(10, Duration::from_secs(10))),
         })
     }
@@ -211,12 +205,6 @@ impl Metrics {
             return self.refused(listener, refusal);
         }
         self.failures.with_label_values(&[listener, reason.as_str()]).inc();
-        // Warn only if the engine is unreachable. The other failures are the client's.
-        if reason == Failure::Engine
-            && let Some(count) = self.engine_lines.count()
-        {
-            warn!(listener, count, "the internal MQTT listener is not accepting connections");
-        }
     }
 }
 

@@ -49,8 +49,6 @@ pub enum CloseReason {
     GoingAway,
     /// The client sent a packet over the size limit (1009).
     PacketTooLarge,
-    /// The server failed (1011).
-    InternalError,
 }
 
 /// A client's MQTT byte stream. It counts in `ciqadamq_gate_connections` until it is dropped.
@@ -137,7 +135,6 @@ impl Stream {
         match reason {
             CloseReason::GoingAway => self.set_close_frame(code::AWAY, ""),
             CloseReason::PacketTooLarge => self.set_close_frame(code::TOO_BIG, "packet too large"),
-            CloseReason::InternalError => self.set_close_frame(code::INTERNAL, ""),
         }
     }
 

@@ -50,8 +50,6 @@ mod waiting;
 pub use app::RestDeps;
 pub use config::{RestConfig, RestTransport};
 pub use docs::openapi;
-#[cfg(feature = "compat")]
-pub use plugin::register;
 pub use plugin::{PLUGIN_NAME, RestHandle, register_with};
 pub use server::{RestError, Server};
 pub use state::{NodeView, PluginView};

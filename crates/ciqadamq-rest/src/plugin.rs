@@ -48,16 +48,11 @@ impl RestHandle {
     }
 }
 
+
 /// Registers the plugin `ciqadamq-rest` with the engine's plugin manager and starts it.
 ///
 /// The listener is open when this returns. An error names an address that cannot be bound. The manager can stop and
 /// restart the plugin.
-#[cfg(feature = "compat")]
-pub async fn register(scx: &ServerContext, config: RestConfig, deps: RestDeps) -> rmqtt::Result<RestHandle> {
-    register_with(scx, config, RestTransport::default(), deps).await
-}
-
-/// Like `register`, with TLS or PROXY headers.
 pub async fn register_with(
     scx: &ServerContext,
     config: RestConfig,

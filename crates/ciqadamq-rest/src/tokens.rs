@@ -104,9 +104,6 @@ pub struct Tokens {
     named: Vec<(Arc<NamedToken>, RwLock<Option<Slot>>)>,
 }
 
-// The released type has this trait, which the boxed `Check` would remove. A panic in that check changes no token here.
-impl std::panic::UnwindSafe for Tokens {}
-
 impl Tokens {
     /// Takes the management token, and the replication token if there is one. Without it `/internal/*` takes the
     /// management token.

@@ -52,7 +52,6 @@ fn alice(password: &str) -> User {
 }
 
 /// A directory in which `alice` has the userid `ua`.
-#[cfg(all(unix, feature = "compat"))]
 pub(crate) fn directory_of_alice(password: &str) -> Arc<dyn UserDirectory> {
     Arc::new(OneUser { user: Mutex::new(Some(alice(password))), broken: false, executed: Mutex::default() })
 }

@@ -1,7 +1,6 @@
 //! Lists and ends the sessions in rmqtt's own table.
 
-use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -18,22 +17,16 @@ use tracing::warn;
 /// A DISCONNECT may be read after a CONNECT that was sent later.
 const DISCONNECT_GRACE: Duration = Duration::from_millis(100);
 
-/// Maps a client's address to the one that rmqtt sees. Only deprecated methods of [`Sessions`] use it.
-pub type EnginePeer = Arc<dyn Fn(SocketAddr) -> Option<SocketAddr> + Send + Sync>;
-
 /// The sessions of a stock rmqtt server.
 pub struct Sessions {
     pub(super) scx: ServerContext,
     pub(super) principals: Arc<Principals>,
-    pub(super) engine_peer: Option<EnginePeer>,
-    #[allow(deprecated)]
-    pub(super) waiting: OnceLock<Arc<dyn ciqadamq_core::Waiting>>,
 }
 
 impl Sessions {
     /// `principals` must be those of [`crate::AuthDeps`].
-    pub fn new(scx: ServerContext, principals: Arc<Principals>, engine_peer: Option<EnginePeer>) -> Self {
-        Self { scx, principals, engine_peer, waiting: OnceLock::new() }
+    pub fn new(scx: ServerContext, principals: Arc<Principals>) -> Self {
+        Self { scx, principals }
     }
 
     pub(super) async fn entry(&self, client_id: &str) -> Box<dyn Entry> {
@@ -79,11 +72,6 @@ impl Sessions {
 
     async fn info(&self, session: &Session) -> SessionInfo {
         let (id, online) = (&session.id, session.connected().await.unwrap_or(false));
-        #[allow(deprecated)]
-        let (queued, inflight) = match self.waiting.get().and_then(|source| source.waiting(&id.client_id)) {
-            Some(counts) => counts,
-            None => (session.deliver_queue().len(), session.out_inflight().read().await.len()),
-        };
         SessionInfo {
             clientid: id.client_id.to_string(),
             username: id.username.as_deref().unwrap_or_default().into(),
@@ -95,8 +83,8 @@ impl Sessions {
             connected_at: session.connected_at().await.unwrap_or(0),
             disconnected_at: session.disconnected_at().await.ok().filter(|at| !online && *at > 0),
             subscriptions: session.subscriptions().await.unwrap_or_default().len().await,
-            queued,
-            inflight,
+            queued: session.deliver_queue().len(),
+            inflight: session.out_inflight().read().await.len(),
         }
     }
 }

@@ -63,7 +63,7 @@ fn payloads(messages: &[BridgeMessage]) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_consumer_gets_all_that_is_unacknowledged_in_order() {
     let bridges = start().await.bridges();
-    let [mut first, mut second] = [(); 2].map(|()| bridges.queue("test", "out", "a/+"));
+    let [mut first, mut second] = [(); 2].map(|()| bridges.queue("test", "out", "a/+", None));
     let mut consumer = consume(&mut first).await;
     assert!(second.try_consume().await.unwrap().is_none());
 
@@ -85,11 +85,11 @@ async fn the_next_consumer_gets_all_that_is_unacknowledged_in_order() {
 async fn only_a_queue_that_is_not_declared_is_removed() {
     let connections = start().await;
     for filter in ["kept", "removed"] {
-        consume(&mut connections.bridges().queue("test", "out", filter)).await;
+        consume(&mut connections.bridges().queue("test", "out", filter, None)).await;
     }
     let bridges = connections.bridges();
-    let _kept = bridges.queue("test", "out", "kept");
-    assert!(bridges.start(Leftovers::Remove).await);
+    let _kept = bridges.queue("test", "out", "kept", None);
+    assert!(bridges.start(Leftovers::Discard).await);
     let left = eventually(async || {
         Some(connections.list(&SessionQuery { limit: 10, ..Default::default() }).await).filter(|all| all.len() < 2)
     });

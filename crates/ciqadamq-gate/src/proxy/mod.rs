@@ -1,4 +1,4 @@
-//! PROXY protocol: reading what a load balancer sends, writing what the engine reads.
+//! PROXY protocol: reads the header that a load balancer sends.
 //!
 //! A header may arrive byte by byte, and no byte after it is taken from the socket. The `ppp` crate (2.3) does not fit: it
 //! needs the whole header in memory, with up to 64 KiB of TLVs. It also rejects input that a receiver must ignore: an
@@ -7,15 +7,11 @@
 
 mod parse;
 mod read;
-#[cfg(any(test, feature = "compat"))]
-mod write;
 
 use std::net::SocketAddr;
 
 pub(crate) use read::{read_header, starts_like_header};
 pub use read::{read_proxy_source, skip_proxy_header};
-#[cfg(any(test, feature = "compat"))]
-pub(crate) use write::encode_v2;
 
 /// The first bytes of a version 2 header.
 const V2_SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";

@@ -96,7 +96,6 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use proptest::prelude::*;
 
-    use super::super::encode_v2;
     use super::*;
 
     fn proxied(source: &str, destination: &str) -> Announced {
@@ -180,10 +179,11 @@ mod tests {
             let line = format!("PROXY {} {} {} {} {}\r\n", if v6 { "TCP6" } else { "TCP4" }, ip(from), ip(to), ports.0, ports.1);
             prop_assert_eq!(v1(line.as_bytes()), Ok(expected));
 
-            let header = encode_v2(SocketAddr::new(ip(from), ports.0), SocketAddr::new(ip(to), ports.1));
-            let (len, addresses) = v2_lengths(header[12..16].try_into().unwrap()).unwrap();
-            prop_assert_eq!(len, header.len() - 16);
-            prop_assert_eq!(v2_addresses(&header[16..16 + addresses]), Ok(expected));
+            let octets = |bits: u128| if v6 { bits.to_be_bytes().to_vec() } else { (bits as u32).to_be_bytes().to_vec() };
+            let body = [octets(from), octets(to), ports.0.to_be_bytes().to_vec(), ports.1.to_be_bytes().to_vec()].concat();
+            let head = [0x21, if v6 { V2_TCP6 } else { V2_TCP4 }, 0, body.len() as u8];
+            prop_assert_eq!(v2_lengths(head), Ok((body.len(), body.len())));
+            prop_assert_eq!(v2_addresses(&body), Ok(expected));
         }
     }
 }

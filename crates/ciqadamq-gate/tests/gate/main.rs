@@ -4,8 +4,6 @@
 mod binding;
 mod carrying;
 mod limits;
-#[cfg(feature = "compat")]
-mod loopback;
 mod plain_tcp;
 mod proxy;
 mod shutdown;

@@ -28,9 +28,9 @@ pub async fn soon<T>(step: impl Future<Output = T>) -> T {
 }
 
 /// A gate that serves, and what takes its clients.
-pub struct Site<H = Inbox> {
+pub struct Site {
     pub gate: GateHandle,
-    pub handler: H,
+    pub handler: Inbox,
     pub registry: Registry,
     addrs: Vec<(&'static str, SocketAddr)>,
 }
@@ -50,10 +50,12 @@ pub fn site(transport: Transport, proxy_protocol: bool) -> Site {
 pub fn site_with(config: GateConfig) -> Site {
     let (report, tcp_closed) = mpsc::channel(16);
     let (hand_over, accepted) = mpsc::channel(16);
-    Site::new(config, Inbox { accepted: Mutex::new(accepted), tcp_closed }, |mut gate| {
-        gate.on_tcp_closed(Arc::new(move |reason| report.try_send(reason).unwrap()));
-        gate.serve_with(Arc::new(move |client| hand_over.try_send(client).unwrap()))
-    })
+    let registry = Registry::new();
+    let mut gate = Gate::bind(config, &registry).unwrap();
+    let addrs = gate.local_addrs();
+    gate.on_tcp_closed(Arc::new(move |reason| report.try_send(reason).unwrap()));
+    let gate = gate.serve_with(Arc::new(move |client| hand_over.try_send(client).unwrap()));
+    Site { gate, handler: Inbox { accepted: Mutex::new(accepted), tcp_closed }, registry, addrs }
 }
 
 /// Records the callbacks of the gate.
@@ -78,16 +80,6 @@ impl Site {
     /// Whether no connection waits for [`Self::accepted`].
     pub async fn has_no_client(&self) -> bool {
         self.handler.accepted.lock().await.is_empty()
-    }
-}
-
-impl<H> Site<H> {
-    /// Binds a gate, which `serve` starts.
-    pub fn new(config: GateConfig, handler: H, serve: impl FnOnce(Gate) -> GateHandle) -> Self {
-        let registry = Registry::new();
-        let gate = Gate::bind(config, &registry).unwrap();
-        let addrs = gate.local_addrs();
-        Self { gate: serve(gate), handler, registry, addrs }
     }
 
     pub fn addr(&self, listener: &str) -> SocketAddr {

@@ -72,10 +72,3 @@ async fn an_address_in_use_stops_the_registration_and_is_named() {
     assert!(error.to_string().contains(&addr.to_string()), "{error}");
 }
 
-#[cfg(feature = "compat")]
-#[tokio::test(flavor = "multi_thread")]
-async fn register_without_a_transport_serves_plain_http() {
-    let scx = ServerContext::new().build().await;
-    let handle = ciqadamq_rest::register(&scx, config(), Parts::new(None).deps()).await.unwrap();
-    assert_eq!(get(handle.local_addr().unwrap(), "/health").await.0, 200);
-}
