@@ -38,7 +38,7 @@ impl Node<'_> {
             tls: self.certificates.api.clone(),
             proxy_protocol: settings::proxy_protocol(&self.config.mqtt),
         };
-        let rest = ciqadamq_rest::register_with(&self.scx, config, transport, deps).await.context("ciqadamq-rest")?;
+        let rest = ciqadamq_rest::register(&self.scx, config, transport, deps).await.context("ciqadamq-rest")?;
         if let Some(addr) = rest.local_addr() {
             banner::listener("api.addr", addr);
             self.listeners.add("api.addr", addr);

@@ -54,7 +54,7 @@ impl Node<'_> {
         }
         let mut filter_cache = None;
         if self.starts("ciqadamq-router") {
-            filter_cache = Some(ciqadamq_router::register_with_cache(scx, metrics).await.context("ciqadamq-router")?);
+            filter_cache = Some(ciqadamq_router::register(scx, metrics).await.context("ciqadamq-router")?);
         }
         official::register(scx, self.config).await?;
         let storage = StoragePlugins::adapt(scx).await;
@@ -162,7 +162,7 @@ impl Node<'_> {
         let acl = settings::acl(self.config);
         let (rules, principals) = (self.rules.clone(), self.principals.clone());
         let egress = official::egress(self.config);
-        ciqadamq_topic_acl::register_with_check(&self.scx, acl, egress, rules, principals, retained, &self.metrics)
+        ciqadamq_topic_acl::register(&self.scx, acl, egress, rules, principals, retained, &self.metrics)
             .await
             .map(Some)
             .context("ciqadamq-topic-acl")

@@ -56,22 +56,22 @@ impl Node<'_> {
             health: self.health.clone(),
             cluster: self.parts.clone(),
         };
-        ciqadamq_rabbitmq::register_with(&self.scx, config, listener, deps, &self.internal).await
+        ciqadamq_rabbitmq::register(&self.scx, config, listener, deps, &self.internal).await
     }
 
     fn node_facts(&self) -> NodeFacts {
         let config = self.config;
         let certificates = [&config.mqtt.tls_cert, &config.api.tls_cert, &config.rabbitmq.management_tls_cert];
-        let mut facts = NodeFacts::default();
-        facts.auth_backends = settings::auth_http(config).map(|_| config.auth_http.backends);
-        facts.certificates = certificates.into_iter().flatten().cloned().collect();
-        facts.connections_max = config.mqtt.max_connections;
-        facts.has_quorum_default = config.rabbitmq.default_queue_type == "quorum";
-        facts.quorum_delivery_limit = config.rabbitmq.quorum_delivery_limit;
-        facts.counts_republished_deaths = config.rabbitmq.count_republished_deaths;
-        facts.loopback_users = settings::loopback_users(config);
-        facts.sparkplug = config.rabbitmq.sparkplug;
-        facts.cluster_size = self.peers.others().len() + 1;
-        facts
+        NodeFacts {
+            auth_backends: settings::auth_http(config).map(|_| config.auth_http.backends),
+            certificates: certificates.into_iter().flatten().cloned().collect(),
+            connections_max: config.mqtt.max_connections,
+            has_quorum_default: config.rabbitmq.default_queue_type == "quorum",
+            quorum_delivery_limit: config.rabbitmq.quorum_delivery_limit,
+            counts_republished_deaths: config.rabbitmq.count_republished_deaths,
+            loopback_users: settings::loopback_users(config),
+            sparkplug: config.rabbitmq.sparkplug,
+            cluster_size: self.peers.others().len() + 1,
+        }
     }
 }

@@ -85,7 +85,7 @@ pub(crate) async fn reached(receiver: &mut watch::Receiver<Stage>, wanted: Stage
     let _ = receiver.wait_for(|stage| *stage >= wanted).await;
 }
 
-/// A gate whose listeners are bound: clients may connect, but nobody is served until [`Gate::serve_with`].
+/// A gate whose listeners are bound: clients may connect, but nobody is served until [`Gate::serve`].
 pub struct Gate {
     config: GateConfig,
     listeners: Vec<(TcpListener, Arc<Door>)>,
@@ -194,7 +194,7 @@ impl Gate {
     }
 
 
-    /// Reports each plain TCP connection that [`Gate::serve_with`] closes for lack of a CONNECT. The argument is `timeout`,
+    /// Reports each plain TCP connection that [`Gate::serve`] closes for lack of a CONNECT. The argument is `timeout`,
     /// `unauthenticated` (over `max_pending`) or `unauthenticated_per_address` (over `max_pending_per_ip`). The gate's own
     /// refusal and failure counters then leave these connections out.
     pub fn on_tcp_closed(&mut self, f: Arc<dyn Fn(&'static str) + Send + Sync>) {
@@ -210,7 +210,7 @@ impl Gate {
 
     /// Starts accepting, and calls `handler` for each connection that has sent its CONNECT. The handler then owns the
     /// stream: stopping the gate does not affect it. Must be called within a tokio runtime.
-    pub fn serve_with(self, handler: Handler) -> GateHandle {
+    pub fn serve(self, handler: Handler) -> GateHandle {
         let shared = Arc::new(Shared::new(
             self.config,
             handler,

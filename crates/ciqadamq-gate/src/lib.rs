@@ -2,7 +2,7 @@
 //!
 //! A connection is *pending* until it has sent a complete CONNECT. The PROXY header, the TLS handshake, the WebSocket
 //! upgrade and the CONNECT share one time limit, and pending connections are limited in number and memory. After the
-//! CONNECT, [`Gate::serve_with`] gives the [`Stream`] to a handler in this process.
+//! CONNECT, [`Gate::serve`] gives the [`Stream`] to a handler in this process.
 //!
 //! | module | job |
 //! | --- | --- |

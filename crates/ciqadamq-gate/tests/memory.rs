@@ -53,7 +53,7 @@ fn idle_websocket_connection_costs_little_even_after_traffic() {
     let gate = Gate::bind(GateConfig::new(vec![listener]), &prometheus::Registry::new()).unwrap();
     let addr = gate.local_addrs()[0].1;
     let (hand_over, accepted) = std::sync::mpsc::sync_channel(1);
-    let _gate = gate.serve_with(std::sync::Arc::new(move |client| hand_over.send(client.stream).unwrap()));
+    let _gate = gate.serve(std::sync::Arc::new(move |client| hand_over.send(client.stream).unwrap()));
 
     let mut kept = Vec::with_capacity(CONNECTIONS + 10);
     let big = vec![0x55; 200_000];

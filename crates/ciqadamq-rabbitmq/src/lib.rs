@@ -19,4 +19,4 @@ mod queues;
 mod userid;
 
 pub use fields::InputError;
-pub use plugin::{ManagementListener, NodeFacts, RabbitmqConfig, RabbitmqDeps, register, register_with};
+pub use plugin::{ManagementListener, NodeFacts, RabbitmqConfig, RabbitmqDeps, register};

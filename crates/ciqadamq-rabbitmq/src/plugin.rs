@@ -48,7 +48,7 @@ pub struct RabbitmqConfig {
     pub version: &'static str,
 }
 
-/// The transport and limits of the management API, for [`register_with`].
+/// The transport and limits of the management API.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct ManagementListener {
@@ -77,8 +77,6 @@ pub struct NodeFacts {
     pub auth_backends: Option<AuthBackends>,
     /// The number of configured nodes.
     pub cluster_size: usize,
-    /// Has no effect: the API reports the limit that is in force.
-    pub open_files_max: u32,
     /// `rabbitmq.default_queue_type` is `quorum`.
     pub has_quorum_default: bool,
     /// `rabbitmq.quorum_delivery_limit`
@@ -89,18 +87,6 @@ pub struct NodeFacts {
     pub loopback_users: LoopbackUsers,
     /// `rabbitmq.sparkplug`
     pub sparkplug: bool,
-}
-
-impl Default for ManagementListener {
-    fn default() -> Self {
-        Self {
-            tls: None,
-            proxy_protocol: ProxyProtocol::Off,
-            max_connections: 1024,
-            max_connections_per_address: 0,
-            node: NodeFacts::default(),
-        }
-    }
 }
 
 /// What the plugin works with.
@@ -134,17 +120,6 @@ pub(crate) struct App {
 
 /// Registers and starts the plugin. Fails if the management API's address is not available.
 pub async fn register(
-    scx: &ServerContext,
-    config: RabbitmqConfig,
-    deps: RabbitmqDeps,
-    services: &InternalServices,
-) -> Result<()> {
-    register_with(scx, config, ManagementListener::default(), deps, services).await
-}
-
-/// Registers and starts the plugin, with TLS, PROXY protocol or other limits for the management API.
-#[doc(hidden)]
-pub async fn register_with(
     scx: &ServerContext,
     config: RabbitmqConfig,
     listener: ManagementListener,

@@ -41,7 +41,7 @@ pub struct RestConfig {
     pub version: String,
 }
 
-/// The layers below HTTP, for [`crate::register_with`].
+/// The layers below HTTP, for [`crate::register`].
 #[derive(Debug, Clone)]
 pub struct RestTransport {
     /// The peers that may send a PROXY header, as some load balancers do on health checks. The header is optional and

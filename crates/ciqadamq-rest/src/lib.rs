@@ -50,7 +50,7 @@ mod waiting;
 pub use app::RestDeps;
 pub use config::{RestConfig, RestTransport};
 pub use docs::openapi;
-pub use plugin::{PLUGIN_NAME, RestHandle, register_with};
+pub use plugin::{PLUGIN_NAME, RestHandle, register};
 pub use server::{RestError, Server};
 pub use state::{NodeView, PluginView};
 pub use token_file::{TokenFileError, load_or_create_token_file};

@@ -53,7 +53,7 @@ impl RestHandle {
 ///
 /// The listener is open when this returns. An error names an address that cannot be bound. The manager can stop and
 /// restart the plugin.
-pub async fn register_with(
+pub async fn register(
     scx: &ServerContext,
     config: RestConfig,
     transport: RestTransport,

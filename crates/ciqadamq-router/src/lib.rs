@@ -22,4 +22,4 @@ mod router;
 #[cfg(test)]
 mod tests;
 
-pub use plugin::{register, register_with_cache};
+pub use plugin::register;

@@ -17,15 +17,10 @@ use crate::router::RememberingRouter;
 
 const NAME: &str = env!("CARGO_PKG_NAME");
 
-/// Registers and starts the plugin. Not for a node of a cluster, whose routing plugin has a router of its own.
+/// Registers and starts the plugin, and returns its cache. Not for a node of a cluster, whose routing plugin has a router of its own.
 ///
 /// Call it before any client subscribes. The previous router's subscriptions are not copied.
-pub async fn register(scx: &ServerContext, registry: &Registry) -> Result<()> {
-    register_with_cache(scx, registry).await.map(drop)
-}
-
-/// Like [`register`], and returns the router's cache.
-pub async fn register_with_cache(scx: &ServerContext, registry: &Registry) -> Result<Arc<dyn FilterCache>> {
+pub async fn register(scx: &ServerContext, registry: &Registry) -> Result<Arc<dyn FilterCache>> {
     let memo = Arc::new(Memo::new());
     let cache = memo.clone();
     registry.register(Box::new(RouterMetrics::new(memo.clone())?))?;

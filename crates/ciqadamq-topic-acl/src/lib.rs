@@ -19,4 +19,4 @@ mod metrics;
 mod plugin;
 
 pub use hooks::{PRIORITY, PublishCheck, may_subscribe};
-pub use plugin::{AclConfig, Egress, Limits, OnDeny, register, register_with, register_with_check};
+pub use plugin::{AclConfig, Egress, Limits, OnDeny, register};

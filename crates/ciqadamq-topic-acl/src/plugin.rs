@@ -62,35 +62,8 @@ pub struct Limits {
 }
 
 /// Registers and starts the plugin. The authentication plugin fills `principals`. `retained`, if given, limits each
-/// user's Retained Messages.
+/// user's Retained Messages. The result checks messages without the cost of a hook.
 pub async fn register(
-    scx: &ServerContext,
-    config: AclConfig,
-    rules: Arc<AccessRules>,
-    principals: Arc<Principals>,
-    retained: Option<Arc<dyn RetainedQuota>>,
-    registry: &Registry,
-) -> Result<()> {
-    register_with(scx, config, Egress::Possible, rules, principals, retained, registry).await
-}
-
-/// Like [`register`], for a caller that knows which other plugins can run.
-#[doc(hidden)]
-pub async fn register_with(
-    scx: &ServerContext,
-    config: AclConfig,
-    egress: Egress,
-    rules: Arc<AccessRules>,
-    principals: Arc<Principals>,
-    retained: Option<Arc<dyn RetainedQuota>>,
-    registry: &Registry,
-) -> Result<()> {
-    register_with_check(scx, config, egress, rules, principals, retained, registry).await.map(drop)
-}
-
-/// Like [`register_with`]. The result checks messages without the cost of a hook.
-#[doc(hidden)]
-pub async fn register_with_check(
     scx: &ServerContext,
     config: AclConfig,
     egress: Egress,

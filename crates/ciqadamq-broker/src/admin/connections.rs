@@ -87,7 +87,7 @@ impl Connections {
     pub fn serve(&self, mut gate: Gate) -> GateHandle {
         let closed = self.env.metrics().closed_before_connect.clone();
         gate.on_tcp_closed(Arc::new(move |reason: &str| closed.with_label_values(&[reason]).inc()));
-        gate.serve_with(self.handler())
+        gate.serve(self.handler())
     }
 
     /// The handler that [`Self::serve`] gives to the gate. Call it within a tokio runtime.

@@ -1,4 +1,4 @@
-//! The limits on plain TCP connections under `Gate::serve_with`.
+//! The limits on plain TCP connections under `Gate::serve`.
 
 use std::time::Duration;
 

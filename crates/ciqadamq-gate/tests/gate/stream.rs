@@ -1,4 +1,4 @@
-//! The stream that `Gate::serve_with` hands over.
+//! The stream that `Gate::serve` hands over.
 
 use std::io::ErrorKind;
 use std::time::Duration;

@@ -54,7 +54,7 @@ pub fn site_with(config: GateConfig) -> Site {
     let mut gate = Gate::bind(config, &registry).unwrap();
     let addrs = gate.local_addrs();
     gate.on_tcp_closed(Arc::new(move |reason| report.try_send(reason).unwrap()));
-    let gate = gate.serve_with(Arc::new(move |client| hand_over.try_send(client).unwrap()));
+    let gate = gate.serve(Arc::new(move |client| hand_over.try_send(client).unwrap()));
     Site { gate, handler: Inbox { accepted: Mutex::new(accepted), tcp_closed }, registry, addrs }
 }
 

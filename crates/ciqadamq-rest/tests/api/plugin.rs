@@ -1,13 +1,13 @@
 //! The plugin in a real plugin manager.
 
-use ciqadamq_rest::{PLUGIN_NAME, RestConfig, RestHandle, RestTransport, register_with};
+use ciqadamq_rest::{PLUGIN_NAME, RestConfig, RestHandle, RestTransport};
 use rmqtt::context::ServerContext;
 use serde_json::{Value, json};
 
 use crate::support::{Parts, TOKEN, config, said};
 
 async fn register(scx: &ServerContext, config: RestConfig) -> rmqtt::Result<RestHandle> {
-    register_with(scx, config, RestTransport::default(), Parts::new(None).deps()).await
+    ciqadamq_rest::register(scx, config, RestTransport::default(), Parts::new(None).deps()).await
 }
 
 async fn get(addr: std::net::SocketAddr, path: &str) -> (u16, Value) {
