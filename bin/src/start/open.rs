@@ -35,21 +35,11 @@ impl<'a> Node<'a> {
         let rules = Arc::new(settings::access_rules(config)?);
         let (internal, parts) = (Arc::new(InternalServices::new()), Arc::new(ClusterParts::new()));
 
-        let mut gate = settings::gate(config)?.map(|settings| Gate::bind(settings, &metrics)).transpose()?;
+        let gate = settings::gate(config)?.map(|settings| Gate::bind(settings, &metrics)).transpose()?;
         let mut listeners = Listeners::default();
         for (key, addr) in gate.iter().flat_map(Gate::local_addrs) {
             banner::listener(key, addr);
             listeners.add(key, addr);
-        }
-        if let Some((gate, bytes)) = gate.as_mut().zip(config.mqtt.tls_max_record_size) {
-            gate.limit_tls_records(bytes as usize);
-        }
-        if let Some(gate) = &mut gate {
-            gate.trust_forwarded_for(config.mqtt.forwarded_for_from.clone());
-        }
-        if let Some(gate) = gate.as_ref().filter(|_| config.mqtt.tcp_keepalive_secs > 0) {
-            let idle = Duration::from_secs(config.mqtt.tcp_keepalive_secs.into());
-            gate.set_tcp_keepalive(idle).context("mqtt.tcp_keepalive_secs")?;
         }
         let secrets = secrets::load(config, health.clone(), &metrics).await?;
         let rotation = peers::rotation(config, &secrets);

@@ -340,6 +340,9 @@ pub fn gate(config: &Config) -> anyhow::Result<Option<GateConfig>> {
         connect_timeout: Duration::from_secs(mqtt.connect_timeout_secs.into()),
         max_packet_size: mqtt.max_packet_size,
         nodelay: mqtt.tcp_nodelay,
+        tcp_keepalive: (mqtt.tcp_keepalive_secs > 0).then(|| Duration::from_secs(mqtt.tcp_keepalive_secs.into())),
+        tls_record_bytes_max: mqtt.tls_max_record_size.map(|bytes| bytes as usize),
+        http_proxies: mqtt.forwarded_for_from.clone(),
         // The kernel lowers this to `net.core.somaxconn`, which is therefore the setting.
         backlog: i32::MAX,
         max_pending: config.limits.unauthenticated,

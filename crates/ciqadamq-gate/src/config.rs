@@ -93,6 +93,18 @@ pub struct GateConfig {
     pub backlog: i32,
     /// `TCP_NODELAY` for client sockets.
     pub nodelay: bool,
+    /// The kernel probes a connection that is silent for this long, and closes it within another 40 % of that time if
+    /// the peer does not respond.
+    pub tcp_keepalive: Option<Duration>,
+    /// The most data in a TLS record to a client, 32 to 16,384 bytes. A client may ask for less.
+    ///
+    /// Without a limit or a request, an MQTT client's records fit into 1 kB until it is sent a larger packet.
+    pub tls_record_bytes_max: Option<usize>,
+    /// The client of a WebSocket from these networks has the last address in `X-Forwarded-For`.
+    ///
+    /// If the listener expects a PROXY header from such a proxy, that header is optional, and counts instead if it is sent.
+    /// A proxy must therefore give every WebSocket one of the two headers.
+    pub http_proxies: Vec<IpNet>,
 }
 
 impl GateConfig {
@@ -107,6 +119,9 @@ impl GateConfig {
             max_packet_size: 1024 * 1024,
             backlog: 1024,
             nodelay: false,
+            tcp_keepalive: None,
+            tls_record_bytes_max: None,
+            http_proxies: Vec::new(),
         }
     }
 }

@@ -4,7 +4,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ciqadamq_resources::Caller;
-use ipnet::IpNet;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -26,10 +25,6 @@ pub(crate) type TcpClosed = Arc<dyn Fn(&'static str) + Send + Sync>;
 /// What all connections of the gate share.
 pub(crate) struct Shared {
     pub(crate) config: GateConfig,
-    /// See [`Gate::limit_tls_records`](crate::Gate::limit_tls_records).
-    pub(crate) tls_record_bytes_max: Option<usize>,
-    /// See [`Gate::trust_forwarded_for`](crate::Gate::trust_forwarded_for).
-    http_proxies: Vec<IpNet>,
     handler: Handler,
     /// See [`Gate::divert`](crate::Gate::divert).
     diverted: Vec<(&'static str, Handler)>,
@@ -72,16 +67,12 @@ impl Shared {
         metrics: Arc<Metrics>,
         on_tcp_closed: Option<TcpClosed>,
         diverted: Vec<(&'static str, Handler)>,
-        tls_record_bytes_max: Option<usize>,
-        http_proxies: Vec<IpNet>,
     ) -> Self {
         Self {
             pending: Pending::new(config.max_pending, config.max_pending_per_ip),
             pending_tcp: Pending::new(0, 0),
             eviction: Eviction::new(&config),
             config,
-            tls_record_bytes_max,
-            http_proxies,
             handler,
             diverted,
             on_tcp_closed,
@@ -100,7 +91,7 @@ impl Shared {
 
     /// Whether this peer may name its client in `X-Forwarded-For`.
     pub(crate) fn is_http_proxy(&self, door: &Door, peer: IpAddr) -> bool {
-        door.transport.is_websocket() && self.http_proxies.iter().any(|network| network.contains(&peer.to_canonical()))
+        door.transport.is_websocket() && self.config.http_proxies.iter().any(|network| network.contains(&peer.to_canonical()))
     }
 
     /// Whether the listener closes its oldest pending connections at a limit, instead of refusing new ones.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::watched;
-use ipnet::IpNet;
 use prometheus::Registry;
 use socket2::{SockRef, TcpKeepalive};
 use thiserror::Error;
@@ -93,8 +92,6 @@ pub struct Gate {
     stage: watch::Sender<Stage>,
     on_tcp_closed: Option<TcpClosed>,
     diverted: Vec<(&'static str, Handler)>,
-    tls_record_bytes_max: Option<usize>,
-    http_proxies: Vec<IpNet>,
 }
 
 impl std::fmt::Debug for Gate {
@@ -118,7 +115,7 @@ impl Gate {
             if listeners.iter().any(|(_, other)| other.name == listener) {
                 return Err(GateError::DuplicateName { listener });
             }
-            let bound = listen(wanted.addr, config.backlog).map_err(|source| match source.kind() {
+            let bound = listen(wanted.addr, &config).map_err(|source| match source.kind() {
                 io::ErrorKind::AddrInUse => GateError::AddressInUse { listener, addr: wanted.addr },
                 _ => GateError::Bind { listener, addr: wanted.addr, source },
             })?;
@@ -150,33 +147,7 @@ impl Gate {
             stage,
             on_tcp_closed: None,
             diverted: Vec::new(),
-            tls_record_bytes_max: None,
-            http_proxies: Vec::new(),
         })
-    }
-
-    /// Has the kernel probe each connection that is silent for `idle`, and close it within another 40 % of that time if
-    /// the peer does not respond. Connections inherit this from their listener, so call it before serving.
-    pub fn set_tcp_keepalive(&self, idle: Duration) -> io::Result<()> {
-        const PROBES: u32 = 4;
-        let interval = (idle / 10).max(Duration::from_secs(1));
-        let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(PROBES);
-        self.listeners.iter().try_for_each(|(listener, _)| SockRef::from(listener).set_tcp_keepalive(&keepalive))
-    }
-
-    /// Sets the most data in a TLS record to a client, 32 to 16,384 bytes. A client may ask for less.
-    ///
-    /// Without a limit or a request, an MQTT client's records fit into 1 kB until it is sent a larger packet.
-    pub fn limit_tls_records(&mut self, bytes: usize) {
-        self.tls_record_bytes_max = Some(bytes);
-    }
-
-    /// Lists the HTTP proxies. The client of a WebSocket from these networks has the last address in `X-Forwarded-For`.
-    ///
-    /// If the listener expects a PROXY header from such a proxy, that header is optional, and counts instead if it is sent.
-    /// A proxy must therefore give every WebSocket one of the two headers.
-    pub fn trust_forwarded_for(&mut self, proxies: Vec<IpNet>) {
-        self.http_proxies = proxies;
     }
 
     /// The names of the listeners and the addresses they have, with the port that was chosen where 0 was asked for.
@@ -217,8 +188,6 @@ impl Gate {
             self.metrics,
             self.on_tcp_closed,
             self.diverted,
-            self.tls_record_bytes_max,
-            self.http_proxies,
         ));
         for (listener, door) in self.listeners {
             // The task ends with the stage, or with the last handle, whose drop closes the channel.
@@ -269,8 +238,16 @@ impl GateHandle {
     }
 }
 
-fn listen(addr: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
-    bind_socket(addr)?.listen(u32::try_from(backlog).unwrap_or(0).max(1))
+/// Connections inherit the keep-alive settings from their listener.
+fn listen(addr: SocketAddr, config: &GateConfig) -> io::Result<TcpListener> {
+    const PROBES: u32 = 4;
+    let listener = bind_socket(addr)?.listen(u32::try_from(config.backlog).unwrap_or(0).max(1))?;
+    if let Some(idle) = config.tcp_keepalive {
+        let interval = (idle / 10).max(Duration::from_secs(1));
+        let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(PROBES);
+        SockRef::from(&listener).set_tcp_keepalive(&keepalive)?;
+    }
+    Ok(listener)
 }
 
 /// Accepts until the gate closes, then keeps the listener's connections until they have ended.

@@ -73,7 +73,7 @@ pub(crate) async fn handshake(
     let mut io = match &door.tls {
         // Boxed so that connections without TLS do not pay for its state.
         Some(tls) => {
-            let securing = secure(tls, client.ip(), socket, shared.tls_record_bytes_max, !is_diverted);
+            let securing = secure(tls, client.ip(), socket, shared.config.tls_record_bytes_max, !is_diverted);
             limits.keep(Box::pin(securing)).await?.map_err(|cause| {
                 if let Some(cause) = cause {
                     shared.metrics.log_handshake(door.name, *client, Failure::Tls, &explain(&cause));
