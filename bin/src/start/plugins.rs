@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use ciqadamq_auth::{AdmissionDeps, Authenticator};
+use ciqadamq_auth::{AdmissionDeps, Authenticator, LoginOptions};
 use ciqadamq_broker::{Connections, Deps, RetainedBy, Start, StoragePlugins, Store};
 use ciqadamq_config::{official, settings};
 use ciqadamq_core::{FilterCache, RetainedQuota};
@@ -107,28 +107,27 @@ impl Node<'_> {
             principals: self.principals.clone(),
             pool: self.pool.clone(),
             sessions: connections.clone(),
-            options: settings::login_options(self.config),
+            options: self.login_options().await?,
         };
         let auth = ciqadamq_auth::register_admission(&self.scx, &self.auth, deps, &self.metrics).await?;
-        if let Some(username) = &self.config.auth.anonymous_user {
-            auth.allow_anonymous(username);
-        }
-        if self.config.auth.accept_unknown_names {
-            auth.accept_unknown_names();
-        }
-        auth.set_loopback_users(settings::loopback_users(self.config));
-        if let Some(settings) = settings::auth_http(self.config) {
-            let service = ciqadamq_auth_http::register(&self.scx, settings, &self.metrics).await;
-            auth.use_service_for(service.context("ciqadamq-auth-http")?, self.config.auth_http.backends);
-        }
-        if let Some(settings) = settings::oidc(self.config) {
-            let verifier = ciqadamq_oidc::Verifier::start(settings, self.health.clone(), &self.metrics);
-            auth.use_token_verifier(Arc::new(verifier.context("auth.oidc")?));
-        }
         if self.config.cluster.enabled {
             auth.share_verifiers(self.peers.clone(), &self.internal);
         }
         Ok(Some(auth))
+    }
+
+    /// Also starts the authentication service's plugin and the verifier of tokens, if they are configured.
+    async fn login_options(&self) -> anyhow::Result<LoginOptions> {
+        let mut options = settings::login_options(self.config);
+        if let Some(settings) = settings::auth_http(self.config) {
+            let service = ciqadamq_auth_http::register(&self.scx, settings, &self.metrics).await;
+            options.service = Some((service.context("ciqadamq-auth-http")?, self.config.auth_http.backends));
+        }
+        if let Some(settings) = settings::oidc(self.config) {
+            let verifier = ciqadamq_oidc::Verifier::start(settings, self.health.clone(), &self.metrics);
+            options.token_verifier = Some(Arc::new(verifier.context("auth.oidc")?));
+        }
+        Ok(options)
     }
 
     /// Registers ciqadamq-retain. It wraps rmqtt-retainer, which must therefore be registered first.

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AUDIT, AccessRules, Account, Admission, AuthBackends, Claim, FilterPrefix, Identity, InternalServices, LineBudgets,
-    LoginService, LoginVerdict, LoopbackUsers, Peers, Permissions, Principal, Principals, Revision, ServiceAction,
-    ServiceRefusal, SessionOwners, Subject, TokenVerifier, UserChange, UserObserver, excerpt,
+    AUDIT, AccessRules, Account, Admission, Claim, FilterPrefix, Identity, InternalServices, LineBudgets,
+    LoginVerdict, Peers, Permissions, Principal, Principals, Revision, ServiceAction,
+    ServiceRefusal, SessionOwners, Subject, UserChange, UserObserver, excerpt,
 };
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -64,40 +64,6 @@ impl Authenticator {
     /// has succeeded on one. They need the same pepper. Call it once.
     pub fn share_verifiers(&self, peers: Arc<dyn Peers>, services: &InternalServices) {
         self.judge.upkeep().share(&mut self.tasks.lock(), peers, services);
-    }
-
-    /// Has `service` decide on the names that are not built-in users', and on all their actions. It needs the ACL plugin,
-    /// and `defer_unknown` must be off. Call it once, before clients connect.
-    pub fn use_service(&self, service: Arc<dyn LoginService>) {
-        self.use_service_for(service, AuthBackends::default());
-    }
-
-    /// Like [`Self::use_service`], but `backends` says which checks the service makes. All nodes need the same value.
-    pub fn use_service_for(&self, service: Arc<dyn LoginService>, backends: AuthBackends) {
-        self.judge.use_service(service, backends);
-    }
-
-    /// Has `verifier` decide on the names that are not built-in users', if the password is a token. It cannot be combined
-    /// with `defer_unknown` or a service. Call it once, before clients connect.
-    pub fn use_token_verifier(&self, verifier: Arc<dyn TokenVerifier>) {
-        self.judge.use_token_verifier(verifier);
-    }
-
-    /// Has MQTT clients without a user name and a password act as this built-in user. They are refused while it is missing,
-    /// disabled or a superuser. All nodes need the same name. Call it once, before clients connect.
-    pub fn allow_anonymous(&self, username: &str) {
-        self.judge.allow_anonymous(username);
-    }
-
-    /// Has MQTT clients with a name that no built-in user has act as the anonymous user too. No other plugin or service
-    /// is then asked about such a name. Call it before clients connect.
-    pub fn accept_unknown_names(&self) {
-        self.judge.accept_unknown_names();
-    }
-
-    /// Replaces the default of the imported users who may log in only from loopback. Call it once, before clients connect.
-    pub fn set_loopback_users(&self, users: LoopbackUsers) {
-        self.judge.set_loopback_users(users);
     }
 
     /// Records a login, and returns the signal that its client has left.

@@ -1,9 +1,10 @@
 //! Settings of logins.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_core::Secret;
+use ciqadamq_core::{AuthBackends, LoginService, LoopbackUsers, Secret, TokenVerifier};
 
 use crate::phc::HashParams;
 
@@ -41,13 +42,27 @@ pub struct AuthConfig {
 }
 
 /// Settings of logins that need `ciqadamq-connection`.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct LoginOptions {
     /// Set in RabbitMQ compatibility mode, to the virtual host of logins that name none. That mode accepts `vhost:user`
     /// names, and judges a Will only when it is due.
     pub rabbitmq_vhost: Option<String>,
     /// The source of the userid of a client that another plugin accepts. `None`: it has none, so the ACL refuses it.
     pub external_userid: Option<ExternalUserid>,
+    /// MQTT clients without a user name and a password act as this built-in user. They are refused while it is missing,
+    /// disabled or a superuser. All nodes need the same name.
+    pub anonymous_user: Option<String>,
+    /// Whether MQTT clients with a name that no built-in user has act as the anonymous user too. No other plugin or
+    /// service is then asked about such a name.
+    pub accepts_unknown_names: bool,
+    /// The imported users who may log in only from loopback.
+    pub loopback_users: LoopbackUsers,
+    /// Decides on the names that are not built-in users', and on all their actions. It needs the ACL plugin, and
+    /// [`AuthConfig::defer_unknown`] must be off. The second value says which checks it makes, and must be the same on all nodes.
+    pub service: Option<(Arc<dyn LoginService>, AuthBackends)>,
+    /// Decides on the names that are not built-in users', if the password is a token. It cannot be combined with
+    /// [`AuthConfig::defer_unknown`] or a service.
+    pub token_verifier: Option<Arc<dyn TokenVerifier>>,
 }
 
 /// The source of an external user's userid. The other plugin must verify the user name in both cases.

@@ -8,8 +8,7 @@ mod service;
 mod token;
 
 use std::net::IpAddr;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{
@@ -159,12 +158,6 @@ pub struct Judge {
     fast: Arc<FastVerdicts>,
     throttle: Throttle,
     options: LoginOptions,
-    /// The service, and its share of the checks.
-    service: OnceLock<(Arc<dyn LoginService>, AuthBackends)>,
-    token_verifier: OnceLock<Arc<dyn TokenVerifier>>,
-    anonymous_user: OnceLock<String>,
-    accepts_unknown_names: AtomicBool,
-    loopback_users: OnceLock<LoopbackUsers>,
     /// Verified when the user does not exist, so that both take the same time.
     decoy: PasswordHash,
     /// The time that the decoy's hash took, divided by the hashing threads that can run at once.
@@ -192,11 +185,6 @@ impl Judge {
             fast: Arc::new(FastVerdicts::open(config.cache_ttl, config.pepper.clone(), &config.verifiers)),
             throttle: Throttle::new(config),
             options: LoginOptions::default(),
-            service: OnceLock::new(),
-            token_verifier: OnceLock::new(),
-            anonymous_user: OnceLock::new(),
-            accepts_unknown_names: AtomicBool::new(false),
-            loopback_users: OnceLock::new(),
             directory,
             rules,
             pool,
@@ -261,7 +249,7 @@ impl Judge {
         match refusal {
             _ if login.detail.lock().is_some() => None,
             Refusal::Braked => Some("auth.brake_failures_per_user, auth.brake_failures_per_address"),
-            Refusal::Busy if self.service.get().is_some() => {
+            Refusal::Busy if self.options.service.is_some() => {
                 Some("auth_http.max_requests, auth_http.timeout_secs, auth.hash_queue, auth.hash_deadline_secs")
             }
             Refusal::Busy => Some("auth.hash_queue, auth.hash_deadline_secs"),
@@ -297,7 +285,7 @@ impl Judge {
             return Err(Refusal::InvalidClientId);
         }
         let (vhost, username) = self.split_vhost(username)?;
-        if let Some((_, backends)) = self.service.get()
+        if let Some((_, backends)) = self.options.service.as_ref()
             && backends.delegates_unknown_names()
             && self.look_up(username).await?.1.is_none()
         {

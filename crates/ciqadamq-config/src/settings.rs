@@ -135,6 +135,10 @@ pub fn login_options(config: &Config) -> LoginOptions {
     LoginOptions {
         rabbitmq_vhost: config.rabbitmq.compatible.then(|| config.rabbitmq.default_vhost.clone()),
         external_userid: crate::official::external_userid(config),
+        anonymous_user: config.auth.anonymous_user.clone(),
+        accepts_unknown_names: config.auth.accept_unknown_names,
+        loopback_users: loopback_users(config),
+        ..LoginOptions::default()
     }
 }
 

@@ -3,23 +3,12 @@
 //! A stored session does not say whether its login had a password. A promotion therefore revokes all earlier logins of
 //! that user.
 
-use std::sync::atomic::Ordering;
-
 use ciqadamq_core::{Account, Principal};
 use tracing::warn;
 
 use super::{Judge, Login, Refusal};
 
 impl Judge {
-    /// A second call changes nothing.
-    pub(crate) fn allow_anonymous(&self, username: &str) {
-        self.anonymous_user.get_or_init(|| username.into());
-    }
-
-    pub(crate) fn accept_unknown_names(&self) {
-        self.accepts_unknown_names.store(true, Ordering::Relaxed);
-    }
-
     /// Whether a client with these credentials counts as one without any.
     pub(crate) async fn ignores_credentials(&self, username: Option<&str>, password: Option<&[u8]>) -> bool {
         let name = username.unwrap_or_default();
@@ -30,7 +19,7 @@ impl Judge {
             return true;
         }
         // If the directory is unavailable, the login goes on with its credentials and reports that.
-        self.accepts_unknown_names.load(Ordering::Relaxed) && self.is_unknown(name).await == Ok(true)
+        self.options.accepts_unknown_names && self.is_unknown(name).await == Ok(true)
     }
 
     /// A quorum confirms the answer, because this node may not know a new user yet.
@@ -42,7 +31,7 @@ impl Judge {
     }
 
     pub(crate) fn anonymous_user(&self) -> Option<&str> {
-        self.anonymous_user.get().map(String::as_str)
+        self.options.anonymous_user.as_deref()
     }
 
     pub(crate) fn is_anonymous_user(&self, user: &Account) -> bool {

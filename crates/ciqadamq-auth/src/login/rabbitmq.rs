@@ -24,7 +24,7 @@ impl Judge {
         };
         let user = |name| self.user(name).map_err(|_| Refusal::DirectoryUnavailable);
         let is_native = user(name)?.is_some_and(|user| user.is_native());
-        let is_split = !is_native && (self.service.get().is_some() || user(username)?.is_some());
+        let is_split = !is_native && (self.options.service.is_some() || user(username)?.is_some());
         Ok(if is_split { (Some(vhost), username) } else { (None, name) })
     }
 
@@ -40,23 +40,15 @@ impl Judge {
         let is_anonymous = self.stand_in_for(login).is_some();
         has_access
             && vhost.or(default).is_none_or(|vhost| vhost == profile.vhost)
-            && (is_anonymous || self.loopback_users().accepts_login(user.username.as_str(), login.address))
-    }
-
-    /// Call it before the first login. A later call changes nothing.
-    pub(crate) fn set_loopback_users(&self, users: LoopbackUsers) {
-        self.loopback_users.get_or_init(|| users);
+            && (is_anonymous || self.options.loopback_users.accepts_login(user.username.as_str(), login.address))
     }
 
     /// Whether the name of a login may be used only from loopback, and this is another address.
     pub(super) fn is_too_remote(&self, login: &Login<'_>) -> bool {
         let split = self.split_vhost(login.username.unwrap_or_default());
-        split.is_ok_and(|(_, username)| self.loopback_users().excludes(username, login.address))
+        split.is_ok_and(|(_, username)| self.options.loopback_users.excludes(username, login.address))
     }
 
-    fn loopback_users(&self) -> &LoopbackUsers {
-        self.loopback_users.get_or_init(LoopbackUsers::default)
-    }
 }
 
 /// Checks the passwords of HTTP requests. It throttles like MQTT logins but counts separately, so that failures on the

@@ -15,14 +15,9 @@ use super::{Judge, Login, Refusal, WillOf};
 const USERNAME_BYTES_MAX: usize = 256;
 
 impl Judge {
-    /// Gives `service` its share of the checks. A second call changes nothing.
-    pub(crate) fn use_service(&self, service: Arc<dyn LoginService>, backends: AuthBackends) {
-        self.service.get_or_init(|| (service, backends));
-    }
-
     /// Without a service, this delegates nothing of a built-in user.
     pub(crate) fn backends(&self) -> AuthBackends {
-        self.service.get().map(|(_, backends)| *backends).unwrap_or_default()
+        self.options.service.as_ref().map(|(_, backends)| *backends).unwrap_or_default()
     }
 
     /// Asks the service about the password, the virtual host and the Will. `username` is without the virtual host.
@@ -53,7 +48,7 @@ impl Judge {
         login: &Login<'_>,
         username: &str,
     ) -> Result<Arc<dyn ServiceRights>, Refusal> {
-        let (service, _) = self.service.get().ok_or(Refusal::Busy)?;
+        let (service, _) = self.options.service.as_ref().ok_or(Refusal::Busy)?;
         let check = service.log_in(username, login.password.unwrap_or_default(), login.mqtt_client_id());
         self.ask(login, username, check, Refusal::WrongPassword).await
     }
@@ -69,7 +64,7 @@ impl Judge {
         let rights = match rights {
             Some(rights) => rights,
             None => {
-                let (service, _) = self.service.get().ok_or(Refusal::Busy)?;
+                let (service, _) = self.options.service.as_ref().ok_or(Refusal::Busy)?;
                 let tags = user.profile().map(|profile| profile.tags.as_slice()).unwrap_or_default();
                 let rights = service.authorize(&principal.username, login.password, login.mqtt_client_id(), tags).await;
                 rights.map_err(|refusal| refusal_of(refusal, Refusal::WrongPassword))?

@@ -11,19 +11,14 @@ use ciqadamq_jwt::is_token;
 use super::{Judge, Login, Refusal, external};
 
 impl Judge {
-    /// A second call changes nothing.
-    pub(crate) fn use_token_verifier(&self, verifier: Arc<dyn TokenVerifier>) {
-        self.token_verifier.get_or_init(|| verifier);
-    }
-
     /// The verifier, if there is one and the password is a token.
     pub(crate) fn verifier_for(&self, login: &Login<'_>) -> Option<&dyn TokenVerifier> {
-        let verifier = &**self.token_verifier.get()?;
+        let verifier = &**self.options.token_verifier.as_ref()?;
         verifier.is_token(login.password?).then_some(verifier)
     }
 
     pub(crate) fn implied_username(&self, password: &[u8]) -> Option<String> {
-        self.token_verifier.get()?.implied_username(password)
+        self.options.token_verifier.as_ref()?.implied_username(password)
     }
 
     /// Authenticates a name that is not a built-in user's.
@@ -53,7 +48,7 @@ impl Judge {
 
     /// Says where a token belongs if it is the user name of a refused login, on a node that accepts tokens.
     pub(super) fn explain_username(&self, login: &Login<'_>) {
-        if self.token_verifier.get().is_some() && login.username.is_some_and(|name| is_token(name.as_bytes())) {
+        if self.options.token_verifier.is_some() && login.username.is_some_and(|name| is_token(name.as_bytes())) {
             *login.detail.lock() =
                 Some("the user name is a token; send it as the password, and its sub as the name".into());
         }
@@ -62,7 +57,7 @@ impl Judge {
     /// Says why a password was not checked as a token, on a node that accepts tokens.
     pub(super) fn explain_password(&self, login: &Login<'_>, refusal: Refusal) -> Refusal {
         match (refusal, self.verifier_for(login)) {
-            (Refusal::UnknownUser, None) if self.token_verifier.get().is_some() => {
+            (Refusal::UnknownUser, None) if self.options.token_verifier.is_some() => {
                 login.refuse(refusal, "no built-in user has this name, and the password is not a JSON Web Token")
             }
             (Refusal::WrongPassword, Some(_)) => {
