@@ -114,7 +114,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
             cluster.start_forwarding(connections.frame_handler()).await;
         }
         node.await_restore(backups, bridges.clone()).await;
-        if !bridges.start(ciqadamq_broker::Leftovers::Keep).await && !node.health.awaits_restore() {
+        if !bridges.start().await && !node.health.awaits_restore() {
             tracing::warn!("{MISSING_QUEUE}");
         }
         anyhow::Ok(())

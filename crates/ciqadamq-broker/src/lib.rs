@@ -35,7 +35,7 @@ pub use base::limits::holder::HTTP_QUEUE_KIND;
 pub use base::settings::Settings;
 pub use front::bridges::{
     BridgeConsumer, BridgeError, BridgeMemory, BridgeMessage, BridgePublisher, BridgeQueue, BridgeReceipt,
-    BridgeReporter, Bridges, Job, Leftovers, QueueLimits, Unpublishable, Verdict, WorkConsumer, WorkQueue,
+    BridgeReporter, Bridges, Job, QueueLimits, Unpublishable, Verdict, WorkConsumer, WorkQueue,
 };
 pub use publish::shortcuts::{HookShortcuts, PublishCheck, UnusedHooks};
 pub use sessions::retention::RetainedBy;

@@ -35,7 +35,6 @@ use tokio::time::timeout;
 
 pub use self::consumer::{BridgeConsumer, BridgeMessage, BridgeReceipt};
 pub(crate) use self::interruption::Interruption;
-pub use self::leftovers::Leftovers;
 pub(crate) use self::leftovers::end_if_idle;
 pub use self::memory::BridgeMemory;
 pub(crate) use self::name::CLIENT_ID_PREFIX;
@@ -149,14 +148,14 @@ impl Bridges {
     /// [`crate::Start::restore`] and before the node serves clients.
     ///
     /// Returns `false` if a queue is still missing after 30 s, or if the restore of a backup keeps it from being created.
-    pub async fn start(&self, leftovers: Leftovers) -> bool {
+    pub async fn start(&self) -> bool {
         let Ok(broker) = self.restored.get() else { return false };
         self.started.get_or_init(|| self.roster.clone());
         let replica = broker.replica();
         let lacks_data = || broker.sessions().login_pause().lacks_data(replica);
         replica.until(COMMIT_WAIT, || self.all_exist(replica) || lacks_data()).await;
         let upkeep =
-            Upkeep { broker: broker.clone(), surveys: self.surveys.clone(), roster: self.roster.clone(), leftovers };
+            Upkeep { broker: broker.clone(), surveys: self.surveys.clone(), roster: self.roster.clone() };
         upkeep.tend().await;
         self.tasks.spawn("the queues of bridges", upkeep.run());
         self.phase.send_replace(Phase::Serving);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_broker::{Leftovers, BridgeConsumer, BridgeMessage, BridgeQueue, Bridges, Connections, Unpublishable};
+use ciqadamq_broker::{BridgeConsumer, BridgeMessage, BridgeQueue, Bridges, Connections, Unpublishable};
 use ciqadamq_core::{SessionControl as _, SessionQuery, split_prefix};
 use ciqadamq_tests::{Client, Connect, Link, Version, WAIT, free_addresses};
 use prometheus::Registry;
@@ -89,7 +89,7 @@ async fn only_a_queue_that_is_not_declared_is_removed() {
     }
     let bridges = connections.bridges();
     let _kept = bridges.queue("test", "out", "kept", None);
-    assert!(bridges.start(Leftovers::Discard).await);
+    assert!(bridges.start().await);
     let left = eventually(async || {
         Some(connections.list(&SessionQuery { limit: 10, ..Default::default() }).await).filter(|all| all.len() < 2)
     });

@@ -17,15 +17,6 @@ use crate::base::failure::Failure;
 use crate::front::broker::Broker;
 use crate::replica::Replica;
 
-/// What becomes of the messages in a queue that no node has configured.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Leftovers {
-    /// The queue takes no more, and keeps them until a bridge takes them or somebody deletes its group.
-    Keep,
-    /// They end with the queue, unless its group is declared.
-    Discard,
-}
-
 /// A queue that this node has not configured, and the steps that retire it.
 pub(super) struct Leftover {
     pub(super) name: QueueName,
@@ -34,19 +25,18 @@ pub(super) struct Leftover {
     sharing: Option<Step>,
     messages: usize,
     successor: Option<QueueName>,
-    policy: Leftovers,
 }
 
 impl Leftover {
     /// `None` if a node consumes the queue, or if it is retired already.
-    pub(super) fn plan(state: &State, name: QueueName, entries: &[Entry], policy: Leftovers) -> Option<Self> {
+    pub(super) fn plan(state: &State, name: QueueName, entries: &[Entry]) -> Option<Self> {
         let session = name.session(state);
         if session.is_some_and(|session| session.connection().is_some()) {
             return None;
         }
         let backlog = state.group_backlog(&name.group).map(|backlog| backlog.len());
         let messages = backlog.unwrap_or(0);
-        let keeps = policy == Leftovers::Keep && backlog.is_some();
+        let keeps = backlog.is_some();
         let is_open = state.group_declaration(&name.group).is_some_and(|declaration| !declaration.is_closed);
         let is_joined = has_successor(state, &name);
         let edited = successor(state, entries, &name).filter(|_| keeps);
@@ -62,7 +52,7 @@ impl Leftover {
         steps.extend(session.map(|session| Step::ask(session, Request::End { publish_will: false })));
         steps.extend(successor.and_then(join));
         let successor = successor.map(|entry| entry.name.clone());
-        (!steps.is_empty()).then_some(Self { name, steps, sharing, messages, successor, policy })
+        (!steps.is_empty()).then_some(Self { name, steps, sharing, messages, successor })
     }
 
     /// Does what is safe while a node may still have the queue.
@@ -77,7 +67,7 @@ impl Leftover {
             Some(successor) => {
                 info!(queue, messages, successor = successor.as_str(), "an edited bridge takes over its former queue")
             }
-            None if messages > 0 && self.policy == Leftovers::Keep => {
+            None if messages > 0 => {
                 warn!(queue, messages, "closed the queue of a bridge that no node has configured")
             }
             None => info!(queue, messages, "removed the queue of a bridge that no node has configured"),

@@ -14,7 +14,7 @@ use ciqadamq_ticks::sleep_to_tick;
 use futures::future::join_all;
 use tracing::debug;
 
-use super::leftovers::{Leftover, Leftovers};
+use super::leftovers::Leftover;
 use super::memory::forget_unused;
 use super::name::{QueueName, is_idle};
 use super::roster::{Entry, Roster};
@@ -29,7 +29,6 @@ pub(super) struct Upkeep {
     pub(super) broker: Arc<Broker>,
     pub(super) surveys: Arc<Surveys>,
     pub(super) roster: Arc<Roster>,
-    pub(super) leftovers: Leftovers,
 }
 
 /// One change to the log.
@@ -66,7 +65,7 @@ impl Upkeep {
                     debug!(queue = entry.name.as_str(), %reason, "the queue of a bridge was not declared");
                 }
             }
-        } else if self.leftovers == Leftovers::Keep {
+        } else {
             // This cluster version cannot close a group, so a leftover stays as it is.
             return;
         }
@@ -94,7 +93,7 @@ impl Upkeep {
         let found: Vec<_> = replica.read(|state| {
             let is_foreign = |name: &QueueName| entries.iter().all(|entry| entry.name != *name);
             let names: BTreeSet<_> = QueueName::all(state).filter(is_foreign).collect();
-            names.into_iter().filter_map(|name| Leftover::plan(state, name, entries, self.leftovers)).collect()
+            names.into_iter().filter_map(|name| Leftover::plan(state, name, entries)).collect()
         });
         if found.is_empty() {
             return Ok(());
