@@ -63,7 +63,7 @@ pub struct Login<'a> {
 impl Login<'_> {
     /// The user name for the log.
     fn logged_name(&self) -> &str {
-        ciqadamq_jwt::redact(self.username.unwrap_or_default())
+        ciqadamq_core::jwt::redact(self.username.unwrap_or_default())
     }
 
     /// Notes the detail of a refusal. It must not contain the password.

@@ -57,6 +57,7 @@ mod idempotency;
 mod identity;
 mod inspection;
 mod internal;
+pub mod jwt;
 mod kept;
 mod line_budget;
 mod login_service;

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use ciqadamq_jwt::redact_within;
+use ciqadamq_core::jwt::redact_within;
 use log::{Log, Metadata, Record};
 
 const TARGET: &str = "rmqtt_auth_jwt";

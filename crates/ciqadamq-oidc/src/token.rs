@@ -1,6 +1,6 @@
 //! Parses a JSON Web Token in its compact form (RFC 7515 §7.1).
 
-use ciqadamq_jwt::{decode_object, is_security_event};
+use ciqadamq_core::jwt::{decode_object, is_security_event};
 use jsonwebtoken::Algorithm;
 use serde_json::Value;
 

@@ -57,14 +57,14 @@ impl Verifier {
 impl TokenVerifier for Verifier {
     fn is_token(&self, password: &[u8]) -> bool {
         // A signed token has three parts. Other kinds are left to the other plugins.
-        ciqadamq_jwt::is_token(password) && ciqadamq_jwt::parts(password).count() == 3
+        ciqadamq_core::jwt::is_token(password) && ciqadamq_core::jwt::parts(password).count() == 3
     }
 
     fn implied_username(&self, token: &[u8]) -> Option<String> {
         if !self.config.ignore_username {
             return None;
         }
-        Claims::new(ciqadamq_jwt::claims(token)?).subject(&self.config).map(String::from)
+        Claims::new(ciqadamq_core::jwt::claims(token)?).subject(&self.config).map(String::from)
     }
 
     async fn verify(&self, username: &str, token: &[u8]) -> Result<VerifiedToken, TokenRefusal> {

@@ -8,7 +8,7 @@ use ciqadamq_core::{
     DirectoryError, Principal, Revision, ServiceRefusal, USER_PROPERTIES_MAX, User, UserId, UserQuery, Username,
     host_key,
 };
-use ciqadamq_jwt::claims;
+use ciqadamq_core::jwt::claims;
 use serde_json::Value;
 use tokio::time::timeout;
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use ciqadamq_core::{Principal, Revision, ServiceRefusal, TokenVerifier};
-use ciqadamq_jwt::is_token;
+use ciqadamq_core::jwt::is_token;
 
 use super::{Judge, Login, Refusal, external};
 

@@ -2,7 +2,7 @@
 
 use ciqadamq_codec::from_qos;
 use ciqadamq_core::{ApplicationMessage, Page, RetainedInfo, topic_name_fault};
-use ciqadamq_jwt::redact;
+use ciqadamq_core::jwt::redact;
 use ciqadamq_session_state::{Millis, Retained};
 use rmqtt::Result;
 use rmqtt::types::{Retain, TopicName};

@@ -3,7 +3,7 @@
 use ciqadamq_core::{
     DelayedId, DelayedMessage, DelayedQuery, OperationError, Page, StoreAccount, StoreStatus, StoredQueue,
 };
-use ciqadamq_jwt::redact;
+use ciqadamq_core::jwt::redact;
 use ciqadamq_session_state::{
     Account, Delayed, Operation, Overflow, PayloadId, QueueHolder, QueueSummary, Reply, State,
 };

@@ -1,6 +1,6 @@
 //! The queue, group or user that a limit, a refusal or a loss is about.
 
-use ciqadamq_jwt::redact;
+use ciqadamq_core::jwt::redact;
 use ciqadamq_session_state::{HolderKind, QueueHolder, Session, SharedQueue, State, Subscription, SubscriptionKey};
 use serde::{Deserialize, Serialize};
 

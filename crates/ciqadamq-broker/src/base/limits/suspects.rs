@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use ciqadamq_jwt::redact;
+use ciqadamq_core::jwt::redact;
 use ciqadamq_session_state::HolderKind;
 
 use crate::base::limits::Limit;

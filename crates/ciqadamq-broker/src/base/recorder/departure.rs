@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use ciqadamq_core::excerpt;
-use ciqadamq_jwt::redact;
+use ciqadamq_core::jwt::redact;
 use ciqadamq_protocol::code;
 use rmqtt::types::{Id, Reason};
 use rmqtt::utils::timestamp_millis;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ciqadamq_codec::{encode_connection, encode_details};
 use ciqadamq_core::{AUDIT, Claim, Identity, Principal, ServiceAction, ServiceRefusal, excerpt};
-use ciqadamq_jwt::redact;
+use ciqadamq_core::jwt::redact;
 use ciqadamq_protocol::code;
 use ciqadamq_resources::Usage;
 use ciqadamq_session_log::Availability;

@@ -3,7 +3,7 @@
 //! The log makes the same check when it applies `Attach`. This one comes first, so that a refused login does not close the
 //! connection that has its Client Identifier.
 
-use ciqadamq_jwt::is_token;
+use ciqadamq_core::jwt::is_token;
 use ciqadamq_protocol::code;
 use ciqadamq_session_state::Token;
 

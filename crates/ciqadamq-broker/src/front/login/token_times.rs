@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ciqadamq_jwt::claims;
+use ciqadamq_core::jwt::claims;
 use serde_json::Value;
 
 /// The time claims of a token.

@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 
 use ciqadamq_core::excerpt;
-use ciqadamq_jwt::redact;
+use ciqadamq_core::jwt::redact;
 use ciqadamq_protocol::{Millis, code};
 use ciqadamq_session_state as state;
 use rmqtt::types::Reason;
