@@ -15,7 +15,7 @@ use ciqadamq_core::{
     excerpt,
 };
 use ciqadamq_gate::Accepted;
-use ciqadamq_transfer::{Wire, release_while_waiting};
+use ciqadamq_gate::transfer::{Wire, release_while_waiting};
 use futures::FutureExt as _;
 use rmqtt::types::Publish;
 use tokio::io::{AsyncWriteExt as _, copy, sink};

@@ -26,7 +26,7 @@ use std::time::Duration;
 use amq_protocol::frame::AMQPFrame;
 use amq_protocol::protocol::{AMQPClass, connection};
 use ciqadamq_core::{QueueProgress, Secret};
-use ciqadamq_transfer::Parts;
+use ciqadamq_gate::transfer::Parts;
 
 use self::cancellation::Cancellation;
 use self::channel::Channel;

@@ -3,7 +3,7 @@
 use std::io;
 use std::task::{Context, Poll, ready};
 
-use ciqadamq_transfer::Wire;
+use ciqadamq_gate::transfer::Wire;
 
 use crate::protocol::Connection;
 

@@ -10,6 +10,7 @@
 //! | `handshake`, `first_packet` | the steps up to the CONNECT |
 //! | `proxy`, `tls`, `ws` | the transport protocols |
 //! | `stream`, `io` | the byte stream and the socket under it |
+//! | [`transfer`] | reading and writing that stream for a connection, with large payloads in pieces |
 //! | `pending`, `eviction`, `tls::pool`, `metrics` | limits and counters |
 
 mod config;
@@ -25,6 +26,7 @@ mod proxy;
 mod socket;
 mod stream;
 mod tls;
+pub mod transfer;
 mod ws;
 
 pub use config::{GateConfig, GateListener, ProxyProtocol, Transport};

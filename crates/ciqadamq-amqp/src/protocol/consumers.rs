@@ -9,7 +9,7 @@ use amq_protocol::protocol::{AMQPClass, basic};
 use amq_protocol::types::ShortString;
 use bytes::Bytes;
 use ciqadamq_core::{Assignment, ConsumerRank, ExchangeName, PayloadReader, QueueReply, QueueRequest};
-use ciqadamq_transfer::SMALL_BYTES;
+use ciqadamq_gate::transfer::SMALL_BYTES;
 
 use super::channel::Channel;
 use super::frames::MethodId;

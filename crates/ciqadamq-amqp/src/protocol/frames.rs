@@ -6,7 +6,7 @@ use amq_protocol::frame::{AMQPFrame, AMQPFrameError, FRAME_HEADER_SIZE, FRAME_OV
 use amq_protocol::protocol::constants::{FRAME_BODY, FRAME_END, FRAME_HEADER, FRAME_METHOD};
 use amq_protocol::protocol::{AMQPClass, AMQPHardError, basic};
 use ciqadamq_core::PayloadReader;
-use ciqadamq_transfer::Parts;
+use ciqadamq_gate::transfer::Parts;
 
 use super::properties::{mask, mask_properties};
 use super::{Code, Exception};

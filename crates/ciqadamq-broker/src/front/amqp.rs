@@ -23,7 +23,7 @@ use ciqadamq_core::{
 };
 use ciqadamq_protocol::code;
 use ciqadamq_session_state::{Delivery, ShareId};
-use ciqadamq_transfer::SMALL_BYTES;
+use ciqadamq_gate::transfer::SMALL_BYTES;
 use futures::FutureExt as _;
 use rmqtt::hook::Hook;
 use rmqtt::types::{Publish, QoS, Subscribe};

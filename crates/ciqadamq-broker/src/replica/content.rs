@@ -12,7 +12,7 @@ use ciqadamq_codec::{Decoder, event_message, from_qos, message_annex};
 use ciqadamq_core::AnnexReader;
 use ciqadamq_session_log::{Bookmark, Payload, SessionLog};
 use ciqadamq_session_state::{self as state, Blob, PayloadId};
-use ciqadamq_transfer::SMALL_BYTES;
+use ciqadamq_gate::transfer::SMALL_BYTES;
 use parking_lot::Mutex;
 use rmqtt::types::{From, Publish};
 use tokio::task::spawn_blocking;

@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use ciqadamq_core::AUDIT;
 use ciqadamq_session_state::Detach;
-use ciqadamq_transfer::SMALL_BYTES;
+use ciqadamq_gate::transfer::SMALL_BYTES;
 use rmqtt::inflight::{MomentStatus, OutInflightMessage};
 use rmqtt::types::{QoS, Reason};
 use tracing::{debug, warn};

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use std::task::Poll;
 use std::time::Instant;
 
-use ciqadamq_transfer::SMALL_BYTES;
+use ciqadamq_gate::transfer::SMALL_BYTES;
 use rmqtt::types::Subscribe;
 
 use super::send::Source;

@@ -5,12 +5,12 @@ use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use ciqadamq_gate::Stream;
+use crate::Stream;
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::time::Instant;
 
-use crate::batching::{BYTES_MIN, Batching, Millis};
-use crate::{Parts, SMALL_BYTES};
+use crate::transfer::batching::{BYTES_MIN, Batching, Millis};
+use crate::transfer::{Parts, SMALL_BYTES};
 
 const READ_BYTES: usize = 32 * 1024;
 

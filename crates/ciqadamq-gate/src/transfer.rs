@@ -1,5 +1,4 @@
-#![doc = include_str!("../README.md")]
-#![forbid(unsafe_code)]
+//! Moves bytes between a [`Stream`](crate::Stream) and the MQTT or AMQP state machine. It never waits for a write.
 
 mod batching;
 mod parts;

@@ -3,7 +3,7 @@
 //! A response such as PUBACK waits behind the batch that is being written, and behind what the kernel has not
 //! transmitted yet. Each holds about a quarter of a second of traffic.
 
-use crate::SMALL_BYTES;
+use crate::transfer::SMALL_BYTES;
 
 pub(crate) type Millis = u64;
 
