@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{LogBudget, ServiceRefusal, file_text, with_causes};
-use ciqadamq_dns::Resolver;
+use ciqadamq_os::dns::Resolver;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Certificate, RequestBuilder, Response, StatusCode, Url, redirect};
 use thiserror::Error;
@@ -244,7 +244,7 @@ fn follow_on_same_server(attempt: redirect::Attempt<'_>) -> redirect::Action {
 
 fn read_authorities(path: &std::path::Path) -> Result<Vec<Certificate>, SetupError> {
     let unusable = |reason: String| SetupError::CaFile { path: path.into(), reason };
-    let pem = fs::read(path).map_err(|error| unusable(ciqadamq_permissions::explain_read(path, error).to_string()))?;
+    let pem = fs::read(path).map_err(|error| unusable(ciqadamq_os::permissions::explain_read(path, error).to_string()))?;
     let all = Certificate::from_pem_bundle(file_text(&pem).expose()).map_err(|error| unusable(with_causes(&error)))?;
     if all.is_empty() { Err(unusable("it has no certificate".into())) } else { Ok(all) }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use ciqadamq_core::{HashError, LineBudgets, PasswordHash, PasswordHashing, Secret, User, watched_thread};
-use ciqadamq_resources::Usage;
+use ciqadamq_os::resources::Usage;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tracing::warn;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{Forwarding, FrameHandler, NodeId, watched};
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;

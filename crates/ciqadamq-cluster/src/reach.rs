@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{Condition, NodeId};
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use tracing::{info, warn};
 
 use crate::link::{Links, SILENT};

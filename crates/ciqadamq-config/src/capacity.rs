@@ -2,7 +2,7 @@
 
 mod users;
 
-use ciqadamq_resources::memory::CONNECTION_BYTES;
+use ciqadamq_os::resources::memory::CONNECTION_BYTES;
 use ciqadamq_session_log::{Durability, LogConfig};
 use ciqadamq_session_state::EVENT_PREFIX;
 

@@ -21,7 +21,7 @@ const ENTRIES: &[&str] = &[
 
 /// The cause and the remedy if the process lacks a permission for its data.
 pub fn permission_remedy(config: &Config) -> Option<String> {
-    ciqadamq_permissions::directory_remedy(&config.db.data_dir(), &entries(config))
+    ciqadamq_os::permissions::directory_remedy(&config.db.data_dir(), &entries(config))
 }
 
 /// Fails if a file has the place of a directory that a start needs.
@@ -38,11 +38,11 @@ pub fn check(config: &Config) -> Result<Option<String>, String> {
         let (dir, file) = (dir.display(), file.display());
         return Err(format!("db.url: the data directory `{dir}` is unusable: `{file}` is not a directory"));
     }
-    let cause = if ciqadamq_permissions::is_on_read_only_mount(nearest) {
+    let cause = if ciqadamq_os::permissions::is_on_read_only_mount(nearest) {
         Some(format!("`{}` is on a read-only file system, so the node needs a writable mount", nearest.display()))
     } else {
         let advice = "run the check as the node's user; a start that fails for this reason prints the remedy";
-        ciqadamq_permissions::directory_obstacle(&dir, &entries(config)).map(|cause| format!("{cause}; {advice}"))
+        ciqadamq_os::permissions::directory_obstacle(&dir, &entries(config)).map(|cause| format!("{cause}; {advice}"))
     };
     let verb = if nearest == dir { "write to all of" } else { "create" };
     Ok(cause.map(|cause| format!("this process cannot {verb} the data directory `{}`: {cause}", dir.display())))

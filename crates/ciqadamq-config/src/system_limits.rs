@@ -1,8 +1,8 @@
 //! Warns of settings that do not fit the process's limits of memory and open files.
 
 use ciqadamq_broker::ResourceMonitor;
-use ciqadamq_resources::memory::MemoryLimit;
-use ciqadamq_resources::{Caller, files};
+use ciqadamq_os::resources::memory::MemoryLimit;
+use ciqadamq_os::resources::{Caller, files};
 
 use crate::Config;
 use crate::capacity::{show_bytes, usual_node_memory};

@@ -58,13 +58,13 @@ pub fn random() -> u64 {
     rand::random()
 }
 
-/// The next tick of this period, which [`ciqadamq_ticks`] aligns with those of the other periodic tasks.
+/// The next tick of this period, which [`ciqadamq_os::ticks`] aligns with those of the other periodic tasks.
 pub fn next_tick(period: Duration) -> Instant {
     #[cfg(feature = "simulation")]
     if simulation::is_running() {
         return Instant::now() + period;
     }
-    ciqadamq_ticks::next_tick(period)
+    ciqadamq_os::ticks::next_tick(period)
 }
 
 /// Waits for the [`next_tick`].

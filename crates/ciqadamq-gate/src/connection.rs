@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use ciqadamq_resources::Caller;
+use ciqadamq_os::resources::Caller;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -82,7 +82,7 @@ impl Shared {
 
     /// Counts a new connection as pending.
     pub(crate) fn admit(&self, door: &Door, socket: &TcpStream, peer: IpAddr) -> Result<Permit, Refusal> {
-        ciqadamq_resources::admit(socket, Caller::Client)?;
+        ciqadamq_os::resources::admit(socket, Caller::Client)?;
         let pending = if self.evicts(door) { &self.pending_tcp } else { &self.pending };
         // Behind a load balancer the address is not known yet: all connections would count as one client's.
         let is_proxy = door.proxy_protocol.expects(peer) || self.is_http_proxy(door, peer);

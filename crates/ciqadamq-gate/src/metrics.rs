@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ciqadamq_core::LogBudget;
 use ciqadamq_metric_table as table;
-use ciqadamq_resources::Shortage;
+use ciqadamq_os::resources::Shortage;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
 use tracing::{info, warn};

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ciqadamq_core::file_text;
-use ciqadamq_permissions::{explain_read, privacy_remedy};
+use ciqadamq_os::permissions::{explain_read, privacy_remedy};
 use thiserror::Error;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};

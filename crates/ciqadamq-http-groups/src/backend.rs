@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ciqadamq_api::HttpGroupResponse;
 use ciqadamq_core::with_causes;
-use ciqadamq_dns::Endpoint;
+use ciqadamq_os::dns::Endpoint;
 use ciqadamq_secrets::{SetupError, read_authorities};
 use parking_lot::Mutex;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, TRANSFER_ENCODING};

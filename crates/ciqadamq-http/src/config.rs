@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ciqadamq_gate::{ProxyProtocol, ServerTls};
-use ciqadamq_resources::Caller;
+use ciqadamq_os::resources::Caller;
 use prometheus::IntGauge;
 
 /// The limits and transport of one listener.

@@ -14,7 +14,7 @@ mod slots;
 mod takeover;
 mod wire;
 
-pub use ciqadamq_resources::Caller;
+pub use ciqadamq_os::resources::Caller;
 pub use config::{ListenerConfig, ProxyHeader};
 pub use connection::Peer;
 pub use listener::Listener;

@@ -93,7 +93,7 @@ impl Listener {
         let permit = self.slots.reserve().await;
         loop {
             match self.socket.accept().await {
-                Ok((tcp, _)) if ciqadamq_resources::admit(&tcp, self.config.caller).is_err() => {
+                Ok((tcp, _)) if ciqadamq_os::resources::admit(&tcp, self.config.caller).is_err() => {
                     if let Some(suppressed) = self.log.spend() {
                         warn!(listener = self.config.name, suppressed, "HTTP connection refused: too many open files");
                     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{LogBudget, host_key};
-use ciqadamq_resources::Caller;
+use ciqadamq_os::resources::Caller;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::net::TcpStream;
@@ -110,7 +110,7 @@ impl Slot {
         self.turn = turns.clone().try_acquire_owned().ok();
         if self.turn.is_none() {
             // A waiting connection must not take one of the last open files, which are kept for the REST API.
-            let has_file = ciqadamq_resources::admit(socket, Caller::Management).is_ok();
+            let has_file = ciqadamq_os::resources::admit(socket, Caller::Management).is_ok();
             let seat = slots.waiting_room.try_acquire().ok().filter(|_| has_file);
             let _seat = seat.ok_or_else(|| slots.refuse(client, "no further connection may wait"))?;
             self.place = None;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{Condition, Health};
-use ciqadamq_permissions::{explain_create, explain_read};
+use ciqadamq_os::permissions::{explain_create, explain_read};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;

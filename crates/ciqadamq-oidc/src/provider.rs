@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ciqadamq_core::{file_text, with_causes};
-use ciqadamq_dns::Resolver;
-use ciqadamq_permissions::explain_read;
+use ciqadamq_os::dns::Resolver;
+use ciqadamq_os::permissions::explain_read;
 use reqwest::{Certificate, Client, ClientBuilder, StatusCode, Url, redirect};
 use serde_json::Value;
 use thiserror::Error;

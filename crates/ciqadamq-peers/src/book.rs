@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ciqadamq_core::{Lane, NodeId, Reachability};
-use ciqadamq_dns::Endpoint;
+use ciqadamq_os::dns::Endpoint;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 

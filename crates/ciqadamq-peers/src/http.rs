@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, PeerError, with_causes};
-use ciqadamq_dns::Endpoint;
+use ciqadamq_os::dns::Endpoint;
 use ciqadamq_gate::ClientTls;
 use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, UPGRADE};
 use http::{HeaderMap, StatusCode};

@@ -31,7 +31,7 @@ mod standing;
 mod stream;
 mod trust;
 
-pub use ciqadamq_dns::NAME_UNRESOLVED;
+pub use ciqadamq_os::dns::NAME_UNRESOLVED;
 pub use client::{HttpPeers, PeersConfig, PeersError};
 pub use dialler::HANDSHAKE_REFUSED;
 pub use frame::{OFFER_HEADER, PIPELINING_HEADER, PROTOCOL, Stream, UPGRADE_SERVICE};

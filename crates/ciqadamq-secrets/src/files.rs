@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::Secret;
-use ciqadamq_permissions::explain_read;
+use ciqadamq_os::permissions::explain_read;
 use zeroize::Zeroizing;
 
 use crate::backend::Backend;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ciqadamq_core::{file_text, with_causes};
-use ciqadamq_dns::Resolver;
+use ciqadamq_os::dns::Resolver;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::redirect::{Attempt, Policy};
@@ -154,7 +154,7 @@ pub fn parse_address(text: &str) -> Result<Url, SetupError> {
 pub fn read_authorities(path: &Path) -> Result<Vec<Certificate>, SetupError> {
     let wrong = |reason: String| SetupError::CaFile { path: path.display().to_string(), reason };
     let pem =
-        std::fs::read(path).map_err(|error| wrong(ciqadamq_permissions::explain_read(path, error).to_string()))?;
+        std::fs::read(path).map_err(|error| wrong(ciqadamq_os::permissions::explain_read(path, error).to_string()))?;
     let certificates =
         Certificate::from_pem_bundle(file_text(&pem).expose()).map_err(|_| wrong("is not a PEM file".into()))?;
     if certificates.is_empty() {

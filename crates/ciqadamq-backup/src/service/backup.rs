@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use ciqadamq_core::{AUDIT, User, UserDirectory, UserQuery};
-use ciqadamq_resources::Usage;
+use ciqadamq_os::resources::Usage;
 use ciqadamq_session_log::CapturedPayloads;
 use ciqadamq_session_state::{Millis, Owner, Saved, SavedExtra, State};
 use tokio::runtime::Handle;

@@ -11,8 +11,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{Condition, Health};
-use ciqadamq_resources::memory::{Limits, MemoryLimit, own_bytes, resident_bytes};
-use ciqadamq_resources::{Usage, files};
+use ciqadamq_os::resources::memory::{Limits, MemoryLimit, own_bytes, resident_bytes};
+use ciqadamq_os::resources::{Usage, files};
 use ciqadamq_session_log::Durability;
 use prometheus::{IntCounter, Registry};
 use tokio::runtime::Handle;

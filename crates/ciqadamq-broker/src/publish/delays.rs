@@ -15,7 +15,7 @@ use ciqadamq_session_state::{
     Audience, ConnectionId, Delay, Delayed, DiscardCause, HolderKind, Inbound, Operation, Owner, Retain, State,
     Submitter,
 };
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use rmqtt::types::{Publish, QoS};
 use tracing::debug;
 

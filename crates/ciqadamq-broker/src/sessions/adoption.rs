@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_session_state::{Adoption, GroupChange, Operation, Origin, State};
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use rmqtt::types::FromType;
 use tracing::warn;
 

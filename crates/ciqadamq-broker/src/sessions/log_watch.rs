@@ -7,7 +7,7 @@ use std::time::Duration;
 use ciqadamq_core::{Condition, Health};
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::CloseReason;
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use tokio::time::Instant;
 use tracing::warn;
 

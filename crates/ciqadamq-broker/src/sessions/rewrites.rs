@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use parking_lot::Mutex;
 use rmqtt::types::ClientId;
 use tokio::time::{Instant, sleep};

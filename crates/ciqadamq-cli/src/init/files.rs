@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::path::{self, Component, Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use ciqadamq_permissions::explain_create;
+use ciqadamq_os::permissions::explain_create;
 use tempfile::NamedTempFile;
 
 use super::site::Site;

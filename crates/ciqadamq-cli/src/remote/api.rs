@@ -258,6 +258,6 @@ fn token_from(file: &Path) -> Result<String, Failure> {
 
 /// A file's content, or an error if it is longer than `max`.
 pub fn read_bounded(file: &Path, max: u64) -> std::io::Result<Vec<u8>> {
-    let opened = std::fs::File::open(file).map_err(|error| ciqadamq_permissions::explain_read(file, error))?;
+    let opened = std::fs::File::open(file).map_err(|error| ciqadamq_os::permissions::explain_read(file, error))?;
     super::input::read_at_most(opened, max)
 }

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _, Read};
 use std::path::Path;
 
 use ciqadamq_core::file_text;
-use ciqadamq_permissions::explain_read;
+use ciqadamq_os::permissions::explain_read;
 
 /// Whether the name stands for standard input or output.
 pub(super) fn is_standard_stream(path: &Path) -> bool {

@@ -26,7 +26,7 @@ impl Output {
             return Err(bad_file(path, "exists and is not a regular file; name a file, or `-` for standard output"));
         }
         let file = NamedTempFile::with_prefix_in(".ciqadamq-", directory(path));
-        let file = file.map_err(|error| ciqadamq_permissions::explain_create(directory(path), error));
+        let file = file.map_err(|error| ciqadamq_os::permissions::explain_create(directory(path), error));
         Ok(Self { file: file.map_err(|error| bad_file(path, error))?, target: path.into(), unsynced_bytes: 0 })
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_core::{LogBudget, NodeId};
-use ciqadamq_dns::Endpoint;
+use ciqadamq_os::dns::Endpoint;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::warn;

@@ -8,7 +8,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use rustix::net::getpeername;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{LogBudget, NodeId, watched};
-use ciqadamq_dns::Endpoint;
+use ciqadamq_os::dns::Endpoint;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::net::{TcpSocket, TcpStream};

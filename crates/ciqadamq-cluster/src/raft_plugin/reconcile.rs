@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use ciqadamq_core::NodeId;
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use futures::TryStreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{Condition, NodeId, RaftRole};
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use tracing::{info, warn};
 
 use super::fallback::{self, Fallback};

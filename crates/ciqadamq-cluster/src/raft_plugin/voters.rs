@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_core::{NodeId, RaftRole};
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::runtime::Handle;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use ciqadamq_core::NodeId;
-use ciqadamq_ticks::next_tick;
+use ciqadamq_os::ticks::next_tick;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use ciqadamq_core::Secret;
-use ciqadamq_permissions::explain_read;
+use ciqadamq_os::permissions::explain_read;
 use toml_edit::{DocumentMut, Value};
 use tracing::info;
 

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ciqadamq_permissions::privacy_remedy;
-use ciqadamq_resources::files;
+use ciqadamq_os::permissions::privacy_remedy;
+use ciqadamq_os::resources::files;
 
 use super::Risk;
 use crate::capacity::{most_node_memory, show_bytes};

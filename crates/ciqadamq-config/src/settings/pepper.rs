@@ -15,7 +15,7 @@ use crate::Config;
 pub fn add_pepper_file(config: &Config, setup: &mut Setup) -> anyhow::Result<()> {
     let is_needed = setup.source.is_none() && setup.configured.pepper.is_none();
     let Some(path) = config.auth.pepper_file.as_ref().filter(|_| is_needed) else { return Ok(()) };
-    let explain = |error| ciqadamq_permissions::explain_read(path, error);
+    let explain = |error| ciqadamq_os::permissions::explain_read(path, error);
     let read = || {
         if !path.try_exists().map_err(explain)? {
             return Ok(None);

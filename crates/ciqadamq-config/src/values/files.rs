@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use ciqadamq_permissions::explain_read;
+use ciqadamq_os::permissions::explain_read;
 use ciqadamq_secrets::SecretId;
 
 use super::certificates::CertificateFile;

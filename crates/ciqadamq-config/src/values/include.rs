@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use ciqadamq_permissions::explain_read;
+use ciqadamq_os::permissions::explain_read;
 
 use super::problem::Problem;
 use super::read::{File, Reading};

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::num::NonZero;
 
 use ciqadamq_core::{AMQP_PROTOCOL, Condition};
-use ciqadamq_resources::Usage;
+use ciqadamq_os::resources::Usage;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use ciqadamq_core::NodeId;
 use ciqadamq_session_state::Millis;
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ciqadamq_core::{FailedAction, FailedMessage, FailedPage, FailedState, OperationError, QueueQuery};
 use ciqadamq_session_state::{Feature, GroupChange, GroupSummary, Operation, State, SubscriptionKey};
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use tracing::warn;
 
 use super::groups::commit;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::Sample;
-use ciqadamq_resources::memory::resident_bytes;
+use ciqadamq_os::resources::memory::resident_bytes;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;

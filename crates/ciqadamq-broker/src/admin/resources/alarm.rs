@@ -1,6 +1,6 @@
 //! Tells what has raised the memory alarm. The list of problems chooses its remedy by these texts.
 
-use ciqadamq_resources::Usage;
+use ciqadamq_os::resources::Usage;
 
 /// Other processes count as the cause if they take more than the limit divided by this.
 const OTHERS_DIVISOR: u64 = 4;

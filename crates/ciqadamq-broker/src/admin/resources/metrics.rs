@@ -1,7 +1,7 @@
 //! The metrics of the process's limits.
 
 use ciqadamq_metric_table::{self as table, Metric};
-use ciqadamq_resources::Usage;
+use ciqadamq_os::resources::Usage;
 use prometheus::{IntCounter, PullingGauge, Registry};
 
 /// Registers the metrics, and returns the counter of shed queues.

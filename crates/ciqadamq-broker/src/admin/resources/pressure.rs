@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use ciqadamq_resources::HASH_TO_PERCENT;
-use ciqadamq_resources::memory::CONNECTION_BYTES;
+use ciqadamq_os::resources::HASH_TO_PERCENT;
+use ciqadamq_os::resources::memory::CONNECTION_BYTES;
 
 const SHED_FROM_PERCENT: u64 = 75;
 const SHED_TO_PERCENT: u64 = 60;

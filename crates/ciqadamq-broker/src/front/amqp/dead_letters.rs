@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ciqadamq_core::{AnnexReader, Provenance, StoredMessage};
 use ciqadamq_session_state::{Creator, Operation, Referral, Resolution, ShareId, State, Submitter};
-use ciqadamq_ticks::{next_tick, sleep_to_tick};
+use ciqadamq_os::ticks::{next_tick, sleep_to_tick};
 use rmqtt::types::Publish;
 use tokio::time::timeout_at;
 use tracing::debug;

@@ -10,7 +10,7 @@ use ciqadamq_session_state::{
     Feature, GroupChange, GroupDeclaration, Handle, Operation, Request, Session, SessionIdentity, State,
     SubscriptionKey,
 };
-use ciqadamq_ticks::sleep_to_tick;
+use ciqadamq_os::ticks::sleep_to_tick;
 use futures::future::join_all;
 use tracing::debug;
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ciqadamq_resources::Usage;
+use ciqadamq_os::resources::Usage;
 use rmqtt::types::Id;
 use tokio::time::{Instant, sleep_until};
 

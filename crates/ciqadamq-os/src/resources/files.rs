@@ -4,7 +4,7 @@ use std::fs;
 
 use tokio::net::TcpStream;
 
-use crate::Caller;
+use crate::resources::Caller;
 
 const RESERVE_MIN: u64 = 160;
 const RESERVE_MAX: u64 = 512;

@@ -1,7 +1,7 @@
 //! Explains why the process may not use a file, and gives the command that corrects it.
 //!
 //! A mounted file keeps the owner that it has on the host, and an operator seldom knows the user of a container. An
-//! explanation therefore names both. This crate is internal, and its API may change in any release.
+//! explanation therefore names both.
 
 #[cfg(unix)]
 mod unix;

@@ -1,7 +1,7 @@
 //! The process's limits of memory and open files, and the connections that they allow.
 //!
 //! The limits belong to the process, so its [`Usage`] is global. The launcher measures it, and every listener asks
-//! [`admit`]. This crate is internal, and its API may change in any release.
+//! [`admit`].
 
 pub mod files;
 pub mod memory;

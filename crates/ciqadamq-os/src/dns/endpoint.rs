@@ -10,9 +10,9 @@ use futures::stream::FuturesUnordered;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::connected::Connected;
-use crate::lookups::{Attempts, Security};
-use crate::name::Name;
+use crate::dns::connected::Connected;
+use crate::dns::lookups::{Attempts, Security};
+use crate::dns::name::Name;
 
 /// The next address is tried beside one that has been silent for this long (RFC 8305 §5).
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);

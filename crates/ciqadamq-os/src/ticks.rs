@@ -1,5 +1,5 @@
-#![doc = include_str!("../README.md")]
-#![forbid(unsafe_code)]
+//! Aligns the periodic tasks of a process. Waking a thread costs an idle node more than the checks that the thread then
+//! makes, so these tasks share their wake-ups.
 
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -10,9 +10,9 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-use crate::NAME_UNRESOLVED;
-use crate::connected::Connected;
-use crate::lookups::{Attempts, Lookups, Response, Security};
+use crate::dns::NAME_UNRESOLVED;
+use crate::dns::connected::Connected;
+use crate::dns::lookups::{Attempts, Lookups, Response, Security};
 
 /// Beyond this many names, those that are not in use are forgotten.
 const NAMES_MAX: usize = 256;

@@ -1,0 +1,6 @@
+//! What the broker needs of the operating system. The README gives the rules of each module.
+
+pub mod dns;
+pub mod permissions;
+pub mod resources;
+pub mod ticks;
