@@ -9,7 +9,6 @@ mod files;
 mod host;
 mod secrets;
 mod shared;
-mod shell;
 mod site;
 mod size;
 mod steps;

@@ -165,7 +165,7 @@ pub use retained::RetainedQuota;
 pub use secret::Secret;
 pub use secrets::{LookedAgain, SecretName, SecretRefresh, SecretSource};
 pub use sessions::{HashError, PasswordHashing, PasswordLogins, SessionControl, SessionInfo, SessionQuery};
-pub use shell::shell_word;
+pub use shell::{shell_path, shell_word};
 pub use sparkplug::{escape_sparkplug, unescape_sparkplug};
 pub use store::{DelayedId, DelayedMessage, DelayedQuery, StoreAccount, StoreStatus, StoredQueue};
 pub use stuck::{StuckDevice, StuckDevices};

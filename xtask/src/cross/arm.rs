@@ -39,8 +39,9 @@ pub fn build(profile: &str, features: &Features) -> anyhow::Result<Build> {
 pub fn emulated(binary: &Path) -> anyhow::Result<PathBuf> {
     require(&[EMULATOR])?;
     let script = directory()?.join("emulated/ciqadamq");
-    let quoted = binary.to_string_lossy().replace('\'', r"'\''");
-    write_script(&script, &format!("exec {EMULATOR} -L {LIBRARIES} '{quoted}' \"$@\""))?;
+    let path = binary.to_string_lossy();
+    let quoted = shlex::try_quote(&path)?;
+    write_script(&script, &format!("exec {EMULATOR} -L {LIBRARIES} {quoted} \"$@\""))?;
     Ok(script)
 }
 

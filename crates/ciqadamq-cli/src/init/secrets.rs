@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ciqadamq_config::preset::BACKEND;
+use ciqadamq_core::shell_word;
 use ciqadamq_core::SecretName;
 use ciqadamq_secrets::SecretId;
 
-use super::shell::quote;
 use super::site::Site;
 
 /// The contents of `backend.env`.
@@ -72,5 +72,8 @@ pub fn random_webhook_secret() -> String {
 }
 
 pub fn variable(name: &str, value: &str, comment: &str) -> String {
-    format!("# {comment}\nCIQADAMQ_{name}={}\n", quote(value))
+    // `docker run --env-file` would keep quotes, so lists of URLs and base64 get none. An assignment needs none for `,` or `=`.
+    let rest = value.replace([',', '='], "");
+    let value = if shell_word(&rest) == rest { value.into() } else { shell_word(value) };
+    format!("# {comment}\nCIQADAMQ_{name}={value}\n")
 }

@@ -7,15 +7,16 @@ use ciqadamq_config::production::Risk;
 use ciqadamq_config::{Config, capacity, settings};
 use reqwest::Url;
 
+use ciqadamq_core::{shell_path, shell_word};
+
 use super::files::absolute;
-use super::shell::{quote, quote_path};
 use super::site::{INTERNAL_PORT, LINK_PORT, Node, Site};
 
 pub fn describe(site: &Site<'_>, config: &Config, accepted: &[Risk]) -> String {
     let program = program();
-    let command = |node: &Node, words: &str| format!("\n    {program} {words} --config {}", quote_path(&node.config));
+    let command = |node: &Node, words: &str| format!("\n    {program} {words} --config {}", shell_path(&node.config));
     let on_each = |words: &str| site.nodes.iter().map(|node| command(node, words)).collect::<String>();
-    let accept: String = accepted.iter().map(|risk| format!(" --accept {}", quote(&risk.key))).collect();
+    let accept: String = accepted.iter().map(|risk| format!(" --accept {}", shell_word(&risk.key))).collect();
     let start = match (site.is_cluster(), site.is_local()) {
         (false, _) => "Start the node in a terminal of its own",
         (true, true) => "Start each node in a terminal of its own",
@@ -35,7 +36,7 @@ pub fn describe(site: &Site<'_>, config: &Config, accepted: &[Risk]) -> String {
 fn program() -> String {
     let called = env::args_os().next().map_or_else(|| "ciqadamq".into(), PathBuf::from);
     let is_from_search_path = called.components().count() == 1;
-    if is_from_search_path { quote_path(&called) } else { quote_path(&absolute(&called).unwrap_or(called)) }
+    if is_from_search_path { shell_path(&called) } else { shell_path(&absolute(&called).unwrap_or(called)) }
 }
 
 fn summary(site: &Site<'_>, config: &Config) -> String {
@@ -87,7 +88,7 @@ fn backend(site: &Site<'_>) -> String {
              npm install --prefix examples/chat\n\n\
              Start the example there in a terminal of its own, and open the address that it prints:\n    \
              venv/bin/python examples/chat-http/app.py {}",
-            quote_path(&file)
+            shell_path(&file)
         ),
         Some(_) => text,
     }

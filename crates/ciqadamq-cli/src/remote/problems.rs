@@ -38,7 +38,7 @@ fn problem_text(problem: &Problem) -> String {
 }
 
 fn command_for_details(problem: &Problem) -> Option<String> {
-    let name = quoted(&cell(&problem.name));
+    let name = ciqadamq_core::shell_word(&cell(&problem.name));
     Some(match problem.holder.as_str() {
         // The group may have ended.
         "group" if problem.kind == "discarded" => "groups list".into(),
@@ -52,9 +52,4 @@ fn command_for_details(problem: &Problem) -> Option<String> {
         "store" => "store status".into(),
         _ => return None,
     })
-}
-
-/// Quotes a name for a shell. Clients choose the names, and the operator may paste the command into a shell.
-fn quoted(name: &str) -> String {
-    format!("'{}'", name.replace('\'', r"'\''"))
 }

@@ -4,6 +4,7 @@ use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{self, Path, PathBuf};
 
+use ciqadamq_core::shell_path;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
@@ -18,7 +19,7 @@ const EXPOSURE: &str = "lets all users open the files inside, so first give mode
 pub fn read_remedy(path: &Path) -> Option<String> {
     let path = path::absolute(path).ok()?;
     let Some(obstacle) = Obstacle::at(&path, READ) else { return closed_ancestor_remedy(&path) };
-    let command = obstacle.commands(format!("chown {} {}", own_ids(), quoted(&path)));
+    let command = obstacle.commands(format!("chown {} {}", own_ids(), shell_path(&path)));
     Some(obstacle.remedy(&command))
 }
 
@@ -32,12 +33,12 @@ pub fn directory_remedy(dir: &Path, entries: &[&Path]) -> Option<String> {
     let ids = own_ids();
     // The directory may hold other programs' files too, so the command names our entries if they can be seen.
     let chown = if is_denied(&dir, SEARCH) {
-        format!("chown -R {ids} {}", quoted(&dir))
+        format!("chown -R {ids} {}", shell_path(&dir))
     } else if entries.is_empty() {
-        format!("chown {ids} {}", quoted(&dir))
+        format!("chown {ids} {}", shell_path(&dir))
     } else {
-        let entries: Vec<_> = entries.iter().map(|entry| quoted(entry)).collect();
-        format!("chown {ids} {} && chown -R {ids} {}", quoted(&dir), entries.join(" "))
+        let entries: Vec<_> = entries.iter().map(|entry| shell_path(entry)).collect();
+        format!("chown {ids} {} && chown -R {ids} {}", shell_path(&dir), entries.join(" "))
     };
     Some(obstacle.remedy(&obstacle.commands(chown)))
 }
@@ -59,7 +60,7 @@ pub fn handover_remedy(path: &Path) -> Option<String> {
         return None;
     }
     let path = path::absolute(path).ok()?;
-    let file = quoted(&path);
+    let file = shell_path(&path);
     Some(format!("{}; run `chown {} {file} && chmod 600 {file}`", describe(&path, &metadata), own_ids()))
 }
 
@@ -99,7 +100,7 @@ impl Obstacle {
     /// `chown` if the process is not the owner, and a `chmod` if the owner lacks the rights too.
     fn commands(&self, chown: String) -> String {
         let rights = if self.needed & WRITE == 0 { "rX" } else { "rwX" };
-        let chmod = format!("chmod u+{rights} {}", quoted(&self.path));
+        let chmod = format!("chmod u+{rights} {}", shell_path(&self.path));
         if self.allows_owner() {
             chown
         } else if self.metadata.uid() == geteuid().as_raw() {
@@ -138,7 +139,7 @@ fn first_unwritable(path: &Path) -> Option<Obstacle> {
 /// the process's group, unless another group uses it.
 fn closed_ancestor_remedy(path: &Path) -> Option<String> {
     let obstacle = path.ancestors().skip(1).find_map(|ancestor| Obstacle::at(ancestor, SEARCH))?;
-    let dir = quoted(&obstacle.path);
+    let dir = shell_path(&obstacle.path);
     let group = getegid().as_raw();
     let is_group_unused = obstacle.metadata.mode() & GROUP_RIGHTS == 0;
     if is_group_unused || obstacle.metadata.gid() == group {
@@ -151,7 +152,7 @@ fn closed_ancestor_remedy(path: &Path) -> Option<String> {
 fn creation_remedy(dir: &Path) -> Option<String> {
     let obstacle = Obstacle::to_creating(dir)?;
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
-    Some(obstacle.remedy(&format!("install -d -m 700 -o {user} -g {group} {}", quoted(dir))))
+    Some(obstacle.remedy(&format!("install -d -m 700 -o {user} -g {group} {}", shell_path(dir))))
 }
 
 /// Asks the kernel, which also considers the process's supplementary groups and the file's ACL.
@@ -174,14 +175,4 @@ fn describe(path: &Path, metadata: &Metadata) -> String {
 
 fn own_ids() -> String {
     format!("{}:{}", geteuid().as_raw(), getegid().as_raw())
-}
-
-/// The path as one word of a shell command.
-fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    if text.chars().all(|char| char.is_ascii_alphanumeric() || "/._-".contains(char)) {
-        text
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
 }
