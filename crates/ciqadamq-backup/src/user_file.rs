@@ -14,8 +14,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use ciqadamq_core::{PASSWORD_BYTES_MAX, PasswordHash, UserId, Username};
-use encoding_rs::UTF_8;
+use ciqadamq_core::{PASSWORD_BYTES_MAX, PasswordHash, UserId, Username, decode_text};
 use serde::{Deserialize, Serialize};
 
 pub use self::error::{EmqxError, FileError, MosquittoError, RowError};
@@ -199,7 +198,9 @@ fn decode(bytes: &[u8]) -> Result<String, FileError> {
     if bytes.starts_with(b"\x1f\x8b") {
         return Err(FileError::Compressed);
     }
-    let (text, _, has_errors) = UTF_8.decode(bytes);
+    let decoded = decode_text(bytes);
+    let has_errors = decoded.is_err();
+    let (Ok(text) | Err(text)) = decoded;
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     match text.lines().position(|line| line.contains('\0') || has_errors && line.contains('\u{fffd}')) {
         Some(index) => Err(FileError::NotUtf8 { line: index + 1 }),

@@ -170,7 +170,7 @@ pub use sparkplug::{escape_sparkplug, unescape_sparkplug};
 pub use store::{DelayedId, DelayedMessage, DelayedQuery, StoreAccount, StoreStatus, StoredQueue};
 pub use stuck::{StuckDevice, StuckDevices};
 pub use tasks::{TASKS_CONDITION, watched, watched_thread};
-pub use text::file_text;
+pub use text::{decode_text, file_text};
 pub use token_verifier::{TokenRefusal, TokenVerifier, VerifiedToken};
 pub use topic::{
     FilterFault, FilterPrefix, TopicNameFault, USER_PROPERTIES_MAX, covering_filter, expand_queue_prefix,

@@ -1,39 +1,41 @@
 //! Removes what editors and shells add to a small text file.
 
-use zeroize::Zeroizing;
+use std::borrow::Cow;
+
+use encoding_rs::UTF_8;
+use zeroize::Zeroize as _;
 
 use crate::Secret;
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes. The result has no such mark.
+///
+/// # Errors
+/// If the encoding is invalid. The error is the text with replacement characters.
+pub fn decode_text(raw: &[u8]) -> Result<Cow<'_, str>, Cow<'_, str>> {
+    let (text, _, has_errors) = UTF_8.decode(raw);
+    if has_errors { Err(text) } else { Ok(text) }
+}
 
 /// Returns the text of a password, token or PEM file without a byte order mark, surrounding blank lines or the final
 /// line ending. Spaces on the remaining lines are kept, because they may belong to a password.
 ///
-/// UTF-16 with a byte order mark, which Windows PowerShell writes, becomes UTF-8. Invalid encodings are left for the
-/// caller to reject.
+/// A file that [`decode_text`] refuses keeps its bytes, because a password may have any.
 pub fn file_text(raw: &[u8]) -> Secret {
-    let converted = from_utf16(raw);
-    let text = converted.as_ref().map_or(raw, |text| text.as_bytes());
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    let decoded = decode_text(raw);
+    let secret = Secret::new(without_blank_lines(decoded.as_ref().map_or(raw, |text| text.as_bytes())));
+    if let Ok(Cow::Owned(mut copy)) | Err(Cow::Owned(mut copy)) = decoded {
+        copy.zeroize();
+    }
+    secret
+}
+
+fn without_blank_lines(text: &[u8]) -> &[u8] {
     let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
 
     let content_end = text.trim_ascii_end().len();
     let text = text[content_end..].iter().position(is_line_end).map_or(text, |at| &text[..content_end + at]);
     let content_start = text.len() - text.trim_ascii_start().len();
-    Secret::new(text[..content_start].iter().rposition(is_line_end).map_or(text, |at| &text[at + 1..]))
-}
-
-fn from_utf16(raw: &[u8]) -> Option<Zeroizing<String>> {
-    let (units, []) = raw.as_chunks::<2>() else { return None };
-    let decode = match units.first()? {
-        [0xff, 0xfe] => u16::from_le_bytes,
-        [0xfe, 0xff] => u16::from_be_bytes,
-        _ => return None,
-    };
-    // A string that grows would leave copies of the secret behind.
-    let mut text = Zeroizing::new(String::with_capacity(3 * units.len()));
-    for character in char::decode_utf16(units.iter().copied().map(decode)) {
-        text.push(character.ok()?);
-    }
-    Some(text)
+    text[..content_start].iter().rposition(is_line_end).map_or(text, |at| &text[at + 1..])
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use ciqadamq_core::{QUEUE_NAME_BYTES_MAX, ResourcePermissions, TopicPermissions, swap_mqtt_exchange};
+use ciqadamq_core::{QUEUE_NAME_BYTES_MAX, ResourcePermissions, TopicPermissions, decode_text, swap_mqtt_exchange};
 use serde_json::Value;
 use thiserror::Error;
 
@@ -16,16 +16,8 @@ pub(crate) type Input<T> = Result<T, InputError>;
 
 /// Parses one JSON object. Windows tools add a byte order mark, and PowerShell redirects output as UTF-16.
 pub(crate) fn parse(bytes: &[u8]) -> Input<Value> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16(&units).map_err(|_| InputError("invalid UTF-16; save the file as UTF-8".into()))
-    };
-    let parsed = match bytes {
-        [0xFF, 0xFE, rest @ ..] => serde_json::from_str(&utf16(rest, u16::from_le_bytes)?),
-        [0xFE, 0xFF, rest @ ..] => serde_json::from_str(&utf16(rest, u16::from_be_bytes)?),
-        [0xEF, 0xBB, 0xBF, rest @ ..] | rest => serde_json::from_slice(rest),
-    };
-    match parsed {
+    let text = decode_text(bytes).map_err(|_| InputError("not valid JSON in UTF-8; save the file as UTF-8".into()))?;
+    match serde_json::from_str(&text) {
         Ok(object @ Value::Object(_)) => Ok(object),
         Ok(_) => Err(InputError("the top level must be a JSON object".into())),
         Err(error) => Err(InputError(format!("not valid JSON in UTF-8: {error}"))),
