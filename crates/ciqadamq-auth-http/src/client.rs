@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_core::{LogBudget, ServiceRefusal, file_text, with_causes};
+use ciqadamq_os::pem::read_authorities;
+use ciqadamq_core::{LogBudget, ServiceRefusal, with_causes};
 use ciqadamq_os::dns::Resolver;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Certificate, RequestBuilder, Response, StatusCode, Url, redirect};
@@ -222,7 +223,7 @@ fn http_client(config: &AuthHttpConfig) -> Result<reqwest::Client, SetupError> {
         .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_max_idle_per_host(2 * config.requests_max);
     if let Some(path) = &config.ca_file {
-        let authorities = read_authorities(path)?;
+        let authorities = read_authorities(path).map_err(|reason| SetupError::CaFile { path: path.into(), reason })?;
         builder = builder.tls_built_in_root_certs(false);
         builder = authorities.into_iter().fold(builder, reqwest::ClientBuilder::add_root_certificate);
     }
@@ -240,11 +241,4 @@ fn follow_on_same_server(attempt: redirect::Attempt<'_>) -> redirect::Action {
     } else {
         attempt.stop()
     }
-}
-
-fn read_authorities(path: &std::path::Path) -> Result<Vec<Certificate>, SetupError> {
-    let unusable = |reason: String| SetupError::CaFile { path: path.into(), reason };
-    let pem = fs::read(path).map_err(|error| unusable(ciqadamq_os::permissions::explain_read(path, error).to_string()))?;
-    let all = Certificate::from_pem_bundle(file_text(&pem).expose()).map_err(|error| unusable(with_causes(&error)))?;
-    if all.is_empty() { Err(unusable("it has no certificate".into())) } else { Ok(all) }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, bail};
 use ciqadamq_config::{CertificateFile, Config, PeerRefusal, reload};
-use ciqadamq_core::{Condition, Health, file_text, watched_thread};
+use ciqadamq_core::{Condition, Health, watched_thread};
 use ciqadamq_gate::{Chain, ClientTls, Gate, ServerTls, tls_config};
 use ciqadamq_peers::HttpPeers;
 use parking_lot::Mutex;
@@ -234,7 +234,7 @@ impl Certificates {
 
     fn load_peer_ca(&self, path: &Path) -> anyhow::Result<()> {
         self.links.iter().try_for_each(|links| links.reload(path))?;
-        Ok(self.peers.set_authorities(file_text(&fs::read(path)?).expose())?)
+        Ok(self.peers.set_authorities(&fs::read(path)?)?)
     }
 }
 

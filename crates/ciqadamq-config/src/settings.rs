@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_auth::{AuthConfig, HashParams, LoginOptions};
-use ciqadamq_core::{AccessRules, LoopbackUsers, Rate, Secret, SecretSource as _, file_text};
+use ciqadamq_core::{AccessRules, LoopbackUsers, Rate, Secret, SecretSource as _};
 use ciqadamq_gate::{GateConfig, GateListener, ProxyProtocol, Transport, tls_config};
 use ciqadamq_peers::PeersConfig;
 use ciqadamq_rest::RestConfig;
@@ -300,7 +300,7 @@ pub fn peers(config: &Config, secrets: &Arc<Secrets>) -> anyhow::Result<PeersCon
         this: cluster.node_id.into(),
         addresses,
         credentials: credentials(secrets),
-        authorities: authorities.map(|pem| file_text(&pem).expose().to_vec()),
+        authorities,
     })
 }
 

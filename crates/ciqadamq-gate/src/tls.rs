@@ -21,7 +21,6 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ciqadamq_core::file_text;
 use ciqadamq_os::permissions::{explain_read, privacy_remedy};
 use thiserror::Error;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
@@ -31,9 +30,6 @@ use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{self, InconsistentKeys, RootCertStore, ServerConfig};
 
 pub(crate) use self::causes::explain;
-
-/// PEM files are a few kilobytes; a CA bundle a few hundred. More is a wrong path.
-const PEM_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// The most bytes of authorities' names that a client is sent to choose its certificate by. TLS cannot carry more than
 /// 64 KiB of them, and some libraries refuse much less.
@@ -213,20 +209,15 @@ fn open(what: &'static str, path: &Path) -> Result<File, TlsError> {
 
 fn read(what: &'static str, path: &Path, file: &File) -> Result<Vec<u8>, TlsError> {
     let mut content = Vec::new();
-    file.take(PEM_BYTES_MAX + 1).read_to_end(&mut content).map_err(|source| TlsError::Read {
+    file.take(ciqadamq_os::pem::BYTES_MAX + 1).read_to_end(&mut content).map_err(|source| TlsError::Read {
         what,
         path: path.into(),
         source,
     })?;
-    if content.len() as u64 > PEM_BYTES_MAX {
+    if content.len() as u64 > ciqadamq_os::pem::BYTES_MAX {
         return Err(TlsError::TooLarge { what, path: path.into() });
     }
-    Ok(without_byte_order_marks(&content))
-}
-
-/// Concatenated files can have a byte order mark before each section, and the parser would skip such a section.
-fn without_byte_order_marks(pem: &[u8]) -> Vec<u8> {
-    String::from_utf8_lossy(file_text(pem).expose()).replace('\u{feff}', "").into_bytes()
+    Ok(ciqadamq_os::pem::text(&content))
 }
 
 fn invalid(what: &'static str, path: &Path, reason: impl std::fmt::Display) -> TlsError {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ciqadamq_core::{file_text, with_causes};
 use ciqadamq_os::dns::Resolver;
-use ciqadamq_os::permissions::explain_read;
+use ciqadamq_os::pem::read_authorities;
 use reqwest::{Certificate, Client, ClientBuilder, StatusCode, Url, redirect};
 use serde_json::Value;
 use thiserror::Error;
@@ -104,7 +104,8 @@ impl Provider {
         }
         if let Some(path) = &config.ca_file {
             builder = builder.tls_built_in_root_certs(false);
-            builder = read_authorities(path)?.into_iter().fold(builder, ClientBuilder::add_root_certificate);
+            let authorities = read_authorities(path).map_err(|reason| SetupError::CaFile { path: path.into(), reason })?;
+            builder = authorities.into_iter().fold(builder, ClientBuilder::add_root_certificate);
         }
         let source = match config.jwks_url {
             Some(_) => Source::Keys(url),
@@ -160,11 +161,4 @@ fn follow_on_same_server(attempt: redirect::Attempt<'_>) -> redirect::Action {
     let earlier = attempt.previous();
     let is_same = earlier.first().is_some_and(|first| first.origin() == attempt.url().origin());
     if is_same && earlier.len() <= REDIRECTS_MAX { attempt.follow() } else { attempt.stop() }
-}
-
-fn read_authorities(path: &Path) -> Result<Vec<Certificate>, SetupError> {
-    let unusable = |reason: String| SetupError::CaFile { path: path.into(), reason };
-    let pem = fs::read(path).map_err(|error| unusable(explain_read(path, error).to_string()))?;
-    let all = Certificate::from_pem_bundle(file_text(&pem).expose()).map_err(|error| unusable(with_causes(&error)))?;
-    if all.is_empty() { Err(unusable("it has no certificate".into())) } else { Ok(all) }
 }

@@ -7,7 +7,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use ciqadamq_core::{file_text, with_causes};
+use ciqadamq_core::with_causes;
+use ciqadamq_os::pem::read_authorities;
 use ciqadamq_os::dns::Resolver;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
@@ -78,7 +79,8 @@ impl Http {
         if let Some(path) = ca_file {
             // A configured authority replaces the public ones.
             builder = builder.tls_built_in_root_certs(false);
-            for certificate in read_authorities(path)? {
+            let unusable = |reason| SetupError::CaFile { path: path.display().to_string(), reason };
+            for certificate in read_authorities(path).map_err(unusable)? {
                 builder = builder.add_root_certificate(certificate);
             }
         }
@@ -148,19 +150,6 @@ pub fn parse_address(text: &str) -> Result<Url, SetupError> {
         () if url.query().is_some() || url.fragment().is_some() => Err(wrong("has a query or a fragment")),
         () => Ok(url),
     }
-}
-
-/// Reads the certificates of a PEM file, of which there must be at least one.
-pub fn read_authorities(path: &Path) -> Result<Vec<Certificate>, SetupError> {
-    let wrong = |reason: String| SetupError::CaFile { path: path.display().to_string(), reason };
-    let pem =
-        std::fs::read(path).map_err(|error| wrong(ciqadamq_os::permissions::explain_read(path, error).to_string()))?;
-    let certificates =
-        Certificate::from_pem_bundle(file_text(&pem).expose()).map_err(|_| wrong("is not a PEM file".into()))?;
-    if certificates.is_empty() {
-        return Err(wrong("has no certificate".into()));
-    }
-    Ok(certificates)
 }
 
 /// The address without a slash at its end, to append paths to.

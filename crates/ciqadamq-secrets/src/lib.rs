@@ -42,7 +42,7 @@ mod vault;
 pub use claims::Duplicate;
 pub use error::ReadError;
 pub use files::Files;
-pub use http::{SetupError, parse_address, read_authorities};
+pub use http::{SetupError, parse_address};
 pub use hyperion::Hyperion;
 pub use id::SecretId;
 pub use inspect::{

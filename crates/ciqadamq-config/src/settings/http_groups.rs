@@ -9,7 +9,7 @@ use ciqadamq_broker::QueueLimits;
 use ciqadamq_core::Secret;
 use ciqadamq_http_groups::{Backend, Settings};
 use ciqadamq_secrets::headers::ConfiguredHeaders;
-use ciqadamq_secrets::read_authorities;
+use ciqadamq_os::pem::read_authorities;
 
 use crate::values::{Config, HTTP_GROUPS, HttpGroup};
 
@@ -34,8 +34,9 @@ pub fn webhook_headers(config: &Config) -> BTreeMap<String, ConfiguredHeaders> {
 /// The CA files that cannot be used.
 pub(crate) fn http_group_problems(config: &Config) -> impl Iterator<Item = (&'static str, String)> {
     config.http_groups.iter().filter_map(|(name, group)| {
-        let error = read_authorities(group.ca_file.as_ref()?).err()?;
-        Some((HTTP_GROUPS, format!("`{name}`: `ca_file`: {error}")))
+        let path = group.ca_file.as_ref()?;
+        let reason = read_authorities(path).err()?;
+        Some((HTTP_GROUPS, format!("`{name}`: `ca_file`: `{}`: {reason}", path.display())))
     })
 }
 

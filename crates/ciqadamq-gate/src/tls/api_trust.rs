@@ -26,11 +26,9 @@ use {
     tokio_rustls::rustls::crypto::aws_lc_rs as signatures,
 };
 
-use super::without_byte_order_marks;
-
 /// Client settings that trust the authorities in this PEM text, and the system's roots.
 pub(super) fn client_config(pem: Option<&[u8]>) -> Result<ClientConfig, String> {
-    let listed = pem.map(parse).transpose()?.unwrap_or_default();
+    let listed = pem.map(ciqadamq_os::pem::certificates).transpose().map_err(|error| error.to_string())?.unwrap_or_default();
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(listed.iter().cloned());
     if pem.is_some() && roots.is_empty() {
@@ -117,9 +115,4 @@ impl fmt::Debug for ApiTrust {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ApiTrust").field("roots", &self.roots).finish_non_exhaustive()
     }
-}
-
-fn parse(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let pem = without_byte_order_marks(pem);
-    CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(|error| error.to_string())
 }

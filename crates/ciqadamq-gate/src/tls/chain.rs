@@ -13,7 +13,7 @@ use x509_cert::der::Decode as _;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, SubjectAltName};
 
-use super::shared::read_authorities;
+use super::shared::read_roots;
 use super::{TlsError, explain, invalid, read_certs};
 
 /// The certificates that a server presents.
@@ -37,7 +37,7 @@ impl Issuers {
     /// # Errors
     /// If a [`crate::ClientTls`] could not use the file.
     pub fn read(path: &Path) -> Result<Self, TlsError> {
-        Ok(Self { path: path.into(), roots: read_authorities(path)? })
+        Ok(Self { path: path.into(), roots: read_roots(path)? })
     }
 }
 

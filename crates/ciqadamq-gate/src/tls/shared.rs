@@ -83,7 +83,7 @@ impl ClientTls {
     }
 }
 
-pub(super) fn read_authorities(path: &Path) -> Result<RootCertStore, TlsError> {
+pub(super) fn read_roots(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for ca in read_certs("CA", path)? {
         roots.add(ca).map_err(|error| invalid("CA", path, error))?;
@@ -92,7 +92,7 @@ pub(super) fn read_authorities(path: &Path) -> Result<RootCertStore, TlsError> {
 }
 
 fn trusting(path: &Path) -> Result<Arc<ClientConfig>, TlsError> {
-    let roots = read_authorities(path)?;
+    let roots = read_roots(path)?;
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| invalid("CA", path, error))?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))

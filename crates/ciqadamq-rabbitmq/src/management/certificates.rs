@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
-use ciqadamq_core::file_text;
+use ciqadamq_os::pem;
 use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -50,10 +50,9 @@ impl Call {
 
 /// When the first certificate of a chain expires, in Unix seconds.
 fn expiry(path: &Path) -> anyhow::Result<u64> {
-    let text = file_text(&std::fs::read(path)?);
     let mut earliest = None;
-    for certificate in CertificateDer::pem_slice_iter(text.expose()) {
-        let at = not_after(&certificate?)?;
+    for certificate in pem::certificates(&std::fs::read(path)?)? {
+        let at = not_after(&certificate)?;
         earliest = Some(earliest.map_or(at, |other: u64| other.min(at)));
     }
     earliest.ok_or_else(|| anyhow::anyhow!("the file has no certificate"))
