@@ -5,13 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::cargo::{COMPAT, KAFKA, cargo, cmake, execute, locate, root, target_directory};
+use crate::cargo::{KAFKA, cargo, cmake, execute, locate, root, target_directory};
 use crate::phases::Phases;
 use crate::tools::Tool;
-use crate::{chat, client, deny, features, layers, perf, plugins, requirements, rustdoc, simulate, tools, wire_forms};
-
-/// The features that clippy and rustdoc add to each crate's default ones.
-pub const FEATURES: [&str; 2] = [COMPAT, KAFKA];
+use crate::{chat, client, deny, features, layers, perf, plugins, requirements, rustdoc, simulate, tools, versions, wire_forms};
 
 const CLIENTS: &str = "tests/clients";
 const HTTP_EXAMPLE: &str = "examples/chat-http";
@@ -19,19 +16,20 @@ const HTTP_EXAMPLE: &str = "examples/chat-http";
 type Check = fn() -> anyhow::Result<()>;
 
 /// Each check with its name.
-pub const CHECKS: [(&str, Check); 15] = [
+pub const CHECKS: [(&str, Check); 16] = [
     ("formatting", formatting),
     ("layers", layers::check),
     ("plugins", plugins::check),
+    ("versions", versions::check),
     ("wire forms", wire_forms::check),
     ("clippy", clippy),
-    ("clippy without compat", features::lint_broker),
+    ("clippy without Kafka", features::lint_broker),
     ("clippy on the simulation", simulate::lint),
     ("console", console),
     ("JavaScript client", javascript_client),
     ("test clients", test_clients),
     ("HTTP example", http_example),
-    ("documentation", documentation),
+    ("documentation", rustdoc::check),
     ("features", features::check),
     ("cargo-deny", deny::offline_checks),
     ("workflows", workflows),
@@ -60,7 +58,7 @@ fn formatting() -> anyhow::Result<()> {
 
 fn clippy() -> anyhow::Result<()> {
     let mut workspace = cargo(&["clippy", "--workspace", "--all-targets", "--locked"])?;
-    execute(workspace.args(FEATURES).args(["--", "-D", "warnings"]))?;
+    execute(workspace.arg(KAFKA).args(["--", "-D", "warnings"]))?;
     let mut own = cargo(&["clippy", "--all-targets", "--locked"])?;
     execute(own.args(perf::package()?).args(["--", "-D", "warnings"]))
 }
@@ -158,10 +156,6 @@ fn linter(dir: &str, bin: &Path, program: &str) -> Command {
     let mut command = Command::new(bin.join(program));
     command.current_dir(root().join(dir));
     command
-}
-
-fn documentation() -> anyhow::Result<()> {
-    rustdoc::describe_workspace().map(drop)
 }
 
 /// The hosted workflows with their shell commands, and the scripts of CI and of the Debian package.

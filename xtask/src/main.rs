@@ -3,7 +3,6 @@
 //! Each task has its own file. All tasks go through [`cargo`], which provides the protobuf compiler, so that a machine
 //! with a Rust toolchain, a C/C++ compiler and make can build everything.
 
-mod api;
 mod built;
 mod cargo;
 mod changed;
@@ -41,6 +40,7 @@ mod suite;
 mod targets;
 mod test;
 mod tools;
+mod versions;
 mod wire_forms;
 mod workspace;
 
@@ -87,8 +87,6 @@ enum Task {
     Lint,
     /// Check the dependencies against the RustSec advisories; needs the network
     Advisories,
-    /// Check that the Rust API of the last release still compiles
-    Api(api::Args),
     /// Start a cluster on this machine, and say how to try it
     ClusterUp(cluster::Up),
     /// Stop the cluster and keep its data
@@ -117,7 +115,7 @@ enum Task {
     PerfKafka(kafka::Measure),
     /// The same as `test --with-checks`
     Ci {
-        /// Run the API check, the simulations and the fuzzers even if their code is that of the last release
+        /// Run the simulations and the fuzzers even if their code is that of the last release
         #[arg(long)]
         everything: bool,
     },
@@ -194,7 +192,6 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Lint => lint::run(),
         Task::Advisories => deny::advisories(),
-        Task::Api(args) => api::run(&args),
         Task::ClusterUp(args) => cluster::up(&args),
         Task::ClusterDown => cluster::down(),
         Task::ClusterStatus => cluster::status(),

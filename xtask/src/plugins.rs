@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 
-use crate::api::{self, INTERNAL};
+use crate::versions::{self, INTERNAL};
 use crate::cargo::{cargo, execute};
 use crate::changed::with_dependants;
 use crate::workspace::{self, BROKER, Package};
@@ -21,7 +21,7 @@ pub fn check() -> anyhow::Result<()> {
     for name in PLUGINS {
         let package = packages.iter().find(|package| package.name == name);
         let package = package.with_context(|| format!("the workspace has no package {name}"))?;
-        ensure!(api::version(&package.dir)? != INTERNAL, "{name} is released, and cannot have the version {INTERNAL}");
+        ensure!(versions::version(&package.dir)? != INTERNAL, "{name} is a plugin, and cannot have the version {INTERNAL}");
     }
     let forbidden = forbidden_dependencies(&packages);
     ensure!(forbidden.is_empty(), "{}; use a trait of ciqadamq-core instead", forbidden.join(", "));

@@ -12,9 +12,9 @@ use std::process::Command;
 use anyhow::Context as _;
 
 use self::lock::{Lock, Locked};
-use crate::api::{INTERNAL, RELEASE};
+use crate::versions::RELEASE;
 use crate::cargo::{output, root};
-use crate::workspace::{self, BROKER, Package};
+use crate::workspace::{self, Package};
 use crate::{changed, simulate};
 
 /// The files that every check depends on. The lock file is compared by its content instead, because it changes with the
@@ -24,8 +24,6 @@ const SHARED_FILES: [&str; 3] = ["Cargo.toml", ".cargo", "xtask/src/cargo.rs"];
 /// A check that takes minutes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Check {
-    /// `cargo xtask api`
-    Api,
     /// `cargo xtask simulate`
     Simulations,
     /// `cargo xtask fuzz`
@@ -79,7 +77,6 @@ impl Plan {
 impl Check {
     fn name(self) -> &'static str {
         match self {
-            Self::Api => "API check",
             Self::Simulations => "simulations",
             Self::Fuzzers => "fuzzers",
         }
@@ -88,7 +85,6 @@ impl Check {
     /// The check's inputs outside the crates.
     fn own_files(self) -> &'static [&'static str] {
         match self {
-            Self::Api => &["xtask/src/api", "xtask/src/api.rs", "xtask/src/rustdoc.rs", "xtask/src/tools.rs"],
             Self::Simulations => &["xtask/src/simulate.rs"],
             Self::Fuzzers => &["xtask/src/fuzz.rs", "fuzz"],
         }
@@ -97,7 +93,6 @@ impl Check {
     /// The packages of this lock file that the check builds. The fuzzers have a lock file of their own.
     fn builds(self, lock: &Lock) -> BTreeSet<&Locked> {
         lock.with_dependencies(|package| match self {
-            Self::Api => package.is_ours() && package.name != BROKER && package.version != INTERNAL,
             Self::Simulations => simulate::PACKAGES.contains(&package.name.as_str()),
             Self::Fuzzers => false,
         })

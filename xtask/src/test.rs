@@ -11,7 +11,7 @@ use crate::slow_checks::{Check, Plan};
 use crate::suite::Suite;
 use crate::targets::Selection;
 use crate::workspace::{self, BROKER, END_TO_END, Package};
-use crate::{api, changed, fuzz, inventory, lint, perf, plugins, simulate, tools};
+use crate::{changed, fuzz, inventory, lint, perf, plugins, simulate, tools};
 
 /// The end-to-end modules of the quick tier. Their tests start one broker, need no other program and wait for no timeout.
 pub const QUICK_E2E: &[&str] = &["main_job::", "access_rule::", "credentials::", "qos::", "withdrawal::"];
@@ -29,10 +29,10 @@ pub struct Args {
     /// Run the long checks, one at a time, instead of the other tests
     #[arg(long)]
     long: bool,
-    /// Also run lint, the inventory, the API check and each fuzz target for ten seconds, as CI does
+    /// Also run lint, the inventory and each fuzz target for ten seconds, as CI does
     #[arg(long, conflicts_with_all = ["quick", "long", "package", "filter"])]
     with_checks: bool,
-    /// Run the simulations, and with --with-checks the API check and the fuzzers, even if their code is that of the last release
+    /// Run the simulations, and with --with-checks the fuzzers, even if their code is that of the last release
     #[arg(long, conflicts_with_all = ["quick", "changed", "long", "package", "filter"])]
     everything: bool,
     /// Only the tests of this package; the prefix `ciqadamq-` is optional
@@ -67,7 +67,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         }
     } else {
         let checks: &[_] =
-            if args.with_checks { &[Check::Api, Check::Simulations, Check::Fuzzers] } else { &[Check::Simulations] };
+            if args.with_checks { &[Check::Simulations, Check::Fuzzers] } else { &[Check::Simulations] };
         let plan = Plan::new(checks, &packages, args.everything);
         run_all(&phases, args.with_checks, &plan);
         plan.report();
@@ -88,19 +88,11 @@ fn run_all(phases: &Phases, with_checks: bool, plan: &Plan) {
     let (Some(suite), Some(setup)) = (suite, setup) else { return };
     thread::scope(|scope| {
         scope.spawn(|| {
-            if plan.runs(Check::Api) {
-                // Its build needs 600 MB for a while, which a hosted runner has only before the builds below.
-                phases.run_in_background("install the API checker", || tools::SEMVER_CHECKS.provide());
-            }
             phases.run_in_background("documentation tests", run_doc_tests);
             if with_checks {
                 for (name, check) in lint::CHECKS {
                     phases.run_in_background(name, check);
                 }
-            }
-            if plan.runs(Check::Api) {
-                // The API check runs after lint, because it reuses what clippy and rustdoc have made.
-                phases.run_in_background("API", || api::run(&api::Args::default()));
             }
         });
         scope.spawn(|| {

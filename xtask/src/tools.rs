@@ -167,7 +167,7 @@ pub const RABBITMQADMIN: Tool = Tool {
     program: None,
     path: "bin/rabbitmqadmin",
     works: |program| is_there(Command::new(program).args(["users", "--help"])),
-    install: |dir| cargo_install_unoptimised(dir, "rabbitmqadmin@2.35.0", &[]),
+    install: |dir| cargo_install_unoptimised(dir, "rabbitmqadmin@2.35.0"),
 };
 
 /// A `node_modules` directory with MQTT.js.
@@ -338,7 +338,7 @@ pub const MDBOOK: Tool = Tool {
     works: |mdbook| is_there(Command::new(mdbook).arg("--version")),
     install: |dir| match locate("micromamba") {
         Some(_) => conda_install(&dir.join("mdbook"), &["mdbook=0.5.2"]),
-        None => cargo_install_unoptimised(&dir.join("mdbook"), "mdbook@0.5.2", &[]),
+        None => cargo_install_unoptimised(&dir.join("mdbook"), "mdbook@0.5.2"),
     },
 };
 
@@ -415,22 +415,6 @@ pub const SYFT: Tool = Tool {
     install: |dir| conda_install(&dir.join("syft"), &["syft==1.44.0"]),
 };
 
-/// cargo-semver-checks. Each version reads only a few versions of rustdoc's JSON format.
-/// Its development profile optimises its 300 dependencies, which takes far longer than the runs save.
-pub const SEMVER_CHECKS: Tool = Tool {
-    variable: "CIQADAMQ_SEMVER_CHECKS",
-    program: Some("cargo-semver-checks"),
-    path: "bin/cargo-semver-checks",
-    works: |checks| is_there(Command::new(checks).arg("--version")),
-    install: |dir| {
-        let unoptimised = [
-            r#"--config=profile.dev.package."*".opt-level=0"#,
-            r#"--config=profile.dev.package."*".debug-assertions=false"#,
-        ];
-        cargo_install_unoptimised(dir, "cargo-semver-checks@0.51.0", &unoptimised)
-    },
-};
-
 /// The oldest supported Rust toolchain, with the standard libraries for `cargo xtask cross`.
 pub const CROSS_RUST: Tool = Tool {
     variable: "CIQADAMQ_CROSS_RUST",
@@ -471,9 +455,9 @@ fn cargo_install(dir: &Path, args: &[&str]) -> anyhow::Result<()> {
     execute(install.arg(dir).args(args).env_remove("CARGO_TARGET_DIR"))
 }
 
-fn cargo_install_unoptimised(dir: &Path, package: &str, args: &[&str]) -> anyhow::Result<()> {
+fn cargo_install_unoptimised(dir: &Path, package: &str) -> anyhow::Result<()> {
     let unoptimised = [package, "--debug", "--config=profile.dev.debug=false"];
-    cargo_install(dir, &[&unoptimised, args].concat())
+    cargo_install(dir, &unoptimised)
 }
 
 /// Needs no root, because it keeps package lists of its own and installs no dependencies.

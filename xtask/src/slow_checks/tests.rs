@@ -1,7 +1,7 @@
-use super::Check::{Api, Fuzzers, Simulations};
+use super::Check::{Fuzzers, Simulations};
 use super::*;
 
-const ALL: &[Check] = &[Api, Simulations, Fuzzers];
+const ALL: &[Check] = &[Simulations, Fuzzers];
 const LOCK: &str = include_str!("../../../Cargo.lock");
 
 fn plan(packages: &[Package], file: &str, old_lock: &str) -> anyhow::Result<Plan> {
@@ -15,8 +15,8 @@ fn a_changed_file_runs_only_the_checks_that_are_built_from_it() -> anyhow::Resul
         ("crates/ciqadamq-core/README.md", &[]),
         ("crates/ciqadamq-cli/src/lib.rs", &[]),
         ("deploy/docker-compose.yml", &[]),
-        ("crates/ciqadamq-rabbitmq/src/lib.rs", &[Api]),
-        ("crates/ciqadamq-consensus/src/lib.rs", &[Api, Simulations]),
+        ("crates/ciqadamq-rabbitmq/src/lib.rs", &[]),
+        ("crates/ciqadamq-consensus/src/lib.rs", &[Simulations]),
         // A fuzz target includes this internal crate's files by their paths.
         ("crates/ciqadamq-config/src/values/keys.rs", &[Fuzzers]),
         ("fuzz/corpus/config/new", &[Fuzzers]),
@@ -33,7 +33,7 @@ fn a_changed_file_runs_only_the_checks_that_are_built_from_it() -> anyhow::Resul
 #[test]
 fn a_changed_lock_file_runs_only_the_checks_whose_dependencies_differ() -> anyhow::Result<()> {
     let packages = workspace::packages()?;
-    let cases: &[(&str, &[Check])] = &[("ciqadamq", &[]), ("clap_mangen", &[]), ("openraft", &[Api, Simulations])];
+    let cases: &[(&str, &[Check])] = &[("ciqadamq", &[]), ("clap_mangen", &[]), ("openraft", &[Simulations])];
     for (name, expected) in cases {
         let entry = format!("name = \"{name}\"\nversion = \"");
         assert!(LOCK.contains(&entry), "{name}");
@@ -44,17 +44,10 @@ fn a_changed_lock_file_runs_only_the_checks_whose_dependencies_differ() -> anyho
 }
 
 #[test]
-fn a_deleted_released_crate_runs_the_api_check() -> anyhow::Result<()> {
-    let old_lock = format!("{LOCK}\n[[package]]\nname = \"ciqadamq-gone\"\nversion = \"2.0.0\"\n");
-    assert_eq!(plan(&workspace::packages()?, "crates/ciqadamq-gone/src/lib.rs", &old_lock)?.running, [Api]);
-    Ok(())
-}
-
-#[test]
 fn the_report_names_the_changed_file_or_the_flag() -> anyhow::Result<()> {
-    let reasons = plan(&workspace::packages()?, "xtask/src/api.rs", LOCK)?.reasons;
-    assert_eq!(reasons[0], "API check: not skipped, because xtask/src/api.rs differs from the last release");
-    assert!(reasons[1].starts_with("simulations: SKIPPED") && reasons[1].contains("--everything"), "{reasons:?}");
+    let reasons = plan(&workspace::packages()?, "xtask/src/fuzz.rs", LOCK)?.reasons;
+    assert_eq!(reasons[1], "fuzzers: not skipped, because xtask/src/fuzz.rs differs from the last release");
+    assert!(reasons[0].starts_with("simulations: SKIPPED") && reasons[0].contains("--everything"), "{reasons:?}");
     Ok(())
 }
 
