@@ -16,11 +16,8 @@ use crate::{phases, tools};
 /// The feature that the packages and the image have besides the default ones.
 pub const KAFKA: &str = "--features=ciqadamq/bridge-kafka";
 
-/// The feature that a development build has besides those of the packages. It only adds items, which have tests too.
-pub const COMPAT: &str = "--features=ciqadamq/compat";
-
 /// Gives every package of a build the features that it has in the development broker, so that our crates are compiled once.
-pub const TEST_FEATURES: [&str; 4] = ["--no-default-features", "--features=ciqadamq/default", COMPAT, KAFKA];
+pub const TEST_FEATURES: [&str; 3] = ["--no-default-features", "--features=ciqadamq/default", KAFKA];
 
 /// Makes the crate `openssl-sys` link the system's OpenSSL instead of compiling its own.
 const SYSTEM_OPENSSL: &str = "OPENSSL_NO_VENDOR";
@@ -173,12 +170,12 @@ pub fn build_broker() -> anyhow::Result<PathBuf> {
     build_shipped_broker(false)
 }
 
-/// Builds the broker with the features of the packages or of the tests, and returns its binary. Without cmake, it omits the
+/// Builds the broker with the features of the packages, and returns its binary. Without cmake, it omits the
 /// Kafka bridges.
 pub fn build_shipped_broker(release: bool) -> anyhow::Result<PathBuf> {
     let mut build = cargo(&["build", "--package", "ciqadamq"])?;
     let has_cmake = cmake().inspect_err(|error| eprintln!("building without Kafka: {error}")).is_ok();
-    execute(build.arg(if release { "--release" } else { COMPAT }).args(has_cmake.then_some(KAFKA)))?;
+    execute(build.args(release.then_some("--release")).args(has_cmake.then_some(KAFKA)))?;
     broker_binary(release)
 }
 

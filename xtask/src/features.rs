@@ -1,4 +1,4 @@
-//! Checks that the broker is built without `compat`, and otherwise with the same dependency features as its tests.
+//! Checks that the broker is built with the same dependency features as its tests.
 //!
 //! Cargo unifies the features that all packages of a build request from a dependency. If a test requests one more,
 //! `cargo xtask run` and `cargo xtask test` each compile that dependency and all its dependants. That takes ten minutes
@@ -11,9 +11,6 @@ use anyhow::{Context as _, bail};
 
 use crate::cargo::{KAFKA, cargo, execute};
 
-/// The feature of our crates that holds the code which only released APIs need.
-const COMPAT: &str = "compat";
-
 /// The enabled features of each dependency, by its name and version.
 type Dependencies = BTreeMap<String, BTreeSet<String>>;
 
@@ -21,39 +18,21 @@ type Dependencies = BTreeMap<String, BTreeSet<String>>;
 pub fn check() -> anyhow::Result<()> {
     let product = dependencies(&["--package", "ciqadamq", "--edges", "normal,build"])?;
     let all = dependencies(&["--workspace", "--edges", "normal,build,dev"])?;
-    let retired = with_compat(&product);
-    if !retired.is_empty() {
-        bail!(
-            "the broker links the `{COMPAT}` code of {}; depend on these crates with `default-features = false`",
-            retired.join(", ")
-        );
-    }
     let problems = only_for_tests(&product, &all)?;
     if !problems.is_empty() {
         bail!("only tests and tools ask for\n  {}\nlet the product ask for them too, or nobody", problems.join("\n  "));
     }
     eprintln!(
-        "features: the broker's {} dependencies have no `{COMPAT}`, and otherwise match those of its tests",
+        "features: the broker's {} dependencies match those of its tests",
         product.len()
     );
     Ok(())
 }
 
-/// Runs clippy on the broker's own build. A build of the workspace turns `compat` on, and so cannot show what is missing
-/// or unused without it. This is also the only check of a broker without Kafka, which a plain `cargo build` gives.
+/// Runs clippy on a broker without Kafka, which a plain `cargo build` gives.
 /// Third-party crates are not compiled again if [`check`] passes.
 pub fn lint_broker() -> anyhow::Result<()> {
     execute(&mut cargo(&["clippy", "--package", "ciqadamq", "--locked", "--", "-D", "warnings"])?)
-}
-
-fn is_ours(dependency: &str) -> bool {
-    dependency.starts_with("ciqadamq")
-}
-
-fn with_compat(product: &Dependencies) -> Vec<&str> {
-    let ours = product.iter().filter(|(dependency, _)| is_ours(dependency));
-    let retired = ours.filter(|(dependency, features)| dependency.contains(COMPAT) || features.contains(COMPAT));
-    retired.map(|(dependency, _)| dependency.as_str()).collect()
 }
 
 /// The features that `all` has and `product` lacks, one line for each dependency.
@@ -62,8 +41,7 @@ fn only_for_tests(product: &Dependencies, all: &Dependencies) -> anyhow::Result<
     for (dependency, features) in product {
         let of_all =
             all.get(dependency).with_context(|| format!("{dependency} is in the product and not in everything"))?;
-        let is_expected = |feature: &&str| is_ours(dependency) && [COMPAT, "default"].contains(feature);
-        let more: Vec<_> = of_all.difference(features).map(String::as_str).filter(|it| !is_expected(it)).collect();
+        let more: Vec<_> = of_all.difference(features).map(String::as_str).collect();
         if !more.is_empty() {
             problems.push(format!("{dependency}: {}", more.join(", ")));
         }
@@ -97,24 +75,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn compat_is_found_as_a_feature_or_a_crate_of_ours() {
-        let tree = parse(
-            "ciqadamq-auth v2.2.0 (/a)|compat,default\n\
-             ciqadamq-compat v2.2.0 (/b)|\n\
-             ciqadamq-core v2.2.0 (/compat/c)|\n\
-             tokio-util v0.7.0|compat",
-        );
-        assert_eq!(with_compat(&tree), ["ciqadamq-auth v2.2.0", "ciqadamq-compat v2.2.0"]);
-    }
-
-    #[test]
-    fn tests_may_add_only_our_own_compat_feature() {
+    fn a_feature_that_only_tests_request_is_reported() {
         let product = parse("ciqadamq-auth v2.2.0|\nciqadamq-secrets v2.2.0|\ntokio-util v0.7.0|codec");
-        let all =
-            parse("ciqadamq-auth v2.2.0|compat,default\nciqadamq-secrets v2.2.0|vault\ntokio-util v0.7.0|codec,compat");
-        assert_eq!(
-            only_for_tests(&product, &all).unwrap(),
-            ["ciqadamq-secrets v2.2.0: vault", "tokio-util v0.7.0: compat"]
-        );
+        let all = parse("ciqadamq-auth v2.2.0|\nciqadamq-secrets v2.2.0 (/a)|vault\ntokio-util v0.7.0|codec,io (*)");
+        assert_eq!(only_for_tests(&product, &all).unwrap(), ["ciqadamq-secrets v2.2.0: vault", "tokio-util v0.7.0: io"]);
     }
 }

@@ -103,7 +103,6 @@ mod tests {
     use anyhow::Context as _;
 
     use super::*;
-    use crate::cargo::{cargo, output};
     use crate::workspace;
 
     fn select(filters: &[&str]) -> anyhow::Result<Selection> {
@@ -138,20 +137,4 @@ mod tests {
         Ok(())
     }
 
-    #[test]
-    fn the_tests_get_the_feature_compat_of_every_crate_that_the_broker_uses() -> anyhow::Result<()> {
-        let mut tree = cargo(&["tree", "--locked", "--package=ciqadamq", "--prefix=none", "--format={p} {f}"])?;
-        let tree = output(tree.args(TEST_FEATURES))?;
-        let mut checked = 0;
-        for package in workspace::packages()? {
-            let has_compat = std::fs::read_to_string(package.dir.join("Cargo.toml"))?.contains("\ncompat = ");
-            for line in tree.lines().filter(|line| has_compat && line.starts_with(&format!("{} ", package.name))) {
-                assert!(line.split([' ', ',']).any(|word| word == "compat"), "add it in bin/Cargo.toml: {line}");
-                checked += 1;
-            }
-        }
-        assert!(checked > 0);
-        assert!(select(&[])?.args().any(|arg| arg == "--test=few_descriptors"));
-        Ok(())
-    }
 }

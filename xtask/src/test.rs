@@ -11,7 +11,7 @@ use crate::slow_checks::{Check, Plan};
 use crate::suite::Suite;
 use crate::targets::Selection;
 use crate::workspace::{self, BROKER, END_TO_END, Package};
-use crate::{changed, fuzz, inventory, lint, perf, plugins, simulate, tools};
+use crate::{changed, fuzz, inventory, lint, perf, plugins, simulate};
 
 /// The end-to-end modules of the quick tier. Their tests start one broker, need no other program and wait for no timeout.
 pub const QUICK_E2E: &[&str] = &["main_job::", "access_rule::", "credentials::", "qos::", "withdrawal::"];

@@ -70,12 +70,12 @@ impl Package {
 
 impl TestBinary {
     fn new(target: &Value) -> Option<Self> {
-        let has_features = list(&target["required-features"]).all(|feature| feature == "compat");
+        let needs_features = list(&target["required-features"]).next().is_some();
         let selector = match text(&target["kind"][0]) {
             "lib" => "--lib".into(),
             kind => format!("--{kind}={}", text(&target["name"])),
         };
-        let is_wanted = target["test"] == true && has_features;
+        let is_wanted = target["test"] == true && !needs_features;
         is_wanted.then(|| Self { selector, dir: parent(&target["src_path"]) })
     }
 

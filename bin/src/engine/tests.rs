@@ -36,7 +36,6 @@ async fn the_engine_runs_the_highest_priority_first() {
 fn our_plugins_run_in_the_expected_order_among_the_official_ones() {
     // The hook priorities, with the defaults of the official plugins auth-http, auth-jwt and acl.
     let mut order = [
-        ("expiry", ciqadamq_expiry::PRIORITY),
         ("acl", 10),
         ("auth-jwt", 50),
         ("auth-http", 100),

@@ -1,6 +1,5 @@
 //! Sends a request to the service, within the limits on time, size and concurrency.
 
-use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +8,7 @@ use ciqadamq_os::pem::read_authorities;
 use ciqadamq_core::{LogBudget, ServiceRefusal, with_causes};
 use ciqadamq_os::dns::Resolver;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
-use reqwest::{Certificate, RequestBuilder, Response, StatusCode, Url, redirect};
+use reqwest::{RequestBuilder, Response, StatusCode, Url, redirect};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};

@@ -1,13 +1,12 @@
 //! Fetches the provider's keys, within limits on time and size.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use ciqadamq_core::{file_text, with_causes};
 use ciqadamq_os::dns::Resolver;
 use ciqadamq_os::pem::read_authorities;
-use reqwest::{Certificate, Client, ClientBuilder, StatusCode, Url, redirect};
+use reqwest::{Client, ClientBuilder, StatusCode, Url, redirect};
 use serde_json::Value;
 use thiserror::Error;
 

@@ -67,7 +67,6 @@ pub struct ManagementListener {
 /// Settings of the node that the plugin reports or follows.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct NodeFacts {
     /// The certificate files of the TLS listeners.
     pub certificates: Vec<PathBuf>,

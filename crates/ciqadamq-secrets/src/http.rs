@@ -13,7 +13,7 @@ use ciqadamq_os::dns::Resolver;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::redirect::{Attempt, Policy};
-use reqwest::{Certificate, Client, Request, Url};
+use reqwest::{Client, Request, Url};
 use thiserror::Error;
 use zeroize::Zeroizing;
 

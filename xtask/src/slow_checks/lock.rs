@@ -23,10 +23,6 @@ struct Entry {
 }
 
 impl Locked {
-    /// Whether its source is in this repository.
-    pub fn is_ours(&self) -> bool {
-        self.source.is_none()
-    }
 }
 
 impl Lock {

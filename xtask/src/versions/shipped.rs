@@ -139,7 +139,7 @@ mod tests {
         for added in [
             "#[cfg(test)]\nmod tests {\n}\nfn after() {}",
             "#[cfg(test)]\nuse a::b;\nuse a::c;",
-            "#[cfg(any(test, feature = \"compat\"))]\nfn released() {}",
+            "#[cfg(any(test, feature = \"simulation\"))]\nfn simulated() {}",
             "#[cfg(not(test))]\nfn real() {}",
         ] {
             assert_ne!(shipped(&[("src/login.rs", &format!("{LOGIN}{added}"))]), before, "{added}");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    Account, HashError, LOGIN_PASSWORD_BYTES_MAX, LoopbackUsers, PasswordHash, PasswordHashing as _, PasswordLogins,
+    Account, HashError, LOGIN_PASSWORD_BYTES_MAX, PasswordHash, PasswordHashing as _, PasswordLogins,
     Secret, User, UserChange, UserDirectory, UserObserver, Username,
 };
 use prometheus::Registry;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ciqadamq_core::{
-    AUDIT, Account, AuthBackends, LoginService, Principal, PublishRefusal, Revision, ServiceAction, ServiceRefusal,
+    AUDIT, Account, AuthBackends, Principal, PublishRefusal, Revision, ServiceAction, ServiceRefusal,
     ServiceRights, UserId, excerpt,
 };
 use sha2::{Digest as _, Sha256};

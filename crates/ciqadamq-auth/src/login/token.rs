@@ -3,8 +3,6 @@
 //! They are not throttled. Nobody can guess a signature, checking one is cheap, and many phones behind one address wake
 //! up with expired tokens.
 
-use std::sync::Arc;
-
 use ciqadamq_core::{Principal, Revision, ServiceRefusal, TokenVerifier};
 use ciqadamq_core::jwt::is_token;
 

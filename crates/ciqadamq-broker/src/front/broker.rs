@@ -2,7 +2,7 @@
 //!
 //! [`Broker`] has no logic of its own. [`Broker::new`] builds each part from the ones before it.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use arc_swap::Guard;
 use ciqadamq_core::{Admission, AnnexReader, FilterCache, OperationError, UserDirectory};

@@ -131,7 +131,7 @@ mod tests {
         publish.topic = "a".into();
         publish.properties =
             Some(PublishProperties { response_topic: Some(response_topic.into()), ..Default::default() });
-        Refused::by_hook(&PublishResult::reason_code(reason_code, None, true), &publish, None).code
+        Refused::by_hook(&PublishResult::reason_code(reason_code, None, true), &publish).code
     }
 
     #[test]

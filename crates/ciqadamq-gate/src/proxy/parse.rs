@@ -97,6 +97,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::proxy::{V2_TCP4, V2_TCP6};
 
     fn proxied(source: &str, destination: &str) -> Announced {
         Announced::Proxied { source: source.parse().unwrap(), destination: destination.parse().unwrap() }

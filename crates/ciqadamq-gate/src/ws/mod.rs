@@ -23,6 +23,4 @@ pub(crate) mod code {
     pub(crate) const POLICY: u16 = 1008;
     /// A packet over the limit.
     pub(crate) const TOO_BIG: u16 = 1009;
-    /// The engine cannot be reached.
-    pub(crate) const INTERNAL: u16 = 1011;
 }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use ciqadamq_core::{AccessRules, Principal, Principals, RetainedQuota, Revision, UserId};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Client, Connect, Link, Outcome, Version, eventually, free_addresses};
-use ciqadamq_topic_acl::{AclConfig, Limits, OnDeny, register};
+use ciqadamq_topic_acl::{AclConfig, Egress, Limits, OnDeny, register};
 use prometheus::{Registry, TextEncoder};
 use rmqtt::context::ServerContext;
 use rmqtt::hook::{Handler, HookResult, Parameter, Priority, ReturnType, Type};
@@ -80,7 +80,7 @@ impl Server {
         let registry = Registry::new();
         runtime.block_on(async {
             *scx.extends.shared_subscription_mut().await = Box::new(Shares);
-            register(&scx, config, rules.clone(), principals.clone(), quota, &registry).await.unwrap();
+            register(&scx, config, Egress::Possible, rules.clone(), principals.clone(), quota, &registry).await.unwrap();
             let listener = Builder::new().laddr(addr).reuseaddr(Some(true)).allow_anonymous(true).bind().unwrap();
             tokio::spawn(MqttServer::new(scx.clone()).listener(listener.tcp().unwrap()).build().run());
         });
