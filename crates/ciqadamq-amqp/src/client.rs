@@ -329,9 +329,9 @@ impl AmqpClient {
             (Ok(()), None) if *name == ExchangeName::Default => {
                 Err(QueueError::Denied("the default exchange cannot be declared".into()))
             }
-            (Ok(()), None) => self.server.exchanges().and_then(|exchanges| {
-                exchanges.exchange(name).map(drop).ok_or_else(|| QueueError::NoExchange(name.as_str().into()))
-            }),
+            (Ok(()), None) => {
+                self.server.exchanges().exchange(name).map(drop).ok_or_else(|| QueueError::NoExchange(name.as_str().into()))
+            }
         };
         self.amqp.complete_exchange(call, result);
     }
@@ -369,7 +369,7 @@ impl AmqpClient {
         let Some(session) = &mut self.session else { return };
         let key = published.key.clone();
         let publishing = async {
-            let exchanges = self.server.exchanges()?;
+            let exchanges = self.server.exchanges();
             let list = mapping::take_list(&mut published, &**session)?;
             let idempotency_key = mapping::take_key(&mut published, &**session)?;
             let purpose = mapping::take_purpose(&mut published, &**session);
@@ -390,7 +390,7 @@ impl AmqpClient {
                 mapping::attach_directive(&mut publication, name, value);
             }
             self.access.check_publish(&**session, &publication, &routing).await?;
-            session.publish_with_priority(publication, routing, priority).await
+            session.publish(publication, routing, priority).await
         };
         match publishing.await {
             Ok(()) => self.server.metrics.published.inc(),

@@ -73,8 +73,8 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(crate) fn exchanges(&self) -> Result<&dyn Exchanges, QueueError> {
-        self.deps.queues.exchanges().ok_or(QueueError::Unsupported("exchanges"))
+    pub(crate) fn exchanges(&self) -> &dyn Exchanges {
+        self.deps.queues.exchanges()
     }
 
     /// How often consumers of quorum queues have rejected a message without requeueing it.

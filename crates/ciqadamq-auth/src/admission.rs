@@ -283,11 +283,7 @@ impl Admission for Authenticator {
         verdict
     }
 
-    fn may_publish(&self, user: &ciqadamq_core::User, client_id: &str, topic: &str) -> bool {
-        self.may_publish_as(&Account::new(Arc::new(user.clone())), client_id, topic)
-    }
-
-    fn may_publish_as(&self, account: &Account, client_id: &str, topic: &str) -> bool {
+    fn may_publish(&self, account: &Account, client_id: &str, topic: &str) -> bool {
         let Some(rules) = &self.rules else { return true };
         let superuser = account.superuser && !self.judge.is_anonymous_user(account);
         let subject = Subject { superuser, ..Subject::of(account, client_id) };

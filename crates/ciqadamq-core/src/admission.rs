@@ -54,34 +54,24 @@ pub enum Claim {
 #[async_trait]
 pub trait Admission: Send + Sync {
     /// The user name under which a login's session is listed and stored: `user` for RabbitMQ's `vhost:user`.
-    fn username_of<'a>(&self, login_name: &'a str) -> &'a str {
-        login_name
-    }
+    fn username_of<'a>(&self, login_name: &'a str) -> &'a str;
 
     /// The user name that a password implies, as an identity provider's token can. The caller puts it in the place of the
     /// client's before it makes any other use of the login.
-    fn implied_username(&self, _password: &[u8]) -> Option<String> {
-        None
-    }
+    fn implied_username(&self, password: &[u8]) -> Option<String>;
 
     /// The user as whom an MQTT client without a user name and a password acts. `None` if there is none.
-    fn anonymous_user(&self) -> Option<&str> {
-        None
-    }
+    fn anonymous_user(&self) -> Option<&str>;
 
     /// Whether an MQTT client acts as [`Self::anonymous_user`] although it has sent a user name or a password. The caller then
     /// removes both before the authentication hooks.
-    async fn ignores_credentials(&self, _username: Option<&str>, _password: Option<&[u8]>) -> bool {
-        false
-    }
+    async fn ignores_credentials(&self, username: Option<&str>, password: Option<&[u8]>) -> bool;
 
     /// Reports that the client of a login in progress has closed its connection. See [`login_tag`].
     fn abandon(&self, tag: u64);
 
     /// Why a login was refused, if its Reason Code does not say enough. Call it before [`Self::take_verdict`].
-    fn refusal_detail(&self, _tag: u64) -> Option<String> {
-        None
-    }
+    fn refusal_detail(&self, tag: u64) -> Option<String>;
 
     /// Removes the record of a login. Call it once after the authentication hooks, whatever their result.
     fn take_verdict(&self, tag: u64) -> Option<LoginVerdict>;
@@ -101,28 +91,17 @@ pub trait Admission: Send + Sync {
     /// Asks the [`crate::LoginService`] whether its user may keep a subscription of the session that it resumes.
     async fn confirm_subscription(
         &self,
-        _login: &Identity,
-        _prefix: Option<FilterPrefix<'_>>,
-        _filter: &str,
-        _qos: u8,
-    ) -> Result<(), ServiceRefusal> {
-        Ok(())
-    }
+        login: &Identity,
+        prefix: Option<FilterPrefix<'_>>,
+        filter: &str,
+        qos: u8,
+    ) -> Result<(), ServiceRefusal>;
 
     /// Whether the ACL allows this user to publish to a topic, from a client with this Client Identifier.
-    fn may_publish(&self, _user: &crate::User, _client_id: &str, _topic: &str) -> bool {
-        true
-    }
-
-    /// Like [`Self::may_publish`], with permissions that are already parsed.
-    fn may_publish_as(&self, account: &Account, client_id: &str, topic: &str) -> bool {
-        self.may_publish(account, client_id, topic)
-    }
+    fn may_publish(&self, account: &Account, client_id: &str, topic: &str) -> bool;
 
     /// Whether the ACL would allow a subscription to exactly this topic.
-    fn may_read(&self, _principal: &Principal, _topic: &str) -> bool {
-        true
-    }
+    fn may_read(&self, principal: &Principal, topic: &str) -> bool;
 }
 
 /// The sessions of a node, as authentication needs them.

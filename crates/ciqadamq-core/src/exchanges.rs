@@ -37,17 +37,10 @@ pub trait Exchanges: Send + Sync {
     fn leads_to_mqtt(&self, address: &Address) -> bool;
 
     /// Returns when the change is durable and in effect on every node. Needs cluster version 4.
-    async fn change_exchange(&self, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError>;
+    ///
+    /// A new exchange or binding counts against the account of the user `on_behalf_of`.
+    async fn change_exchange(&self, on_behalf_of: Option<&str>, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError>;
 
-    /// [`Self::change_exchange`] on behalf of a user, against whose account the new exchange or binding is counted.
-    async fn change_exchange_for(
-        &self,
-        _username: &str,
-        name: &ExchangeName,
-        request: ExchangeRequest,
-    ) -> Result<(), QueueError> {
-        self.change_exchange(name, request).await
-    }
 }
 
 /// A change to one exchange.

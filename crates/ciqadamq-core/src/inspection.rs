@@ -2,9 +2,11 @@
 //!
 //! All times are Unix milliseconds.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-use crate::{Diagnosis, NodeId, SessionInfo};
+use crate::{ClientHistory, NodeId, SessionInfo};
 
 /// One page of a search. A page can be short or empty although more follows, because the work per page is limited.
 #[derive(Debug)]
@@ -60,10 +62,14 @@ impl From<SessionInfo> for SessionDetails {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Inspection {
-    /// The diagnosis.
-    pub diagnosis: Diagnosis,
-    /// Its session.
+    /// `None` if the session has ended or never began.
     pub session: Option<SessionDetails>,
+    /// The granted QoS of each Topic Filter.
+    pub filters: BTreeMap<String, u8>,
+    /// The merged records of the nodes.
+    pub history: ClientHistory,
+    /// The nodes whose records are missing.
+    pub unreachable: Vec<NodeId>,
     /// A stable code for the reason of its last disconnect, such as `taken_over`. `None` if it is not known.
     pub disconnect_code: Option<String>,
     /// The user name of the session, or else of the last connection.

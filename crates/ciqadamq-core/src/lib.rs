@@ -141,7 +141,7 @@ pub use loopback_users::LoopbackUsers;
 pub use meter::{Meter, Rate};
 pub use new_values::NewValues;
 pub use operations::{
-    ApplicationMessage, ClientHistory, Denial, Diagnosis, NodeStatistics, OperationError, Operations, RetainedInfo,
+    ApplicationMessage, ClientHistory, Denial, NodeStatistics, OperationError, Operations, RetainedInfo,
     Statistics, Trace, TraceBatch, TraceEvent,
 };
 pub use owners::RemoteOwners;

@@ -65,16 +65,14 @@ pub trait LoginService: Send + Sync {
     ) -> Result<Arc<dyn ServiceRights>, ServiceRefusal>;
 
     /// Returns the rights of a user whom the broker has authenticated, and whose stored tags are `tags`.
-    /// An anonymous login has no password. The default denies.
+    /// An anonymous login has no password.
     async fn authorize(
         &self,
-        _username: &str,
-        _password: Option<&[u8]>,
-        _client_id: Option<&str>,
-        _tags: &[String],
-    ) -> Result<Arc<dyn ServiceRights>, ServiceRefusal> {
-        Err(ServiceRefusal::Denied)
-    }
+        username: &str,
+        password: Option<&[u8]>,
+        client_id: Option<&str>,
+        tags: &[String],
+    ) -> Result<Arc<dyn ServiceRights>, ServiceRefusal>;
 }
 
 /// The rights of one login.

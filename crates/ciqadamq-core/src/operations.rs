@@ -10,49 +10,25 @@ use thiserror::Error;
 
 use crate::{
     FailedLogins, Inspection, NodeId, Page, PublishRequest, PublishResult, QueuePage, QueueQuery, SessionDetails,
-    SessionInfo, SessionQuery, SharedGroup, Timeline, UserPresence,
+    SessionQuery, SharedGroup, Timeline, UserPresence,
 };
 
-/// Operations on the whole cluster, from any node.
+/// Operations on the whole cluster, from any node. The trait lets the REST API be built and tested without the broker.
 #[async_trait]
 pub trait Operations: Send + Sync {
-    /// The session of a Client Identifier, and what the nodes remember of its connections.
-    async fn diagnose(&self, client_id: &str) -> Diagnosis;
-
     /// Starts or renews a trace, and takes its events. A trace ends a few seconds after the last call.
     async fn poll_trace(&self, trace: &Trace) -> Result<TraceBatch, OperationError>;
 
     /// Current totals.
     async fn statistics(&self) -> Statistics;
 
-    /// Publishes in order, without the ACL, and returns for each message whether a subscription matched.
+    /// Publishes in order, without the ACL.
     ///
     /// If one message is invalid, none is published. The caller must not be cancelled.
-    async fn publish(&self, messages: Vec<ApplicationMessage>) -> Result<Vec<bool>, OperationError>;
-
-    /// [`Self::publish`] for messages that may have properties and a list of users.
-    async fn publish_requests(&self, requests: Vec<PublishRequest>) -> Result<Vec<PublishResult>, OperationError> {
-        if requests.iter().any(|request| request.list.is_some() || request.properties != Default::default()) {
-            return Err(OperationError::Unavailable("this broker publishes no properties and no lists".into()));
-        }
-        if requests.iter().any(|request| request.idempotency_key.is_some()) {
-            return Err(unsupported("idempotency keys"));
-        }
-        if requests.iter().any(|request| request.excludes_reserved_topics) {
-            return Err(OperationError::Unavailable("this broker cannot exclude reserved topics".into()));
-        }
-        let matched = self.publish(requests.into_iter().map(|request| request.message).collect()).await?;
-        Ok(matched.into_iter().map(|is_matched| PublishResult::new(is_matched, Vec::new())).collect())
-    }
+    async fn publish(&self, requests: Vec<PublishRequest>) -> Result<Vec<PublishResult>, OperationError>;
 
     /// The user names whose logins this node trusts as the backend's. They need not be in the user directory.
-    fn trusted_names(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// The Retained Messages that match a valid filter and sort after a topic, in topic order.
-    async fn list_retained(&self, filter: &str, after: &str, limit: usize)
-    -> Result<Vec<RetainedInfo>, OperationError>;
+    fn trusted_names(&self) -> Vec<String>;
 
     /// The Retained Message of a topic.
     async fn read_retained(&self, topic: &str) -> Result<Option<ApplicationMessage>, OperationError>;
@@ -60,233 +36,158 @@ pub trait Operations: Send + Sync {
     /// Deletes a Retained Message without telling subscribers, and returns whether there was one.
     async fn delete_retained(&self, topic: &str) -> Result<bool, OperationError>;
 
-    /// [`Self::diagnose`] with further details.
-    async fn inspect(&self, client_id: &str) -> Inspection {
-        let diagnosis = self.diagnose(client_id).await;
-        let session = diagnosis.session.clone();
-        let username = session.as_ref().map(|session| session.username.clone());
-        Inspection { diagnosis, session: session.map(Into::into), disconnect_code: None, username, stuck: None }
-    }
+    /// The session of a Client Identifier, and what the nodes remember of its connections.
+    async fn inspect(&self, client_id: &str) -> Inspection;
 
     /// A page of sessions, sorted by Client Identifier, and optionally only those that are online or offline.
-    ///
-    /// `None` if the implementation has only [`SessionControl::list`](crate::SessionControl::list).
-    async fn search_sessions(&self, _query: &SessionQuery, _online: Option<bool>) -> Option<Page<SessionDetails>> {
-        None
-    }
+    async fn search_sessions(&self, query: &SessionQuery, online: Option<bool>) -> Page<SessionDetails>;
 
-    /// [`Self::list_retained`] as a page.
+    /// A page of the Retained Messages that match a valid filter and sort after a topic, in topic order.
     async fn search_retained(
         &self,
         filter: &str,
         after: &str,
         limit: usize,
-    ) -> Result<Page<RetainedInfo>, OperationError> {
-        let mut items = self.list_retained(filter, after, limit.saturating_add(1)).await?;
-        let has_more = items.len() > limit;
-        items.truncate(limit);
-        let next = items.last().filter(|_| has_more).map(|last| last.topic.clone());
-        Ok(Page::new(items, next))
-    }
+    ) -> Result<Page<RetainedInfo>, OperationError>;
 
     /// The presence of each userid, in the same order. An unknown userid is offline.
-    async fn presence(&self, _userids: &[String]) -> Result<Vec<UserPresence>, OperationError> {
-        Err(unsupported("presence"))
-    }
+    async fn presence(&self, userids: &[String]) -> Result<Vec<UserPresence>, OperationError>;
 
     /// The recent refused logins of a user name, which need not exist.
-    async fn failed_logins(&self, _username: &str) -> Result<FailedLogins, OperationError> {
-        Err(unsupported("failed logins"))
-    }
+    async fn failed_logins(&self, username: &str) -> Result<FailedLogins, OperationError>;
 
     /// The devices that keep failing in the same way on any node, or only those of one userid.
-    async fn stuck_devices(&self, _userid: Option<&str>) -> Result<crate::StuckDevices, OperationError> {
-        Err(unsupported("stuck devices"))
-    }
+    async fn stuck_devices(&self, userid: Option<&str>) -> Result<crate::StuckDevices, OperationError>;
 
     /// Messages that wait for a session. For an offline session they include the unacknowledged ones. `None` if there
     /// is no such session.
-    async fn read_queue(&self, _client_id: &str, _query: QueueQuery) -> Result<Option<QueuePage>, OperationError> {
-        Err(unsupported("queues"))
-    }
+    async fn read_queue(&self, client_id: &str, query: QueueQuery) -> Result<Option<QueuePage>, OperationError>;
 
     /// Discards the messages that wait for a session, and returns their number. `None` if there is no such session.
-    async fn purge_queue(&self, _client_id: &str) -> Result<Option<usize>, OperationError> {
-        Err(unsupported("queues"))
-    }
+    async fn purge_queue(&self, client_id: &str) -> Result<Option<usize>, OperationError>;
 
     /// A page of shared groups, sorted by filter and name. `after` is the [`Page::next`] of the previous page.
-    async fn shared_groups(&self, _after: Option<&str>, _limit: usize) -> Result<Page<SharedGroup>, OperationError> {
-        Err(unsupported("shared groups"))
-    }
+    async fn shared_groups(&self, after: Option<&str>, limit: usize) -> Result<Page<SharedGroup>, OperationError>;
 
     /// Messages that wait in the group with this Share Name and filter. `None` if there is no such group.
     async fn read_group(
         &self,
-        _name: &str,
-        _filter: &str,
-        _query: QueueQuery,
-    ) -> Result<Option<QueuePage>, OperationError> {
-        Err(unsupported("shared groups"))
-    }
+        name: &str,
+        filter: &str,
+        query: QueueQuery,
+    ) -> Result<Option<QueuePage>, OperationError>;
 
     /// Discards the messages that wait in a group, and returns their number. `None` if there is no such group.
-    async fn purge_group(&self, _name: &str, _filter: &str) -> Result<Option<usize>, OperationError> {
-        Err(unsupported("shared groups"))
-    }
+    async fn purge_group(&self, name: &str, filter: &str) -> Result<Option<usize>, OperationError>;
 
     /// Creates a declared group, adopts an undeclared one with its messages, or replaces a declaration.
     async fn declare_group(
         &self,
-        _name: &str,
-        _filter: &str,
-        _declaration: crate::GroupDeclaration,
-    ) -> Result<crate::DeclareOutcome, OperationError> {
-        Err(unsupported("declared groups"))
-    }
+        name: &str,
+        filter: &str,
+        declaration: crate::GroupDeclaration,
+    ) -> Result<crate::DeclareOutcome, OperationError>;
 
     /// Like [`Self::declare_group`], which keeps the settings of a work queue, with new ones. `None` makes it a plain group.
     async fn declare_work_queue(
         &self,
-        _name: &str,
-        _filter: &str,
-        _declaration: crate::GroupDeclaration,
-        _settings: Option<crate::WorkSettings>,
-    ) -> Result<crate::DeclareOutcome, OperationError> {
-        Err(unsupported("work queues"))
-    }
+        name: &str,
+        filter: &str,
+        declaration: crate::GroupDeclaration,
+        settings: Option<crate::WorkSettings>,
+    ) -> Result<crate::DeclareOutcome, OperationError>;
 
     /// Reads the failing or the parked messages of a work queue. `None` if there is no such work queue.
     async fn read_failed(
         &self,
-        _name: &str,
-        _filter: &str,
-        _state: crate::FailedState,
-        _query: QueueQuery,
-    ) -> Result<Option<crate::FailedPage>, OperationError> {
-        Err(unsupported("work queues"))
-    }
+        name: &str,
+        filter: &str,
+        state: crate::FailedState,
+        query: QueueQuery,
+    ) -> Result<Option<crate::FailedPage>, OperationError>;
 
     /// Retries or deletes the message with this id, or all in this state, and returns their number. `None` if there is no such
     /// work queue.
     async fn handle_failed(
         &self,
-        _name: &str,
-        _filter: &str,
-        _state: crate::FailedState,
-        _id: Option<u64>,
-        _action: crate::FailedAction,
-    ) -> Result<Option<usize>, OperationError> {
-        Err(unsupported("work queues"))
-    }
+        name: &str,
+        filter: &str,
+        state: crate::FailedState,
+        id: Option<u64>,
+        action: crate::FailedAction,
+    ) -> Result<Option<usize>, OperationError>;
 
     /// Reads one lane of a work queue, or else those after `after` that a failure delays. `None` if there is no such work queue.
     async fn read_lanes(
         &self,
-        _name: &str,
-        _filter: &str,
-        _only: Option<&crate::LaneChoice>,
-        _after: Option<u64>,
-        _limit: usize,
-    ) -> Result<Option<Page<crate::WorkLane>>, OperationError> {
-        Err(unsupported("lanes"))
-    }
+        name: &str,
+        filter: &str,
+        only: Option<&crate::LaneChoice>,
+        after: Option<u64>,
+        limit: usize,
+    ) -> Result<Option<Page<crate::WorkLane>>, OperationError>;
 
     /// Ends the wait of one lane or of all, and returns how many were waiting. `None` if there is no such work queue.
     async fn resume_lanes(
         &self,
-        _name: &str,
-        _filter: &str,
-        _only: Option<&crate::LaneChoice>,
-    ) -> Result<Option<usize>, OperationError> {
-        Err(unsupported("lanes"))
-    }
+        name: &str,
+        filter: &str,
+        only: Option<&crate::LaneChoice>,
+    ) -> Result<Option<usize>, OperationError>;
 
     /// Deletes the messages of a lane in any state, and returns their number. `None` if there is no such work queue.
     async fn empty_lane(
         &self,
-        _name: &str,
-        _filter: &str,
-        _lane: &crate::LaneChoice,
-    ) -> Result<Option<usize>, OperationError> {
-        Err(unsupported("lanes"))
-    }
+        name: &str,
+        filter: &str,
+        lane: &crate::LaneChoice,
+    ) -> Result<Option<usize>, OperationError>;
 
     /// Ends a group and its members' subscriptions, and returns the number of discarded messages. `None` if there is no
     /// such group.
-    async fn delete_group(&self, _name: &str, _filter: &str) -> Result<Option<usize>, OperationError> {
-        Err(unsupported("declared groups"))
-    }
+    async fn delete_group(&self, name: &str, filter: &str) -> Result<Option<usize>, OperationError>;
 
     /// Up to `limit` undeclared groups that would end with the sessions of a built-in user. With `keep_sessions`, only
     /// the user's clean sessions end.
     async fn groups_ending_with(
         &self,
-        _username: &str,
-        _keep_sessions: bool,
-        _limit: usize,
-    ) -> Result<Vec<SharedGroup>, OperationError> {
-        Err(unsupported("shared groups"))
-    }
+        username: &str,
+        keep_sessions: bool,
+        limit: usize,
+    ) -> Result<Vec<SharedGroup>, OperationError>;
 
     /// The members of a group, and the ways in which it can lose messages. `None` if there is no such group.
-    async fn group_details(&self, _name: &str, _filter: &str) -> Result<Option<crate::QueueDetails>, OperationError> {
-        Err(unsupported("shared groups"))
-    }
+    async fn group_details(&self, name: &str, filter: &str) -> Result<Option<crate::QueueDetails>, OperationError>;
 
     /// Like [`Self::group_details`], for a named queue.
-    async fn named_queue_details(&self, _name: &str) -> Result<Option<crate::QueueDetails>, OperationError> {
-        Err(unsupported("the details of queues"))
-    }
+    async fn named_queue_details(&self, name: &str) -> Result<Option<crate::QueueDetails>, OperationError>;
 
     /// Messages that wait in a named queue. `None` if there is no such queue.
-    async fn read_named_queue(&self, _name: &str, _query: QueueQuery) -> Result<Option<QueuePage>, OperationError> {
-        Err(unsupported("the messages of queues"))
-    }
+    async fn read_named_queue(&self, name: &str, query: QueueQuery) -> Result<Option<QueuePage>, OperationError>;
 
     /// The queues that are not served, the limits that are nearly reached, and the recent refusals of all nodes.
-    async fn problems(&self) -> Result<crate::Problems, OperationError> {
-        Ok(crate::Problems::default())
-    }
+    async fn problems(&self) -> Result<crate::Problems, OperationError>;
 
     /// The use of the store, with up to `limit` of the largest queues, the oldest queues and the largest accounts.
-    async fn store_status(&self, _limit: usize) -> Result<crate::StoreStatus, OperationError> {
-        Err(unsupported("its store"))
-    }
+    async fn store_status(&self, limit: usize) -> Result<crate::StoreStatus, OperationError>;
 
     /// What one userid holds in the store.
-    async fn store_account(&self, _userid: &str) -> Result<crate::StoreAccount, OperationError> {
-        Err(unsupported("accounts"))
-    }
+    async fn store_account(&self, userid: &str) -> Result<crate::StoreAccount, OperationError>;
 
     /// A page of delayed messages.
-    async fn list_delayed(&self, _query: &crate::DelayedQuery) -> Result<Page<crate::DelayedMessage>, OperationError> {
-        Err(unsupported("delayed messages"))
-    }
+    async fn list_delayed(&self, query: &crate::DelayedQuery) -> Result<Page<crate::DelayedMessage>, OperationError>;
 
     /// Discards a delayed message, and returns whether it was still waiting.
-    async fn cancel_delayed(&self, _id: crate::DelayedId) -> Result<bool, OperationError> {
-        Err(unsupported("delayed messages"))
-    }
+    async fn cancel_delayed(&self, id: crate::DelayedId) -> Result<bool, OperationError>;
 
-    /// The named queues, if the implementation has them.
-    fn queues(&self) -> Option<&dyn crate::Queues> {
-        None
-    }
+    /// The named queues.
+    fn queues(&self) -> &dyn crate::Queues;
 
-    /// Logouts, bans and erasures, if the implementation has them.
-    fn userids(&self) -> Option<&dyn crate::Userids> {
-        None
-    }
+    /// Logouts, bans and erasures.
+    fn userids(&self) -> &dyn crate::Userids;
 
     /// The statistics of the last hour, as far as they are later than `since`.
-    async fn timeline(&self, _since: i64) -> Result<Timeline, OperationError> {
-        Err(unsupported("past statistics"))
-    }
-}
-
-fn unsupported(subject: &str) -> OperationError {
-    OperationError::Unavailable(format!("this broker does not report {subject}"))
+    async fn timeline(&self, since: i64) -> Result<Timeline, OperationError>;
 }
 
 /// Why an operation failed.
@@ -330,19 +231,6 @@ pub struct RetainedInfo {
     pub owner: Option<String>,
     /// `None` if it never expires, or if a plugin stores it.
     pub expires_at: Option<i64>,
-}
-
-/// Everything that is known about a Client Identifier.
-#[derive(Debug, Default)]
-pub struct Diagnosis {
-    /// `None` if the session has ended or never began.
-    pub session: Option<SessionInfo>,
-    /// The granted QoS of each Topic Filter.
-    pub filters: BTreeMap<String, u8>,
-    /// The merged records of the nodes.
-    pub history: ClientHistory,
-    /// The nodes whose records are missing.
-    pub unreachable: Vec<NodeId>,
 }
 
 /// Recent problems of a Client Identifier, across its sessions.

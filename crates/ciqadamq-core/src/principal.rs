@@ -1,7 +1,6 @@
 //! The principals: the user behind each session of this node.
 
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -36,8 +35,7 @@ pub struct Principal {
     since: Instant,
     /// Never set for a native user, which therefore takes no lock.
     permissions: OnceLock<Mutex<Arc<Permissions>>>,
-    /// The wrapper keeps the auto traits that this type was released with.
-    service: Option<AssertUnwindSafe<Arc<dyn ServiceRights>>>,
+    service: Option<Arc<dyn ServiceRights>>,
     /// Whether a login service decides on this principal's actions.
     is_delegated: AtomicBool,
     token_expiry: Option<Duration>,
@@ -99,7 +97,7 @@ impl Principal {
     /// Adds the rights of a login with the revision [`Revision::SERVICE`], or of one that is [delegated](Self::delegate).
     #[must_use]
     pub fn with_service(self, rights: Arc<dyn ServiceRights>) -> Self {
-        Self { service: Some(AssertUnwindSafe(rights)), ..self }
+        Self { service: Some(rights), ..self }
     }
 
     /// Lets a service replace the permissions of a built-in user. Changes to that user still revoke this login.

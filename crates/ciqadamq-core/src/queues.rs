@@ -48,27 +48,15 @@ pub trait Queues: Send + Sync {
 
     /// Returns when the change is durable and in effect on every node. Only a connection can consume, or declare an
     /// exclusive queue.
-    async fn change_queue(&self, name: &str, request: QueueRequest) -> Result<QueueReply, QueueError>;
+    ///
+    /// The rights of the user `on_behalf_of` apply to the dead letters of a queue that the request creates.
+    async fn change_queue(&self, on_behalf_of: Option<&str>, name: &str, request: QueueRequest) -> Result<QueueReply, QueueError>;
 
-    /// The exchanges, if the broker has any of its own.
-    fn exchanges(&self) -> Option<&dyn Exchanges> {
-        None
-    }
+    /// The exchanges.
+    fn exchanges(&self) -> &dyn Exchanges;
 
-    /// [`Self::change_queue`] on behalf of a user, whose rights then apply to the dead letters of a queue that it creates.
-    async fn change_queue_for(
-        &self,
-        _username: &str,
-        name: &str,
-        request: QueueRequest,
-    ) -> Result<QueueReply, QueueError> {
-        self.change_queue(name, request).await
-    }
-
-    /// The policies, if the broker has any.
-    fn policies(&self) -> Option<&dyn QueuePolicies> {
-        None
-    }
+    /// The policies.
+    fn policies(&self) -> &dyn QueuePolicies;
 }
 
 /// A request about one queue. The order of variants and fields is part of the session log's format.

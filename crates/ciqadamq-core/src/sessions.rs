@@ -1,7 +1,6 @@
 //! Sessions and passwords as the REST API needs them.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
@@ -55,17 +54,7 @@ pub trait PasswordHashing: Send + Sync {
 #[async_trait]
 pub trait PasswordLogins: Send + Sync {
     /// The user, if the password is right, the user is enabled and the attempt is not throttled.
-    async fn log_in(&self, username: &str, password: &Secret, address: IpAddr) -> Result<Option<Arc<User>>, HashError>;
-
-    /// Like [`Self::log_in`], but returns the user's account.
-    async fn log_in_account(
-        &self,
-        username: &str,
-        password: &Secret,
-        address: IpAddr,
-    ) -> Result<Option<Account>, HashError> {
-        Ok(self.log_in(username, password, address).await?.map(Account::new))
-    }
+    async fn log_in(&self, username: &str, password: &Secret, address: IpAddr) -> Result<Option<Account>, HashError>;
 
     /// Whether `stored` is a hash of `password`. This is not throttled, so the caller must be trusted.
     async fn matches(&self, stored: &PasswordHash, password: &Secret) -> Result<bool, HashError>;

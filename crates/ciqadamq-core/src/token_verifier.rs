@@ -14,9 +14,7 @@ pub trait TokenVerifier: Send + Sync {
 
     /// The user name that a login with this token gets, whichever the client has sent. `None` keeps the client's. The token
     /// may be forged, so the result needs [`Self::verify`] like any other name.
-    fn implied_username(&self, _token: &[u8]) -> Option<String> {
-        None
-    }
+    fn implied_username(&self, token: &[u8]) -> Option<String>;
 
     /// Verifies a token, and that it is for this user name. It may wait some seconds for the provider.
     async fn verify(&self, username: &str, token: &[u8]) -> Result<VerifiedToken, TokenRefusal>;

@@ -25,9 +25,7 @@ pub trait Userids: Send + Sync {
     fn groups_ending_with_userid(&self, userid: &str, limit: usize) -> Vec<SharedGroup>;
 
     /// The work queues that still have messages from a userid, each as `NAME/FILTER` with their number.
-    fn queues_with_sender(&self, _userid: &str) -> Vec<(String, usize)> {
-        Vec::new()
-    }
+    fn queues_with_sender(&self, userid: &str) -> Vec<(String, usize)>;
 
     /// The latest login of an external user who has a session. The session with `client_id` takes precedence.
     fn external_login(&self, username: &str, client_id: &str) -> Option<ExternalLogin>;
@@ -36,9 +34,7 @@ pub trait Userids: Send + Sync {
     async fn log_out(&self, userid: &UserId) -> Result<(), OperationError>;
 
     /// Admits the tokens that the logouts until now have refused. A ban stays.
-    async fn clear_logout(&self, _userid: &UserId) -> Result<(), OperationError> {
-        Err(OperationError::Unavailable("this broker cannot clear a logout".into()))
-    }
+    async fn clear_logout(&self, userid: &UserId) -> Result<(), OperationError>;
 
     /// Logs the userid out and refuses all its logins, or ends that ban.
     async fn set_banned(&self, userid: &UserId, is_banned: bool) -> Result<(), OperationError>;

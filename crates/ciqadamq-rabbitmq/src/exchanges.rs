@@ -14,7 +14,7 @@ use crate::plugin::App;
 use crate::queues::{Merged, reserved_name};
 
 fn exchanges_of(sessions: &dyn SessionControl) -> Option<&dyn Exchanges> {
-    sessions.operations()?.queues()?.exchanges()
+    Some(sessions.operations()?.queues().exchanges())
 }
 
 impl App {
@@ -108,10 +108,7 @@ impl App {
         let peer = order.peer.map(tracing::field::display);
         let task = tokio::spawn(async move {
             let exchanges = exchanges_of(&*sessions).ok_or(QueueError::Unsupported("exchanges"))?;
-            match user {
-                Some(user) => exchanges.change_exchange_for(&user, &name, request).await?,
-                None => exchanges.change_exchange(&name, request).await?,
-            }
+            exchanges.change_exchange(user.as_deref(), &name, request).await?;
             let exchange = name.as_str();
             let source = binding.as_ref().map(|binding| binding.source.as_str());
             let key = binding.as_ref().map(|binding| &*binding.key);

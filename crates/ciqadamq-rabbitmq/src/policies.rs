@@ -14,7 +14,7 @@ use crate::fields::Fields;
 use crate::plugin::App;
 
 fn policies_of(sessions: &dyn SessionControl) -> Option<&dyn QueuePolicies> {
-    sessions.operations()?.queues()?.policies()
+    Some(sessions.operations()?.queues().policies())
 }
 
 impl App {

@@ -31,7 +31,7 @@ pub(crate) struct Merged {
 }
 
 fn queues_of(sessions: &dyn SessionControl) -> Option<&dyn Queues> {
-    sessions.operations()?.queues()
+    Some(sessions.operations()?.queues())
 }
 
 fn unsupported() -> QueueError {
@@ -137,10 +137,7 @@ impl App {
         let peer = order.peer.map(tracing::field::display);
         let task = tokio::spawn(async move {
             let queues = queues_of(&*sessions).ok_or_else(unsupported)?;
-            let outcome = match user {
-                Some(user) => queues.change_queue_for(&user, &queue, request).await,
-                None => queues.change_queue(&queue, request).await,
-            };
+            let outcome = queues.change_queue(user.as_deref(), &queue, request).await;
             // Log a purge or a deletion with an unknown result too, because its messages may be gone.
             if outcome.is_ok() || (discards && matches!(outcome, Err(QueueError::Unavailable(_)))) {
                 let count = outcome.as_ref().ok().filter(|_| discards).map(|reply| reply.messages);

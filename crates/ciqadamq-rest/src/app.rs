@@ -108,8 +108,7 @@ impl Call {
     }
 
     pub(crate) fn userids(&self) -> Result<&dyn Userids, ApiError> {
-        let missing = || ApiError::new(StatusCode::NOT_FOUND, "this broker cannot act on userids");
-        self.operations()?.userids().ok_or_else(missing)
+        Ok(self.operations()?.userids())
     }
 
     pub(crate) fn user(&self, username: &str) -> Result<Option<Arc<User>>, ApiError> {

@@ -88,7 +88,7 @@ impl Service<'_> {
         self.use_exchange(access, name).await?;
         // Refuse a missing exchange, because it could have become a topic exchange by the time that the request
         // applies.
-        let settings = self.queues.exchanges().and_then(|all| all.exchange(name));
+        let settings = self.queues.exchanges().exchange(name);
         if settings.ok_or_else(|| QueueError::NoExchange(name.as_str().into()))?.kind == ExchangeKind::Topic {
             self.check(ServiceAction::Key { access, exchange: name.resource(), key }).await?;
         }

@@ -73,12 +73,7 @@ impl HttpLogins {
 
 #[async_trait]
 impl PasswordLogins for HttpLogins {
-    async fn log_in(&self, username: &str, password: &Secret, address: IpAddr) -> Result<Option<Arc<User>>, HashError> {
-        let account = self.log_in_account(username, password, address).await?;
-        Ok(account.map(|account| account.record().clone()))
-    }
-
-    async fn log_in_account(
+    async fn log_in(
         &self,
         username: &str,
         password: &Secret,

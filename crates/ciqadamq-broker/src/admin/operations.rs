@@ -22,7 +22,7 @@ mod userids;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    ApplicationMessage, DeclareOutcome, DelayedId, DelayedMessage, DelayedQuery, Diagnosis, FailedAction, FailedLogin,
+    ApplicationMessage, DeclareOutcome, DelayedId, DelayedMessage, DelayedQuery, FailedAction, FailedLogin,
     FailedLogins, FailedPage, FailedState, GroupDeclaration, Inspection, LaneChoice, OperationError, Operations, Page,
     Problems, PublishRequest, PublishResult, QueueDetails, QueuePage, QueueQuery, RetainedInfo, SessionDetails,
     SessionQuery, SharedGroup, Statistics, StoreAccount, StoreStatus, StuckDevices, Timeline, Trace, TraceBatch,
@@ -38,20 +38,14 @@ use crate::base::failure::Failure;
 use crate::base::recorder;
 use crate::delivery::cluster::surveys::{Call, DeviceChoice};
 
-// A method with a default body would otherwise be easy to forget.
-#[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Operations for Connections {
-    async fn diagnose(&self, client_id: &str) -> Diagnosis {
-        self.inspect(client_id).await.diagnosis
-    }
-
     async fn inspect(&self, client_id: &str) -> Inspection {
         diagnosis::inspect(self, client_id).await
     }
 
-    async fn search_sessions(&self, query: &SessionQuery, online: Option<bool>) -> Option<Page<SessionDetails>> {
-        Some(self.search(Search { query, online, visits_max: VISITS_MAX }).await)
+    async fn search_sessions(&self, query: &SessionQuery, online: Option<bool>) -> Page<SessionDetails> {
+        self.search(Search { query, online, visits_max: VISITS_MAX }).await
     }
 
     async fn presence(&self, userids: &[String]) -> Result<Vec<UserPresence>, OperationError> {
@@ -229,12 +223,12 @@ impl Operations for Connections {
         store::cancel_delayed(self, id).await
     }
 
-    fn queues(&self) -> Option<&dyn ciqadamq_core::Queues> {
-        Some(self)
+    fn queues(&self) -> &dyn ciqadamq_core::Queues {
+        self
     }
 
-    fn userids(&self) -> Option<&dyn ciqadamq_core::Userids> {
-        Some(self)
+    fn userids(&self) -> &dyn ciqadamq_core::Userids {
+        self
     }
 
     async fn timeline(&self, since: i64) -> Result<Timeline, OperationError> {
@@ -278,27 +272,12 @@ impl Operations for Connections {
         }
     }
 
-    async fn publish(&self, messages: Vec<ApplicationMessage>) -> Result<Vec<bool>, OperationError> {
-        let results = self.publish_requests(messages.into_iter().map(Into::into).collect()).await?;
-        Ok(results.into_iter().map(|result| result.is_matched).collect())
-    }
-
-    async fn publish_requests(&self, requests: Vec<PublishRequest>) -> Result<Vec<PublishResult>, OperationError> {
+    async fn publish(&self, requests: Vec<PublishRequest>) -> Result<Vec<PublishResult>, OperationError> {
         publish::all(self.started()?, requests).await
     }
 
     fn trusted_names(&self) -> Vec<String> {
         self.env.settings().trusted_users.iter().cloned().collect()
-    }
-
-    async fn list_retained(
-        &self,
-        filter: &str,
-        after: &str,
-        limit: usize,
-    ) -> Result<Vec<RetainedInfo>, OperationError> {
-        let page = retained::list(self.started()?, self.calls(), filter, after, limit, usize::MAX).await;
-        Ok(page.map_err(unavailable)?.items)
     }
 
     async fn search_retained(

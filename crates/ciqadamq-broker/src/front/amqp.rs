@@ -150,21 +150,7 @@ impl QueueConnection<Publish> for QueueClient {
         self.throttled_until.is_none() && !self.pipeline.is_full()
     }
 
-    async fn publish(&mut self, publication: Publication<Publish>) -> Result<(), QueueError> {
-        let exchange = if publication.is_direct { ExchangeName::Default } else { ExchangeName::Mqtt };
-        let routing = Routing {
-            address: Address::new(exchange, &publication.key),
-            may_enter_mqtt: !publication.is_direct,
-            body_bytes: publication.message.payload.len().try_into().unwrap_or(u32::MAX),
-        };
-        self.stage(publication, routing, 0).await
-    }
-
-    async fn publish_routed(&mut self, publication: Publication<Publish>, routing: Routing) -> Result<(), QueueError> {
-        self.stage(publication, routing, 0).await
-    }
-
-    async fn publish_with_priority(
+    async fn publish(
         &mut self,
         publication: Publication<Publish>,
         routing: Routing,
@@ -227,10 +213,6 @@ impl QueueConnection<Publish> for QueueClient {
 
     fn must_save_memory(&self) -> bool {
         self.broker.env().memory().must_save()
-    }
-
-    fn set_buffered(&mut self, bytes: usize) {
-        self.report_buffers(bytes, true, 0);
     }
 
     fn report_buffers(&mut self, bytes: usize, is_full: bool, transferred: u64) {

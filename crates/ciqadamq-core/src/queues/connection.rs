@@ -57,9 +57,7 @@ pub trait QueueConnection<M>: Send + Sync {
     fn is_superuser(&self) -> bool;
 
     /// Whether the login belongs to the backend. Every superuser does.
-    fn is_trusted(&self) -> bool {
-        self.is_superuser()
-    }
+    fn is_trusted(&self) -> bool;
 
     /// Whether the ACL would allow a subscription to this Topic Filter.
     async fn may_subscribe(&self, filter: &str) -> bool;
@@ -74,7 +72,7 @@ pub trait QueueConnection<M>: Send + Sync {
     fn can_publish(&self) -> bool;
 
     /// Starts to publish a message. Unless this fails, [`QueueProgress::outcomes`] has its result later.
-    async fn publish(&mut self, publication: Publication<M>) -> Result<(), QueueError>;
+    async fn publish(&mut self, publication: Publication<M>, routing: Routing, priority: u8) -> Result<(), QueueError>;
 
     /// Lets a queue assign messages until it has assigned this many to the connection in all.
     fn set_credit(&mut self, queue: u64, limit: u64);
@@ -94,104 +92,55 @@ pub trait QueueConnection<M>: Send + Sync {
     /// Completes the messages that it has published, and ends the session. `error` is `None` for an orderly close.
     async fn close(self: Box<Self>, error: Option<String>);
 
-    /// [`Self::publish`] through any exchange.
-    ///
-    /// This and the following methods have defaults for a broker that has only the MQTT exchange and the default one.
-    async fn publish_routed(&mut self, publication: Publication<M>, routing: Routing) -> Result<(), QueueError>
-    where
-        M: Send + 'async_trait,
-    {
-        match routing.address.exchange {
-            ExchangeName::Named(name) => Err(QueueError::NoExchange(name.into())),
-            ExchangeName::Default | ExchangeName::Mqtt => self.publish(publication).await,
-        }
-    }
-
-    /// [`Self::publish_routed`] for a message with the property `priority`.
-    async fn publish_with_priority(
-        &mut self,
-        publication: Publication<M>,
-        routing: Routing,
-        _priority: u8,
-    ) -> Result<(), QueueError>
-    where
-        M: Send + 'async_trait,
-    {
-        self.publish_routed(publication, routing).await
-    }
-
     /// Changes an exchange after the connection's earlier messages.
-    async fn change_exchange(&mut self, _name: &ExchangeName, _request: ExchangeRequest) -> Result<(), QueueError> {
-        Err(QueueError::Unsupported("exchanges"))
-    }
+    async fn change_exchange(&mut self, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError>;
 
     /// Ends assignments that the client has rejected. Their queues dead-letter the messages, or discard them.
-    fn reject(&mut self, positions: &[u64]) {
-        self.settle(positions, Settlement::Remove);
-    }
+    fn reject(&mut self, positions: &[u64]);
 
     /// Says which consumers the credit of a queue is for. By default it is for all of the connection's consumers of
     /// that queue, at priority 0.
-    fn set_rank(&mut self, _queue: u64, _rank: ConsumerRank) {}
+    fn set_rank(&mut self, queue: u64, rank: ConsumerRank);
 
     /// How long a consumer may keep a message of this queue, by its argument and its policy.
-    fn consumer_timeout_millis(&self, _queue: u64) -> Option<u64> {
-        None
-    }
+    fn consumer_timeout_millis(&self, queue: u64) -> Option<u64>;
 
     /// How an assigned message has reached its queue. Call it before [`Self::read`].
-    fn provenance(&self, _position: u64) -> Provenance {
-        Provenance::default()
-    }
+    fn provenance(&self, position: u64) -> Provenance;
 
     /// Whether the next message must wait, because the node is short of memory. [`Self::poll_progress`] is ready when
     /// that may have ended.
-    fn is_blocked(&self) -> bool {
-        false
-    }
+    fn is_blocked(&self) -> bool;
 
     /// The largest [`Assignment::bytes`] that should be read now. If there is a limit, [`Self::poll_progress`] is ready
     /// when it may have ended.
-    fn read_bytes_max(&self) -> u32 {
-        u32::MAX
-    }
+    fn read_bytes_max(&self) -> u32;
 
     /// Like [`Self::read`] for one large message. If that comes with a reader, write the payload from the reader and drop
     /// the message, so that a slow client holds no memory.
     async fn open(
         &mut self,
         position: u64,
-    ) -> Result<Option<(StoredMessage<M>, Option<Box<dyn PayloadReader>>)>, QueueError> {
-        Ok(self.read(&[position]).await?.pop().flatten().map(|message| (message, None)))
-    }
+    ) -> Result<Option<(StoredMessage<M>, Option<Box<dyn PayloadReader>>)>, QueueError>;
 
     /// Whether [`crate::IDEMPOTENCY_PROPERTY`] holds a key. No consumer may then get it.
-    fn has_idempotency_keys(&self) -> bool {
-        false
-    }
+    fn has_idempotency_keys(&self) -> bool;
 
     /// Whether the connection should keep its output and the kernel's queue short.
-    fn must_save_memory(&self) -> bool {
-        false
-    }
+    fn must_save_memory(&self) -> bool;
 
     /// Reports the memory of the connection's buffers. A node that is short of memory closes the stalled connections
     /// with the most.
-    fn set_buffered(&mut self, _bytes: usize) {}
-
-    /// Like [`Self::set_buffered`], and tells a slow connection from a stalled one.
     ///
     /// `transferred` counts the bytes that have reached the client. Unless the socket `is_full`, it also counts those that
     /// have been read. While the buffers are large, [`Self::poll_progress`] is ready once a second for a new report.
-    fn report_buffers(&mut self, bytes: usize, _is_full: bool, _transferred: u64) {
-        self.set_buffered(bytes);
-    }
+    fn report_buffers(&mut self, bytes: usize, is_full: bool, transferred: u64);
 }
 
 /// The route of a [`Publication`]. The order of the fields is part of the session log's format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Routing {
-    /// Replaces [`Publication::key`] and [`Publication::is_direct`].
+    /// The exchange, the routing key and the headers.
     pub address: Address,
     /// The publisher's right to the MQTT exchange was checked. Otherwise no binding takes the message there.
     pub may_enter_mqtt: bool,
@@ -215,10 +164,6 @@ pub struct Publication<M> {
     pub message: M,
     /// Whether it goes to MQTT subscribers too. Only then do the hooks and the ACL see it.
     pub reaches_mqtt: bool,
-    /// The routing key.
-    pub key: String,
-    /// The key is the name of a queue, and no binding applies.
-    pub is_direct: bool,
     /// How long it may wait in a queue.
     pub expiry_millis: Option<u64>,
     /// Stored with the message, for consumers.

@@ -90,9 +90,7 @@ pub trait AnnexReader<M>: Send + Sync {
     fn to_mqtt(&self, message: StoredMessage<M>, key: &str) -> Option<M>;
 
     /// The annex of a message with a list, as if it had been published with this user's routing key.
-    fn annex_of_user(&self, annex: &[u8], _userid: &str) -> Vec<u8> {
-        annex.into()
-    }
+    fn annex_of_user(&self, annex: &[u8], userid: &str) -> Vec<u8>;
 }
 
 impl QueueDeclaration {

@@ -129,7 +129,7 @@ impl Server {
 
     async fn authenticate(&self, headers: &HeaderMap, peer: SocketAddr) -> Result<Account, Reply> {
         let (name, password) = credentials(headers).ok_or(Reply::empty(StatusCode::UNAUTHORIZED))?;
-        let user = self.app.deps.logins.log_in_account(&name, &password, peer.ip()).await;
+        let user = self.app.deps.logins.log_in(&name, &password, peer.ip()).await;
         let user = user.map_err(|_| Reply::unavailable("the password cannot be checked now"))?;
         let user = user.filter(|user| !self.is_banned(user));
         let loopback_users = &self.app.listener.node.loopback_users;
@@ -145,7 +145,7 @@ impl Server {
     }
 
     fn is_banned(&self, user: &Account) -> bool {
-        let userids = self.app.deps.sessions.operations().and_then(|operations| operations.userids());
+        let userids = self.app.deps.sessions.operations().map(|operations| operations.userids());
         userids.is_some_and(|userids| userids.userid_status(user.userid.as_str()).banned_at.is_some())
     }
 }

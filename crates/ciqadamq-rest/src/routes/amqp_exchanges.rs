@@ -74,7 +74,7 @@ pub(crate) async fn delete_exchange(depot: &mut Depot) -> Answer {
     // A caller that hangs up must not separate the change from its audit event.
     let task = tokio::spawn(async move {
         let _permit = permit;
-        let outcome = exchanges(&call)?.change_exchange(&name, ExchangeRequest::Delete { if_unused: false }).await;
+        let outcome = exchanges(&call)?.change_exchange(None, &name, ExchangeRequest::Delete { if_unused: false }).await;
         if matches!(outcome, Ok(()) | Err(QueueError::Unavailable(_))) {
             let exchange = excerpt(&call.parameter);
             tracing::info!(target: AUDIT, event = "exchange_changed", exchange, action = "delete", by = call.by, peer = call.peer(), "exchange changed");
@@ -86,7 +86,7 @@ pub(crate) async fn delete_exchange(depot: &mut Depot) -> Answer {
 }
 
 fn exchanges(call: &Call) -> Result<&dyn Exchanges, ApiError> {
-    queues(call)?.exchanges().ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "this broker has no exchanges"))
+    Ok(queues(call)?.exchanges())
 }
 
 pub(crate) fn missing() -> ApiError {

@@ -44,7 +44,7 @@ pub(crate) async fn read_queue(depot: &mut Depot) -> Answer {
     let queues = queues(call)?;
     let queue = queues.queue(&call.parameter).ok_or(QueueError::NotFound)?;
     let destination = Destination::Queue(call.parameter.as_str().into());
-    let all = queues.exchanges().map(|exchanges| exchanges.bindings_to(&destination)).unwrap_or_default();
+    let all = queues.exchanges().bindings_to(&destination);
     let others = all.iter().filter(|binding| !binding.is_plain());
     let other_bindings = others.map(|binding| api::Binding::new(&destination, binding)).collect();
     let binding_keys = queues.bindings(&call.parameter);
@@ -109,7 +109,7 @@ async fn discard(call: Call, action: &'static str, request: QueueRequest) -> Ans
     // A caller that hangs up must not separate the change from its audit event.
     let task = tokio::spawn(async move {
         let _permit = permit;
-        let outcome = queues(&call)?.change_queue(&call.parameter, request).await;
+        let outcome = queues(&call)?.change_queue(None, &call.parameter, request).await;
         if matches!(outcome, Ok(_) | Err(QueueError::Unavailable(_))) {
             // After a failure the count is unknown, but messages may be gone.
             let count = outcome.as_ref().ok().map(|reply| reply.messages);
@@ -123,7 +123,7 @@ async fn discard(call: Call, action: &'static str, request: QueueRequest) -> Ans
 }
 
 pub(crate) fn queues(call: &Call) -> Result<&dyn Queues, ApiError> {
-    call.operations()?.queues().ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "this broker has no queues"))
+    Ok(call.operations()?.queues())
 }
 
 impl From<QueueError> for ApiError {

@@ -1,7 +1,7 @@
 //! `GET /api/v1/sessions/{clientid}`: why a client gets no messages.
 
 use ciqadamq_api as api;
-use ciqadamq_core::{ClientHistory, Diagnosis, Inspection};
+use ciqadamq_core::{ClientHistory, Inspection};
 use salvo::Depot;
 use salvo::oapi::endpoint;
 
@@ -21,9 +21,8 @@ use crate::reply::{Answer, Reply};
 )]
 pub(crate) async fn read_session(depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
-    let Inspection { diagnosis, session, disconnect_code, username, stuck, .. } =
+    let Inspection { session, filters, history, unreachable, disconnect_code, username, stuck } =
         call.operations()?.inspect(&call.parameter).await;
-    let Diagnosis { filters, history, unreachable, .. } = diagnosis;
     if session.is_none() && stuck.is_none() && history == ClientHistory::default() {
         return Err(ApiError::no_such_session());
     }

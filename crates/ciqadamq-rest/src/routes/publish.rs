@@ -56,7 +56,7 @@ pub(crate) async fn publish_messages(req: &mut Request, depot: &mut Depot) -> An
     // If the caller hangs up, a committed message must still reach the clean sessions.
     let task = tokio::spawn(async move {
         let _permit = permit;
-        call.operations()?.publish_requests(messages).await.map_err(|error| refuse(&call, error))
+        call.operations()?.publish(messages).await.map_err(|error| refuse(&call, error))
     });
     let results = task.await.map_err(|_| ApiError::internal("a publish was interrupted"))??;
     Reply::json(&api::Published::new(&results, has_list))

@@ -47,10 +47,8 @@ pub(crate) async fn list_sessions(req: &mut Request, depot: &mut Depot) -> Answe
 }
 
 async fn search(sessions: &dyn SessionControl, query: SessionQuery, online: Option<bool>) -> Page<SessionDetails> {
-    if let Some(operations) = sessions.operations()
-        && let Some(page) = operations.search_sessions(&query, online).await
-    {
-        return page;
+    if let Some(operations) = sessions.operations() {
+        return operations.search_sessions(&query, online).await;
     }
     // Request one extra session to find out whether there is a next page.
     let limit = query.limit;

@@ -1,7 +1,7 @@
 //! Joins a client's session with the records that the nodes have of it.
 
 use ciqadamq_codec::from_subscription;
-use ciqadamq_core::{ClientHistory, Diagnosis, Inspection, SessionQuery};
+use ciqadamq_core::{ClientHistory, Inspection, SessionQuery};
 use futures::future::join4;
 
 use crate::admin::connections::Connections;
@@ -47,14 +47,13 @@ pub(super) async fn inspect(connections: &Connections, client_id: &str) -> Inspe
     let disconnected_at = history.last_disconnect.as_ref().map(|(at, _)| *at);
     let own = connections.env().recorder().departure(client_id);
     let departure = departures.into_iter().chain([own]).flatten().find(|one| Some(one.at) == disconnected_at);
-    let mut inspection = Inspection::default();
-    inspection.disconnect_code = departure.as_ref().map(|departure| departure.code.to_string());
-    inspection.username = match &info {
-        Some(info) => Some(info.username.clone()),
-        None => departure.map(|departure| departure.username.into()),
-    };
-    inspection.session = session;
-    inspection.stuck = stuck.items.into_iter().max_by_key(|device| device.last_at);
-    inspection.diagnosis = Diagnosis { session: info, filters, history, unreachable };
-    inspection
+    Inspection {
+        disconnect_code: departure.as_ref().map(|departure| departure.code.to_string()),
+        username: info.map(|info| info.username).or_else(|| departure.map(|departure| departure.username.into())),
+        stuck: stuck.items.into_iter().max_by_key(|device| device.last_at),
+        session,
+        filters,
+        history,
+        unreachable,
+    }
 }

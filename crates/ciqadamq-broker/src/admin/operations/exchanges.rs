@@ -54,19 +54,15 @@ impl Exchanges for Connections {
         }
     }
 
-    async fn change_exchange(&self, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError> {
-        change_by(self.started().map_err(unavailable)?.replica(), None, name, request).await
-    }
-
-    async fn change_exchange_for(
+    async fn change_exchange(
         &self,
-        username: &str,
+        on_behalf_of: Option<&str>,
         name: &ExchangeName,
         request: ExchangeRequest,
     ) -> Result<(), QueueError> {
         let broker = self.started().map_err(unavailable)?;
-        let author = author(broker, username, false).map_err(unavailable)?;
-        change_by(broker.replica(), Some(author), name, request).await
+        let author = on_behalf_of.map(|username| author(broker, username, false)).transpose().map_err(unavailable)?;
+        change_by(broker.replica(), author, name, request).await
     }
 }
 

@@ -29,25 +29,16 @@ impl Queues for Connections {
         self.sessions().replica().read(|state| state.queue_bindings(name).map(Into::into).collect())
     }
 
-    async fn change_queue(&self, name: &str, request: QueueRequest) -> Result<QueueReply, QueueError> {
-        change(self.started().map_err(unavailable)?, None, name, request).await
+    async fn change_queue(&self, on_behalf_of: Option<&str>, name: &str, request: QueueRequest) -> Result<QueueReply, QueueError> {
+        change(self.started().map_err(unavailable)?, on_behalf_of, name, request).await
     }
 
-    async fn change_queue_for(
-        &self,
-        username: &str,
-        name: &str,
-        request: QueueRequest,
-    ) -> Result<QueueReply, QueueError> {
-        change(self.started().map_err(unavailable)?, Some(username), name, request).await
+    fn exchanges(&self) -> &dyn Exchanges {
+        self
     }
 
-    fn exchanges(&self) -> Option<&dyn Exchanges> {
-        Some(self)
-    }
-
-    fn policies(&self) -> Option<&dyn QueuePolicies> {
-        Some(self)
+    fn policies(&self) -> &dyn QueuePolicies {
+        self
     }
 }
 

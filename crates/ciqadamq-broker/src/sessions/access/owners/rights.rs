@@ -99,7 +99,7 @@ impl Owners {
         };
         Ok(may_use_keys
             && !has_reserved_origin
-            && admission.may_publish_as(&user, NO_CLIENT_ID, &key.replace('.', "/")))
+            && admission.may_publish(&user, NO_CLIENT_ID, &key.replace('.', "/")))
     }
 
     /// Whether the owner of a delayed message may still publish it. A changed password does not cancel it.
@@ -119,7 +119,7 @@ impl Owners {
         // A service user's HTTP service already allowed the message when the broker accepted it.
         let is_service_user = || self.judge(client_id, owner).0.principal.is_some_and(|who| who.service().is_some());
         let user = user.filter(|user| !user.disabled);
-        Ok(user.is_some_and(|user| admission.may_publish_as(&user, client_id, topic) || is_service_user()))
+        Ok(user.is_some_and(|user| admission.may_publish(&user, client_id, topic) || is_service_user()))
     }
 
     pub(super) fn is_banned(&self, userid: &str) -> bool {
