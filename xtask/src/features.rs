@@ -22,10 +22,7 @@ pub fn check() -> anyhow::Result<()> {
     if !problems.is_empty() {
         bail!("only tests and tools ask for\n  {}\nlet the product ask for them too, or nobody", problems.join("\n  "));
     }
-    eprintln!(
-        "features: the broker's {} dependencies match those of its tests",
-        product.len()
-    );
+    eprintln!("features: the broker's {} dependencies match those of its tests", product.len());
     Ok(())
 }
 
@@ -78,6 +75,9 @@ mod tests {
     fn a_feature_that_only_tests_request_is_reported() {
         let product = parse("ciqadamq-auth v2.2.0|\nciqadamq-secrets v2.2.0|\ntokio-util v0.7.0|codec");
         let all = parse("ciqadamq-auth v2.2.0|\nciqadamq-secrets v2.2.0 (/a)|vault\ntokio-util v0.7.0|codec,io (*)");
-        assert_eq!(only_for_tests(&product, &all).unwrap(), ["ciqadamq-secrets v2.2.0: vault", "tokio-util v0.7.0: io"]);
+        assert_eq!(
+            only_for_tests(&product, &all).unwrap(),
+            ["ciqadamq-secrets v2.2.0: vault", "tokio-util v0.7.0: io"]
+        );
     }
 }

@@ -8,7 +8,9 @@ use std::process::Command;
 use crate::cargo::{KAFKA, cargo, cmake, execute, locate, root, target_directory};
 use crate::phases::Phases;
 use crate::tools::Tool;
-use crate::{chat, client, deny, features, layers, perf, plugins, requirements, rustdoc, simulate, tools, versions, wire_forms};
+use crate::{
+    chat, client, deny, features, layers, perf, plugins, requirements, rustdoc, simulate, tools, versions, wire_forms,
+};
 
 const CLIENTS: &str = "tests/clients";
 const HTTP_EXAMPLE: &str = "examples/chat-http";

@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 
-use crate::versions::{self, INTERNAL};
 use crate::cargo::{cargo, execute};
 use crate::changed::with_dependants;
+use crate::versions::{self, INTERNAL};
 use crate::workspace::{self, BROKER, Package};
 
 const PLUGINS: [&str; 4] = ["ciqadamq-auth", "ciqadamq-topic-acl", "ciqadamq-user-store", "ciqadamq-rest"];
@@ -21,7 +21,10 @@ pub fn check() -> anyhow::Result<()> {
     for name in PLUGINS {
         let package = packages.iter().find(|package| package.name == name);
         let package = package.with_context(|| format!("the workspace has no package {name}"))?;
-        ensure!(versions::version(&package.dir)? != INTERNAL, "{name} is a plugin, and cannot have the version {INTERNAL}");
+        ensure!(
+            versions::version(&package.dir)? != INTERNAL,
+            "{name} is a plugin, and cannot have the version {INTERNAL}"
+        );
     }
     let forbidden = forbidden_dependencies(&packages);
     ensure!(forbidden.is_empty(), "{}; use a trait of ciqadamq-core instead", forbidden.join(", "));

@@ -12,8 +12,8 @@ use std::process::Command;
 use anyhow::Context as _;
 
 use self::lock::{Lock, Locked};
-use crate::versions::RELEASE;
 use crate::cargo::{output, root};
+use crate::versions::RELEASE;
 use crate::workspace::{self, Package};
 use crate::{changed, simulate};
 

@@ -136,5 +136,4 @@ mod tests {
         assert!(!selection.needs_broker);
         Ok(())
     }
-
 }

@@ -66,8 +66,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
             phases.run("plugins alone", plugins::test_alone);
         }
     } else {
-        let checks: &[_] =
-            if args.with_checks { &[Check::Simulations, Check::Fuzzers] } else { &[Check::Simulations] };
+        let checks: &[_] = if args.with_checks { &[Check::Simulations, Check::Fuzzers] } else { &[Check::Simulations] };
         let plan = Plan::new(checks, &packages, args.everything);
         run_all(&phases, args.with_checks, &plan);
         plan.report();

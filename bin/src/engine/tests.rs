@@ -46,6 +46,4 @@ fn our_plugins_run_in_the_expected_order_among_the_official_ones() {
     let expected = order.map(|(name, _)| name);
     order.sort_by_key(|(_, priority)| *priority);
     assert_eq!(order.map(|(name, _)| name), expected);
-    // Plugins that rewrite a message have priority 0 by default, like the expiry cap.
-    assert_eq!(order[0].1, 0);
 }

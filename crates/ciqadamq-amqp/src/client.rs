@@ -329,9 +329,12 @@ impl AmqpClient {
             (Ok(()), None) if *name == ExchangeName::Default => {
                 Err(QueueError::Denied("the default exchange cannot be declared".into()))
             }
-            (Ok(()), None) => {
-                self.server.exchanges().exchange(name).map(drop).ok_or_else(|| QueueError::NoExchange(name.as_str().into()))
-            }
+            (Ok(()), None) => self
+                .server
+                .exchanges()
+                .exchange(name)
+                .map(drop)
+                .ok_or_else(|| QueueError::NoExchange(name.as_str().into())),
         };
         self.amqp.complete_exchange(call, result);
     }

@@ -79,7 +79,7 @@ pub(crate) fn to_mqtt(published: Published, routing: &Routing) -> Result<Publica
     });
     message.target_clientid = device.map(|(client_id, _)| client_id.into());
     let annex = annex::join(&exchange, binary_key.as_deref().unwrap_or(key.as_bytes()), &encoded_properties);
-    Ok(Publication { message, reaches_mqtt, expiry_millis, annex, is_confirmed })
+    Ok(Publication { message, reaches_mqtt, key, expiry_millis, annex, is_confirmed })
 }
 
 /// Puts a header that instructs the broker into the User Property in which the broker finds an MQTT client's.

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    DeathReason, Exchanges, LineBudgets, LoopbackUsers, Provenance, QueueConnector, QueueError, Queues, Rate,
-    UserDirectory,
+    DeathReason, Exchanges, LineBudgets, LoopbackUsers, Provenance, QueueConnector, Queues, Rate, UserDirectory,
 };
 use ciqadamq_gate::Handler;
 use prometheus::Registry;
@@ -23,7 +22,6 @@ const NAME: &str = env!("CARGO_PKG_NAME");
 
 /// The plugin's settings.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct AmqpConfig {
     /// The virtual host of users who have no RabbitMQ permissions.
     pub default_vhost: String,

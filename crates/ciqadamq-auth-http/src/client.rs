@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_os::pem::read_authorities;
 use ciqadamq_core::{LogBudget, ServiceRefusal, with_causes};
 use ciqadamq_os::dns::Resolver;
+use ciqadamq_os::pem::read_authorities;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{RequestBuilder, Response, StatusCode, Url, redirect};
 use thiserror::Error;
@@ -29,7 +29,6 @@ pub(crate) type Turn = OwnedSemaphorePermit;
 
 /// Why the settings cannot be used.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum SetupError {
     /// [`AuthHttpConfig::ca_file`] is unreadable or has no certificate.
     #[error("`{}` cannot be used: {reason}; specify a PEM file with CA certificates", path.display())]

@@ -8,7 +8,6 @@ use reqwest::Url;
 
 /// Where the service is, and the limits on asking it.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct AuthHttpConfig {
     /// The service's endpoints.
     pub urls: Urls,
@@ -52,7 +51,6 @@ pub struct Urls {
 
 /// The HTTP method of the requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Method {
     /// The fields are the URL's query.
     Get,

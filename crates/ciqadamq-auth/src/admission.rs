@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AUDIT, AccessRules, Account, Admission, Claim, FilterPrefix, Identity, InternalServices, LineBudgets,
-    LoginVerdict, Peers, Permissions, Principal, Principals, Revision, ServiceAction,
-    ServiceRefusal, SessionOwners, Subject, UserChange, UserObserver, excerpt,
+    AUDIT, AccessRules, Account, Admission, Claim, FilterPrefix, Identity, InternalServices, LineBudgets, LoginVerdict,
+    Peers, Permissions, Principal, Principals, Revision, ServiceAction, ServiceRefusal, SessionOwners, Subject,
+    UserChange, UserObserver, excerpt,
 };
 use dashmap::DashMap;
 use parking_lot::Mutex;

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{
-    AUDIT, AccessRules, Account, Command, DirectoryError, HashError, LOGIN_PASSWORD_BYTES_MAX,
-    LineBudgets, PasswordHash, PasswordHashing, Principal, PublishRefusal, Revision,
-    Secret, ServiceRights, USER_PROPERTIES_MAX, User, UserDirectory, Username, excerpt,
+    AUDIT, AccessRules, Account, Command, DirectoryError, HashError, LOGIN_PASSWORD_BYTES_MAX, LineBudgets,
+    PasswordHash, PasswordHashing, Principal, PublishRefusal, Revision, Secret, ServiceRights, USER_PROPERTIES_MAX,
+    User, UserDirectory, Username, excerpt,
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;

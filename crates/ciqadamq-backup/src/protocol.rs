@@ -42,7 +42,6 @@ pub enum Call {
 
 /// The options of a restore. They may follow [`Call::Restore`] in the same request, where earlier releases ignore them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RestoreOptions {
     /// Ends the sessions that clients have opened in a broker that holds nothing else.
     pub end_sessions: bool,

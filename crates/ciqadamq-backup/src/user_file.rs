@@ -28,7 +28,6 @@ const HASH_PREFIXES: [&str; 3] = ["$argon2", PasswordHash::RABBITMQ_PREFIX, Pass
 
 /// How to read a file.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// Columns and JSON fields to leave out.
     pub ignored_columns: Vec<String>,
@@ -43,7 +42,6 @@ pub struct Options {
 }
 
 /// What a file holds.
-#[non_exhaustive]
 pub struct UserFile {
     /// Each user with its place, such as `row 3`.
     pub rows: Vec<(String, Row)>,

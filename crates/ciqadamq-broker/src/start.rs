@@ -305,7 +305,6 @@ impl StoragePlugins {
         dollar_levels::wrap_stores(scx).await;
         Self(())
     }
-
 }
 
 impl Store {

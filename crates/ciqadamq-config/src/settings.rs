@@ -296,12 +296,7 @@ pub fn peers(config: &Config, secrets: &Arc<Secrets>) -> anyhow::Result<PeersCon
         None => None,
     };
     let addresses = if cluster.enabled { cluster.api_urls(&config.api) } else { Vec::new() };
-    Ok(PeersConfig {
-        this: cluster.node_id.into(),
-        addresses,
-        credentials: credentials(secrets),
-        authorities,
-    })
+    Ok(PeersConfig { this: cluster.node_id.into(), addresses, credentials: credentials(secrets), authorities })
 }
 
 /// The addresses that must send a PROXY header.

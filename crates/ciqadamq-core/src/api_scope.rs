@@ -7,7 +7,6 @@ pub const NAMED_TOKEN_PREFIX: &str = "token:";
 
 /// A set of requests that a token may make.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ApiScope {
     /// Requests that change nothing, and reveal no payload, hash or backup.
     Read,

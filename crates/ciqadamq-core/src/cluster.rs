@@ -79,7 +79,6 @@ pub struct RaftPeer {
 
 /// The version of a replicated log's format.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClusterVersion {
     /// The version in force.
     pub current: u16,

@@ -39,13 +39,16 @@ pub trait Exchanges: Send + Sync {
     /// Returns when the change is durable and in effect on every node. Needs cluster version 4.
     ///
     /// A new exchange or binding counts against the account of the user `on_behalf_of`.
-    async fn change_exchange(&self, on_behalf_of: Option<&str>, name: &ExchangeName, request: ExchangeRequest) -> Result<(), QueueError>;
-
+    async fn change_exchange(
+        &self,
+        on_behalf_of: Option<&str>,
+        name: &ExchangeName,
+        request: ExchangeRequest,
+    ) -> Result<(), QueueError>;
 }
 
 /// A change to one exchange.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ExchangeRequest {
     /// Creates the exchange, or checks that it has these settings.
     Declare(ExchangeSettings),
@@ -62,7 +65,6 @@ pub enum ExchangeRequest {
 
 /// What an exchange is declared with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ExchangeSettings {
     /// How it matches its bindings.
     pub kind: ExchangeKind,
@@ -78,7 +80,6 @@ pub struct ExchangeSettings {
 
 /// How an exchange matches its bindings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ExchangeKind {
     /// The binding key equals the routing key.
     Direct,
@@ -92,7 +93,6 @@ pub enum ExchangeKind {
 
 /// An exchange and the number of its bindings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ExchangeStatus {
     /// Its name.
     pub name: ExchangeName,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 ///
 /// The default is a durable group without limits of its own. The order of the fields is part of the stored format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct GroupDeclaration {
     /// The group drops its oldest waiting messages beyond this number. The senders' quota then does not apply in it.
     pub messages_max: Option<NonZeroU64>,
@@ -22,7 +21,6 @@ pub struct GroupDeclaration {
 
 /// The result of [`Operations::declare_group`](crate::Operations::declare_group).
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DeclareOutcome {
     /// The group is new, or was undeclared.
     Declared,

@@ -3,7 +3,6 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 /// A host's IPv4 address, or its IPv6 /64 network, in which it can choose addresses at will.
-#[doc(hidden)]
 pub fn host_key(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(v6) if !v6.is_loopback() => {

@@ -10,7 +10,6 @@ pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 /// Why a message's idempotency key is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("{}", self.as_str())]
-#[non_exhaustive]
 pub enum KeyFault {
     /// The key is empty or too long, or is no text.
     Malformed,

@@ -18,7 +18,6 @@ struct Stores {
 
 /// Why a node refuses a caller that has the right credential. The texts are written for that caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum Misdirected {
     /// The two nodes are members of different clusters.
     #[error("the node at this address belongs to another cluster")]

@@ -10,7 +10,6 @@ use crate::{ClientHistory, NodeId, SessionInfo};
 
 /// One page of a search. A page can be short or empty although more follows, because the work per page is limited.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Page<T> {
     /// The results, in order.
     pub items: Vec<T>,
@@ -27,7 +26,6 @@ impl<T> Page<T> {
 
 /// Whether a userid is connected anywhere in the cluster.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct UserPresence {
     /// Whether the userid is online. The value agrees with the presence events, so it stays `true` during the grace
     /// period.
@@ -40,7 +38,6 @@ pub struct UserPresence {
 
 /// A session with its timers.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct SessionDetails {
     /// The session without its timers.
     pub info: SessionInfo,
@@ -60,7 +57,6 @@ impl From<SessionInfo> for SessionDetails {
 
 /// A [`Diagnosis`] with further details.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Inspection {
     /// `None` if the session has ended or never began.
     pub session: Option<SessionDetails>,
@@ -80,7 +76,6 @@ pub struct Inspection {
 
 /// Refused logins of one user name that have the same Client Identifier and reason.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FailedLogin {
     /// The time of the latest one.
     pub at: i64,
@@ -96,7 +91,6 @@ pub struct FailedLogin {
 
 /// The nodes' records of a user name's refused logins.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct FailedLogins {
     /// Newest first.
     pub logins: Vec<FailedLogin>,
@@ -106,7 +100,6 @@ pub struct FailedLogins {
 
 /// Selects a part of a session's queue.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct QueueQuery {
     /// The number of messages to skip.
     pub skip: usize,
@@ -118,7 +111,6 @@ pub struct QueueQuery {
 
 /// A part of a session's queue.
 #[derive(Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct QueuePage {
     /// The length of the whole queue.
     pub total: usize,
@@ -128,7 +120,6 @@ pub struct QueuePage {
 
 /// A message that waits for a session. It has no `Debug`, which keeps payloads out of logs.
 #[derive(Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct QueuedMessage {
     /// The Topic Name.
     pub topic: String,
@@ -151,7 +142,6 @@ pub struct QueuedMessage {
 
 /// The group of a Shared Subscription.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct SharedGroup {
     /// The Share Name.
     pub name: String,
@@ -171,7 +161,6 @@ pub struct SharedGroup {
 
 /// The recent statistics of all nodes.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Timeline {
     /// The time between two samples of a node.
     pub interval_secs: u32,
@@ -187,7 +176,6 @@ pub struct Timeline {
 
 /// The statistics of one node at one time. Received, sent and dropped messages are counted from its start.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Sample {
     /// A multiple of the interval, so that the samples of all nodes line up.
     pub at: i64,

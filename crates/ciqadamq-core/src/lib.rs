@@ -141,8 +141,8 @@ pub use loopback_users::LoopbackUsers;
 pub use meter::{Meter, Rate};
 pub use new_values::NewValues;
 pub use operations::{
-    ApplicationMessage, ClientHistory, Denial, NodeStatistics, OperationError, Operations, RetainedInfo,
-    Statistics, Trace, TraceBatch, TraceEvent,
+    ApplicationMessage, ClientHistory, Denial, NodeStatistics, OperationError, Operations, RetainedInfo, Statistics,
+    Trace, TraceBatch, TraceEvent,
 };
 pub use owners::RemoteOwners;
 pub use pattern::Pattern;

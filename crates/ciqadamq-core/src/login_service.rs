@@ -19,7 +19,6 @@ use crate::{
 ///
 /// The broker alone checks native users and superusers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AuthBackends {
     /// The broker checks imported users, and the service all unknown names.
     #[default]
@@ -89,7 +88,6 @@ pub trait ServiceRights: Debug + Send + Sync {
 
 /// What a service user wants to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ServiceAction<'a> {
     /// Connect from this address.
     Connect(Option<IpAddr>),

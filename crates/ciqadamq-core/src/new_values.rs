@@ -4,7 +4,6 @@ use crate::{Command, Profile};
 
 /// What a [`Command`] sets, without the password. `None` stands for a value that the command leaves alone.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NewValues {
     /// The userid.
     pub userid: Option<String>,

@@ -141,7 +141,7 @@ impl Principal {
             return None;
         }
         match &self.service {
-            Some(rights) => Some(&*rights.0),
+            Some(rights) => Some(&**rights),
             None => Some(&NoLogin),
         }
     }

@@ -4,7 +4,6 @@ use crate::NodeId;
 
 /// The current problems of the cluster's queues and limits.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Problems {
     /// The problems, the most urgent first.
     pub items: Vec<Problem>,
@@ -18,7 +17,6 @@ pub struct Problems {
 
 /// One problem, in words for an operator.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Problem {
     /// A stable code, such as `no_consumer`. The runbook has a row for each.
     pub kind: &'static str,
@@ -38,7 +36,6 @@ pub struct Problem {
 
 /// How soon somebody must act on a [`Problem`]. The more urgent one is the greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ProblemSeverity {
     /// Messages still flow, or only one user is held back.
     #[default]

@@ -9,7 +9,6 @@ use crate::{AllowedEvents, ApplicationMessage, UserId, UserList};
 pub const RESERVED_TOPIC: &str = "is below $events or $SYS, or a plugin rewrites it to such a topic";
 
 /// A message with its MQTT 5 properties and an optional list of users.
-#[non_exhaustive]
 pub struct PublishRequest {
     /// The message.
     pub message: ApplicationMessage,
@@ -29,7 +28,6 @@ pub struct PublishRequest {
 
 /// The properties of an MQTT 5 message.
 #[derive(Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MessageProperties {
     /// The Payload Format Indicator.
     pub is_utf8_payload: bool,
@@ -47,7 +45,6 @@ pub struct MessageProperties {
 
 /// What became of a [`PublishRequest`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct PublishResult {
     /// Whether a subscription matched.
     pub is_matched: bool,

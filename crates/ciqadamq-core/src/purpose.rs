@@ -14,7 +14,6 @@ pub const PURPOSE_PROPERTIES: [&str; 2] = [EVENTS_PROPERTY, ONLINE_ONLY_PROPERTY
 
 /// What a message is for. The default is an ordinary message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Purpose {
     /// The events that it may cause.
     pub events: AllowedEvents,
@@ -24,7 +23,6 @@ pub struct Purpose {
 
 /// The events that a message may cause. The default is all. The session log stores the fields in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AllowedEvents {
     /// Whether it may cause a push event.
     pub offline: bool,
@@ -35,7 +33,6 @@ pub struct AllowedEvents {
 /// Why a message's [`Purpose`] is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("{}", self.as_str())]
-#[non_exhaustive]
 pub enum PurposeFault {
     /// A name is not that of an event about one message.
     UnknownEvent,

@@ -50,7 +50,12 @@ pub trait Queues: Send + Sync {
     /// exclusive queue.
     ///
     /// The rights of the user `on_behalf_of` apply to the dead letters of a queue that the request creates.
-    async fn change_queue(&self, on_behalf_of: Option<&str>, name: &str, request: QueueRequest) -> Result<QueueReply, QueueError>;
+    async fn change_queue(
+        &self,
+        on_behalf_of: Option<&str>,
+        name: &str,
+        request: QueueRequest,
+    ) -> Result<QueueReply, QueueError>;
 
     /// The exchanges.
     fn exchanges(&self) -> &dyn Exchanges;
@@ -61,7 +66,6 @@ pub trait Queues: Send + Sync {
 
 /// A request about one queue. The order of variants and fields is part of the session log's format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum QueueRequest {
     /// Creates the queue, or checks that it has these settings.
     Declare(QueueSettings),
@@ -143,7 +147,6 @@ impl QueueRequest {
 
 /// The result of a [`QueueRequest`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueReply {
     /// Identifies the queue until it is deleted.
     pub id: u64,
@@ -157,7 +160,6 @@ pub struct QueueReply {
 
 /// A queue and its counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueStatus {
     /// Identifies the queue until it is deleted.
     pub id: u64,
@@ -191,7 +193,6 @@ pub struct QueueStatus {
 
 /// The messages that have passed a queue. The order of the fields is part of the session log's format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct QueueTraffic {
     /// The messages that have entered the queue.
     pub published: u64,
@@ -212,7 +213,6 @@ impl QueueStatus {
 
 /// Why a request or a message is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum QueueError {
     #[error("there is no such queue")]

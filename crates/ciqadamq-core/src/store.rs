@@ -2,7 +2,6 @@
 
 /// The use of the store, and the queues that matter most.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct StoreStatus {
     /// Stored messages, each counted once.
     pub messages: u64,
@@ -34,7 +33,6 @@ pub struct StoreStatus {
 
 /// What one userid holds.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct StoreAccount {
     /// The user.
     pub userid: String,
@@ -52,7 +50,6 @@ pub struct StoreAccount {
 
 /// A queue that holds messages.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct StoredQueue {
     /// `session`, `group`, `queue` or `stream`.
     pub kind: &'static str,
@@ -74,7 +71,6 @@ pub struct StoredQueue {
 
 /// Selects delayed messages, in the order in which they are due.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct DelayedQuery {
     /// Only the messages that count against this user name.
     pub username: Option<String>,
@@ -95,7 +91,6 @@ pub struct DelayedId {
 
 /// A delayed message without its payload.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct DelayedMessage {
     /// Its name.
     pub id: DelayedId,

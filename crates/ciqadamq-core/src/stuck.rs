@@ -6,7 +6,6 @@ use crate::NodeId;
 
 /// The stuck devices of the cluster.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct StuckDevices {
     /// The devices, sorted by userid and Client Identifier.
     pub items: Vec<StuckDevice>,
@@ -18,7 +17,6 @@ pub struct StuckDevices {
 
 /// One stuck device, in words for an operator. Nodes exchange it, so the order of the fields is a wire format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StuckDevice {
     /// The start of the Client Identifier.
     pub client_id: String,

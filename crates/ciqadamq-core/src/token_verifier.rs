@@ -22,7 +22,6 @@ pub trait TokenVerifier: Send + Sync {
 
 /// What a valid token says about its login.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct VerifiedToken {
     /// The userid.
     pub userid: UserId,
@@ -32,7 +31,6 @@ pub struct VerifiedToken {
 
 /// Why a token does not log in.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct TokenRefusal {
     /// Whether the token is invalid, or could not be checked.
     pub kind: ServiceRefusal,

@@ -22,7 +22,6 @@ pub struct UserList(Vec<UserId>);
 /// Why a message with a list is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("{}", self.as_str())]
-#[non_exhaustive]
 pub enum ListFault {
     /// The entry at this position, from 0, is not a valid userid.
     InvalidUserid(usize),

@@ -46,7 +46,6 @@ pub trait Userids: Send + Sync {
 
 /// The state of a userid. Times are Unix milliseconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UseridStatus {
     /// The userid.
     pub userid: String,
@@ -62,7 +61,6 @@ pub struct UseridStatus {
 
 /// The rights of a user whom another plugin or a service has authenticated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ExternalLogin {
     /// The userid.
     pub userid: String,

@@ -11,7 +11,6 @@ use crate::QueuedMessage;
 
 /// The settings that make a declared group a work queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WorkSettings {
     /// Whether each lane has at most one message in flight. A lane is a sending user, or else a topic.
     pub is_ordered: bool,
@@ -26,7 +25,6 @@ pub struct WorkSettings {
 
 /// A work queue's settings and counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct WorkStatus {
     /// The settings.
     pub settings: WorkSettings,
@@ -38,7 +36,6 @@ pub struct WorkStatus {
 
 /// Why an attempt has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum FailureReason {
     /// The member has responded with this Reason Code.
     FailureCode(u8),
@@ -107,7 +104,6 @@ pub struct FailedPage {
 
 /// The messages of one sender in a work queue. Events and the backend's messages have a lane for each topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct WorkLane {
     /// A hash of the userid or the topic.
     pub id: u64,

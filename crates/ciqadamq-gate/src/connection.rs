@@ -91,7 +91,8 @@ impl Shared {
 
     /// Whether this peer may name its client in `X-Forwarded-For`.
     pub(crate) fn is_http_proxy(&self, door: &Door, peer: IpAddr) -> bool {
-        door.transport.is_websocket() && self.config.http_proxies.iter().any(|network| network.contains(&peer.to_canonical()))
+        door.transport.is_websocket()
+            && self.config.http_proxies.iter().any(|network| network.contains(&peer.to_canonical()))
     }
 
     /// Whether the listener closes its oldest pending connections at a limit, instead of refusing new ones.

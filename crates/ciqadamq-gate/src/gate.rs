@@ -29,7 +29,6 @@ const ABORT_GRACE: Duration = Duration::from_secs(1);
 
 /// Why the gate cannot open.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum GateError {
     /// Another process listens on the address.
     #[error(
@@ -140,14 +139,7 @@ impl Gate {
             })
             .collect();
         let stage = watch::Sender::new(Stage::Open);
-        Ok(Self {
-            config,
-            listeners,
-            metrics,
-            stage,
-            on_tcp_closed: None,
-            diverted: Vec::new(),
-        })
+        Ok(Self { config, listeners, metrics, stage, on_tcp_closed: None, diverted: Vec::new() })
     }
 
     /// The names of the listeners and the addresses they have, with the port that was chosen where 0 was asked for.
@@ -163,7 +155,6 @@ impl Gate {
     pub fn tls(&self) -> Vec<ServerTls> {
         self.listeners.iter().filter_map(|(_, door)| door.tls.as_ref()).map(|tls| tls.acceptor.clone()).collect()
     }
-
 
     /// Reports each plain TCP connection that [`Gate::serve`] closes for lack of a CONNECT. The argument is `timeout`,
     /// `unauthenticated` (over `max_pending`) or `unauthenticated_per_address` (over `max_pending_per_ip`). The gate's own
@@ -182,22 +173,13 @@ impl Gate {
     /// Starts accepting, and calls `handler` for each connection that has sent its CONNECT. The handler then owns the
     /// stream: stopping the gate does not affect it. Must be called within a tokio runtime.
     pub fn serve(self, handler: Handler) -> GateHandle {
-        let shared = Arc::new(Shared::new(
-            self.config,
-            handler,
-            self.metrics,
-            self.on_tcp_closed,
-            self.diverted,
-        ));
+        let shared = Arc::new(Shared::new(self.config, handler, self.metrics, self.on_tcp_closed, self.diverted));
         for (listener, door) in self.listeners {
             // The task ends with the stage, or with the last handle, whose drop closes the channel.
             tokio::spawn(watched("a listener", accept(listener, door, shared.clone(), self.stage.subscribe())));
         }
-        GateHandle {
-            stage: Arc::new(self.stage),
-        }
+        GateHandle { stage: Arc::new(self.stage) }
     }
-
 }
 
 /// A gate that serves. All clones are one gate; when the last is dropped, the gate and its connections end at once.
@@ -227,7 +209,6 @@ impl GateHandle {
             warn!(tasks = self.stage.receiver_count(), "some listener tasks did not stop");
         }
     }
-
 
     fn advance(&self, to: Stage) {
         self.stage.send_if_modified(|stage| {

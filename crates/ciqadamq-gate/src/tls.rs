@@ -40,7 +40,6 @@ const P521_OID: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x23];
 
 /// Why the TLS files cannot be used.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum TlsError {
     /// A file is missing or unreadable.
     #[error("{what} file `{}` cannot be read: {source}", path.display())]

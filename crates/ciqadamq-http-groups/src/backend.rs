@@ -118,7 +118,8 @@ fn client(settings: &Settings, url: &Url, addresses: &Arc<Addresses>) -> Result<
     if let Some(path) = &settings.ca_file {
         builder = builder.tls_built_in_root_certs(false);
         let unusable = |reason| SetupError::CaFile { path: path.display().to_string(), reason };
-        builder = read_authorities(path).map_err(unusable)?.into_iter().fold(builder, ClientBuilder::add_root_certificate);
+        builder =
+            read_authorities(path).map_err(unusable)?.into_iter().fold(builder, ClientBuilder::add_root_certificate);
     }
     builder.build().map_err(|error| SetupError::Client(with_causes(&error)))
 }

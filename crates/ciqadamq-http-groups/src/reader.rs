@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use ciqadamq_broker::{BridgeError, BridgeReporter, Bridges, HTTP_QUEUE_KIND, Job, WorkConsumer, WorkQueue};
 use ciqadamq_core::LogBudget;
-use ciqadamq_secrets::Secrets;
 use ciqadamq_os::ticks::{next_tick, sleep_to_tick};
+use ciqadamq_secrets::Secrets;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{debug, warn};

@@ -37,7 +37,6 @@ pub struct ListenerConfig {
 
 /// How a listener treats the connections of a proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ProxyHeader {
     /// A header is optional. A client behind the proxy could therefore forge one, so its address is ignored.
     Skipped,

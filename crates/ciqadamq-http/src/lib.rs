@@ -5,7 +5,6 @@
 //! soon as any crate enables that, and then one connection carries many requests past these limits.
 //!
 //! This crate is wiring between our plugins, and its API may change in any release.
-#![doc(hidden)]
 
 mod config;
 mod connection;

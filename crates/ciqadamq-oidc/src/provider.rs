@@ -103,7 +103,8 @@ impl Provider {
         }
         if let Some(path) = &config.ca_file {
             builder = builder.tls_built_in_root_certs(false);
-            let authorities = read_authorities(path).map_err(|reason| SetupError::CaFile { path: path.into(), reason })?;
+            let authorities =
+                read_authorities(path).map_err(|reason| SetupError::CaFile { path: path.into(), reason })?;
             builder = authorities.into_iter().fold(builder, ClientBuilder::add_root_certificate);
         }
         let source = match config.jwks_url {

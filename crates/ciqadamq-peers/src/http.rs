@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, PeerError, with_causes};
-use ciqadamq_os::dns::Endpoint;
 use ciqadamq_gate::ClientTls;
+use ciqadamq_os::dns::Endpoint;
 use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, UPGRADE};
 use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt as _, Full};

@@ -49,7 +49,6 @@ pub struct RabbitmqConfig {
 }
 
 /// The transport and limits of the management API.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct ManagementListener {
     /// With this, the API serves only HTTPS.
@@ -65,7 +64,6 @@ pub struct ManagementListener {
 }
 
 /// Settings of the node that the plugin reports or follows.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct NodeFacts {
     /// The certificate files of the TLS listeners.

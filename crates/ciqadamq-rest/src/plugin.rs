@@ -48,7 +48,6 @@ impl RestHandle {
     }
 }
 
-
 /// Registers the plugin `ciqadamq-rest` with the engine's plugin manager and starts it.
 ///
 /// The listener is open when this returns. An error names an address that cannot be bound. The manager can stop and

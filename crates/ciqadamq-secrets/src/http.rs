@@ -8,8 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use ciqadamq_core::with_causes;
-use ciqadamq_os::pem::read_authorities;
 use ciqadamq_os::dns::Resolver;
+use ciqadamq_os::pem::read_authorities;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::redirect::{Attempt, Policy};

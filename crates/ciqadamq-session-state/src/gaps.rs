@@ -22,7 +22,6 @@ const EXPIRY_LEAD: Millis = 1000;
 
 /// What a subscriber of [`EPOCH_TOPIC`] is told.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SessionEpoch {
     /// It is opaque, and never repeats.
     pub value: u128,

@@ -3,7 +3,6 @@
 //! The model borrows from its entry, so that decoding copies nothing.
 
 mod class;
-mod outcomes;
 mod settings;
 
 use std::borrow::Cow;

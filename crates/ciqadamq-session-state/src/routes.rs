@@ -28,7 +28,6 @@ pub struct Route {
 
 /// A [`Route`] with streams in place of their subscribers. Finding it costs no more for many subscribers than for few.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Matches {
     /// The groups, and the sessions that read none of the streams.
     pub route: Route,

@@ -300,11 +300,6 @@ impl Scheduler {
         Some(self.parked.get(&place)?.failure)
     }
 
-    /// Whether a lane has a message that waits or is held.
-    pub(crate) fn has_lane(&self, lane: LaneId) -> bool {
-        self.lanes.is_active(lane)
-    }
-
     /// Without order, the returned messages in a sender's lane are ordinary ones again after its next success.
     pub(crate) fn is_failing(&self, lane: LaneId, place: Place) -> bool {
         let goes_alone = self.settings.is_ordered || lane == place;

@@ -109,7 +109,6 @@ impl Base {
         let value = self.db.get(encode_key(key))?.ok_or_else(|| Fault::Corrupt(format!("it lacks {key:?}")))?;
         Ok(value.get(8..).unwrap_or_default().to_vec())
     }
-
 }
 
 fn stored(value: &[u8]) -> Option<Stored> {
@@ -153,4 +152,3 @@ fn decode_key(key: &[u8]) -> Option<Key> {
         _ => None,
     }
 }
-

@@ -3,9 +3,7 @@
 //!
 //! Replaying a command that the state has already seen is safe, if all later commands are replayed too.
 
-use crate::records::{
-    Inbound, MessageId, Millis, Origin, Owed, Seq, SessionNo, SessionRecord, decode_recipient,
-};
+use crate::records::{Inbound, MessageId, Millis, Origin, Owed, Seq, SessionNo, SessionRecord, decode_recipient};
 use crate::wire::{Malformed, Take};
 
 /// One change.

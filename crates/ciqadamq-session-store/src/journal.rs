@@ -245,4 +245,3 @@ fn checksum(store: u64, at: u64, payload: &[u8]) -> u32 {
     hasher.update(payload);
     hasher.finalize()
 }
-

@@ -10,7 +10,10 @@ use crate::records::{Heard, Inbound, MessageId, Millis, Origin, Owed, Seq, Sessi
 /// Where the bytes of a message are.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Place {
-    Log { at: u64, len: usize },
+    Log {
+        at: u64,
+        len: usize,
+    },
     /// In sled, under the message's key.
     Base,
 }
@@ -55,7 +58,9 @@ impl State {
             Command::Subscribe { no, filter, options } => {
                 self.change(no, |session| drop(session.subscriptions.insert(filter.into(), options.into())));
             }
-            Command::Unsubscribe { no, filter } => self.change(no, |session| drop(session.subscriptions.remove(filter))),
+            Command::Unsubscribe { no, filter } => {
+                self.change(no, |session| drop(session.subscriptions.remove(filter)))
+            }
             Command::Publish { id, expires_at, recipients, inbound, .. } => {
                 self.messages.entry(id).or_insert(Stored { place, expires_at });
                 for (no, owed) in recipients {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AccessRules, FilterPrefix, Grant, Principal, Principals, PublishRefusal, Rate, RetainedQuota,
-    ServiceAction, ServiceRefusal, Subject, SubscribeRefusal, TopicNameFault, USER_PROPERTIES_MAX, USERIDS_PROPERTY,
+    AccessRules, FilterPrefix, Grant, Principal, Principals, PublishRefusal, Rate, RetainedQuota, ServiceAction,
+    ServiceRefusal, Subject, SubscribeRefusal, TopicNameFault, USER_PROPERTIES_MAX, USERIDS_PROPERTY,
     has_malformed_properties,
 };
 use rmqtt::codec::v5::{PublishAckReason, SubscribeAckReason};
@@ -66,7 +66,6 @@ impl Handler for EgressFilter {
 }
 
 /// The ACL's verdict on a message, for a caller that knows of no other handler of MessagePublishCheckAcl.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct PublishCheck(pub(crate) Arc<Acl>);
 

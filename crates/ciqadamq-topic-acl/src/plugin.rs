@@ -29,9 +29,7 @@ pub enum OnDeny {
 }
 
 /// Whether a plugin may take messages from the MessagePublish hook, as egress bridges and webhooks do.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Egress {
     /// Such a plugin runs, or can be started later. Each message is checked a second time, to hide refused ones from it.
     Possible,

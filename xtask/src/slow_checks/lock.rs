@@ -22,8 +22,7 @@ struct Entry {
     dependencies: Vec<String>,
 }
 
-impl Locked {
-}
+impl Locked {}
 
 impl Lock {
     pub fn parse(text: &str) -> anyhow::Result<Self> {

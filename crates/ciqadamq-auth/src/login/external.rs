@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use ciqadamq_core::jwt::claims;
 use ciqadamq_core::{
     DirectoryError, Principal, Revision, ServiceRefusal, USER_PROPERTIES_MAX, User, UserId, UserQuery, Username,
     host_key,
 };
-use ciqadamq_core::jwt::claims;
 use serde_json::Value;
 use tokio::time::timeout;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    Account, HashError, LOGIN_PASSWORD_BYTES_MAX, PasswordHash, PasswordHashing as _, PasswordLogins,
-    Secret, User, UserChange, UserDirectory, UserObserver, Username,
+    Account, HashError, LOGIN_PASSWORD_BYTES_MAX, PasswordHash, PasswordHashing as _, PasswordLogins, Secret,
+    UserChange, UserDirectory, UserObserver, Username,
 };
 use prometheus::Registry;
 use tokio::sync::Notify;
@@ -48,7 +48,6 @@ impl Judge {
         let split = self.split_vhost(login.username.unwrap_or_default());
         split.is_ok_and(|(_, username)| self.options.loopback_users.excludes(username, login.address))
     }
-
 }
 
 /// Checks the passwords of HTTP requests. It throttles like MQTT logins but counts separately, so that failures on the
@@ -73,12 +72,7 @@ impl HttpLogins {
 
 #[async_trait]
 impl PasswordLogins for HttpLogins {
-    async fn log_in(
-        &self,
-        username: &str,
-        password: &Secret,
-        address: IpAddr,
-    ) -> Result<Option<Account>, HashError> {
+    async fn log_in(&self, username: &str, password: &Secret, address: IpAddr) -> Result<Option<Account>, HashError> {
         if Username::new(username).is_err() || password.is_empty() || password.len() > LOGIN_PASSWORD_BYTES_MAX {
             return Ok(None);
         }

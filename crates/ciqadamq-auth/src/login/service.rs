@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ciqadamq_core::{
-    AUDIT, Account, AuthBackends, Principal, PublishRefusal, Revision, ServiceAction, ServiceRefusal,
-    ServiceRights, UserId, excerpt,
+    AUDIT, Account, AuthBackends, Principal, PublishRefusal, Revision, ServiceAction, ServiceRefusal, ServiceRights,
+    UserId, excerpt,
 };
 use sha2::{Digest as _, Sha256};
 use tracing::warn;

@@ -3,8 +3,8 @@
 //! They are not throttled. Nobody can guess a signature, checking one is cheap, and many phones behind one address wake
 //! up with expired tokens.
 
-use ciqadamq_core::{Principal, Revision, ServiceRefusal, TokenVerifier};
 use ciqadamq_core::jwt::is_token;
+use ciqadamq_core::{Principal, Revision, ServiceRefusal, TokenVerifier};
 
 use super::{Judge, Login, Refusal, external};
 

@@ -15,7 +15,6 @@ const HEADINGS_MAX: usize = 20;
 
 /// One problem of a file. Rows and lines count from 1.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum FileError {
     #[error("the file is empty")]
@@ -57,7 +56,6 @@ const FORMATS: &str = "Start with one such as `username,userid,password` or EMQX
 
 /// Why one user of a file is invalid. The text continues a line that begins with the user's place.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum RowError {
     // All formats.
@@ -117,7 +115,6 @@ pub enum RowError {
 
 /// Why a user of Mosquitto or NanoMQ is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum MosquittoError {
     #[error("is not of the form `name:hash`")]
@@ -147,7 +144,6 @@ pub enum MosquittoError {
 
 /// Why a user of EMQX is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum EmqxError {
     #[error("has `{column}` beside EMQX's columns; import it with a second file")]

@@ -10,7 +10,6 @@ const DIGEST_DIGITS: usize = 16;
 
 /// The broker that wrote a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Source {
     /// A password file, or the file of the Dynamic Security plugin.
     Mosquitto,
@@ -20,7 +19,6 @@ pub enum Source {
 
 /// What an operator must know about the import of another broker's file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Origin {
     /// The broker.
     pub source: Source,

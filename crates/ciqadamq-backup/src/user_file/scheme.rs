@@ -22,7 +22,6 @@ const FUNCTIONS: [(&str, &str); 9] = [
 
 /// How a file's passwords are hashed. It parses from EMQX's names, such as `sha256`, `bcrypt` and `pbkdf2-sha256`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Scheme {
     /// The passwords are plain text.
     Plain,
@@ -36,7 +35,6 @@ pub enum Scheme {
 
 /// Where the salt is joined to the password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SaltPosition {
     /// Before the password.
     Prefix,

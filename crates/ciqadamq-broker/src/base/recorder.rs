@@ -9,8 +9,8 @@ mod trouble;
 
 use std::num::NonZeroU16;
 
-use ciqadamq_core::{ClientHistory, FailedLogin, NodeId, Subject, Trace, TraceBatch, excerpt};
 use ciqadamq_core::jwt::redact;
+use ciqadamq_core::{ClientHistory, FailedLogin, NodeId, Subject, Trace, TraceBatch, excerpt};
 use ciqadamq_protocol::{Event, code};
 use ciqadamq_session_state::Millis;
 use parking_lot::Mutex;

@@ -17,13 +17,13 @@ use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    AUDIT, Address, ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, PayloadReader, Principal, Provenance,
-    Publication, PublishOutcome, QueueConnection, QueueError, QueueProgress, QueueReply, QueueRequest, Routing,
-    Settlement, StoredMessage, excerpt,
+    AUDIT, ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, PayloadReader, Principal, Provenance, Publication,
+    PublishOutcome, QueueConnection, QueueError, QueueProgress, QueueReply, QueueRequest, Routing, Settlement,
+    StoredMessage, excerpt,
 };
+use ciqadamq_gate::transfer::SMALL_BYTES;
 use ciqadamq_protocol::code;
 use ciqadamq_session_state::{Delivery, ShareId};
-use ciqadamq_gate::transfer::SMALL_BYTES;
 use futures::FutureExt as _;
 use rmqtt::hook::Hook;
 use rmqtt::types::{Publish, QoS, Subscribe};

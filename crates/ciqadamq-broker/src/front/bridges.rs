@@ -154,8 +154,7 @@ impl Bridges {
         let replica = broker.replica();
         let lacks_data = || broker.sessions().login_pause().lacks_data(replica);
         replica.until(COMMIT_WAIT, || self.all_exist(replica) || lacks_data()).await;
-        let upkeep =
-            Upkeep { broker: broker.clone(), surveys: self.surveys.clone(), roster: self.roster.clone() };
+        let upkeep = Upkeep { broker: broker.clone(), surveys: self.surveys.clone(), roster: self.roster.clone() };
         upkeep.tend().await;
         self.tasks.spawn("the queues of bridges", upkeep.run());
         self.phase.send_replace(Phase::Serving);

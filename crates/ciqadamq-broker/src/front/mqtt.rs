@@ -29,8 +29,8 @@ use std::time::Duration;
 
 use ciqadamq_codec::Encoder;
 use ciqadamq_gate::Accepted;
-use ciqadamq_protocol::code;
 use ciqadamq_gate::transfer::SMALL_BYTES;
+use ciqadamq_protocol::code;
 use futures::FutureExt as _;
 use rmqtt::hook::Hook;
 use rmqtt::types::Reason;

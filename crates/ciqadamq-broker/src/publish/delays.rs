@@ -9,13 +9,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ciqadamq_core::Principal;
+use ciqadamq_os::ticks::sleep_to_tick;
 use ciqadamq_protocol::code;
 use ciqadamq_session_log::Payload;
 use ciqadamq_session_state::{
     Audience, ConnectionId, Delay, Delayed, DiscardCause, HolderKind, Inbound, Operation, Owner, Retain, State,
     Submitter,
 };
-use ciqadamq_os::ticks::sleep_to_tick;
 use rmqtt::types::{Publish, QoS};
 use tracing::debug;
 

@@ -110,7 +110,7 @@ impl Driver for Replica {
 }
 
 impl Replica {
-    /// Counts the messages that this node has proposed. A purge has the same reply, and is left out.
+    /// Counts the messages that this node has proposed.
     fn count_published(&self, node: &Node, effects: &[(Process, Effect)]) {
         let own = self.log.process();
         for (process, effect) in effects {
@@ -174,7 +174,7 @@ impl Replica {
         self.last_id.store(state.last_id(), Ordering::Release);
         self.applied.store(state.applied(), Ordering::Release);
         for (ticket, outcome) in replies {
-            // `Refusal` is a released type and reports all limits as `StoreFull`, so the exact limit comes separately.
+            // `StoreFull` stands for all limits, and a notice names the exact one.
             let limit = inner.limits_reached.get(&ticket).copied();
             let outcome = outcome.map_err(|refusal| match limit {
                 Some(cause) if refusal == Refusal::StoreFull && is_user_limit(cause) => Failure::UserLimit(cause),

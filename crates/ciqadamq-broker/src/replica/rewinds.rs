@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_session_state::{Feature, Operation};
 use ciqadamq_os::ticks::sleep_to_tick;
+use ciqadamq_session_state::{Feature, Operation};
 use tracing::{debug, warn};
 
 use super::Replica;

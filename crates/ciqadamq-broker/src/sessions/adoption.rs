@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_session_state::{Adoption, GroupChange, Operation, Origin, State};
 use ciqadamq_os::ticks::sleep_to_tick;
+use ciqadamq_session_state::{Adoption, GroupChange, Operation, Origin, State};
 use rmqtt::types::FromType;
 use tracing::warn;
 

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ciqadamq_core::{Condition, Health};
+use ciqadamq_os::ticks::sleep_to_tick;
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::CloseReason;
-use ciqadamq_os::ticks::sleep_to_tick;
 use tokio::time::Instant;
 use tracing::warn;
 

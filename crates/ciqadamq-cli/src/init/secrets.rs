@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ciqadamq_config::preset::BACKEND;
-use ciqadamq_core::shell_word;
 use ciqadamq_core::SecretName;
+use ciqadamq_core::shell_word;
 use ciqadamq_secrets::SecretId;
 
 use super::site::Site;

@@ -8,8 +8,8 @@ use anyhow::Context as _;
 use ciqadamq_broker::QueueLimits;
 use ciqadamq_core::Secret;
 use ciqadamq_http_groups::{Backend, Settings};
-use ciqadamq_secrets::headers::ConfiguredHeaders;
 use ciqadamq_os::pem::read_authorities;
+use ciqadamq_secrets::headers::ConfiguredHeaders;
 
 use crate::values::{Config, HTTP_GROUPS, HttpGroup};
 

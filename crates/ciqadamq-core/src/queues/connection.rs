@@ -164,6 +164,8 @@ pub struct Publication<M> {
     pub message: M,
     /// Whether it goes to MQTT subscribers too. Only then do the hooks and the ACL see it.
     pub reaches_mqtt: bool,
+    /// The routing key.
+    pub key: String,
     /// How long it may wait in a queue.
     pub expiry_millis: Option<u64>,
     /// Stored with the message, for consumers.
@@ -197,7 +199,6 @@ pub enum Settlement {
 
 /// The events of a connection since the last call to [`QueueConnection::progress`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct QueueProgress {
     /// The results of the oldest publications, in order.
     pub outcomes: Vec<PublishOutcome>,

@@ -13,7 +13,6 @@ const KEY_ARGUMENT: &str = "x-dead-letter-routing-key";
 
 /// The complete declaration of a queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct QueueDeclaration {
     /// The flags and the limits.
     pub settings: QueueSettings,
@@ -35,7 +34,6 @@ pub struct DeadLettering {
 
 /// Why a queue gave up a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum DeathReason {
     /// A consumer rejected it without requeueing.
     Rejected,
@@ -68,7 +66,6 @@ pub struct Death {
 
 /// How a message has reached its queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Provenance {
     /// The message left the MQTT exchange, and then passed another exchange, whose bindings the ACL has not checked.
     pub is_relayed: bool,

@@ -6,7 +6,6 @@ use crate::NodeId;
 
 /// Who uses a queue or a group, and what it does with its messages.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct QueueDetails {
     /// Whether it is one of the backend's queues.
     pub is_backend: bool,
@@ -28,7 +27,6 @@ pub struct QueueDetails {
 
 /// The backend of an HTTP group.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct HttpTarget {
     /// The scheme, host and port of its URL. The path and the query may be secrets.
     pub origin: String,
@@ -40,7 +38,6 @@ pub struct HttpTarget {
 
 /// A connection that consumes from a queue, or a member of a group.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct QueueConsumer {
     /// The Client Identifier of its session.
     pub client_id: String,

@@ -10,7 +10,6 @@ const TIMEOUT_ARGUMENT: &str = "x-consumer-timeout";
 
 /// Further arguments of a queue. The order of the fields is part of the formats of the session log and of backups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct QueueOptions {
     /// `x-max-priority`. A message with a higher priority counts as one with this. 0 means no priorities.
     pub priority_max: u8,

@@ -53,7 +53,6 @@ pub type PolicyDefinition = BTreeMap<Box<str>, PolicyValue>;
 
 /// What a policy can apply to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum PolicyScope {
     /// Queues and exchanges.
     All,
@@ -71,7 +70,6 @@ pub enum PolicyScope {
 
 /// A value in a [`PolicyDefinition`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum PolicyValue {
     /// An integer.
     Number(i64),
@@ -83,7 +81,6 @@ pub enum PolicyValue {
 
 /// The policies that apply to one queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AppliedPolicies {
     /// The name of the ordinary policy.
     pub policy: Option<Box<str>>,

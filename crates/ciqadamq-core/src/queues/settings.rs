@@ -6,7 +6,6 @@ use super::QueueError;
 
 /// What a queue is declared with. The order of the fields is part of the formats of the session log and of backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct QueueSettings {
     /// The flag is only compared with later declarations. Every queue is replicated and stored.
     pub is_durable: bool,

@@ -48,7 +48,6 @@ pub async fn skip_proxy_header(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// If the header is missing or malformed, or the connection ends.
-#[doc(hidden)]
 pub async fn read_proxy_source(stream: &mut TcpStream) -> io::Result<Option<SocketAddr>> {
     match read_header(stream).await.map_err(to_io_error)? {
         Announced::Proxied { source, .. } => Ok(Some(canonical(source))),

@@ -27,7 +27,8 @@ use {
 
 /// Client settings that trust the authorities in this PEM text, and the system's roots.
 pub(super) fn client_config(pem: Option<&[u8]>) -> Result<ClientConfig, String> {
-    let listed = pem.map(ciqadamq_os::pem::certificates).transpose().map_err(|error| error.to_string())?.unwrap_or_default();
+    let listed =
+        pem.map(ciqadamq_os::pem::certificates).transpose().map_err(|error| error.to_string())?.unwrap_or_default();
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(listed.iter().cloned());
     if pem.is_some() && roots.is_empty() {

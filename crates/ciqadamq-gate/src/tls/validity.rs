@@ -16,7 +16,6 @@ const SOON: Duration = Duration::from_secs(14 * 86_400);
 
 /// The period in which a file can be used (RFC 5280 §4.1.2.5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Validity {
     /// Its start.
     pub not_before: SystemTime,
@@ -30,7 +29,6 @@ pub struct Validity {
 
 /// Where a moment lies in a [`Validity`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Standing {
     /// Before the period.
     NotYetValid,

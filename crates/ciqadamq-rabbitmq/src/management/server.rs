@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
+use ciqadamq_core::jwt::redact;
 use ciqadamq_core::{AUDIT, Account, Condition, Health, LogBudget, Secret, excerpt};
 use ciqadamq_http::{Caller, Listener, ListenerConfig, Peer, ProxyHeader};
-use ciqadamq_core::jwt::redact;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, ORIGIN};

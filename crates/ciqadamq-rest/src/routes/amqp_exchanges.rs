@@ -74,7 +74,8 @@ pub(crate) async fn delete_exchange(depot: &mut Depot) -> Answer {
     // A caller that hangs up must not separate the change from its audit event.
     let task = tokio::spawn(async move {
         let _permit = permit;
-        let outcome = exchanges(&call)?.change_exchange(None, &name, ExchangeRequest::Delete { if_unused: false }).await;
+        let outcome =
+            exchanges(&call)?.change_exchange(None, &name, ExchangeRequest::Delete { if_unused: false }).await;
         if matches!(outcome, Ok(()) | Err(QueueError::Unavailable(_))) {
             let exchange = excerpt(&call.parameter);
             tracing::info!(target: AUDIT, event = "exchange_changed", exchange, action = "delete", by = call.by, peer = call.peer(), "exchange changed");

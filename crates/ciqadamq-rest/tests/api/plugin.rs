@@ -71,4 +71,3 @@ async fn an_address_in_use_stops_the_registration_and_is_named() {
     let error = register(&scx, RestConfig { addr, ..config() }).await.err().unwrap();
     assert!(error.to_string().contains(&addr.to_string()), "{error}");
 }
-

@@ -28,7 +28,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use ciqadamq_session_state::{
-    Applied, Blob, Discard, Effect, LATEST_VERSION, Notice, RaftGroupId, State, StreamNotice,
+    Applied, Blob, Discard, Effect, LATEST_VERSION, Notice, RaftGroupId, Refusal, Reply, State, StreamNotice,
 };
 
 use self::history::History;

@@ -113,12 +113,12 @@ pub fn many_links(log: &mut History) {
             log.ask_exchange(client_id, "e", ExchangeRequest::Bind(binding("h", &key)));
         }
         log.commit();
-        assert_eq!(log.refused(Refusal::TooManySubscribers), 1);
+        assert_eq!(log.refused(Refusal::TooManyObjects), 1);
     }
     log.declare("q", QueueDeclaration::new(QueueSettings::default(), None));
     log.ask_queue("q", QueueRequest::bind(binding("h", "")));
     log.commit();
-    assert_eq!(log.refused(Refusal::TooManySubscribers), 1);
+    assert_eq!(log.refused(Refusal::TooManyObjects), 1);
     log.ask_exchange(BACKEND, "e", ExchangeRequest::Delete { if_unused: false });
     log.commit();
 }
@@ -139,7 +139,7 @@ pub fn many_policies(log: &mut History) {
 
     idle.iter().for_each(|name| log.limit_length(name, PolicyScope::Streams));
     log.commit();
-    assert_eq!(log.refused(Refusal::TooManySubscribers), 1);
+    assert_eq!(log.refused(Refusal::TooManyPolicies), 1);
     log.commit();
 }
 

@@ -7,7 +7,6 @@ use crate::store::Object;
 
 /// One of the limits on the number of AMQP objects in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ObjectLimit {
     /// The kind of object, as in metrics.
     pub name: &'static str,

@@ -40,13 +40,13 @@ fn queue_command(
         (Some(id), _) => *id,
         (None, request) => match request.declaration() {
             Some(declaration) => declare_queue(cx, name, &declaration, session)?,
-            None => return Ok(Reply::NOT_FOUND),
+            None => return Ok(Reply::NotFound),
         },
     };
     let share = cx.data.shares.get(&id).ok_or(Refusal::Stale)?;
     let queue = share.queue.as_ref().ok_or(Refusal::Stale)?;
     if queue.owner.zip(session).is_some_and(|(owner, session)| owner != session) {
-        return Err(Refusal::QUEUE_LOCKED);
+        return Err(Refusal::QueueLocked);
     }
     let is_in_use = !share.online.is_empty();
     let is_empty = share.backlog.items().is_empty();
@@ -71,11 +71,11 @@ fn queue_command(
         (QueueRequest::UnbindFrom(binding), _) => remove_binding(cx, &Destination::Queue(name.clone()), binding),
         (QueueRequest::Purge, _) => {
             purge_retried(cx, id);
-            return Ok(Reply::discarded(sessions::purge_share(cx, id, DiscardCause::Purged)));
+            return Ok(Reply::Discarded(sessions::purge_share(cx, id, DiscardCause::Purged)));
         }
-        (QueueRequest::Delete { if_unused: true, .. }, _) if is_in_use => return Err(Refusal::IN_USE),
-        (QueueRequest::Delete { if_empty: true, .. }, _) if !is_empty => return Err(Refusal::QUEUE_NOT_EMPTY),
-        (QueueRequest::Delete { .. }, _) => return Ok(Reply::discarded(delete_queue(cx, id))),
+        (QueueRequest::Delete { if_unused: true, .. }, _) if is_in_use => return Err(Refusal::InUse),
+        (QueueRequest::Delete { if_empty: true, .. }, _) if !is_empty => return Err(Refusal::QueueNotEmpty),
+        (QueueRequest::Delete { .. }, _) => return Ok(Reply::Discarded(delete_queue(cx, id))),
         (QueueRequest::Consume { is_exclusive }, Some(session)) => add_consumer(cx, id, session, *is_exclusive)?,
         (QueueRequest::Cancel, Some(session)) => remove_consumers(cx, id, session, 1),
         (QueueRequest::Get, Some(session)) => {
@@ -117,14 +117,14 @@ fn complete_declaration(cx: &mut Apply<'_>, id: ShareId, wanted: &QueueDeclarati
 fn compare_declaration(cx: &Apply<'_>, queue: &NamedQueue, mut wanted: QueueDeclaration) -> Result<(), Refusal> {
     if cx.data.rules.checks_exclusive_flag {
         if wanted.settings.is_exclusive != queue.settings.is_exclusive {
-            return Err(Refusal::QUEUE_LOCKED);
+            return Err(Refusal::QueueLocked);
         }
         // An exclusive queue ends with its connection, whatever this flag says.
         if queue.settings.is_exclusive {
             wanted.settings.is_durable = queue.settings.is_durable;
         }
     }
-    if queue.declaration().difference(&wanted).is_none() { Ok(()) } else { Err(Refusal::DECLARED_DIFFERENTLY) }
+    if queue.declaration().difference(&wanted).is_none() { Ok(()) } else { Err(Refusal::DeclaredDifferently) }
 }
 
 pub(crate) fn declare_queue(
@@ -152,7 +152,7 @@ pub(crate) fn create_queue(
         return Err(Refusal::Invalid);
     }
     if cx.index.queues.len() >= Object::Queue.cluster_max() {
-        return Err(Refusal::TOO_MANY_OBJECTS);
+        return Err(Refusal::TooManyObjects);
     }
     let mut queue = QueuePart::default();
     *queue.edit() = Some(Box::new(NamedQueue { settings: settings.clone(), owner, ..NamedQueue::default() }));
@@ -172,7 +172,7 @@ pub(crate) fn bind_queue(cx: &mut Apply<'_>, id: ShareId, key: &str) -> Result<(
         return Err(Refusal::Invalid);
     }
     if cx.index.bindings.len() + cx.index.exchanges.bindings >= Object::Binding.cluster_max() {
-        return Err(Refusal::TOO_MANY_OBJECTS);
+        return Err(Refusal::TooManyObjects);
     }
     let destination = Destination::Queue(share.key.filter.clone());
     let binding = Binding::to_mqtt(key);
@@ -247,7 +247,7 @@ fn add_consumer(cx: &mut Apply<'_>, id: ShareId, session: SessionId, is_exclusiv
     let is_in_use = has_consumers(cx, id);
     let queue = cx.data.queue_mut(id).ok_or(Refusal::Stale)?;
     if is_in_use && (is_exclusive || queue.has_exclusive_consumer) {
-        return Err(Refusal::IN_USE);
+        return Err(Refusal::InUse);
     }
     queue.has_exclusive_consumer = is_exclusive;
     sessions::set_consuming(cx, id, session, true);

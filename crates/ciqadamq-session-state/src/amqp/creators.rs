@@ -17,7 +17,7 @@ pub(super) fn check_account(cx: &mut Apply<'_>, cost: &Cost) -> Result<(), Refus
         return Ok(());
     };
     cx.out.refuse(HolderKind::User, &payer.userid, DiscardCause::AccountFull);
-    Err(Refusal::TOO_MANY_OBJECTS)
+    Err(Refusal::TooManyObjects)
 }
 
 /// Records that the current request has created a resource.

@@ -65,19 +65,17 @@ pub fn exchange_result(
     outcome: Result<Reply, Refusal>,
 ) -> Result<(), QueueError> {
     Err(match (outcome, request) {
-        (Ok(Reply::NOT_FOUND), _) => QueueError::NoExchange(name.as_str().into()),
+        (Ok(Reply::NotFound), _) => QueueError::NoExchange(name.as_str().into()),
         (Ok(_), _) => return Ok(()),
-        (Err(Refusal::NO_SUCH_EXCHANGE), ExchangeRequest::Bind(binding)) => {
+        (Err(Refusal::NoSuchExchange), ExchangeRequest::Bind(binding)) => {
             QueueError::NoExchange(binding.source.as_str().into())
         }
-        (Err(Refusal::RESERVED_NAME), _) => {
-            QueueError::Denied("the name is reserved for the server's exchanges".into())
-        }
-        (Err(Refusal::DECLARED_DIFFERENTLY), ExchangeRequest::Declare(wanted)) => QueueError::ExchangeDiffers(
+        (Err(Refusal::ReservedName), _) => QueueError::Denied("the name is reserved for the server's exchanges".into()),
+        (Err(Refusal::DeclaredDifferently), ExchangeRequest::Declare(wanted)) => QueueError::ExchangeDiffers(
             existing.and_then(|existing| existing.difference(wanted)).unwrap_or("arguments"),
         ),
-        (Err(Refusal::IN_USE), _) => QueueError::ExchangeInUse,
-        (Err(Refusal::TOO_MANY_OBJECTS), _) => QueueError::TooMany,
+        (Err(Refusal::InUse), _) => QueueError::ExchangeInUse,
+        (Err(Refusal::TooManyObjects), _) => QueueError::TooMany,
         (Err(Refusal::Invalid), _) => QueueError::Invalid("a name or a binding is not valid".into()),
         (Err(other), _) => QueueError::Unavailable(other.to_string()),
     })
@@ -158,17 +156,17 @@ pub(crate) fn exchange_command(cx: &mut Apply<'_>, ExchangeCommand { name, reque
     let destination = Destination::Exchange(name.clone());
     let is_in_use = cx.index.exchanges.bindings_from(name).next().is_some();
     match (request, cx.data.exchanges.settings(name)) {
-        _ if *name == ExchangeName::Default => return Err(Refusal::RESERVED_NAME),
+        _ if *name == ExchangeName::Default => return Err(Refusal::ReservedName),
         (ExchangeRequest::Declare(wanted), None) => create_exchange(cx, name, wanted)?,
         (ExchangeRequest::Declare(wanted), Some(existing)) if *wanted == existing => {
             if let ExchangeName::Named(own) = name {
                 renew_creation(cx, Resource::Exchange(own.clone()));
             }
         }
-        (ExchangeRequest::Declare(_), Some(_)) => return Err(Refusal::DECLARED_DIFFERENTLY),
-        (ExchangeRequest::Delete { .. }, _) if name.is_reserved() => return Err(Refusal::RESERVED_NAME),
-        (_, None) => return Ok(Reply::NOT_FOUND),
-        (ExchangeRequest::Delete { if_unused: true }, _) if is_in_use => return Err(Refusal::IN_USE),
+        (ExchangeRequest::Declare(_), Some(_)) => return Err(Refusal::DeclaredDifferently),
+        (ExchangeRequest::Delete { .. }, _) if name.is_reserved() => return Err(Refusal::ReservedName),
+        (_, None) => return Ok(Reply::NotFound),
+        (ExchangeRequest::Delete { if_unused: true }, _) if is_in_use => return Err(Refusal::InUse),
         (ExchangeRequest::Delete { .. }, _) => delete_exchanges(cx, vec![name.clone()]),
         (ExchangeRequest::Bind(binding), _) => add_binding(cx, &destination, binding)?,
         (ExchangeRequest::Unbind(binding), _) => remove_binding(cx, &destination, binding),
@@ -185,14 +183,14 @@ pub(crate) fn create_exchange(
 ) -> Result<(), Refusal> {
     let own = match name {
         ExchangeName::Named(own) if !name.is_reserved() => own,
-        _ => return Err(Refusal::RESERVED_NAME),
+        _ => return Err(Refusal::ReservedName),
     };
     if !(1..=QUEUE_NAME_BYTES_MAX).contains(&own.len()) {
         return Err(Refusal::Invalid);
     }
     let has_no_link_left = settings.alternate.is_some() && cx.index.exchanges.links >= Object::Link.cluster_max();
     if cx.data.exchanges.declared.len() >= Object::Exchange.cluster_max() || has_no_link_left {
-        return Err(Refusal::TOO_MANY_OBJECTS);
+        return Err(Refusal::TooManyObjects);
     }
     let cost = Cost::of_exchange(own, settings);
     check_account(cx, &cost)?;
@@ -206,7 +204,7 @@ pub(crate) fn create_exchange(
 /// The destination must exist. A queue's plain bindings do not belong here.
 pub(crate) fn add_binding(cx: &mut Apply<'_>, destination: &Destination, binding: &Binding) -> Result<(), Refusal> {
     binding.validate().map_err(|_| Refusal::Invalid)?;
-    let kind = cx.data.exchanges.settings(&binding.source).ok_or(Refusal::NO_SUCH_EXCHANGE)?.kind;
+    let kind = cx.data.exchanges.settings(&binding.source).ok_or(Refusal::NoSuchExchange)?.kind;
     if cx.data.exchanges.bindings.get(destination).is_some_and(|all| all.contains(binding)) {
         return Ok(());
     }
@@ -215,7 +213,7 @@ pub(crate) fn add_binding(cx: &mut Apply<'_>, destination: &Destination, binding
         || matches!(destination, Destination::Exchange(_)) && counts.links >= Object::Link.cluster_max()
         || kind == ExchangeKind::Headers && counts.header_bindings >= Object::HeaderBinding.cluster_max()
     {
-        return Err(Refusal::TOO_MANY_OBJECTS);
+        return Err(Refusal::TooManyObjects);
     }
     let cost = Cost::of_binding(kind, destination, binding);
     check_account(cx, &cost)?;

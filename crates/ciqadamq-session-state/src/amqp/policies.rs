@@ -170,7 +170,7 @@ pub(crate) fn change_policy(cx: &mut Apply<'_>, name: &PolicyName, policy: Optio
     let policies = cx.data.queue_policies.edit();
     let existed = policies.all.contains_key(name);
     match policy {
-        Some(_) if !existed && policies.all.len() >= POLICIES_MAX => return Err(Refusal::TOO_MANY_POLICIES),
+        Some(_) if !existed && policies.all.len() >= POLICIES_MAX => return Err(Refusal::TooManyPolicies),
         Some(policy) => policies.all.insert(name.clone(), Compiled::new(policy.clone())),
         None => drop(policies.all.remove(name)),
     }

@@ -156,23 +156,22 @@ pub fn queue_result(
     outcome: Result<Reply, Refusal>,
 ) -> Result<u64, QueueError> {
     Err(match (outcome, request) {
-        (Ok(Reply::NOT_FOUND), _) => QueueError::NotFound,
+        (Ok(Reply::NotFound), _) => QueueError::NotFound,
         (Ok(reply), _) => return Ok(reply.discarded_messages().unwrap_or(0) as u64),
-        (Err(Refusal::QUEUE_LOCKED), _) => QueueError::Locked,
-        (
-            Err(Refusal::DECLARED_DIFFERENTLY),
-            QueueRequest::Declare(wanted) | QueueRequest::DeclareFully(wanted, ..),
-        ) => QueueError::Differs(existing.and_then(|existing| existing.difference(wanted)).unwrap_or("arguments")),
-        (Err(Refusal::DECLARED_DIFFERENTLY), QueueRequest::DeclareWith(wanted)) => QueueError::Differs(
+        (Err(Refusal::QueueLocked), _) => QueueError::Locked,
+        (Err(Refusal::DeclaredDifferently), QueueRequest::Declare(wanted) | QueueRequest::DeclareFully(wanted, ..)) => {
+            QueueError::Differs(existing.and_then(|existing| existing.difference(wanted)).unwrap_or("arguments"))
+        }
+        (Err(Refusal::DeclaredDifferently), QueueRequest::DeclareWith(wanted)) => QueueError::Differs(
             existing.and_then(|existing| existing.difference(&wanted.settings)).unwrap_or("arguments"),
         ),
-        (Err(Refusal::NO_SUCH_EXCHANGE), QueueRequest::BindTo(binding)) => {
+        (Err(Refusal::NoSuchExchange), QueueRequest::BindTo(binding)) => {
             QueueError::NoExchange(binding.source.as_str().into())
         }
-        (Err(Refusal::IN_USE), QueueRequest::Consume { .. }) => QueueError::ExclusiveUse,
-        (Err(Refusal::IN_USE), _) => QueueError::InUse,
-        (Err(Refusal::QUEUE_NOT_EMPTY), _) => QueueError::NotEmpty,
-        (Err(Refusal::TOO_MANY_OBJECTS), _) => QueueError::TooMany,
+        (Err(Refusal::InUse), QueueRequest::Consume { .. }) => QueueError::ExclusiveUse,
+        (Err(Refusal::InUse), _) => QueueError::InUse,
+        (Err(Refusal::QueueNotEmpty), _) => QueueError::NotEmpty,
+        (Err(Refusal::TooManyObjects), _) => QueueError::TooMany,
         (Err(Refusal::Invalid), _) => {
             QueueError::Invalid("a name must have 1 to 255 bytes, and only a connection can own or consume".into())
         }

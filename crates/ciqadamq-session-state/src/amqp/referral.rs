@@ -15,7 +15,6 @@ use crate::{Delivery, Message, Owner, PayloadId, Reply, RoutingHeaders, ShareId,
 
 /// The creator of a queue, whose rights apply to the queue's dead letters.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Creator {
     /// Nobody has declared the queue since version 5.
     #[default]
@@ -38,7 +37,6 @@ pub struct Ticket {
 
 /// A dead letter that waits for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Referral {
     /// The ticket to pass to [`crate::Operation::Resolve`].
     pub ticket: Ticket,
@@ -52,7 +50,6 @@ pub struct Referral {
 
 /// The driver's response to a [`Referral`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Resolution {
     /// The address that the message was published to, and its priority. The state lacks them, because the queue had no
     /// dead-letter exchange then.

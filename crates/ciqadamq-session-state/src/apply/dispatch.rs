@@ -93,7 +93,7 @@ impl Apply<'_> {
             }
             SessionAction::Subscribe(subscription) => return sessions::subscribe(self, id, subscription),
             SessionAction::Unsubscribe(key) => return Ok(Reply::Existed(sessions::unsubscribe(self, id, key))),
-            SessionAction::Purge => return Ok(Reply::discarded(sessions::purge(self, id))),
+            SessionAction::Purge => return Ok(Reply::Discarded(sessions::purge(self, id))),
             SessionAction::Acknowledge(acks) => sessions::acknowledge(self, id, acks),
             SessionAction::Nack(ref declined) => sessions::decline(self, id, declined),
             SessionAction::Settle(ref settle) => amqp::settle(self, id, settle),

@@ -2,7 +2,6 @@
 
 /// Messages that one queue has discarded or refused for one cause.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Discard {
     /// The kind of queue.
     pub holder: HolderKind,
@@ -16,7 +15,6 @@ pub struct Discard {
 
 /// The kind of queue or account that a [`Discard`] is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum HolderKind {
     /// The queue of a session.
     Session,
@@ -32,7 +30,6 @@ pub enum HolderKind {
 
 /// Why a message is discarded or refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DiscardCause {
     /// The message's queue is full.
     QueueFull,

@@ -52,6 +52,24 @@ pub enum Reply {
     Duplicate,
     /// Whether the subscription or QoS 2 exchange existed before the command.
     Existed(bool),
+    /// The queue, exchange or group does not exist.
+    NotFound,
+    /// A purge or a deletion has discarded this many messages.
+    Discarded(usize),
+    /// A change to a work queue has applied to this many messages or lanes.
+    Handled(usize),
+}
+
+impl Reply {
+    /// The number in [`Self::Discarded`]. `None` if the command has found no queue.
+    pub fn discarded_messages(self) -> Option<usize> {
+        if let Self::Discarded(messages) = self { Some(messages) } else { None }
+    }
+
+    /// The number in [`Self::Handled`]. `None` if there is no such work queue.
+    pub fn handled_messages(self) -> Option<usize> {
+        if let Self::Handled(messages) = self { Some(messages) } else { None }
+    }
 }
 
 /// Why a command was not applied, or has no known result.
@@ -86,6 +104,28 @@ pub enum Refusal {
     NotEmpty,
     #[error("a backup is being restored")]
     Restoring,
+    #[error("the cluster has reached its limit of policies")]
+    TooManyPolicies,
+    #[error("the cluster has reached its limit of bans")]
+    TooManyBans,
+    #[error("a member of the group is not trusted")]
+    UntrustedMember,
+    #[error("the session may not join a declared group")]
+    MayNotJoin,
+    #[error("the source of the binding does not exist")]
+    NoSuchExchange,
+    #[error("the cluster or the user has no room for another queue, exchange or binding")]
+    TooManyObjects,
+    #[error("the queue or exchange exists with other arguments")]
+    DeclaredDifferently,
+    #[error("the queue has consumers, or the exchange has bindings")]
+    InUse,
+    #[error("the queue is not empty")]
+    QueueNotEmpty,
+    #[error("the queue is exclusive to another connection, or its exclusive flag differs")]
+    QueueLocked,
+    #[error("the name belongs to the server's exchanges")]
+    ReservedName,
 }
 
 /// Why the driver must close a connection.

@@ -5,11 +5,10 @@ use serde::{Deserialize, Serialize};
 
 /// A change to the group of a Shared Subscription.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum GroupChange {
     /// Creates the group, adopts it with its messages and members, or replaces its declaration.
     ///
-    /// [`crate::Reply::Existed`] says whether it was declared before. [`crate::Refusal::UNTRUSTED_MEMBER`] means that one of
+    /// [`crate::Reply::Existed`] says whether it was declared before. [`crate::Refusal::UntrustedMember`] means that one of
     /// its members is not trusted.
     Declare(GroupDeclaration),
     /// Ends any group. Its members lose their subscriptions, and their connections are closed.

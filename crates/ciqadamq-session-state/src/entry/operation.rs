@@ -13,13 +13,12 @@ use crate::{
 
 /// A change that a node proposes once version 3 is in force. It shares its sequence numbers with [`crate::Command`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Operation {
     /// CONNECT, with the client's Receive Maximum. Groups give the connection no more than that.
     Attach(Box<Attach>, NonZeroU16),
     /// [`crate::Request::Detach`] for a connection whose successor is about to attach. [`crate::Node`] proposes this.
     Yield(Handle, Detach, u64),
-    /// Discards a session's waiting messages. [`crate::Reply::Published`] has their number.
+    /// Discards a session's waiting messages. [`crate::Reply::Discarded`] has their number.
     Purge(Handle),
     /// Stores a message for later.
     Delay(Box<Delay>),
@@ -46,7 +45,7 @@ pub enum Operation {
     Suspend(Handle, bool),
     /// Forgets the presence of a userid that has no connection.
     ForgetPresence(Box<str>),
-    /// Discards the backlog of a group. [`crate::Reply::Published`] has the number of messages.
+    /// Discards the backlog of a group. [`crate::Reply::Discarded`] has the number of messages.
     PurgeGroup(SubscriptionKey),
     /// A change to an exchange.
     Exchange(Box<ExchangeCommand>),
@@ -88,7 +87,6 @@ pub enum Operation {
 
 /// The facts about a client that [`Attach`] lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Client {
     /// Receive Maximum.
     pub receive_max: NonZeroU16,
@@ -116,7 +114,6 @@ pub struct Leave {
 
 /// The fate of a message that a client has not taken. It does not count as an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Decline {
     /// The message is discarded.
     Discard,
@@ -126,7 +123,6 @@ pub enum Decline {
 
 /// A negative acknowledgement: a [`Decline`], or a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Nack {
     /// See [`Decline::Discard`].
     Discard,
@@ -199,7 +195,6 @@ pub struct RoutedMessage {
 
 /// A message with all its details. [`crate::Node::propose_message`] encodes it for any cluster version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Publication {
     /// With a list of users, one level of its topic is [`ciqadamq_core::USERID_LEVEL`], and it must not be retained.
     pub message: Message,
@@ -257,7 +252,6 @@ pub struct ListedUser {
 
 /// A change to a queue or an exchange, with the details of its author that earlier versions cannot carry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Management {
     /// The change.
     pub change: TopologyChange,

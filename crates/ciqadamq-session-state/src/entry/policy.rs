@@ -7,7 +7,6 @@ use crate::{ClusterSettings, Limits, Usage};
 
 /// The settings of cluster version 3. The order of the fields is part of the format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Policy {
     /// See [`ClusterSettings::overflow`].
     pub overflow: Overflow,
@@ -25,7 +24,6 @@ pub struct Policy {
 
 /// The action of a full store when a new message arrives.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Overflow {
     /// Refuses the message, unless all its recipients are online.
     #[default]
@@ -36,7 +34,6 @@ pub enum Overflow {
 
 /// The settings of cluster version 4. The order of the fields is part of the format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DeliveryPolicy {
     /// See [`ClusterSettings::affinity`].
     pub affinity: Option<Affinity>,
@@ -52,7 +49,6 @@ pub struct DeliveryPolicy {
 
 /// The settings of cluster version 5. The order of the fields is part of the format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AccountPolicy {
     /// See [`ClusterSettings::account_bytes`].
     pub account_bytes: u64,
@@ -74,7 +70,6 @@ impl AccountPolicy {
 
 /// The settings of cluster version 6. The order of the fields is part of the format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BackendPolicy {
     /// See [`ClusterSettings::abandoned_after_secs`].
     pub abandoned_after_secs: u32,
@@ -89,7 +84,6 @@ impl Default for BackendPolicy {
 
 /// The key by which a group keeps messages with one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Affinity {
     /// The Topic Name of the messages.
     Topic,

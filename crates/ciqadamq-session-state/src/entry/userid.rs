@@ -6,11 +6,10 @@ use serde::{Deserialize, Serialize};
 ///
 /// Later entries may have to complete it. See [`crate::State::is_logging_out`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum UseridChange {
     /// Ends its sessions without their Wills, and refuses the tokens that were issued until now.
     LogOut,
-    /// Logs it out, and refuses all its logins. [`crate::Refusal::TOO_MANY_BANS`] means that [`crate::BANS_MAX`] is reached.
+    /// Logs it out, and refuses all its logins. [`crate::Refusal::TooManyBans`] means that [`crate::BANS_MAX`] is reached.
     Ban,
     /// Ends a ban. The time of the logout stays.
     LiftBan,

@@ -42,7 +42,6 @@ pub struct VersionedEntry {
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Change {
     /// A record of version 1, and the sessions that it is meant for. Version 1 encodes only the record.
     Record(Record, Identities),
@@ -90,7 +89,6 @@ impl From<Record> for Change {
 /// The result of applying an entry.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[must_use]
-#[non_exhaustive]
 pub struct Applied {
     /// For the driver.
     pub effects: Effects,

@@ -12,7 +12,6 @@ use crate::{Millis, PayloadId, SessionId};
 
 /// An event about one message. It refers to the message's content, and has none of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MessageEvent {
     /// Whether this is a push event or a receipt.
     pub kind: MessageEventKind,
@@ -30,7 +29,6 @@ pub struct MessageEvent {
 
 /// The kind of a [`MessageEvent`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum MessageEventKind {
     /// No device has acknowledged the message.
     Push(PushReason),
@@ -40,7 +38,6 @@ pub enum MessageEventKind {
 
 /// Why a push event is published.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum PushReason {
     /// No connected device got the message.
     Offline,
@@ -54,7 +51,6 @@ pub enum PushReason {
 
 /// Why a session has lost a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum LossReason {
     /// Its queue was full.
     QueueFull,

@@ -16,7 +16,6 @@ const LAST_SEEN_SECS: u32 = 90 * 24 * 3600;
 
 /// The presence of one userid in the whole cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Presence {
     /// Whether the user is online. This agrees with the latest event, so it stays `true` during the grace period.
     pub online: bool,
@@ -28,7 +27,6 @@ pub struct Presence {
 
 /// The content of a message that the state publishes by itself. The order of fields and variants is part of the format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum UserEvent {
     /// The user's first device has connected, or the last one has left.
     Presence {

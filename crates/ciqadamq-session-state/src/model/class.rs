@@ -6,7 +6,6 @@ use crate::{Ack, Change, Retain, SessionId};
 
 /// How the log treats a change on its way into an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Class {
     /// The first cluster version that has the change in its present form.
     pub version: u16,
@@ -23,7 +22,6 @@ pub struct Class {
 
 /// When a change must be on disk before it is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SyncNeed {
     /// Only if its proposer asks for that.
     IfAsked,

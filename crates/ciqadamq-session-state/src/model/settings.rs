@@ -9,7 +9,6 @@ const DEFAULT_INPUT_MIN: Usage = Usage { messages: 10_000, bytes: 64 << 20 };
 ///
 /// [`Limits`] stands apart, because each entry carries it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClusterSettings {
     /// The action of a full store when a new message arrives.
     pub overflow: Overflow,

@@ -16,7 +16,6 @@ const FAIR_BYTES_PER_OLDEST: isize = 3;
 
 /// Whose turn a proposal takes, once [`crate::Node::take_turns`] is in force. Each submitter keeps its own order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Submitter {
     /// A connection. Its acknowledgements and its end take the same turns.
     Connection(ConnectionId),

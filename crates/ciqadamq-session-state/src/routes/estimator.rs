@@ -22,7 +22,6 @@ pub struct Estimator(Arc<Shared>);
 
 /// The subscriptions that match a topic. An estimate may count a session twice, or one that No Local excludes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Estimate {
     /// The unshared subscriptions of persistent sessions.
     pub unshared: u32,

@@ -2,7 +2,6 @@
 
 /// Something that a driver may do only from a certain cluster version on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Feature {
     /// A frame between nodes names the identities of its recipients.
     TargetIdentities,

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Applied, Blob, Discard, Effect, Notice, RaftGroupId, State, StreamNotice};
+use crate::{Applied, Blob, Discard, Effect, Notice, RaftGroupId, Refusal, Reply, State, StreamNotice};
 
 pub const GROUP: RaftGroupId = RaftGroupId(7);
 
@@ -92,6 +92,22 @@ fn describe_effect(effect: &Effect) -> String {
             format!("{client_id:?} {:?} {reason:?}", delivery.payload)
         }
         Effect::Notice(Notice::Ended { client_id, reason, .. }) => format!("{client_id} {reason:?}"),
+        Effect::Reply(sequence, result) => format!("{:?}", Effect::Reply(*sequence, as_recorded(*result))),
         other => format!("{other:?}"),
+    }
+}
+
+/// The logs have these results under the names that they shared up to version 2.8.0.
+fn as_recorded(result: Result<Reply, Refusal>) -> Result<Reply, Refusal> {
+    use Refusal::*;
+    match result {
+        Ok(Reply::NotFound) => Ok(Reply::Existed(false)),
+        Ok(Reply::Discarded(count) | Reply::Handled(count)) => Ok(Reply::Published(count)),
+        Err(TooManyPolicies | TooManyObjects) => Err(TooManySubscribers),
+        Err(TooManyBans | UntrustedMember | DeclaredDifferently | InUse) => Err(Conflict),
+        Err(MayNotJoin | QueueLocked | ReservedName) => Err(NotOwner),
+        Err(NoSuchExchange) => Err(OutOfOrder),
+        Err(QueueNotEmpty) => Err(NotEmpty),
+        other => other,
     }
 }

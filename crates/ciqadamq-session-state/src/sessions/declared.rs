@@ -30,18 +30,16 @@ pub(crate) fn change_group(cx: &mut Apply<'_>, key: &SubscriptionKey, change: &G
             Ok(reply)
         }
         (GroupChange::HandleFailed(state, action, places), id) => {
-            Ok(id.map_or(Reply::NOT_FOUND, |id| work::handle_failed(cx, id, *state, *action, places)))
+            Ok(id.map_or(Reply::NotFound, |id| work::handle_failed(cx, id, *state, *action, places)))
         }
-        (GroupChange::Adopt(origins), id) => Ok(id.map_or(Reply::NOT_FOUND, |id| work::adopt(cx, id, origins))),
-        (GroupChange::ResumeLanes(lanes), id) => {
-            Ok(id.map_or(Reply::NOT_FOUND, |id| work::resume_lanes(cx, id, lanes)))
-        }
+        (GroupChange::Adopt(origins), id) => Ok(id.map_or(Reply::NotFound, |id| work::adopt(cx, id, origins))),
+        (GroupChange::ResumeLanes(lanes), id) => Ok(id.map_or(Reply::NotFound, |id| work::resume_lanes(cx, id, lanes))),
         (GroupChange::EmptyLane(lane, places), id) => {
-            Ok(id.map_or(Reply::NOT_FOUND, |id| work::empty_lane(cx, id, *lane, places)))
+            Ok(id.map_or(Reply::NotFound, |id| work::empty_lane(cx, id, *lane, places)))
         }
-        (GroupChange::Delete, Some(id)) => Ok(Reply::discarded(delete(cx, id))),
-        (GroupChange::Delete, None) if forget_group(cx, key) => Ok(Reply::discarded(0)),
-        (GroupChange::Delete, None) => Ok(Reply::NOT_FOUND),
+        (GroupChange::Delete, Some(id)) => Ok(Reply::Discarded(delete(cx, id))),
+        (GroupChange::Delete, None) if forget_group(cx, key) => Ok(Reply::Discarded(0)),
+        (GroupChange::Delete, None) => Ok(Reply::NotFound),
     }
 }
 
@@ -109,7 +107,7 @@ fn declare(cx: &mut Apply<'_>, key: &SubscriptionKey, id: Option<ShareId>, decla
         return Err(Refusal::Invalid);
     }
     if id.is_some_and(|id| members(cx, id).any(|member| !member.may_join_declared())) {
-        return Err(Refusal::UNTRUSTED_MEMBER);
+        return Err(Refusal::UntrustedMember);
     }
     let was_declared = id.is_some_and(|id| is_declared(cx.data, id));
     set_declaration(cx, key, declaration);

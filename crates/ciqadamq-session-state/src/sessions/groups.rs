@@ -88,7 +88,7 @@ pub(crate) fn append_shared(cx: &mut Apply<'_>, id: ShareId, delivery: Delivery,
 
 pub(crate) fn purge_group(cx: &mut Apply<'_>, key: &SubscriptionKey) -> Outcome {
     let id = cx.index.shares.get(key).copied();
-    Ok(id.map_or(Reply::NOT_FOUND, |id| Reply::discarded(purge_share(cx, id, DiscardCause::Purged))))
+    Ok(id.map_or(Reply::NotFound, |id| Reply::Discarded(purge_share(cx, id, DiscardCause::Purged))))
 }
 
 /// Gives the backlog of a group or a queue to the connected members.

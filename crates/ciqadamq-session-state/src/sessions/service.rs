@@ -10,7 +10,6 @@ use crate::{DiscardCause, Millis, ShareId, State};
 /// How well one of the backend's queues is read. If several queues take the same message, the better served ones have
 /// precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Service {
     /// The queue has had no consumer for [`crate::ClusterSettings::abandoned_after_secs`].
     Abandoned,

@@ -233,7 +233,6 @@ impl Share {
 
 /// A group of a Shared Subscription, for listings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupSummary<'a> {
     /// Its filter and Share Name.
     pub key: &'a SubscriptionKey,

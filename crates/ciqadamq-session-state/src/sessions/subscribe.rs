@@ -46,7 +46,7 @@ pub(crate) fn subscribe(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscr
         return Err(Refusal::Invalid);
     }
     if !may_join(cx, id, key) {
-        return Err(Refusal::MAY_NOT_JOIN);
+        return Err(Refusal::MayNotJoin);
     }
     let existed = cx.data.sessions.get(&id).is_some_and(|session| session.find(key).is_ok());
     if !existed && options.limit.is_some_and(|limit| cx.index.has_subscribers(cx.data, &key.filter, limit as usize)) {

@@ -8,7 +8,6 @@ use crate::{Creator, Delivery, GroupDeclaration, Millis, QueueHolder, Session, S
 
 /// A group or a named queue.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct SharedQueue<'a> {
     /// The identifier, which is valid until the group or queue ends.
     pub id: ShareId,
@@ -37,7 +36,6 @@ pub struct SharedQueue<'a> {
 
 /// The messages that one user has waiting for the backend.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct SenderLoad<'a> {
     /// The user.
     pub userid: &'a str,

@@ -15,7 +15,6 @@ use crate::{Delivery, Limits, Millis, PayloadId, RaftGroupId, Session, ShareId, 
 
 /// A broken invariant. Each variant names the queue or the value.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Violation {
     #[error("the counts of {0} differ from a recount")]

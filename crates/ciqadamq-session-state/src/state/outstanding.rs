@@ -9,7 +9,6 @@ use crate::{PayloadId, ShareId, State};
 
 /// The messages that wait in a group or a named queue. Those of a work queue include the ones that its members hold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Outstanding {
     /// All of them.
     pub messages: u64,

@@ -6,7 +6,6 @@ use crate::{PayloadId, Session, ShareId, State, Usage};
 
 /// The messages of one group or named queue that are with its consumers.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Unacknowledged<'a> {
     /// Their number and size.
     pub load: Usage,

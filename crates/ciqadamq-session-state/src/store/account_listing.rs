@@ -10,7 +10,6 @@ use crate::{Limits, ShareId, State, Usage};
 
 /// The memory, resources and messages that one user holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Account {
     /// The user.
     pub userid: Box<str>,

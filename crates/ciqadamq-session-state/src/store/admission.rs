@@ -147,7 +147,6 @@ pub(crate) fn with_reserve(limit: u64, tenths: u64) -> u64 {
 /// The amounts at which the store's rules change. Each is reached by its messages or by its bytes. An amount is 0 if
 /// the store has no such limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Thresholds {
     /// A queue of this size is large.
     pub large_queue: Usage,

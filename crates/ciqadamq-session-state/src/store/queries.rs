@@ -14,7 +14,6 @@ const SORTED_MAX: usize = 1024;
 
 /// A queue that holds messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueSummary<'a> {
     /// The session, group, named queue or stream.
     pub holder: QueueHolder<'a>,
@@ -30,7 +29,6 @@ pub struct QueueSummary<'a> {
 
 /// The holder of a [`QueueSummary`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum QueueHolder<'a> {
     /// A session.
     Session(&'a Session),

@@ -11,7 +11,6 @@ use crate::{NodeId, SessionId, ShareId, Usage};
 
 /// The sessions that were last connected to one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Totals {
     /// Persistent sessions.
     pub persistent: u64,

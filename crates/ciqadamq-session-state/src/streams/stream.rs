@@ -17,7 +17,6 @@ use crate::{
 
 /// A report of something that has happened to many messages or sessions at once, for hooks, metrics and the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StreamNotice {
     /// A message has entered the streams of these filters.
     Queued(Vec<Box<str>>, Delivery),

@@ -60,7 +60,6 @@ pub struct SavedItems(Data);
 
 /// An item of a backup that needs cluster version 3 or later. These follow the [`Saved`] items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum SavedExtra {
     /// Some messages of the stream of a filter.
     Stream(Box<str>, Vec<Broadcast>),

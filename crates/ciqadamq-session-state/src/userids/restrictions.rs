@@ -15,7 +15,6 @@ pub(super) const LOGOUTS_MAX: usize = 1_000_000;
 
 /// What an administrator has decided about the logins of one userid.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Restriction {
     /// The start of its ban, if it is banned.
     pub banned_at: Option<Millis>,
@@ -75,7 +74,7 @@ impl Restrictions {
             return Ok(());
         }
         if self.bans.len() >= count_max {
-            return Err(Refusal::TOO_MANY_BANS);
+            return Err(Refusal::TooManyBans);
         }
         self.bans.insert(userid.into(), at);
         Ok(())
@@ -124,7 +123,7 @@ mod tests {
         let mut all = Restrictions::default();
         assert_eq!(
             ["ann", "ann", "bob"].map(|userid| all.ban(userid, 1, 1)),
-            [Ok(()), Ok(()), Err(Refusal::TOO_MANY_BANS)]
+            [Ok(()), Ok(()), Err(Refusal::TooManyBans)]
         );
         all.lift_ban("ann");
         assert_eq!(all.ban("bob", 2, 1), Ok(()));

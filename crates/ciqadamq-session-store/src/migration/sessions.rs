@@ -12,8 +12,8 @@ use tracing::error;
 
 use super::{Emit, OldStore};
 use crate::clock::now;
-use crate::subscription::decode_subscription;
 use crate::records::{MessageId, SessionRecord, SessionState, Stage};
+use crate::subscription::decode_subscription;
 
 /// No version had more stored messages in flight for one session.
 const IN_FLIGHT_MAX: usize = 32_768;

@@ -80,7 +80,9 @@ impl Server {
         let registry = Registry::new();
         runtime.block_on(async {
             *scx.extends.shared_subscription_mut().await = Box::new(Shares);
-            register(&scx, config, Egress::Possible, rules.clone(), principals.clone(), quota, &registry).await.unwrap();
+            register(&scx, config, Egress::Possible, rules.clone(), principals.clone(), quota, &registry)
+                .await
+                .unwrap();
             let listener = Builder::new().laddr(addr).reuseaddr(Some(true)).allow_anonymous(true).bind().unwrap();
             tokio::spawn(MqttServer::new(scx.clone()).listener(listener.tcp().unwrap()).build().run());
         });

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::NodeId;
-use ciqadamq_session_state::Millis;
 use ciqadamq_os::ticks::sleep_to_tick;
+use ciqadamq_session_state::Millis;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{FailedAction, FailedMessage, FailedPage, FailedState, OperationError, QueueQuery};
-use ciqadamq_session_state::{Feature, GroupChange, GroupSummary, Operation, State, SubscriptionKey};
 use ciqadamq_os::ticks::sleep_to_tick;
+use ciqadamq_session_state::{Feature, GroupChange, GroupSummary, Operation, State, SubscriptionKey};
 use tracing::warn;
 
 use super::groups::commit;

@@ -60,12 +60,10 @@ pub(super) async fn declare(
     match commit(replica, Operation::ChangeGroup(key.clone(), Box::new(declaration))).await {
         Ok(Reply::Existed(true)) => Ok(DeclareOutcome::Replaced),
         Ok(_) => Ok(DeclareOutcome::Declared),
-        Err(Failure::Refused(Refusal::UNTRUSTED_MEMBER)) => {
-            Ok(DeclareOutcome::UntrustedMember(replica.read(|state| {
-                let member = state.consumers_of(state.share(&key)?).find(|member| !member.may_join_declared())?;
-                Some(member.client_id.to_string())
-            })))
-        }
+        Err(Failure::Refused(Refusal::UntrustedMember)) => Ok(DeclareOutcome::UntrustedMember(replica.read(|state| {
+            let member = state.consumers_of(state.share(&key)?).find(|member| !member.may_join_declared())?;
+            Some(member.client_id.to_string())
+        }))),
         Err(failure) => Err(failure.into()),
     }
 }

@@ -1,7 +1,7 @@
 //! Finds one page of sessions in the replica.
 
-use ciqadamq_core::{Page, SessionDetails, SessionInfo, SessionQuery};
 use ciqadamq_core::jwt::redact;
+use ciqadamq_core::{Page, SessionDetails, SessionInfo, SessionQuery};
 use ciqadamq_session_state::{Millis, Session, State};
 
 use crate::base::env::AMQP_LISTENER;

@@ -29,7 +29,12 @@ impl Queues for Connections {
         self.sessions().replica().read(|state| state.queue_bindings(name).map(Into::into).collect())
     }
 
-    async fn change_queue(&self, on_behalf_of: Option<&str>, name: &str, request: QueueRequest) -> Result<QueueReply, QueueError> {
+    async fn change_queue(
+        &self,
+        on_behalf_of: Option<&str>,
+        name: &str,
+        request: QueueRequest,
+    ) -> Result<QueueReply, QueueError> {
         change(self.started().map_err(unavailable)?, on_behalf_of, name, request).await
     }
 

@@ -23,7 +23,7 @@ impl QueuePolicies for Connections {
     async fn change_policy(&self, name: PolicyName, policy: Option<QueuePolicy>) -> Result<bool, QueueError> {
         let replica = self.started().map_err(unavailable)?.replica();
         change(replica, Operation::SetPolicy(name, policy.map(Box::new))).await.map_err(|failure| match failure {
-            Failure::Refused(Refusal::TOO_MANY_POLICIES) => {
+            Failure::Refused(Refusal::TooManyPolicies) => {
                 QueueError::Invalid(format!("a cluster may have {POLICIES_MAX} policies"))
             }
             // Report this as invalid and not as unavailable, because a retry does not help.

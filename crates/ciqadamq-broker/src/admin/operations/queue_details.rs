@@ -1,7 +1,7 @@
 //! Describes the users of a group or a named queue, and the ways in which it can lose messages.
 
-use ciqadamq_core::{GroupDeclaration, OperationError, QueueConsumer, QueueDeclaration, QueueDetails, excerpt};
 use ciqadamq_core::jwt::redact;
+use ciqadamq_core::{GroupDeclaration, OperationError, QueueConsumer, QueueDeclaration, QueueDetails, excerpt};
 use ciqadamq_session_state::{Creator, Feature, Millis, Service, Session, ShareId, State, SubscriptionKey};
 
 use crate::admin::connections::Connections;

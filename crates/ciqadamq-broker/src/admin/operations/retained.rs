@@ -1,8 +1,8 @@
 //! Lists, reads and deletes Retained Messages, in the log or in a plugin.
 
 use ciqadamq_codec::from_qos;
-use ciqadamq_core::{ApplicationMessage, Page, RetainedInfo, topic_name_fault};
 use ciqadamq_core::jwt::redact;
+use ciqadamq_core::{ApplicationMessage, Page, RetainedInfo, topic_name_fault};
 use ciqadamq_session_state::{Millis, Retained};
 use rmqtt::Result;
 use rmqtt::types::{Retain, TopicName};

@@ -1,9 +1,9 @@
 //! The use of the store, its largest and oldest queues, the users' accounts, and its delayed messages.
 
+use ciqadamq_core::jwt::redact;
 use ciqadamq_core::{
     DelayedId, DelayedMessage, DelayedQuery, OperationError, Page, StoreAccount, StoreStatus, StoredQueue,
 };
-use ciqadamq_core::jwt::redact;
 use ciqadamq_session_state::{
     Account, Delayed, Operation, Overflow, PayloadId, QueueHolder, QueueSummary, Reply, State,
 };

@@ -74,7 +74,7 @@ impl Userids for Connections {
     async fn set_banned(&self, userid: &UserId, is_banned: bool) -> Result<(), OperationError> {
         let wanted = if is_banned { UseridChange::Ban } else { UseridChange::LiftBan };
         change(self.started()?.replica(), userid.as_str(), wanted).await.map_err(|failure| match failure {
-            Failure::Refused(Refusal::TOO_MANY_BANS) => {
+            Failure::Refused(Refusal::TooManyBans) => {
                 let reason = format!("cannot be set, because {BANS_MAX} userids are banned; lift some bans first");
                 OperationError::Invalid { index: 0, field: "disabled", reason }
             }

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use ciqadamq_core::filter_matches;
-use ciqadamq_session_state::{self as state, Millis, State};
 use ciqadamq_gate::transfer::SMALL_BYTES;
+use ciqadamq_session_state::{self as state, Millis, State};
 use rmqtt::types::{QoS, Subscribe};
 
 /// Approximate memory of a skipped topic, apart from its name.

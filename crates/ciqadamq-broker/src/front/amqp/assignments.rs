@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ciqadamq_core::{Assignment, DeathReason, PayloadReader, QueueError, QueueProgress, Settlement, StoredMessage};
-use ciqadamq_session_state::Delivery;
 use ciqadamq_gate::transfer::SMALL_BYTES;
+use ciqadamq_session_state::Delivery;
 use rmqtt::types::{Publish, Reason};
 
 use super::QueueClient;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{AnnexReader, Provenance, StoredMessage};
-use ciqadamq_session_state::{Creator, Operation, Referral, Resolution, ShareId, State, Submitter};
 use ciqadamq_os::ticks::{next_tick, sleep_to_tick};
+use ciqadamq_session_state::{Creator, Operation, Referral, Resolution, ShareId, State, Submitter};
 use rmqtt::types::Publish;
 use tokio::time::timeout_at;
 use tracing::debug;

@@ -27,7 +27,7 @@ impl QueueClient {
         priority: u8,
     ) -> Result<(), QueueError> {
         self.check_routing_key(&routing.address.key)?;
-        let Publication { message, reaches_mqtt, expiry_millis, annex, is_confirmed } = publication;
+        let Publication { message, reaches_mqtt, expiry_millis, annex, is_confirmed, .. } = publication;
         let broker = self.broker.clone();
         let replica = broker.replica();
         self.check_publisher().await?;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::WorkSettings;
+use ciqadamq_os::ticks::sleep_to_tick;
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{
     Feature, GroupChange, GroupDeclaration, Handle, Operation, Request, Session, SessionIdentity, State,
     SubscriptionKey,
 };
-use ciqadamq_os::ticks::sleep_to_tick;
 use futures::future::join_all;
 use tracing::debug;
 

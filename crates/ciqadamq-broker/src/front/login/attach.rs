@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciqadamq_codec::{encode_connection, encode_details};
-use ciqadamq_core::{AUDIT, Claim, Identity, Principal, ServiceAction, ServiceRefusal, excerpt};
 use ciqadamq_core::jwt::redact;
-use ciqadamq_protocol::code;
+use ciqadamq_core::{AUDIT, Claim, Identity, Principal, ServiceAction, ServiceRefusal, excerpt};
 use ciqadamq_os::resources::Usage;
+use ciqadamq_protocol::code;
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{self as state, Attach, CloseReason, Detach, Epoch, Refusal, Token, Will};
 use rmqtt::acl::AuthInfo;

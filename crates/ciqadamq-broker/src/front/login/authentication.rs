@@ -4,8 +4,8 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_core::{LoginVerdict, Principal, login_tag};
 use ciqadamq_core::jwt::is_security_event;
+use ciqadamq_core::{LoginVerdict, Principal, login_tag};
 use ciqadamq_protocol::code;
 use rmqtt::codec::v3;
 use rmqtt::types::{ConnectAckReason, ConnectInfo};

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use ciqadamq_core::{AUDIT, excerpt};
 use ciqadamq_core::jwt::{redact, reveals_token};
+use ciqadamq_core::{AUDIT, excerpt};
 use ciqadamq_protocol::{Violation, code};
 use rmqtt::types::Id;
 use tracing::{debug, warn};

@@ -5,8 +5,8 @@ use std::num::NonZeroU16;
 use std::task::Poll;
 
 use ciqadamq_core::AUDIT;
-use ciqadamq_session_state::Detach;
 use ciqadamq_gate::transfer::SMALL_BYTES;
+use ciqadamq_session_state::Detach;
 use rmqtt::inflight::{MomentStatus, OutInflightMessage};
 use rmqtt::types::{QoS, Reason};
 use tracing::{debug, warn};

@@ -4,9 +4,9 @@ use std::num::NonZeroU16;
 
 use ciqadamq_codec::to_qos;
 use ciqadamq_core::FailureReason;
+use ciqadamq_gate::transfer::SMALL_BYTES;
 use ciqadamq_protocol::Millis;
 use ciqadamq_session_state::{self as state, Feature, Nack, PACKET_IDS, PayloadId};
-use ciqadamq_gate::transfer::SMALL_BYTES;
 use rmqtt::types::{HashMap, QoS};
 use tracing::error;
 

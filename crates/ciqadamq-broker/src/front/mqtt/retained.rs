@@ -1,7 +1,7 @@
 //! Reads the next Retained Messages of a cursor into the mailbox, just before they are written.
 
-use ciqadamq_session_state::Millis;
 use ciqadamq_gate::transfer::SMALL_BYTES;
+use ciqadamq_session_state::Millis;
 use rmqtt::types::{QoS, Subscribe};
 
 use super::large::{Large, Origin};

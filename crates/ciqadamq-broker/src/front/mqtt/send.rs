@@ -4,9 +4,9 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ciqadamq_gate::transfer::SMALL_BYTES;
 use ciqadamq_protocol::{Expiry, Outgoing};
 use ciqadamq_session_state::Millis;
-use ciqadamq_gate::transfer::SMALL_BYTES;
 use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
 
 use super::Client;

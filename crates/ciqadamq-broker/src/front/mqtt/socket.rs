@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ciqadamq_core::PayloadReader;
+use ciqadamq_gate::transfer::{Parts, Wire};
 use ciqadamq_gate::{CloseReason, Stream};
 use ciqadamq_protocol::code::PACKET_TOO_LARGE;
 use ciqadamq_protocol::{Config, Connection, Millis, Outgoing, TooLarge};
-use ciqadamq_gate::transfer::{Parts, Wire};
 use rmqtt::types::Reason;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Semaphore;

@@ -10,9 +10,9 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes};
 use ciqadamq_core::PayloadReader;
+use ciqadamq_gate::transfer::SMALL_BYTES;
 use ciqadamq_session_log::{Bookmark, Payload};
 use ciqadamq_session_state::Blob;
-use ciqadamq_gate::transfer::SMALL_BYTES;
 use futures::FutureExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, spawn_blocking};

@@ -93,7 +93,7 @@ pub(super) fn try_finish(cx: &mut Apply<'_>, id: ShareId) -> bool {
 }
 
 pub(in crate::sessions) fn adopt(cx: &mut Apply<'_>, id: ShareId, origins: &[Origin]) -> Reply {
-    let Some(mut free) = free_places(cx.data, id) else { return Reply::NOT_FOUND };
+    let Some(mut free) = free_places(cx.data, id) else { return Reply::NotFound };
     let lanes: BTreeMap<_, _> = origins.iter().map(|origin| (origin.copy, origin.lane)).collect();
     let end = free.end;
     let mut waiting = Vec::new();
@@ -121,7 +121,7 @@ pub(in crate::sessions) fn adopt(cx: &mut Apply<'_>, id: ShareId, origins: &[Ori
     let adopted = (end - free.end) as usize;
     continue_with(cx.data, id, free);
     cx.changed_shares.insert(id);
-    Reply::handled(adopted)
+    Reply::Handled(adopted)
 }
 
 /// Takes a message that comes back from an attempt which the scheduler has not followed.

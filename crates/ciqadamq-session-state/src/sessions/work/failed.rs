@@ -42,16 +42,6 @@ impl State {
         work.scheduler.failing(held.job()?.place)
     }
 
-    /// Whether a held message is from an open work queue, while the closed one `other` has unparked messages in its lane.
-    #[deprecated(since = "2.8.0", note = "use `State::work_lanes`")]
-    pub fn has_lane_elsewhere(&self, other: ShareId, held: &Delivery) -> bool {
-        let work = self.data.shares.get(&other).and_then(|group| group.work.as_ref());
-        let has_lane = work.zip(held.job()).is_some_and(|(work, job)| work.scheduler.has_lane(job.lane));
-        let declaration = |id| self.data.shares.get(&id).and_then(|group| group.declaration);
-        let is_closed = |id| declaration(id).is_some_and(|declaration| declaration.is_closed);
-        has_lane && is_closed(other) && held.source().is_some_and(|source| !is_closed(source.share))
-    }
-
     /// The message whose age shows how far the consumers of a group or a queue are behind. In a work queue, that is none
     /// that is parked or waits because of a failure. It may be one that a reader inside the broker holds.
     pub fn oldest_due(&self, id: ShareId) -> Option<Delivery> {
@@ -79,10 +69,10 @@ pub(in crate::sessions) fn handle_failed(
     action: FailedAction,
     places: &[u64],
 ) -> Reply {
-    let Some(scheduler) = scheduler(cx.data, id) else { return Reply::NOT_FOUND };
+    let Some(scheduler) = scheduler(cx.data, id) else { return Reply::NotFound };
     cx.changed_shares.insert(id);
     if action == FailedAction::Retry {
-        return Reply::handled(places.iter().filter(|place| scheduler.retry(state, **place)).count());
+        return Reply::Handled(places.iter().filter(|place| scheduler.retry(state, **place)).count());
     }
     let deleted: Vec<_> = places.iter().copied().filter(|place| scheduler.delete(state, *place)).collect();
     remove_deleted(cx, id, &deleted)
@@ -99,5 +89,5 @@ pub(super) fn remove_deleted(cx: &mut Apply<'_>, id: ShareId, deleted: &[u64]) -
         }
     }
     trace_shared(cx, id, DiscardCause::Purged, deleted.len());
-    Reply::handled(deleted.len())
+    Reply::Handled(deleted.len())
 }

@@ -12,7 +12,6 @@ use crate::{Delivery, Millis, Reply, ShareId, State};
 
 /// One lane of a work queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LaneStatus {
     /// Its [number](Delivery::work_lane).
     pub id: u64,
@@ -66,19 +65,19 @@ impl State {
 }
 
 pub(in crate::sessions) fn resume_lanes(cx: &mut Apply<'_>, id: ShareId, lanes: &[u64]) -> Reply {
-    let Some(scheduler) = scheduler(cx.data, id) else { return Reply::NOT_FOUND };
+    let Some(scheduler) = scheduler(cx.data, id) else { return Reply::NotFound };
     cx.changed_shares.insert(id);
     let mut resumed = 0;
     for &lane in lanes {
         resumed += usize::from(scheduler.wait_end(lane).is_some());
         scheduler.resume(lane);
     }
-    Reply::handled(resumed)
+    Reply::Handled(resumed)
 }
 
 pub(in crate::sessions) fn empty_lane(cx: &mut Apply<'_>, id: ShareId, lane: LaneId, places: &[Place]) -> Reply {
     let deleted: Vec<_> = places.iter().copied().filter(|place| is_from(cx.data, id, lane, *place)).collect();
-    let Some(scheduler) = scheduler(cx.data, id) else { return Reply::NOT_FOUND };
+    let Some(scheduler) = scheduler(cx.data, id) else { return Reply::NotFound };
     cx.changed_shares.insert(id);
     deleted.iter().for_each(|place| scheduler.delete_from(lane, *place));
     remove_deleted(cx, id, &deleted)

@@ -9,7 +9,6 @@ use crate::{Delivery, Millis, Session, SessionId, ShareId, State, StreamNotice};
 
 /// A member of a work queue whose attempts have failed since its latest success, also over several connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FailingMember<'a> {
     /// The Client Identifier of its latest failure.
     pub client_id: &'a str,

@@ -97,9 +97,7 @@ impl Owners {
             // A native user may not use dead-lettering.
             None => false,
         };
-        Ok(may_use_keys
-            && !has_reserved_origin
-            && admission.may_publish(&user, NO_CLIENT_ID, &key.replace('.', "/")))
+        Ok(may_use_keys && !has_reserved_origin && admission.may_publish(&user, NO_CLIENT_ID, &key.replace('.', "/")))
     }
 
     /// Whether the owner of a delayed message may still publish it. A changed password does not cancel it.
