@@ -14,7 +14,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-/// A copy of one directory of `stores.tar.gz`.
+/// A copy of a saved store.
 struct Saved {
     dir: PathBuf,
     _root: TempDir,
@@ -22,7 +22,16 @@ struct Saved {
 
 impl Saved {
     fn new(name: &str) -> Self {
-        let root = extract("src/tests/stores.tar.gz", &[name]);
+        Self::from_archive("src/tests/stores.tar.gz", name)
+    }
+
+    /// A log without a store.
+    fn log(name: &str) -> Self {
+        Self::from_archive("src/tests/logs.tar.gz", name)
+    }
+
+    fn from_archive(archive: &str, name: &str) -> Self {
+        let root = extract(archive, &[name]);
         Self { dir: root.path().join(name), _root: root }
     }
 

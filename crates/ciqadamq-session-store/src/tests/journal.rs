@@ -39,7 +39,7 @@ proptest! {
 
     #[test]
     fn losing_any_unsynced_pages_is_not_damage(kept in prop::collection::vec(any::<bool>(), 16)) {
-        let log = Saved::new("log-unsynced");
+        let log = Saved::log("log-unsynced");
         let (count, offset) = durable(&log);
         change_at(&log, offset, |bytes, first| {
             for (at, byte) in bytes.iter_mut().enumerate().skip(first) {
@@ -55,7 +55,7 @@ proptest! {
 
     #[test]
     fn a_flipped_bit_in_a_durable_frame_is_damage(place in any::<prop::sample::Index>(), bit in 0..8u8) {
-        let log = Saved::new("log-synced");
+        let log = Saved::log("log-synced");
         let offset = place.index(durable(&log).1 as usize) as u64;
         change_at(&log, offset, |bytes, at| bytes[at] ^= 1 << bit);
         let outcome = replayed(&log);
@@ -65,7 +65,7 @@ proptest! {
 
 #[test]
 fn unsynced_frames_that_have_survived_are_read() {
-    let log = Saved::new("log-unsynced");
+    let log = Saved::log("log-unsynced");
     assert!(durable(&log).0 < 29);
     assert_eq!(replayed(&log).unwrap(), Vec::from_iter(0..29));
 }
@@ -73,7 +73,7 @@ fn unsynced_frames_that_have_survived_are_read() {
 /// The third frame holds frame heads with another store's id and correct offsets. They claim that the second is durable.
 #[test]
 fn a_frame_forged_in_a_payload_is_ignored() {
-    let log = Saved::new("log-forged");
+    let log = Saved::log("log-forged");
     change_at(&log, durable(&log).1, |bytes, at| bytes[at + FRAME] ^= 1);
     assert_eq!(replayed(&log).unwrap(), [1]);
 }
@@ -81,7 +81,7 @@ fn a_frame_forged_in_a_payload_is_ignored() {
 /// The sync of the second frame has failed, and the store has gone on in a new segment.
 #[test]
 fn a_gap_from_a_failed_fsync_ends_the_log() {
-    let log = Saved::new("log-gap");
+    let log = Saved::log("log-gap");
     assert_eq!(replayed(&log).unwrap(), [1, 2, 3, 4]);
     change_at(&log, durable(&log).1, |bytes, at| bytes[at..].fill(0));
     assert_eq!(replayed(&log).unwrap(), [1]);
@@ -89,7 +89,7 @@ fn a_gap_from_a_failed_fsync_ends_the_log() {
 
 #[test]
 fn a_log_of_another_version_is_named() {
-    let log = Saved::new("log-forged");
+    let log = Saved::log("log-forged");
     change_at(&log, 0, |bytes, _| {
         bytes[8..12].copy_from_slice(&1u32.to_le_bytes());
         let sum = crc32fast::hash(&bytes[..HEADER_FIRST - 4]);
