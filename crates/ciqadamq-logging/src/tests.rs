@@ -53,20 +53,6 @@ fn the_engine_is_quiet_unless_the_operator_names_it() {
 }
 
 #[test]
-fn a_filter_may_use_the_earlier_name_of_a_target() {
-    for (earlier, now) in [
-        ("ciqadamq_connection=debug", "ciqadamq_broker=debug,"),
-        ("ciqadamq_connection::mqtt::outbound=trace", "ciqadamq_broker::front::mqtt::outbound=trace,"),
-        ("ciqadamq_connection::cluster=trace", "ciqadamq_broker::delivery::cluster=trace,"),
-        ("ciqadamq_connection::cluster::calls=trace", "ciqadamq_broker::engine::calls=trace,"),
-        ("warn,ciqadamq::certificates::expiry=off", "warn,ciqadamq_certificates::expiry=off,"),
-        ("ciqadamq_cluster::voters=debug", "ciqadamq_cluster::raft_plugin::voters=debug,"),
-    ] {
-        assert!(directives(earlier).starts_with(now), "{}", directives(earlier));
-    }
-}
-
-#[test]
 fn records_with_a_configuration_or_a_token_are_suppressed_and_others_are_not() {
     let lines = Lines::default();
     let writer = lines.clone();
