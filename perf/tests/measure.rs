@@ -135,7 +135,8 @@ fn no_broker_outlives_a_measurement_that_is_ended() {
         let children = || fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
         wait("no broker is started", &|| !children().is_empty());
         let broker = children().trim().to_owned();
-        assert!(Command::new("kill").args([signal, &pid.to_string()]).status().unwrap().success());
+        // A bare Debian has only the shell's own `kill`.
+        assert!(Command::new("sh").args(["-c", &format!("kill {signal} {pid}")]).status().unwrap().success());
         assert!(!measurement.wait().unwrap().success());
         wait("the broker lives on", &|| {
             let stat = fs::read_to_string(format!("/proc/{broker}/stat")).unwrap_or_default();

@@ -21,8 +21,9 @@ impl Server {
         let mut command = programs::find("mosquitto");
         let [addr] = free_addresses();
         let config = NamedTempFile::new().unwrap();
-        fs::write(&config, format!("listener {} {}\nallow_anonymous true\n{settings}", addr.port(), addr.ip()))
-            .unwrap();
+        let listener = format!("listener {} {}", addr.port(), addr.ip());
+        // Under root, Mosquitto would otherwise change its user, which needs a privilege.
+        fs::write(&config, format!("user root\n{listener}\nallow_anonymous true\n{settings}")).unwrap();
         let process = Process::start(command.arg("-c").arg(config.path()));
         eventually("Mosquitto listens", || TcpStream::connect(addr).ok());
         Self { addr, _process: process }

@@ -51,8 +51,9 @@ impl Nginx {
             .replace("/etc/nginx/tls/key.pem", &format!("{path}/key"))
             .replace("http {", &format!("http {{ access_log off; {}", own_files.concat()));
         fs::write(dir.path().join("nginx.conf"), config).unwrap();
-        // Without a master process, there is only one process to kill.
-        let settings = format!("daemon off; master_process off; pid {path}/pid;");
+        // Without a master process, there is only one process to kill. Under root, nginx would give its files to
+        // another user, which needs a privilege.
+        let settings = format!("daemon off; master_process off; user root; pid {path}/pid;");
         let mut command = programs::find("nginx");
         command.args(["-e", "stderr", "-c", &format!("{path}/nginx.conf"), "-g", &settings]);
         let (app_url, browser_url) = (format!("mqtts://{apps}"), format!("wss://{browsers}/mqtt"));

@@ -134,7 +134,8 @@ impl Node {
         let mut nsenter = programs::find("nsenter");
         nsenter.arg(format!("--target={}", self.process.id())).args(["--net", "--mount", "--root", "--wd"]);
         nsenter.args([format!("--setuid={USER}"), format!("--setgid={USER}")]);
-        nsenter.args(["env", "-i", "CIQADAMQ_CONFIG=/etc/ciqadamq/ciqadamq.toml"]).args(&self.variables);
+        // The directories of `PATH` are outside the container.
+        nsenter.args(["/usr/bin/env", "-i", "CIQADAMQ_CONFIG=/etc/ciqadamq/ciqadamq.toml"]).args(&self.variables);
         nsenter.arg("/image/ciqadamq").args(words.split(' '));
         nsenter
     }

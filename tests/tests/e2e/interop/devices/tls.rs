@@ -44,7 +44,7 @@ fn start_mosquitto<'a>(dir: &'a Path, more: &str) -> (Server, Site<'a>) {
     let [tls] = free_addresses();
     let (port, path) = (tls.port(), dir.display());
     let listener = format!("listener {port} 127.0.0.1\ncertfile {path}/cert\nkeyfile {path}/key\n{more}");
-    let server = Server::start(&format!("user root\n{listener}"));
+    let server = Server::start(&listener);
     eventually("Mosquitto listens for TLS", || TcpStream::connect(tls).ok());
     let site = Site { dir, tcp: server.addr(), tls, login: Connect::new(Version::V311, Link::Tcp, "device") };
     (server, site)

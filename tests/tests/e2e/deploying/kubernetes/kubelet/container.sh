@@ -32,5 +32,7 @@ for mount in $mounts; do
   mount --bind -o "${rest#*:}" "$source" "$root${rest%:*}"
 done
 
-exec chroot "$root" setpriv --reuid="$user" --regid="$user" --clear-groups --no-new-privs --bounding-set=-all \
-  env -i -C /var/lib/ciqadamq PATH=/image CIQADAMQ_CONFIG=/etc/ciqadamq/ciqadamq.toml $variables ciqadamq "$@"
+# The directories of PATH are outside the new root.
+setpriv=$(realpath "$(command -v setpriv)")
+exec chroot "$root" "$setpriv" --reuid="$user" --regid="$user" --clear-groups --no-new-privs --bounding-set=-all \
+  /usr/bin/env -i -C /var/lib/ciqadamq PATH=/image CIQADAMQ_CONFIG=/etc/ciqadamq/ciqadamq.toml $variables ciqadamq "$@"
