@@ -10,18 +10,21 @@ use std::time::{Duration, Instant};
 
 use crate::broker::{Broker, Signal, random_token};
 use crate::detour::Detour;
-use crate::free_addresses;
 use crate::http::HttpError;
 use crate::options::{BrokerOptions, Toml};
 use crate::site::{Site, SiteOptions};
 use crate::wait::{eventually, pause_since};
 use crate::zones::Zones;
+use crate::{free_addresses, programs};
 
 pub use links::Partition;
 pub use members::Role;
 
 /// How long a cluster may take to form, or to recover. Development builds on a busy machine are slow.
 const FORMED: Duration = Duration::from_secs(90);
+
+const NEEDS_PACKET_FILTER: &str =
+    "this test needs root and iptables; declare PACKET_FILTER in xtask/src/requirements.rs";
 
 /// A cluster of brokers; node `n` is `cluster[n]`, from 1.
 #[derive(Debug)]
@@ -270,8 +273,12 @@ impl Cluster {
     }
 
     /// Whether nodes can be partitioned. The packet filters identify nodes by their Unix users, which needs root.
+    ///
+    /// # Panics
+    /// As [`programs::optional`] does.
+    #[track_caller]
     pub fn can_cut(&self) -> bool {
-        self.cuts.is_some() || self.zones.is_some()
+        programs::optional("PACKET_FILTER", self.cuts.is_some() || self.zones.is_some())
     }
 
     /// Partitions a node from all others in both directions. Its clients still reach it, but outside zones
@@ -282,7 +289,7 @@ impl Cluster {
     pub fn cut_off(&mut self, n: u8) {
         match &self.zones {
             Some(zones) => zones.set_partitioned(n, true),
-            None => self.cuts.as_mut().expect("this test needs root and iptables").cut(n),
+            None => self.cuts.as_mut().expect(NEEDS_PACKET_FILTER).cut(n),
         }
     }
 
@@ -370,7 +377,7 @@ impl Cuts {
 
     fn filter(&self, action: &str, n: u8) -> bool {
         let uid = self.uid(n).to_string();
-        let Some(iptables) = crate::programs::locate("iptables") else { return false };
+        let Some(iptables) = programs::locate("iptables") else { return false };
         let mut command = std::process::Command::new(iptables);
         command.args(["-w", action, "OUTPUT", "-o", "lo", "-p", "tcp", "-m", "owner", "--uid-owner", &uid]);
         command.args(["-m", "multiport", "--ports", &self.ports, "-j", "DROP"]);

@@ -1,15 +1,15 @@
 //! External clients and servers. A test fails if its program is missing.
 //!
-//! `cargo xtask test` skips such tests, using the list in `xtask/src/requirements.rs`.
+//! `cargo xtask test` skips such tests, using the list in `xtask/src/requirements.rs`. It gives a test only the programs
+//! in that list, through `PATH` and the tools' variables, so no helper may look anywhere else.
 
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Looks for a program on `PATH`, then in the `sbin` directories, which an ordinary user's `PATH` may lack.
+/// Looks for a program on `PATH`.
 pub fn locate(program: &str) -> Option<PathBuf> {
     env::split_paths(&env::var_os("PATH").unwrap_or_default())
-        .chain(["/usr/local/sbin", "/usr/sbin", "/sbin"].map(PathBuf::from))
         .map(|dir| dir.join(format!("{program}{}", env::consts::EXE_SUFFIX)))
         .find(|path| path.is_file())
 }
@@ -18,8 +18,26 @@ pub fn locate(program: &str) -> Option<PathBuf> {
 ///
 /// # Panics
 /// If the program is not installed.
+#[track_caller]
 pub fn find(program: &str) -> Command {
-    Command::new(locate(program).unwrap_or_else(|| panic!("this test needs `{program}`; see CONTRIBUTING.md")))
+    let Some(path) = locate(program) else {
+        panic!("this test needs `{program}` on PATH; declare it in xtask/src/requirements.rs");
+    };
+    Command::new(path)
+}
+
+/// Returns `is_available`, for a test that covers less without this requirement.
+///
+/// # Panics
+/// If the requirement is missing although `CIQADAMQ_REQUIRE_CLIENTS=1`, because CI must cover everything.
+#[track_caller]
+pub fn optional(requirement: &str, is_available: bool) -> bool {
+    let is_required = env::var("CIQADAMQ_REQUIRE_CLIENTS").is_ok_and(|value| value == "1");
+    assert!(
+        is_available || !is_required,
+        "this test covers less without {requirement}; add it to OPTIONAL in xtask/src/requirements.rs"
+    );
+    is_available
 }
 
 /// Python with paho-mqtt: `CIQADAMQ_PYTHON`, or else `python3`.

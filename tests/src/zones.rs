@@ -131,7 +131,7 @@ impl Drop for Visit {
 }
 
 fn ip(arguments: &str) -> io::Result<()> {
-    let program = programs::locate("ip").ok_or_else(|| io::Error::other("`ip` is not installed"))?;
+    let program = programs::locate("ip").ok_or_else(|| io::Error::other("`ip` is not on PATH"))?;
     let output = std::process::Command::new(program).args(arguments.split(' ')).output()?;
     if output.status.success() {
         return Ok(());

@@ -8,7 +8,7 @@ use crate::cargo::{TEST_FEATURES, cargo, cmake, execute};
 use crate::phases::Phases;
 use crate::requirements::Setup;
 use crate::slow_checks::{Check, Plan};
-use crate::suite::Suite;
+use crate::suite::{self, Suite};
 use crate::targets::Selection;
 use crate::workspace::{self, BROKER, END_TO_END, Package};
 use crate::{changed, fuzz, inventory, lint, perf, plugins, simulate};
@@ -104,8 +104,7 @@ fn run_all(phases: &Phases, with_checks: bool, plan: &Plan) {
             }
         });
         suite.run(&setup, phases);
-        let skips = setup.skipped().flat_map(|pattern| ["--skip", pattern]);
-        phases.run("load generator tests", || execute(perf::tests()?.arg("--").args(skips)));
+        phases.run("load generator tests", || suite::test_load_generator(&setup));
         if plan.runs(Check::Fuzzers) {
             phases.run("fuzz", || fuzz::run(&fuzz::Args::short()));
         }
@@ -127,7 +126,7 @@ fn run_matching(phases: &Phases, packages: &[Package], args: &Args) {
 }
 
 fn run_without_programs(phases: &Phases, build: impl FnOnce() -> anyhow::Result<Vec<Suite>>) {
-    let setup = Setup::without_requirements();
+    let Some(setup) = phases.run("prepare the runner", Setup::without_requirements) else { return };
     for suite in phases.run("build", build).unwrap_or_default() {
         suite.run(&setup, phases);
     }

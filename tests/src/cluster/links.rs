@@ -1,6 +1,6 @@
 //! Partitions of single links, in one direction or both. Clients and the test still reach every node.
 
-use super::{Cluster, ip};
+use super::{Cluster, NEEDS_PACKET_FILTER, ip};
 use crate::programs;
 
 /// Packet filters between nodes. Dropping the value removes them.
@@ -17,7 +17,7 @@ impl Cluster {
     /// Without the right to use `iptables`.
     #[track_caller]
     pub fn block_calls(&self, pairs: &[(u8, u8)]) -> Partition {
-        let cuts = self.cuts.as_ref().expect("this test needs root and iptables");
+        let cuts = self.cuts.as_ref().expect(NEEDS_PACKET_FILTER);
         let mut partition = Partition { rules: Vec::new() };
         for &(caller, callee) in pairs {
             // A socket that its process has closed has no owner, but the kernel still retransmits its data.

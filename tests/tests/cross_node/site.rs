@@ -109,7 +109,8 @@ impl Site {
         });
         let brokers = || cluster.ids().map(|n| &cluster[n]);
         let nodes = brokers().map(|b| Node { door: Door { tcp: b.tcp, ws: b.ws }, rest: b.rest.clone() }).collect();
-        let haproxy = programs::locate("haproxy").map(|_| ciqadamq_tests::Front::start(brokers(), None));
+        let has_haproxy = programs::optional("HAProxy", programs::locate("haproxy").is_some());
+        let haproxy = has_haproxy.then(|| ciqadamq_tests::Front::start(brokers(), None));
         let ip = HAPROXY_SOURCE.parse().unwrap();
         let front = haproxy.as_ref().map(|haproxy| Front { door: Door { tcp: haproxy.tcp, ws: haproxy.ws }, ip });
         let local = Some(Local { cluster: Mutex::new(cluster), _haproxy: haproxy });

@@ -18,13 +18,14 @@ pub fn one(cluster: &mut Cluster, hosts: &[Host], ledger: &Ledger, random: &mut 
     let raft = ["sessions", "sessions", "routes", "users"][random.below(4) as usize];
     let leader = cluster.rafts(any)[raft]["leader"].as_u64().map_or(any, |node| node as u8);
     let began = Instant::now();
+    let can_cut = cluster.can_cut();
     let victims: Vec<u8> = match random.below(22) {
         0..=2 => kill(cluster, ledger, &[any], random.millis(0, 3000)),
         3..=4 => kill(cluster, ledger, &[leader], random.millis(0, 3000)),
         5..=6 => stop(cluster, ledger, any, random.millis(300, 6000)),
         7..=8 => stop(cluster, ledger, leader, random.millis(300, 6000)),
-        10 if cluster.can_cut() => cut(cluster, ledger, any, random.millis(500, 12_000)),
-        11 if cluster.can_cut() => cut(cluster, ledger, leader, random.millis(500, 12_000)),
+        10 if can_cut => cut(cluster, ledger, any, random.millis(500, 12_000)),
+        11 if can_cut => cut(cluster, ledger, leader, random.millis(500, 12_000)),
         13..=14 => lose_disk(cluster, ledger, any, random),
         15..=16 => lose_disk(cluster, ledger, leader, random),
         17..=21 => {
