@@ -3,7 +3,8 @@
 //! Cargo and nextest start every test binary through `runner.sh`, their target runner. That script compares the names
 //! of the selected tests with the declarations, which this module writes out as shell code.
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod tests;
 
 use std::collections::BTreeSet;
