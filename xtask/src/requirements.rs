@@ -260,15 +260,7 @@ const REQUIRED: &[Row] = &[
     // Privileges
     (&[OTHER_USERS], &["file_permissions::"]),
     (&[Programs(&["setpriv"]), OTHER_USERS, MOUNT], &[CONTAINER_TEST, "runner::tests::root_"]),
-    (
-        &[MOUNT],
-        &[
-            "disk::a_",
-            "deployment::update::",
-            "faults::the_reserve_is_used_to_its_end_",
-            "faults::a_checkpoint_that_might_fill_the_disk_is_put_off_until_there_is_less_to_write",
-        ],
-    ),
+    (&[MOUNT], &["disk::a_", "deployment::update::"]),
     (&[NETWORK_NAMESPACE], &["middleboxes::", "helm::addresses::"]),
     (&[ZONES], &[ZONE_TESTS, "servers::outages::allowed_nodes_"]),
     (&[ZONES, MOUNT], SITE_TESTS),
