@@ -167,6 +167,7 @@ impl History {
             43..65 if self.version >= 7 => self.change_group(),
             65..75 if self.version >= 7 => self.change_userid(),
             75..200 if self.version >= 8 => self.use_work_queue(),
+            200..204 if self.version >= 9 => self.operate(Operation::RenewEpochs),
             _ if self.version >= 3 && self.rng.random_bool(self.amqp_share) => self.use_amqp(),
             _ => self.use_mqtt(),
         }

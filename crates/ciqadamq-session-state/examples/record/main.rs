@@ -9,6 +9,7 @@ mod administration_scripts;
 mod amqp;
 mod history;
 mod letter_scripts;
+mod member_scripts;
 mod mqtt;
 mod policies;
 mod publications;
@@ -39,7 +40,7 @@ const UPGRADE_LOGS: u64 = 8;
 /// A name, the first version, and a function that panics unless its log crosses the limit that it is written for.
 type Script = (&'static str, u16, fn(&mut History));
 
-const SCRIPTS: [Script; 35] = [
+const SCRIPTS: [Script; 44] = [
     ("affinity", 4, session_scripts::many_affinity_keys),
     ("crowd", 3, session_scripts::crowd_of_readers),
     ("drops", 3, session_scripts::many_drops),
@@ -75,6 +76,15 @@ const SCRIPTS: [Script; 35] = [
     ("retained-copy", 8, session_scripts::largest_retained_message),
     ("waits", 8, work_scripts::longest_waits),
     ("window", 8, work_scripts::growing_window),
+    ("broken-member", 9, member_scripts::broken_member),
+    ("departed-members", 9, member_scripts::many_departed_members),
+    ("held-id", 9, session_scripts::held_packet_id),
+    ("held-id-upgrade", 9, session_scripts::held_packet_id_at_the_upgrade),
+    ("restored-delayed", 9, transfers::restore_of_delayed_messages),
+    ("retries", 9, member_scripts::spreading_retries),
+    ("silences", 9, member_scripts::many_silences),
+    ("two-queues", 9, member_scripts::member_of_two_queues),
+    ("vacant-lanes", 9, member_scripts::many_vacant_lanes),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -1,6 +1,6 @@
 //! Random messages with a list of users, and changes of queues and exchanges with an author. Both need version 6.
 
-use ciqadamq_core::topic_of_user;
+use ciqadamq_core::{AllowedEvents, topic_of_user};
 use ciqadamq_session_state::{
     Audience, Author, FromAmqp, Handle, Idempotency, IdempotencyKey, Inbound, ListedUser, Management, Message,
     Operation, Publication, Retain, RoutedMessage, TopologyChange,
@@ -12,6 +12,7 @@ use crate::history::History;
 /// The user `n` has no session.
 const USERIDS: [&str; 6] = ["a", "a", "b", "c", "n", "r"];
 const INVALID_USERIDS: [&str; 3] = ["", "a/b", "a.b"];
+const RESTRICTED_EVENTS: [&[&str]; 3] = [&[], &["offline"], &["delivered"]];
 
 impl History {
     /// Whether the next command has the form that version 6 has added.
@@ -52,13 +53,24 @@ impl History {
         if is_backend && self.rng.random_bool(0.7) {
             self.add_list(&mut publication);
         }
-        if self.version >= 8 && is_backend && self.rng.random_bool(0.4) {
-            let key = IdempotencyKey::new([self.rng.random_range(0..40).to_string().as_str()]);
-            let idempotency = Idempotency { key, has_clean_subscribers: self.rng.random() };
-            let skips_sessions = publication.from_amqp.is_some() && self.rng.random_bool(0.2);
-            return self.operate(Operation::PublishOnce(handle, Box::new((publication, idempotency, skips_sessions))));
+        let has_key = self.version >= 8 && is_backend && self.rng.random_bool(0.4);
+        let idempotency = has_key.then(|| self.idempotency());
+        let skips_sessions = has_key && publication.from_amqp.is_some() && self.rng.random_bool(0.2);
+        if self.version >= 9 && self.rng.random_bool(0.4) {
+            let names = self.pick(&RESTRICTED_EVENTS);
+            let events = AllowedEvents::new(names.iter().copied()).expect("the events exist");
+            let details = (publication, idempotency, skips_sessions, events);
+            return self.operate(Operation::PublishWithEvents(handle, Box::new(details)));
         }
-        self.operate(Operation::Publish(handle, Box::new(publication)));
+        self.operate(match idempotency {
+            Some(idempotency) => Operation::PublishOnce(handle, Box::new((publication, idempotency, skips_sessions))),
+            None => Operation::Publish(handle, Box::new(publication)),
+        });
+    }
+
+    fn idempotency(&mut self) -> Idempotency {
+        let key = IdempotencyKey::new([self.rng.random_range(0..40).to_string().as_str()]);
+        Idempotency { key, has_clean_subscribers: self.rng.random() }
     }
 
     /// A few lists are invalid, or come with a message that cannot have one.

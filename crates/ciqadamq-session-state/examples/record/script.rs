@@ -11,7 +11,7 @@ use ciqadamq_session_state::{
 
 use crate::history::{History, UNLIMITED};
 
-/// The Client Identifier of the only superuser.
+/// The Client Identifier of a superuser. Those of further superusers start with it.
 pub const BACKEND: &str = "backend";
 
 impl History {
@@ -58,7 +58,7 @@ impl History {
         });
         match self.version {
             3 => self.operate(Operation::Attach(attach, window)),
-            _ => self.operate(Operation::Connect(attach, Client::new(window, client_id == BACKEND))),
+            _ => self.operate(Operation::Connect(attach, Client::new(window, client_id.starts_with(BACKEND)))),
         }
     }
 

@@ -8,6 +8,9 @@ use ciqadamq_session_state::{
 use crate::history::{History, NODES, UNLIMITED};
 use crate::script::{BACKEND, message, names, owner};
 
+/// The number of messages that [`retain_for_packet_ids`] retains.
+const RETAINED: usize = 200;
+
 /// One message needs the room of more copies than it may drop. The second attempt drops the rest.
 pub fn many_drops(log: &mut History) {
     const DROPS_MAX: usize = 50_000;
@@ -124,12 +127,48 @@ pub fn many_affinity_keys(log: &mut History) {
 
 /// A session uses all its Packet Identifiers, and starts again at 1.
 pub fn wrapping_packet_ids(log: &mut History) {
-    const RETAINED: usize = 200;
+    retain_for_packet_ids(log);
+    log.log_in(&["device"], u16::MAX);
+    let packet_ids = pass_the_last_packet_id(log);
+    assert!(packet_ids.windows(2).any(|pair| pair == [PACKET_IDS, 1]));
+    let around_the_end = u64::from(PACKET_IDS) - 10..u64::from(PACKET_IDS) + 10;
+    log.ask("device", Request::Acknowledge(around_the_end.map(|position| (position, Ack::Settled)).collect()));
+    log.log_in(&["device"], 10);
+}
+
+/// A session skips the Packet Identifier of an exchange that its client never finishes.
+pub fn held_packet_id(log: &mut History) {
+    let packet_ids = hold_the_first_packet_id(log);
+    assert!(packet_ids.windows(2).any(|pair| pair == [PACKET_IDS, 2]));
+}
+
+/// Under version 8, that session waits for the identifier. It goes on at the upgrade.
+pub fn held_packet_id_at_the_upgrade(log: &mut History) {
+    let version = std::mem::replace(log, History::scripted(8)).version;
+    assert_eq!(hold_the_first_packet_id(log).last(), Some(&PACKET_IDS));
+    log.version = version;
+    log.commit();
+    assert!(packet_ids_in_flight(log).contains(&2));
+}
+
+fn hold_the_first_packet_id(log: &mut History) -> Vec<u16> {
+    retain_for_packet_ids(log);
+    log.log_in(&["device"], u16::MAX);
+    log.add_subscription("device", "held", None);
+    log.publish_times(1, &message("held", 1));
+    pass_the_last_packet_id(log)
+}
+
+/// Retained Messages use up Packet Identifiers with few changes, which keeps a log short.
+fn retain_for_packet_ids(log: &mut History) {
     let retain = Retain::Set { expiry_secs: u32::MAX, owner: None };
     for topic in names("r/", RETAINED) {
         log.publish_times(1, &Message { qos: QoS::AtMostOnce, retain: retain.clone(), ..message(&topic, 1) });
     }
-    log.log_in(&["device"], u16::MAX);
+}
+
+/// Sends the device more messages than it has Packet Identifiers, and returns the identifiers that are then in flight.
+fn pass_the_last_packet_id(log: &mut History) -> Vec<u16> {
     // Each subscription gets all Retained Messages, and the end of the connection settles those at QoS 0.
     (0..usize::from(PACKET_IDS) / RETAINED).for_each(|_| log.add_subscription("device", "r/#", None));
     log.log_out("device");
@@ -138,11 +177,11 @@ pub fn wrapping_packet_ids(log: &mut History) {
     log.log_in(&["device"], u16::MAX);
     log.publish_times(RETAINED, &message("r/0", 1));
     log.commit();
-    let packet_ids: Vec<_> = log.session_of("device").in_flight().map(|(packet_id, _)| packet_id.get()).collect();
-    assert!(packet_ids.windows(2).any(|pair| pair == [PACKET_IDS, 1]));
-    let around_the_end = u64::from(PACKET_IDS) - 10..u64::from(PACKET_IDS) + 10;
-    log.ask("device", Request::Acknowledge(around_the_end.map(|position| (position, Ack::Settled)).collect()));
-    log.log_in(&["device"], 10);
+    packet_ids_in_flight(log)
+}
+
+fn packet_ids_in_flight(log: &History) -> Vec<u16> {
+    log.session_of("device").in_flight().map(|(packet_id, _)| packet_id.get()).collect()
 }
 
 /// Tests the store's limits with the sources of messages that seldom reach them in a random log.

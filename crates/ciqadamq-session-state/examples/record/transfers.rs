@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use ciqadamq_session_state::{
-    Addressee, BackupId, Blob, Command, Identities, Import, ImportedDelivery, ImportedSession, Letter, NodeId,
+    Addressee, BackupId, Blob, Command, Delay, Identities, Import, ImportedDelivery, ImportedSession, Letter, NodeId,
     Operation, PayloadId, QoS, Receipt, Refusal, Restore, Saved, SavedExtra, Stage,
 };
 use rand::Rng as _;
 
 use crate::history::{History, UNLIMITED};
 use crate::mqtt::CLIENTS;
+use crate::script::message;
 
 const BACKUP: BackupId = [1; 32];
 const MESSAGES: u64 = 6;
@@ -27,6 +28,23 @@ pub fn oversized_restore(log: &mut History) {
     log.restore_step(content(FITTING));
     log.restore_step(Restore::End(FITTING + 1));
     assert!(!log.state.is_restoring());
+}
+
+/// A user's delayed messages keep their sender through a restore. One is due before the restore ends, and must wait for that.
+pub fn restore_of_delayed_messages(log: &mut History) {
+    let mut source = History::scripted(log.version);
+    source.log_in(&["user"], 10);
+    for secs in [1, 3600] {
+        let publisher = Some((source.handle_of("user"), None));
+        source.operate(Operation::Delay(Box::new(Delay { message: message("in", 10), secs, publisher })));
+    }
+    source.commit();
+
+    log.restore(source, log.version);
+    assert_eq!(log.state.delayed_after(None).count(), 2);
+    log.drive();
+    log.commit();
+    assert_eq!(log.state.delayed_after(None).count(), 1);
 }
 
 impl History {

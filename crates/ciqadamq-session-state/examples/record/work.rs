@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 
 use ciqadamq_core::{FailedAction, FailedState, FailureReason, WorkSettings};
 use ciqadamq_session_state::{
-    Ack, Detach, GroupChange, Nack, Operation, Origin, Request, Session, Subscription, SubscriptionKey,
+    Ack, Detach, GroupChange, Nack, Operation, Origin, Request, Session, Subscription, SubscriptionKey, lane_of_sender,
 };
 use rand::Rng as _;
 
@@ -37,6 +37,7 @@ impl History {
                 let action = self.pick(&[FailedAction::Retry, FailedAction::Retry, FailedAction::Delete]);
                 self.handle_failed(key, state, action);
             }
+            28..38 if self.version >= 9 => self.change_lanes(key),
             _ => self.act_as_worker(key),
         }
     }
@@ -55,6 +56,23 @@ impl History {
         let id = self.state.share(&key).expect("the work queue exists");
         let numbers = self.state.failed_messages(id, state, 0).map(|(number, _)| number).collect();
         self.operate(Operation::ChangeGroup(key, Box::new(GroupChange::HandleFailed(state, action, numbers))));
+    }
+
+    /// Resumes some lanes, or empties one. A sender's lane may have no failure, or no message.
+    fn change_lanes(&mut self, key: SubscriptionKey) {
+        let id = self.state.share(&key).expect("the work queue exists");
+        let mut lanes: Vec<_> = self.state.delayed_lanes(id, None).collect();
+        lanes.push(lane_of_sender(self.pick(&["a", "b", "c"])));
+        let change = if self.rng.random() {
+            lanes.retain(|_| self.rng.random_bool(0.8));
+            GroupChange::ResumeLanes(lanes)
+        } else {
+            let lane = self.pick(&lanes);
+            // The state must leave the messages of another lane alone.
+            let listed = self.maybe(0.1, &lanes).unwrap_or(lane);
+            GroupChange::EmptyLane(lane, self.state.messages_of_lane(id, listed).collect())
+        };
+        self.operate(Operation::ChangeGroup(key, Box::new(change)));
     }
 
     /// Most declarations convert a group that exists.

@@ -17,7 +17,7 @@ const WAIT_MAX: Millis = 30_000;
 /// A group has more messages than one change adopts, and than one item of a backup holds. A member holds some of them.
 pub fn long_adoption(log: &mut History) {
     const BATCH: usize = 2000;
-    log.join_as_worker(5);
+    log.join_as_worker(BACKEND, 5);
     log.publish_times(BATCH + 10, &message("in/a", 10));
     log.declare_work(|_| {});
     for is_complete in [false, true] {
@@ -25,20 +25,20 @@ pub fn long_adoption(log: &mut History) {
         log.commit();
         assert_eq!(log.state.adoptions().next().is_none(), is_complete);
     }
-    log.acknowledge_held();
+    log.acknowledge_held(BACKEND);
 }
 
 /// A member's window grows to the usual limit, and then to that of a fast member.
 pub fn growing_window(log: &mut History) {
     log.declare_work(|settings| settings.is_ordered = false);
-    log.join_as_worker(1000);
+    log.join_as_worker(BACKEND, 1000);
     log.publish_times(1100, &message("in/a", 10));
     log.commit();
-    (0..14).for_each(|_| log.acknowledge_held());
-    assert_eq!(log.held_positions().len(), 32);
+    (0..14).for_each(|_| log.acknowledge_held(BACKEND));
+    assert_eq!(log.held_positions(BACKEND).len(), 32);
     log.now += 100;
-    (0..4).for_each(|_| log.acknowledge_held());
-    assert_eq!(log.held_positions().len(), 256);
+    (0..4).for_each(|_| log.acknowledge_held(BACKEND));
+    assert_eq!(log.held_positions(BACKEND).len(), 256);
 }
 
 /// More waits end, and more messages expire, than one entry has budget for. The failing messages are parked in between.
@@ -48,29 +48,29 @@ pub fn many_failing_lanes(log: &mut History) {
         settings.fixed_window = NonZeroU16::new(LANES as u16);
         settings.park_after_secs = 1;
     });
-    log.join_as_worker(1000);
+    log.join_as_worker(BACKEND, 1000);
     for topic in names("in/", LANES) {
         log.publish_times(1, &message(&topic, 10));
         log.publish_times(1, &Message { expiry_secs: 5, ..message(&topic, 10) });
     }
     log.change_settings(|policy| policy.work_per_entry = 5);
-    log.fail_held();
+    log.fail_held(BACKEND);
     assert_eq!(log.work_status().failing, LANES);
     assert!(log.wait(1000) > 1, "one entry has ended all waits");
     for _ in 0..2 {
-        assert_eq!(log.held_positions().len(), LANES / 2);
+        assert_eq!(log.held_positions(BACKEND).len(), LANES / 2);
         log.now += 5000;
-        log.fail_held();
+        log.fail_held(BACKEND);
         log.wait(0);
     }
     assert_eq!(log.work_status().parked, LANES);
 
     log.handle_failed(group(), FailedState::Parked, FailedAction::Retry);
     log.commit();
-    log.fail_held();
+    log.fail_held(BACKEND);
     log.handle_failed(group(), FailedState::Failing, FailedAction::Delete);
     log.commit();
-    log.acknowledge_held();
+    log.acknowledge_held(BACKEND);
     assert_eq!(log.state.queued_in_groups(), LANES / 2);
 }
 
@@ -80,24 +80,32 @@ pub fn longest_waits(log: &mut History) {
     const ACK_WAIT: Millis = 60_000;
     const LATENESS_MAX: Millis = 5000;
     log.declare_work(|settings| settings.park_after_secs = u32::MAX);
-    log.join_as_worker(10);
+    log.join_as_worker(BACKEND, 10);
     log.publish_times(2, &message("in/a", 10));
     log.commit();
     for _ in 0..7 {
-        log.fail_held();
+        log.fail_held(BACKEND);
         log.wait(WAIT_MAX);
-        assert_eq!(log.held_positions().len(), 1);
+        assert_eq!(log.held_positions(BACKEND).len(), 1);
+    }
+    // Since version 9, the failure codes do not lengthen the wait after a return.
+    let shorter_waits = if log.version >= 9 { 4 } else { 0 };
+    for _ in 0..shorter_waits {
+        log.log_out(BACKEND);
+        log.commit();
+        log.join_as_worker(BACKEND, 10);
+        log.wait(WAIT_AFTER_RETURN_MAX);
     }
     for _ in 0..3 {
         log.log_out(BACKEND);
         log.commit();
-        log.join_as_worker(10);
+        log.join_as_worker(BACKEND, 10);
         log.wait(WAIT_MAX);
-        assert_eq!(log.held_positions().len(), 0);
+        assert_eq!(log.held_positions(BACKEND).len(), 0);
         log.wait(WAIT_AFTER_RETURN_MAX - WAIT_MAX);
-        assert_eq!(log.held_positions().len(), 1);
+        assert_eq!(log.held_positions(BACKEND).len(), 1);
     }
-    log.acknowledge_held();
+    log.acknowledge_held(BACKEND);
 
     log.wait(ACK_WAIT + LATENESS_MAX + 1);
     assert!(log.session_of(BACKEND).connection().is_some(), "a pause of the log has counted against the member");
@@ -148,13 +156,13 @@ pub fn gaps(log: &mut History) {
     assert_eq!(client_ids.map(|client_id| before.contains(&log.epoch_of(client_id))), [false, false, false, true]);
 }
 
-fn group() -> SubscriptionKey {
+pub fn group() -> SubscriptionKey {
     SubscriptionKey { filter: FILTER.into(), share: Some("g".into()) }
 }
 
 /// Each of these steps commits.
 impl History {
-    fn declare_work(&mut self, change: impl FnOnce(&mut WorkSettings)) {
+    pub fn declare_work(&mut self, change: impl FnOnce(&mut WorkSettings)) {
         let mut settings = WorkSettings::default();
         change(&mut settings);
         let declaration = GroupChange::DeclareWork(GroupDeclaration::default(), Some(settings));
@@ -162,22 +170,22 @@ impl History {
         self.commit();
     }
 
-    fn join_as_worker(&mut self, window: u16) {
-        self.log_in(&[BACKEND], window);
-        self.add_subscription(BACKEND, FILTER, Some("g"));
+    pub fn join_as_worker(&mut self, worker: &str, window: u16) {
+        self.log_in(&[worker], window);
+        self.add_subscription(worker, FILTER, Some("g"));
         self.commit();
     }
 
-    fn acknowledge_held(&mut self) {
-        let acks = self.held_positions().into_iter().map(|at| (at, Ack::Settled)).collect();
-        self.ask(BACKEND, Request::Acknowledge(acks));
+    pub fn acknowledge_held(&mut self, worker: &str) {
+        let acks = self.held_positions(worker).into_iter().map(|at| (at, Ack::Settled)).collect();
+        self.ask(worker, Request::Acknowledge(acks));
         self.commit();
     }
 
-    fn fail_held(&mut self) {
+    pub fn fail_held(&mut self, worker: &str) {
         let failure = Nack::Fail(FailureReason::FailureCode(0x80));
-        let nacks = self.held_positions().into_iter().map(|at| (at, failure)).collect();
-        self.operate(Operation::Nack(self.handle_of(BACKEND), nacks));
+        let nacks = self.held_positions(worker).into_iter().map(|at| (at, failure)).collect();
+        self.operate(Operation::Nack(self.handle_of(worker), nacks));
         self.commit();
     }
 
@@ -192,11 +200,11 @@ impl History {
 }
 
 impl History {
-    fn held_positions(&self) -> Vec<u64> {
-        self.session_of(BACKEND).in_flight().map(|(packet_id, _)| u64::from(packet_id.get()) - 1).collect()
+    pub fn held_positions(&self, worker: &str) -> Vec<u64> {
+        self.session_of(worker).in_flight().map(|(packet_id, _)| u64::from(packet_id.get()) - 1).collect()
     }
 
-    fn work_status(&self) -> WorkStatus {
+    pub fn work_status(&self) -> WorkStatus {
         self.state.work_status(&group()).expect("the script has declared the work queue")
     }
 

@@ -8,7 +8,7 @@ use super::{Rules, TABLE};
 use crate::State;
 
 /// The highest version that a release has.
-const RELEASED_VERSION: u16 = 8;
+const RELEASED_VERSION: u16 = 9;
 
 struct Log {
     path: PathBuf,
