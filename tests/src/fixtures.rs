@@ -1,9 +1,9 @@
 //! The settings, accounts and archive format that the fixture generator and the compatibility tests share.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, fs};
 
 use crate::kafka::Kafka;
 use crate::mqtt::{Properties, Publish, Value, id};
@@ -72,6 +72,25 @@ pub const HTTP_GROUP: &str = "/api/v1/groups/http%2Bapp%2Fwebhook";
 /// The topic of a session's epoch.
 pub const EPOCH_TOPIC: &str = "$session/epoch";
 
+/// The API's path of the work queue whose only worker hangs.
+pub const HUNG_QUEUE: &str = "/api/v1/groups/workers%2Fhung";
+
+/// The API's path of the work queue with a lane that waits although its failing messages have expired.
+pub const TYPING_QUEUE: &str = "/api/v1/groups/workers%2Ftyping";
+
+/// The payload of each message with restricted events, and the events that it may cause.
+pub const RESTRICTED_MESSAGES: [(&str, &[&str]); 3] =
+    [("none", &[]), ("push", &["offline"]), ("receipt", &["delivered"])];
+
+/// The file which says that the session log may have lost entries.
+pub const REWOUND: &str = "data/sessions/raft-rewound";
+
+/// The file which says that a single node has applied entries that are not on its disk.
+pub const UNSYNCED: &str = "data/sessions/raft-unsynced";
+
+/// The contents of the JavaScript client's database in a browser.
+pub const CLIENT_DATABASE: &str = "client-database.json";
+
 /// A released version that has fixtures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Release {
@@ -91,16 +110,35 @@ pub enum Release {
     V2_6,
     /// 2.7.0
     V2_7,
+    /// 2.8.0
+    V2_8,
 }
 
 impl Release {
     /// All releases, oldest first.
-    pub const ALL: [Self; 8] =
-        [Self::V2_0, Self::V2_1, Self::V2_2, Self::V2_3, Self::V2_4, Self::V2_5, Self::V2_6, Self::V2_7];
+    pub const ALL: [Self; 9] =
+        [Self::V2_0, Self::V2_1, Self::V2_2, Self::V2_3, Self::V2_4, Self::V2_5, Self::V2_6, Self::V2_7, Self::V2_8];
+
+    /// The release whose names must keep working, and from which a rolling upgrade starts.
+    pub const LAST: Self = Self::ALL[Self::ALL.len() - 1];
 
     /// This release and the later ones.
     pub fn and_later(self) -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().filter(move |release| *release >= self)
+    }
+
+    /// Its version number, such as `2.8.0`.
+    pub fn version(self) -> String {
+        format!("2.{}.0", self as u8)
+    }
+
+    /// The released binary, which a variable such as `CIQADAMQ_2_8_BIN` names.
+    ///
+    /// # Panics
+    /// If the variable is not set.
+    pub fn binary(self) -> PathBuf {
+        let variable = format!("CIQADAMQ_2_{}_BIN", self as u8);
+        env::var_os(&variable).unwrap_or_else(|| panic!("set {variable} to the binary of {}", self.version())).into()
     }
 
     /// The path of one of its fixtures.
@@ -114,6 +152,7 @@ impl Release {
             Self::V2_5 => "2dc3f84",
             Self::V2_6 => "7f7d73a",
             Self::V2_7 => "91ca569",
+            Self::V2_8 => "6a290756",
         };
         Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(commit).join(name)
     }
@@ -183,7 +222,7 @@ pub fn oidc_options(jwks_url: &str) -> BrokerOptions {
 pub fn work_options(url: &str) -> BrokerOptions {
     options()
         .set("mqtt.idempotency_keys", 1000)
-        .set("acl.publish_topics", ["chatsync", "webhook"])
+        .set("acl.publish_topics", ["chatsync", "typing", "webhook"])
         .set("http_groups.app.url", url)
         .set("http_groups.app.filters", ["webhook"])
         .set("http_groups.app.secret", "whsec_dGhlIHNlY3JldCBvZiB0aGUgZml4dHVyZXM=")
@@ -207,6 +246,25 @@ pub fn wait_for_failed(broker: &Broker, group: &str, state: &str) -> serde_json:
         let mut list = broker.rest.get(&format!("{group}/failed?state={state}")).json();
         (list["total"] == 1).then(|| list["messages"][0].take())
     })
+}
+
+/// The entry of the group `workers` with this Topic Filter in the API's list.
+#[track_caller]
+pub fn workers_of(broker: &Broker, filter: &str) -> serde_json::Value {
+    let list = broker.rest.get("/api/v1/groups").json();
+    let mut groups = list["groups"].as_array().unwrap().iter();
+    let group = groups.find(|group| group["name"] == "workers" && group["filter"] == filter);
+    group.unwrap_or_else(|| panic!("workers/{filter} is not in {list}")).clone()
+}
+
+/// Resumes a session of `ua` that has subscribed to its epoch, and returns that epoch.
+#[track_caller]
+pub fn current_epoch(broker: &Broker, client_id: &str) -> String {
+    let (mut device, connack) = broker.connect_when_available(&session("ua", Version::V5, client_id));
+    assert!(connack.session_present, "{client_id}");
+    let epoch = std::iter::repeat_with(|| device.message()).find(|message| message.topic == EPOCH_TOPIC).unwrap();
+    device.disconnect();
+    epoch.text()
 }
 
 /// The file [`NOTES`] of an unpacked archive.

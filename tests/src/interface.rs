@@ -7,6 +7,7 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::fixtures::Release;
 use crate::kafka::{self, Kafka};
 use crate::mqtt::Publish;
 use crate::{
@@ -144,6 +145,39 @@ pub fn metrics_with(broker: &Broker, parts: &[&str]) -> Names {
     metrics(broker).into_iter().filter(|name| parts.iter().any(|part| name.contains(part))).collect()
 }
 
+/// The flags, keys, plugins and metrics that the changelog has removed since the last release.
+pub fn removed() -> Names {
+    let changelog = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../CHANGELOG.md")).unwrap();
+    removed_since(&changelog, &Release::LAST.version())
+}
+
+/// All that stands in backticks under a heading `### Removed`, in the sections above that of `version`.
+fn removed_since(changelog: &str, version: &str) -> Names {
+    let heading = format!("\n## {version}\n");
+    let (newer, _) = changelog.split_once(&heading).unwrap_or_else(|| panic!("the changelog lacks {version}"));
+    let sections = newer.split("\n#").filter_map(|section| section.strip_prefix("## Removed\n"));
+    sections.flat_map(|section| section.split('`').skip(1).step_by(2)).map(String::from).collect()
+}
+
+/// The lines of a listing, without those about a flag, key, plugin or metric in `removed`.
+pub fn without(mut lines: Names, removed: &Names) -> Names {
+    lines.retain(|line| !subject_of(line).is_some_and(|name| removed.contains(name)));
+    lines
+}
+
+/// The name by which the changelog would remove a line of a listing. A subcommand or a route has none.
+fn subject_of(line: &str) -> Option<&str> {
+    match line.split(' ').collect::<Vec<_>>()[..] {
+        // A histogram has its labels on series with these suffixes.
+        ["metric", series, "label", _] => {
+            ["_bucket", "_count", "_sum"].iter().find_map(|suffix| series.strip_suffix(suffix)).or(Some(series))
+        }
+        ["metric" | "plugin" | "#", name, ..] | [name, "=", ..] => Some(name),
+        ["ciqadamq", .., flag] if flag.starts_with('-') => Some(flag),
+        _ => None,
+    }
+}
+
 fn plugins(broker: &Broker, http_api: &Rest) -> Names {
     http_api.wait_listening();
     let list = |api: &str, node: &Value| -> Names {
@@ -166,4 +200,43 @@ pub fn metrics(broker: &Broker) -> Names {
         }
     }
     names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(lines: &[&str]) -> Names {
+        lines.iter().copied().map(String::from).collect()
+    }
+
+    #[test]
+    fn only_the_removals_of_later_releases_count() {
+        let changelog = "# Changelog\n\n## 3.1.0\n\n### Removed\n\n- `--old` and `a.b`\n\n### Fixed\n\n- `fixed`\n\n\
+            ## 3.0.0\n\n### Removed\n\n- `plugin`\n\n## 2.8.0\n\n### Removed\n\n- `earlier`\n";
+        assert_eq!(removed_since(changelog, "2.8.0"), names(&["--old", "a.b", "plugin"]));
+        assert_eq!(removed_since(changelog, "3.1.0"), names(&[]));
+    }
+
+    #[test]
+    fn a_removal_skips_only_the_lines_about_that_name() {
+        let removed = names(&["--old", "a.b", "a.unset", "delivery", "wait_seconds", "status"]);
+        let gone = names(&[
+            "ciqadamq users list --old",
+            "a.b = 1",
+            "# a.unset",
+            "plugin delivery in ciqadamq-rest",
+            "metric wait_seconds histogram",
+            "metric wait_seconds_bucket label le",
+        ]);
+        let kept = names(&[
+            "ciqadamq status",
+            "ciqadamq status --older",
+            "a.bc = 1",
+            "plugin delivery-2 in ciqadamq-rest",
+            "metric wait_seconds_max gauge",
+            "metric requests label status",
+        ]);
+        assert_eq!(without(&gone | &kept, &removed), kept);
+    }
 }

@@ -1,12 +1,16 @@
 // Checks the client's bundle in Chromium. Every page has `default-src 'self'` and no TLS. Usage: node pages.js STORY
 
 const assert = require("node:assert/strict");
+const fs = require("node:fs");
 const path = require("node:path");
 const { killBrowser, startBrowser, startSite } = require("./browser.js");
+const { dumpDatabase, loadDatabase } = require("./database.js");
 const support = require("./support.js");
 
 const { OUTBOX, SHORT_KEEP_ALIVE_SECS, api, distinct, ids, setup, startBackend, tell, until } = support;
 const BACKLOG = 300;
+/** The texts in the outbox of a release's recorded database. */
+const RECORDED_TEXTS = ["first", "grüße 👋"];
 const FILES = {
   "/": path.join(__dirname, "page.html"),
   "/page.js": path.join(__dirname, "page.js"),
@@ -79,6 +83,38 @@ tell({
     assert.deepEqual(backend.texts(), ["of another userid", ...ids(3)]);
     assert.deepEqual(backend.received.map(({ id }) => id).slice(1), sent);
     await until(() => owner.page.evaluate(async () => (await ciqadamq.indexedDbStorage().read("u1", 0)).length === 0));
+  },
+
+  /** The fixture generator runs this story with a released package. */
+  async record() {
+    const site = await startSite((url) => FILES[url]);
+    const tab = await Tab.open(await startBrowser(), site, { clientId: "phone" });
+    await until(() => tab.page.evaluate(() => ciqadamq.indexedDbStorage().getEpoch("u1")));
+    await tab.send("confirmed");
+    await until(() => tab.page.evaluate(async () => (await ciqadamq.indexedDbStorage().read("u1", 0)).length === 0));
+    await tab.page.evaluate(() => app.client.pause());
+    await tab.send(...RECORDED_TEXTS);
+    const dump = await tab.page.evaluate(dumpDatabase, "ciqadamq");
+    fs.writeFileSync(setup.details.database, `${JSON.stringify(dump, null, 2)}\n`);
+  },
+
+  async released() {
+    const dump = JSON.parse(fs.readFileSync(setup.details.database));
+    const recorded = (store) => dump.stores.find(({ name }) => name === store).records.map(({ value }) => value);
+    const backend = await startBackend();
+    const site = await startSite((url) => FILES[url]);
+    const browser = await startBrowser();
+    const page = await browser.newPage();
+    await page.goto(`http://${site.host}/`);
+    await page.evaluate(loadDatabase, dump);
+    assert.deepEqual([await page.evaluate(() => ciqadamq.indexedDbStorage().getEpoch("u1"))], recorded("epochs"));
+
+    const tab = await Tab.open(browser, site, { clientId: "phone" });
+    await tab.send("new");
+    await until(() => backend.texts().includes("new"));
+    assert.deepEqual(backend.texts(), [...RECORDED_TEXTS, "new"]);
+    const storedIds = recorded("outbox").map(({ data }) => JSON.parse(data).id);
+    assert.deepEqual(backend.received.map(({ id }) => id).slice(0, -1), storedIds);
   },
 
   async backlog() {

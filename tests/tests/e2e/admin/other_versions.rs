@@ -1,4 +1,4 @@
-//! The command line against recorded responses of older nodes, and against those of a newer one.
+//! The command line against recorded responses of the last release, and against those of a newer one.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -6,81 +6,54 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::{fs, thread};
 
 use ciqadamq_tests::command;
-use ciqadamq_tests::fixtures::Release::{V2_0, V2_1, V2_2, V2_3, V2_4, V2_5, V2_6, V2_7};
 use ciqadamq_tests::fixtures::{RESPONSES, Release};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// The first release that can serve a command, the command, its exit code and a part of its text.
-const COMMANDS: &[(Release, &str, i32, &str)] = &[
-    (V2_0, "cluster status", 0, "users: node 0 leads"),
-    (V2_0, "users list", 0, "ua-token"),
-    (V2_0, "users export", 0, "ua-token"),
-    (V2_0, "sessions list", 0, "worker"),
-    (V2_0, "acl check ua-token publish chat/ub/m", 1, "refused: "),
-    (V2_1, "sessions show phone", 0, "subscribe chat/ub/m: not authorized"),
-    (V2_1, "sessions kick phone", 0, "discarded 1 message and 1 subscription"),
-    (V2_1, "publish news/ub hello", 0, "no subscription matches"),
-    (V2_1, "trace --client phone", 0, "time limit reached"),
-    (V2_2, "sessions messages phone --payloads", 0, "hello"),
-    (V2_2, "sessions purge phone", 0, "discarded 1 message"),
-    (V2_2, "sessions groups", 0, "workers"),
-    (V2_2, "queues list", 0, "inbox"),
-    (V2_2, "queues show inbox", 0, "classic"),
-    (V2_2, "queues delete inbox", 0, "discarded 1 message"),
-    (V2_2, "presence ua", 0, "false"),
-    (V2_3, "store status", 0, "workers/chatsync"),
-    (V2_3, "delayed list", 0, "chat/ua/later"),
-    (V2_5, "queues show --group workers/chatsync", 0, "worker of root"),
-    (V2_5, "status", 1, "See: ciqadamq"),
-    (V2_6, "userids show ub", 0, "ub"),
-    (V2_6, "userids bans", 0, "ub"),
-    (V2_6, "userids logout ua", 0, "logged out ua"),
-    (V2_6, "userids ban ua", 0, "banned ua"),
-    (V2_6, "groups list", 0, "workers"),
-    (V2_6, "groups declare workers/chatsync --max-messages 100", 0, "at most 100 messages"),
-    (V2_6, "groups delete workers/chatsync", 0, "discarded 1 message"),
-    (V2_7, "groups declare jobs/tasks --work", 0, "work queue"),
-    (V2_7, "groups failing jobs/tasks --payloads", 0, "hello"),
-    (V2_7, "groups failing jobs/tasks --retry", 0, "retrying 1 message"),
-    (V2_7, "groups failing jobs/tasks --delete --id 1", 0, "deleted 1 message"),
-    (V2_7, "userids clear-logout ua", 0, "ua is not logged out now"),
+/// A command, its exit code and a part of its text.
+const COMMANDS: &[(&str, i32, &str)] = &[
+    ("cluster status", 0, "users: node 0 leads"),
+    ("users list", 0, "ua-token"),
+    ("users export", 0, "ua-token"),
+    ("sessions list", 0, "worker"),
+    ("acl check ua-token publish chat/ub/m", 1, "refused: "),
+    ("sessions show phone", 0, "subscribe chat/ub/m: not authorized"),
+    ("sessions kick phone", 0, "discarded 1 message and 1 subscription"),
+    ("publish news/ub hello", 0, "no subscription matches"),
+    ("trace --client phone", 0, "time limit reached"),
+    ("sessions messages phone --payloads", 0, "hello"),
+    ("sessions purge phone", 0, "discarded 1 message"),
+    ("sessions groups", 0, "workers"),
+    ("queues list", 0, "inbox"),
+    ("queues show inbox", 0, "classic"),
+    ("queues delete inbox", 0, "discarded 1 message"),
+    ("presence ua", 0, "false"),
+    ("store status", 0, "workers/chatsync"),
+    ("delayed list", 0, "chat/ua/later"),
+    ("queues show --group workers/chatsync", 0, "worker of root"),
+    ("status", 1, "See: ciqadamq"),
+    ("userids show ub", 0, "ub"),
+    ("userids bans", 0, "ub"),
+    ("userids logout ua", 0, "logged out ua"),
+    ("userids ban ua", 0, "banned ua"),
+    ("groups list", 0, "workers"),
+    ("groups declare workers/chatsync --max-messages 100", 0, "at most 100 messages"),
+    ("groups delete workers/chatsync", 0, "discarded 1 message"),
+    ("groups declare jobs/tasks --work", 0, "work queue"),
+    ("groups failing jobs/tasks --payloads", 0, "hello"),
+    ("groups failing jobs/tasks --retry", 0, "retrying 1 message"),
+    ("groups failing jobs/tasks --delete --id 1", 0, "deleted 1 message"),
+    ("userids clear-logout ua", 0, "ua is not logged out now"),
+    ("groups lanes jobs/updates --sender uc", 0, "uc"),
+    ("groups lanes jobs/updates --resume", 0, "resumed 0 lanes"),
+    ("groups lanes jobs/updates --delete --sender uc", 0, "deleted 1 message"),
+    ("sessions stuck", 0, "looping"),
 ];
 
-const LOGOUT_REMARK: &str =
-    "A password or a new token logs in again. To refuse all logins, run `ciqadamq userids ban`.\n";
-
-/// The releases before this one have no recording. Theirs is this one's without the [`ADDED`] fields.
-const FIRST_RECORDED: Release = V2_5;
-const LAST_RECORDED: Release = Release::ALL[Release::ALL.len() - 1];
-
-/// The release that added a field to an existing response, the request, and the field's path.
-const ADDED: &[(Release, &str, &str)] = &[
-    (V2_1, "POST /api/v1/acl/check", "also_decided_by"),
-    (V2_1, "GET /api/v1/cluster", "nodes/*/rafts/*/bytes"),
-    (V2_2, "POST /api/v1/acl/check", "permitted"),
-    (V2_2, "GET /api/v1/cluster", "nodes/*/rafts/*/cluster_version"),
-    (V2_2, "GET /api/v1/cluster", "nodes/*/rafts/*/upgrade_waits_for"),
-    (V2_2, "GET /api/v1/sessions", "sessions/*/expires_at"),
-    (V2_2, "GET /api/v1/sessions", "sessions/*/keep_alive_secs"),
-    (V2_2, "GET /api/v1/sessions", "sessions/*/session_expiry_secs"),
-    (V2_2, "GET /api/v1/sessions/phone", "session/expires_at"),
-    (V2_2, "GET /api/v1/sessions/phone", "session/keep_alive_secs"),
-    (V2_2, "GET /api/v1/sessions/phone", "session/session_expiry_secs"),
-    (V2_2, "GET /api/v1/sessions/phone", "last_disconnect/code"),
-    (V2_2, "GET /api/v1/sessions/phone", "permitted"),
-    (V2_3, "GET /api/v1/sessions/phone/messages", "messages/*/in_flight"),
-    (V2_3, "GET /api/v1/queues/inbox", "queue/dead_letter_exchange"),
-    (V2_3, "GET /api/v1/queues/inbox", "queue/dead_letter_key"),
-    (V2_3, "GET /api/v1/queues/inbox", "other_bindings"),
-    (V2_4, "GET /api/v1/store", "accounts"),
-    (V2_4, "GET /api/v1/store", "account_bytes_max"),
-    (V2_4, "GET /api/v1/store", "input_messages_max"),
-    (V2_4, "GET /api/v1/store", "input_bytes_max"),
-    (V2_5, "GET /api/v1/queues/inbox", "queue/policy"),
-    (V2_5, "GET /api/v1/queues/inbox", "queue/operator_policy"),
-    (V2_5, "GET /api/v1/queues/inbox", "details"),
-    (V2_5, "POST /api/v1/publish", "no_session"),
+/// The starts of the commands that write to the standard error, and their texts there.
+const REMARKS: [(&str, &str); 2] = [
+    ("userids logout", "A password or a new token logs in again. To refuse all logins, run `ciqadamq userids ban`.\n"),
+    ("groups lanes jobs/updates --delete", "warning: this deletes all messages of the lane, also the good ones\n"),
 ];
 
 /// The objects whose keys are data, so that a new release cannot add a field to them.
@@ -92,25 +65,23 @@ const WORDS: [&str; 8] = ["action", "code", "destination_kind", "encoding", "hol
 type Responses = BTreeMap<String, Value>;
 
 #[test]
-fn the_command_line_reads_every_older_release() {
-    for release in Release::ALL {
-        let node = Node::serve(responses_of(release));
-        for (_, args, code, part) in COMMANDS.iter().filter(|(since, ..)| *since <= release) {
-            let text = node.run(args, *code);
-            assert!(text.contains(part), "{release:?}, {args}: {text}");
-        }
+fn the_command_line_reads_the_last_release() {
+    let node = Node::serve(released_responses());
+    for (args, code, part) in COMMANDS {
+        let text = node.run(args, *code);
+        assert!(text.contains(part), "{args}: {text}");
     }
 }
 
 #[test]
 fn unknown_fields_change_no_text_and_stay_in_the_json() {
-    let mut responses = responses_of(LAST_RECORDED);
+    let mut responses = released_responses();
     let known = Node::serve(responses.clone());
     for response in responses.values_mut() {
         visit_objects(response, "", &|object| object["novel"] = json!({"level": [1]}));
     }
     let newer = Node::serve(responses);
-    for (_, args, code, _) in COMMANDS {
+    for (args, code, _) in COMMANDS {
         assert_eq!(newer.run(args, *code), known.run(args, *code));
         let json = newer.run(&format!("{args} --json"), *code);
         // A kick prints a report of its own.
@@ -120,7 +91,7 @@ fn unknown_fields_change_no_text_and_stay_in_the_json() {
 
 #[test]
 fn unknown_words_are_accepted() {
-    let mut responses = responses_of(LAST_RECORDED);
+    let mut responses = released_responses();
     for response in responses.values_mut() {
         visit_objects(response, "", &|object| {
             let words = object.as_object_mut().unwrap().iter_mut();
@@ -131,29 +102,13 @@ fn unknown_words_are_accepted() {
         });
     }
     let newer = Node::serve(responses);
-    let texts: BTreeMap<_, _> = COMMANDS.iter().map(|(_, args, code, _)| (*args, newer.run(args, *code))).collect();
+    let texts: BTreeMap<_, _> = COMMANDS.iter().map(|(args, code, _)| (*args, newer.run(args, *code))).collect();
     assert!(texts["sessions messages phone --payloads"].contains("(novel) hello"));
     assert!(texts["status"].starts_with("novel: "));
 }
 
-fn responses_of(release: Release) -> Responses {
-    let recording = fs::read(release.max(FIRST_RECORDED).path(RESPONSES)).unwrap();
-    let mut responses: Responses = serde_json::from_slice(&recording).unwrap();
-    for (_, request, field) in ADDED.iter().filter(|(since, ..)| *since > release) {
-        assert!(remove(responses.get_mut(*request).unwrap(), field) > 0, "{request} has no {field}");
-    }
-    responses
-}
-
-/// Removes the fields at a path, in which `*` stands for every entry, and returns their number.
-fn remove(value: &mut Value, path: &str) -> usize {
-    match (path.split_once('/'), value) {
-        (None, Value::Object(fields)) => fields.remove(path).is_some().into(),
-        (Some(("*", rest)), Value::Object(entries)) => entries.values_mut().map(|entry| remove(entry, rest)).sum(),
-        (Some(("*", rest)), Value::Array(items)) => items.iter_mut().map(|item| remove(item, rest)).sum(),
-        (Some((key, rest)), value) => remove(&mut value[key], rest),
-        (None, _) => 0,
-    }
+fn released_responses() -> Responses {
+    serde_json::from_slice(&fs::read(Release::LAST.path(RESPONSES)).unwrap()).unwrap()
 }
 
 /// Changes every object that has fields. `key` is the one under which `value` stands.
@@ -190,7 +145,7 @@ impl Node {
     fn run(&self, args: &str, code: i32) -> String {
         let api = ["--api", &format!("http://{}", self.addr), "--token-file", "token"];
         let output = command(self.dir.path()).args(args.split(' ')).args(api).output().unwrap();
-        let remarks = if args.starts_with("userids logout") { LOGOUT_REMARK } else { "" };
+        let remarks = REMARKS.iter().find(|(start, _)| args.starts_with(start)).map_or("", |(_, text)| text);
         assert!(output.status.code() == Some(code) && output.stderr == remarks.as_bytes(), "{args}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }

@@ -2,6 +2,7 @@
 
 use std::env;
 
+use ciqadamq_tests::fixtures::{CLIENT_DATABASE, Release};
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, TlsFiles, free_addresses, programs};
 use serde_json::{Value, json};
 
@@ -90,6 +91,14 @@ fn client_js_trusts_only_the_given_authority() {
 #[test]
 fn client_js_in_chromium_keeps_its_outbox_across_a_reload_and_a_kill() {
     run_alone("pages.js", "outbox", sample_options());
+}
+
+#[test]
+fn client_js_in_chromium_sends_the_outbox_that_a_released_package_has_stored() {
+    for release in Release::V2_8.and_later() {
+        let details = json!({"database": release.path(CLIENT_DATABASE)});
+        run("pages.js", "released", &Broker::start(sample_options()), &details);
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The interface and the data of the released versions keep working. See `fixtures/README.md`.
+//! The interface of the last release, and the data of all releases, keep working. See `fixtures/README.md`.
 
 #[cfg(unix)]
 mod accounts;
@@ -10,12 +10,17 @@ mod events;
 #[cfg(unix)]
 mod exchanges;
 mod interface;
+#[cfg(unix)]
+mod judgements;
 mod kafka;
 mod oidc;
 #[cfg(unix)]
 mod policies;
 #[cfg(unix)]
+mod purposes;
+#[cfg(unix)]
 mod queues;
+mod rewinds;
 #[cfg(unix)]
 mod rooms;
 mod vault_refusal;

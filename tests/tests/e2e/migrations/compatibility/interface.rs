@@ -1,4 +1,6 @@
-//! Routes, flags, config keys, environment variables, plugins and metrics. Additions are allowed.
+//! The routes, flags, config keys, environment variables, plugins and metrics of the last release.
+//!
+//! Additions are allowed. A name may go only if the changelog lists it under "Removed".
 
 use std::fs;
 
@@ -8,31 +10,30 @@ use ciqadamq_tests::{Broker, Version, command, eventually};
 use serde_json::json;
 use tempfile::TempDir;
 
-/// Waits for the metrics that the release had when it wrote the broker's archive.
+/// Waits for the metrics that the release had when it wrote the broker's archive, if it is the last release.
 #[track_caller]
-pub(super) fn wait_for_noted_metrics(broker: &Broker) {
-    let noted = serde_json::from_value::<Names>(notes(broker.dir())["metrics"].take()).unwrap();
+pub(super) fn wait_for_noted_metrics(release: Release, broker: &Broker) {
+    if release != Release::LAST {
+        return;
+    }
+    let noted = serde_json::from_value(notes(broker.dir())["metrics"].take()).unwrap();
+    let noted = interface::without(noted, &interface::removed());
     assert!(!noted.is_empty());
     eventually(&format!("the broker has {noted:#?}"), || noted.is_subset(&interface::metrics(broker)).then_some(()));
 }
 
-fn released(release: Release, file: &str) -> Names {
-    let names: Names = fs::read_to_string(release.path(file)).unwrap().lines().map(String::from).collect();
+/// The lines of a listing that must still hold.
+fn promised(file: &str) -> Names {
+    let released = fs::read_to_string(Release::LAST.path(file)).unwrap().lines().map(String::from).collect();
+    let names = interface::without(released, &interface::removed());
     assert!(!names.is_empty(), "{file} is empty");
     names
 }
 
 #[track_caller]
 fn assert_kept(file: &str, current: &Names) {
-    for release in Release::ALL {
-        assert_kept_from(release, file, current);
-    }
-}
-
-#[track_caller]
-fn assert_kept_from(release: Release, file: &str, current: &Names) {
-    let missing = &released(release, file) - current;
-    assert!(missing.is_empty(), "in {file} of {release:?}, but not in this binary: {missing:#?}");
+    let missing = &promised(file) - current;
+    assert!(missing.is_empty(), "in {file}, but neither in this binary nor removed in the changelog: {missing:#?}");
 }
 
 #[test]
@@ -81,20 +82,17 @@ fn plugins_and_metrics_of_a_cluster() {
 
 #[test]
 fn plugins_and_metrics_of_the_kafka_bridges() {
-    let current = interface::kafka_bridges();
-    for release in Release::V2_5.and_later() {
-        assert_kept_from(release, "kafka.txt", &current);
-    }
+    assert_kept("kafka.txt", &interface::kafka_bridges());
 }
 
 #[test]
 fn plugins_can_be_disabled_by_name() {
     let dir = TempDir::new().unwrap();
     let mut command = command(dir.path());
-    let lines: Names = Release::ALL.into_iter().flat_map(|release| released(release, "single-node.txt")).collect();
+    let lines = promised("single-node.txt");
     let mut names: Vec<_> =
         lines.iter().filter_map(|line| line.strip_prefix("plugin ")?.strip_suffix(" in ciqadamq-rest")).collect();
-    // No release could run without this plugin.
+    // The release could not run without this plugin.
     names.retain(|name| *name != "ciqadamq-connection");
     assert!(names.contains(&"ciqadamq-auth"));
     interface::stdout(command.arg("check-config").args(names.iter().flat_map(|name| ["--disable", name])));
@@ -103,10 +101,9 @@ fn plugins_can_be_disabled_by_name() {
 #[test]
 fn config_keys_accept_their_released_values() {
     let dir = TempDir::new().unwrap();
-    for release in Release::ALL {
-        let current = interface::config(command(dir.path()).arg("--config").arg(release.path("config.toml")));
-        assert_kept_from(release, "config.toml", &current);
-    }
+    let file = dir.path().join("released.toml");
+    fs::write(&file, Vec::from_iter(promised("config.toml")).join("\n")).unwrap();
+    assert_kept("config.toml", &interface::config(command(dir.path()).arg("--config").arg(file)));
 }
 
 const SECRET: &str = "5f0c9e1b7a3d48c2b6e4";

@@ -24,6 +24,6 @@ fn stored_key_verifies_a_token_while_the_provider_is_down() {
         let notes = notes(broker.dir());
         let login = Connect::new(Version::V5, Link::Tcp, "phone").login("ua", notes["token"].as_str().unwrap());
         broker.connect(&login).accepted();
-        wait_for_noted_metrics(&broker);
+        wait_for_noted_metrics(release, &broker);
     }
 }

@@ -5,8 +5,8 @@ use std::fs;
 use std::time::UNIX_EPOCH;
 
 use ciqadamq_tests::fixtures::{
-    BACKUP, EPOCH_TOPIC, HTTP_GROUP, Release, WORK_QUEUE, keyed_messages, notes, wait_for_failed, work_options,
-    work_settings,
+    BACKUP, EPOCH_TOPIC, HTTP_GROUP, Release, WORK_QUEUE, current_epoch, keyed_messages, notes, wait_for_failed,
+    work_options, work_settings, workers_of,
 };
 use ciqadamq_tests::mqtt::kind;
 use ciqadamq_tests::{Broker, Host, Message, Version};
@@ -14,11 +14,13 @@ use serde_json::{Value, json};
 
 use super::data::{assert_properties, backend, resume};
 use super::interface::wait_for_noted_metrics;
-use crate::backends::declared::{SHARED, TOPIC, listed};
+use super::{judgements, purposes};
+use crate::backends::declared::{SHARED, TOPIC};
 use crate::backends::http_groups::application::Application;
 use crate::storage::backup::run;
 
 struct Node {
+    release: Release,
     broker: Broker,
     app: Application,
     notes: Value,
@@ -39,7 +41,7 @@ fn open(name: &str) -> impl Iterator<Item = Node> {
         let age_secs = UNIX_EPOCH.elapsed().unwrap().as_secs() as i64 - notes["written_at_secs"].as_i64().unwrap();
         host.set_clock_offset((60 - age_secs).try_into().unwrap());
         broker.start_again();
-        Node { broker, app, notes, _host: host }
+        Node { release, broker, app, notes, _host: host }
     })
 }
 
@@ -63,9 +65,13 @@ fn backup_is_restored() {
     }
 }
 
-/// A restore keeps neither an epoch nor the failures of a message that is not parked.
+/// A restore keeps no epoch, no judgement, and not the failures of a message that is not parked.
 fn check_data_directory(node: &Node) {
     check_failed(node, "failing");
+    if node.release >= Release::V2_8 {
+        judgements::check(&node.broker, &node.notes["lanes"]);
+        assert!(has_kept_epoch(node, "renewed"));
+    }
     check(node);
     assert!(has_kept_epoch(node, "intact"));
 }
@@ -76,7 +82,10 @@ fn check(node: &Node) {
     check_keys(&node.broker);
     check_http_group(node);
     assert!(!has_kept_epoch(node, "purged"));
-    wait_for_noted_metrics(&node.broker);
+    if node.release >= Release::V2_8 {
+        purposes::check(&node.broker);
+    }
+    wait_for_noted_metrics(node.release, &node.broker);
 }
 
 fn check_failed(node: &Node, state: &str) {
@@ -88,7 +97,7 @@ fn check_failed(node: &Node, state: &str) {
 
 /// While one worker holds the first message of a lane, another gets only the other lane and the parked message.
 fn check_work_queue(broker: &Broker) {
-    let group = listed(broker, "workers");
+    let group = workers_of(broker, TOPIC);
     assert_eq!(group["backlog"], 5);
     for (name, value) in work_settings().as_object().unwrap() {
         assert_eq!(group["work"][name], *value, "{name}");
@@ -134,9 +143,7 @@ fn check_http_group(node: &Node) {
 
 /// The device does not subscribe again, so this also needs the stored subscription.
 fn has_kept_epoch(node: &Node, client_id: &str) -> bool {
-    let mut device = resume(&node.broker, "ua", Version::V5, client_id);
-    let epoch = std::iter::repeat_with(|| device.message()).find(|message| message.topic == EPOCH_TOPIC).unwrap();
-    epoch.text() == node.notes["epochs"][client_id].as_str().unwrap()
+    current_epoch(&node.broker, client_id) == node.notes["epochs"][client_id].as_str().unwrap()
 }
 
 #[track_caller]

@@ -20,11 +20,20 @@ const LOCK: &str = "import sqlite3, sys; db = sqlite3.connect(sys.argv[1], timeo
     db.execute('BEGIN IMMEDIATE'); print(flush=True); sys.stdin.read()";
 
 #[test]
-fn the_example_of_2_7_works_unchanged_without_batches() {
-    let operator = Operator::new();
-    Release::V2_7.unpack("chat-http", &operator.path(""));
-    link_python(&operator);
-    chat_without_batches(&operator);
+fn the_released_examples_work_unchanged_without_batches() {
+    for release in Release::V2_7.and_later() {
+        chat_without_batches(&operator_with_released_example(release));
+    }
+}
+
+#[test]
+fn the_released_examples_work_unchanged_with_the_preset() {
+    for release in Release::V2_8.and_later() {
+        let operator = operator_with_released_example(release);
+        let mut trial = Trial::start(&operator, "--preset chat");
+        trial.start_app();
+        chat(&trial);
+    }
 }
 
 #[test]
@@ -249,10 +258,14 @@ fn a_probe_fails_while_the_api_refuses_the_token() {
     assert_eq!(trial.post(&json!({"type": "batch", "items": []})).status, 503);
 }
 
-/// A presence event, a text, its tick, a room's text and a push event each make their way through the backend.
 fn chat_without_batches(operator: &Operator) {
     let mut trial = Trial::start(operator, "");
     trial.start_app();
+    chat(&trial);
+}
+
+/// A presence event, a text, its tick, a room's text and a push event each make their way through the backend.
+fn chat(trial: &Trial<'_>) {
     let mut recipient = trial.device("u2");
     recipient.client.subscribe(&["presence/u2/#"]);
     let mut sender = trial.device("u1");
@@ -273,6 +286,13 @@ fn chat_without_batches(operator: &Operator) {
 fn operator_with_example() -> Operator {
     let operator = Operator::new();
     link_example(&operator);
+    operator
+}
+
+fn operator_with_released_example(release: Release) -> Operator {
+    let operator = Operator::new();
+    release.unpack("chat-http", &operator.path(""));
+    link_python(&operator);
     operator
 }
 
