@@ -25,15 +25,9 @@ const NOT_LONG_CHECKS: [(&str, &str); 7] = [
 ];
 
 /// The variables that name released binaries, each with the long checks that need it.
-const RELEASED_BINARIES: [(&str, &str, &str); 8] = [
-    ("CIQADAMQ_OLD_BIN", "a released binary", "migration::mixed_cluster_"),
-    ("CIQADAMQ_2_1_BIN", "the binary of 2.1.0", "::released_binary_"),
-    ("CIQADAMQ_2_2_BIN", "the binary of 2.2.0", "::binary_of_2_2_"),
-    ("CIQADAMQ_2_3_BIN", "the binary of 2.3.0", "::binary_of_2_3_"),
-    ("CIQADAMQ_2_4_BIN", "the binary of 2.4.0", "::binary_of_2_4_"),
-    ("CIQADAMQ_2_5_BIN", "the binary of 2.5.0", "::binary_of_2_5_"),
-    ("CIQADAMQ_2_6_BIN", "the binary of 2.6.0", "::binary_of_2_6_"),
+const RELEASED_BINARIES: [(&str, &str, &str); 2] = [
     ("CIQADAMQ_2_7_BIN", "the binary of 2.7.0", "::binary_of_2_7_"),
+    ("CIQADAMQ_2_8_BIN", "the binary of 2.8.0", "::binary_of_2_8_"),
 ];
 
 /// Where `.config/nextest.toml` makes every run write its report.

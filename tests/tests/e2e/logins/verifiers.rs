@@ -1,8 +1,8 @@
 //! Fast verifiers: a password is hashed once in a cluster, whichever node its devices reconnect to.
 
-use std::path::PathBuf;
-use std::{env, fs, thread};
+use std::{fs, thread};
 
+use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::mqtt::reason;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Version, eventually};
 use serde_json::{Value, json};
@@ -158,27 +158,25 @@ fn a_broker_with_many_users_and_no_pepper_says_how_long_a_storm_takes() {
 }
 
 #[test]
-#[ignore = "needs the binary of 2.1.0 in CIQADAMQ_2_1_BIN"]
-fn released_binary_keeps_its_verifiers_through_a_rolling_upgrade() {
-    let old = PathBuf::from(env::var_os("CIQADAMQ_2_1_BIN").expect("set CIQADAMQ_2_1_BIN to the binary of 2.1.0"));
+#[ignore = "needs the binary of 2.8.0 in CIQADAMQ_2_8_BIN"]
+fn binary_of_2_8_keeps_its_verifiers_through_a_rolling_upgrade() {
     let mut cluster = Cluster::prepare(3, |_| peppered());
     for node in cluster.ids() {
-        cluster[node].binary = Some(old.clone());
+        cluster[node].binary = Some(Release::V2_8.binary());
         cluster[node].spawn();
     }
     cluster.wait_ready();
     cluster.wait_session_voters(&[1, 2, 3]);
     let users = create(&cluster[1], 5);
     hashes_for(&cluster[1], &users);
+    wait_for(&cluster[2], RECEIVED, users.len());
+    wait_for(&cluster[3], RECEIVED, users.len());
     for node in cluster.ids() {
         cluster[node].binary = None;
         cluster[node].restart();
         cluster.wait_ready();
-        if node > 1 {
-            wait_for(&cluster[node], RECEIVED, 5);
+        for node in cluster.nodes() {
+            assert_eq!(hashes_for(node, &users), 0);
         }
-        assert_eq!(hashes_for(&cluster[node], &users), 0);
-        // Node 3 runs 2.1.0 until the last round.
-        hashes_for(&cluster[3], &users);
     }
 }

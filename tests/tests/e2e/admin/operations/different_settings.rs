@@ -1,7 +1,8 @@
 //! The nodes compare the settings on which they must agree.
 
-use std::{env, fs};
+use std::fs;
 
+use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, WAIT, eventually, eventually_within};
 use serde_json::Value;
 
@@ -33,6 +34,12 @@ fn cause(node: &Broker) -> String {
 fn wait_for_cause(node: &Broker, keys: &str) {
     let expected = format!("The nodes differ in {keys}: one value on nodes 1 and 2, another on node 3.");
     eventually_within(6 * WAIT, &expected, || (cause(node) == expected).then_some(()));
+}
+
+/// The first sentence of each note in the output of `status`.
+fn wait_for_noted_facts(node: &Broker) -> Vec<String> {
+    let status = eventually("notes", || Some(run(node, "status", 0)).filter(|text| text.contains("note: ")));
+    status.lines().filter_map(|line| line.strip_prefix("note: ")?.split(". ").next()).map(String::from).collect()
 }
 
 #[test]
@@ -83,27 +90,24 @@ fn a_missing_section_and_a_secret_from_a_variable_are_named_and_a_local_key_is_n
         let options = options.set("auth.hash_concurrency", i64::from(node));
         if node == 1 { options.set("api.tokens.prometheus.scopes", ["read"]) } else { options }
     });
-    let status = eventually("notes", || Some(run(&cluster[2], "status", 0)).filter(|text| text.contains("note: ")));
-    let facts: Vec<_> = status.lines().filter_map(|line| line.strip_prefix("note: ")?.split(". ").next()).collect();
     let expected = [
         "The nodes differ in api.read_token: one value on node 1, another on node 2",
         "The nodes differ in api.tokens.prometheus: set on node 1, but missing on node 2",
     ];
-    assert_eq!(facts, expected);
+    assert_eq!(wait_for_noted_facts(&cluster[2]), expected);
 }
 
 #[test]
-#[ignore = "needs the binary of 2.7.0 in CIQADAMQ_2_7_BIN"]
-fn binary_of_2_7_is_not_compared() {
+#[ignore = "needs the binary of 2.8.0 in CIQADAMQ_2_8_BIN"]
+fn binary_of_2_8_differs_only_in_the_keys_that_the_operator_has_set() {
     let mut cluster =
-        Cluster::prepare_lean(3, |node| BrokerOptions::new().set("mqtt.idempotency_keys", i64::from(node)));
-    cluster[2].binary =
-        Some(env::var_os("CIQADAMQ_2_7_BIN").expect("set CIQADAMQ_2_7_BIN to the binary of 2.7.0").into());
+        Cluster::prepare_lean(2, |node| BrokerOptions::new().set("mqtt.idempotency_keys", i64::from(node)));
+    cluster[2].binary = Some(Release::V2_8.binary());
     cluster.launch();
-    cluster.wait_session_voters(&[1, 2, 3]);
-    let status = eventually("a note", || Some(run(&cluster[1], "status", 0)).filter(|text| text.contains("note: ")));
-    assert!(status.contains("mqtt.idempotency_keys: one value on node 1, another on node 3."), "{status}");
-    assert_eq!(run(&cluster[2], "status", 0).trim(), "no problems");
+    for node in cluster.nodes() {
+        let expected = ["The nodes differ in mqtt.idempotency_keys: one value on node 1, another on node 2"];
+        assert_eq!(wait_for_noted_facts(node), expected);
+    }
 }
 
 #[test]

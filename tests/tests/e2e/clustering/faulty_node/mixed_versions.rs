@@ -1,17 +1,15 @@
-//! Snapshots and payload files in a cluster in which some nodes run 2.3.0.
+//! Snapshots and payload files in a cluster in which some nodes run the last release.
 
-use std::env;
-use std::path::PathBuf;
-
+use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::{Cluster, damage, eventually_within};
 
 use super::site::PATIENCE;
 use super::store::{self, Queue};
 
 #[test]
-#[ignore = "needs the binary of 2.3.0 in CIQADAMQ_2_3_BIN"]
-fn binary_of_2_3_exchanges_snapshots_and_opens_compacted_files() {
-    let old = PathBuf::from(env::var_os("CIQADAMQ_2_3_BIN").expect("set CIQADAMQ_2_3_BIN to the binary of 2.3.0"));
+#[ignore = "needs the binary of 2.8.0 in CIQADAMQ_2_8_BIN"]
+fn binary_of_2_8_exchanges_snapshots_and_opens_compacted_files() {
+    let old = Release::V2_8.binary();
     let mut cluster = Cluster::prepare(3, |_| store::options());
     for node in cluster.ids() {
         cluster[node].binary = Some(old.clone());

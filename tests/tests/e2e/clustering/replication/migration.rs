@@ -1,6 +1,4 @@
-//! Upgrades of the released version's three-node fixture that do not go smoothly.
-
-use std::env;
+//! Upgrades of the three-node fixture of 2.0.0 that do not go smoothly.
 
 use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::{Broker, WAIT, eventually_within, request};
@@ -30,32 +28,4 @@ fn interrupted_import_loses_and_repeats_nothing() {
     }
     cluster.wait_ready();
     check_cluster(&cluster);
-}
-
-#[test]
-#[ignore = "needs the released binary in CIQADAMQ_OLD_BIN"]
-fn mixed_cluster_refuses_and_damages_nothing() {
-    let old = env::var_os("CIQADAMQ_OLD_BIN").expect("set CIQADAMQ_OLD_BIN to a binary built from d2901d0");
-    // The new nodes are first a minority, then a majority. Afterwards the operator completes the upgrade, or goes back.
-    for (new, then) in [(&[3][..], None), (&[1, 2], None), (&[1, 2], Some(&old))] {
-        let mut cluster = unpack_cluster(Release::V2_0);
-        for node in cluster.ids() {
-            cluster[node].binary = (!new.contains(&node)).then(|| old.clone().into());
-            cluster[node].spawn();
-        }
-        for node in new {
-            cluster.wait_why(*node, "older version");
-            assert!(!cluster[*node].is_ready());
-        }
-        for node in cluster.ids() {
-            cluster[node].sigterm();
-        }
-        for node in cluster.ids() {
-            assert!(!cluster[node].dir().join("data/sessions/imported").exists(), "node {node}");
-            cluster[node].binary = then.map(Into::into);
-            cluster[node].spawn();
-        }
-        cluster.wait_ready();
-        check_cluster(&cluster);
-    }
 }

@@ -1,50 +1,52 @@
-//! Sites of 2.7.0 with their own edits keep their settings through an upgrade.
+//! Sites of earlier releases with their own edits keep their settings through an upgrade.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::fs;
+use std::path::Path;
 
 use ciqadamq_tests::fixtures::Release;
+use ciqadamq_tests::interface;
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::compose::{DEPLOY, Project};
 use super::machine::{Container, Machine};
-use super::{chart, differences, settings};
+use super::{BACKEND_URL, chart, differences, settings};
 use crate::clustering::middleboxes::in_namespace;
 
 const GROUP: &str = "[http_groups.app]\nurl = 'https://app.example/events'\nfilters = ['chatsync']\n";
 const OVERRIDE: &str = "services: {node1: {mem_limit: 3g, environment: {MSG_MAX_MSGS: '500000'}}}";
 
 #[test]
-fn the_new_chart_and_compose_files_give_the_settings_of_those_of_2_7() {
+fn the_new_chart_and_compose_files_give_the_settings_of_the_released_ones() {
     in_namespace(|| {
         let machine = Machine::new();
-        compare_sites(&machine, |old, new| {
-            assert_eq!(differences(&effective(&machine, old), &effective(&machine, new)), [""; 0]);
-        });
+        for release in Release::V2_7.and_later() {
+            compare_sites(release, &machine, |old, new| {
+                assert_eq!(differences(&effective(&machine, old), &effective(&machine, new)), [""; 0], "{release:?}");
+            });
+        }
     });
 }
 
 #[test]
-#[ignore = "needs the binary of 2.7.0 in CIQADAMQ_2_7_BIN"]
-fn binary_of_2_7_has_the_same_settings_as_each_upgraded_site() {
+#[ignore = "needs the binary of 2.8.0 in CIQADAMQ_2_8_BIN"]
+fn binary_of_2_8_has_the_same_settings_as_each_upgraded_site() {
     in_namespace(|| {
-        let released = env::var_os("CIQADAMQ_2_7_BIN").expect("set CIQADAMQ_2_7_BIN to the binary of 2.7.0");
         let machine = Machine::new();
-        let current = machine.binary.replace(PathBuf::from(&released));
+        let current = machine.binary.replace(Release::V2_8.binary());
+        let removed = interface::removed();
         let compare = |old: &Container, new: &Container| {
-            let before = effective(&machine, old);
+            let mut before = effective(&machine, old);
+            before.retain(|key, _| !removed.contains(key));
             let released = machine.binary.replace(current.clone());
             let mut after = effective(&machine, new);
             machine.binary.replace(released);
             // New keys have their defaults, which another test holds.
             after.retain(|key, _| before.contains_key(key));
-            let groups = after.get_mut("http_groups").unwrap();
-            *groups = groups.replace(" headers = false, batches = false,", "");
             assert_eq!(differences(&before, &after), [""; 0]);
         };
-        compare_sites(&machine, compare);
+        compare_sites(Release::V2_8, &machine, compare);
 
         let options = "--memory 4GB --backend https://app.example/events --accept api.addr,mqtt.tcp_addr,mqtt.ws_addr,\
             api.internal_addr,cluster.grpc_laddr";
@@ -58,18 +60,21 @@ fn binary_of_2_7_has_the_same_settings_as_each_upgraded_site() {
 }
 
 /// Calls `compare` with a node of each site, before and after the upgrade.
-fn compare_sites(machine: &Machine, compare: impl Fn(&Container, &Container)) {
-    let release = TempDir::new().unwrap();
-    Release::V2_7.unpack("deploy", release.path());
-    let deploy = release.path().join("deploy");
+fn compare_sites(release: Release, machine: &Machine, compare: impl Fn(&Container, &Container)) {
+    let dir = TempDir::new().unwrap();
+    release.unpack("deploy", dir.path());
+    let deploy = dir.path().join("deploy");
+    let has_preset = release >= Release::V2_8;
 
     let chat = include_str!("../../../../../configs/chat.toml");
-    for values in [
+    let mut charts = vec![
         json!({}),
         json!({"memory": "256Mi", "replicas": 1, "volume": {"size": "1Gi"}}),
         json!({"config": format!("[mqtt]\nmax_connections = 150000\n{GROUP}"), "amqp": {"enabled": true}}),
         json!({"config": chat, "memory": "12Gi", "volume": {"size": "50Gi"}, "prometheus": {"enabled": true}}),
-    ] {
+    ];
+    charts.extend(has_preset.then(|| json!({"preset": "chat", "backendUrl": BACKEND_URL})));
+    for values in charts {
         let old = chart::pods_of(deploy.join("helm").to_str().unwrap(), machine, &values);
         compare(&old[0], &chart::pods(machine, &values)[0]);
     }
@@ -77,6 +82,16 @@ fn compare_sites(machine: &Machine, compare: impl Fn(&Container, &Container)) {
     let project = Project::new(&deploy, "PUBLISH_ADDR=192.0.2.1\nRUST_LOG=warn");
     project.edit("cluster.toml", "[db]", &format!("msg_max_bytes = '1GB'\n{GROUP}[db]"));
     project.write("docker-compose.override.yml", OVERRIDE);
+    compare_checkouts(&project, &compare);
+    if has_preset {
+        let project = Project::new(&deploy, &format!("PRESET_BACKEND_URL={BACKEND_URL}"));
+        project.edit(".env", "#COMPOSE_FILE=", "COMPOSE_FILE=");
+        compare_checkouts(&project, &compare);
+    }
+}
+
+/// Calls `compare` with each node of a Compose project, before and after the operator updates the checkout.
+fn compare_checkouts(project: &Project, compare: impl Fn(&Container, &Container)) {
     let old_ports = project.public_ports();
     let old = project.nodes();
     project.check_out(Path::new(DEPLOY), &["cluster.toml"]);

@@ -1,7 +1,6 @@
 //! Devices that are disconnected again and again.
 
-use std::env;
-
+use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::mqtt::{Publish, Value, id};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Outcome, Version, WAIT, eventually, eventually_within};
 use serde_json::json;
@@ -102,17 +101,20 @@ fn a_device_that_has_stopped_failing_leaves_the_list() {
 }
 
 #[test]
-#[ignore = "needs the binary of 2.7.0 in CIQADAMQ_2_7_BIN"]
-fn binary_of_2_7_reports_no_devices_and_is_no_problem() {
+#[ignore = "needs the binary of 2.8.0 in CIQADAMQ_2_8_BIN"]
+fn binary_of_2_8_and_this_one_list_each_others_devices() {
     let mut cluster = Cluster::prepare_lean(2, |_| BrokerOptions::new());
-    cluster[2].binary =
-        Some(env::var_os("CIQADAMQ_2_7_BIN").expect("set CIQADAMQ_2_7_BIN to the binary of 2.7.0").into());
+    cluster[2].binary = Some(Release::V2_8.binary());
     cluster.launch();
     cluster.wait_session_voters(&[1, 2]);
-    get_stuck(&cluster[1], &cluster[1].user("ann"), "paho");
-    assert_eq!(listed(&cluster[1]), ["paho protocol_error"]);
-    assert_eq!(report(&cluster[1])["unreachable_nodes"], json!([2]));
-    assert_eq!(run(&cluster[1], "status", 0).trim(), "no problems");
-    assert_eq!(cluster[1].rest.get("/api/v1/sessions/paho").json()["unreachable_nodes"], json!([]));
-    assert_eq!(cluster[2].rest.get("/api/v1/sessions/paho").json()["last_disconnect"]["code"], "protocol_error");
+    get_stuck(&cluster[1], &cluster[1].user("ann"), "on-new");
+    get_stuck(&cluster[2], &cluster[2].user("bob"), "on-old");
+    for node in cluster.nodes() {
+        assert_eq!(listed(node), ["on-new protocol_error", "on-old protocol_error"]);
+        assert_eq!(report(node)["unreachable_nodes"], json!([]));
+        for client_id in ["on-new", "on-old"] {
+            let session = node.rest.get(&format!("/api/v1/sessions/{client_id}")).json();
+            assert_eq!(session["last_disconnect"]["code"], "protocol_error", "{session}");
+        }
+    }
 }

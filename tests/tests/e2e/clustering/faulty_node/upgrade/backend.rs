@@ -1,6 +1,7 @@
 //! A backend that uses the features of cluster version 4 during an upgrade: exchanges, dead letters and events.
 //!
-//! A second backend has narrow rights, which 2.4.0 does not trust. From version 6 on, every second message has a list of users.
+//! A second backend has narrow rights, and its queue must be protected all the same.
+//! From version 6 on, every second message has a list of users.
 
 use std::net::SocketAddr;
 

@@ -6,6 +6,9 @@ use serde_json::json;
 
 use crate::backends::declared::{PATH, SHARED, TOPIC, clean_client, listed, put};
 
+/// The first cluster version with work queues.
+pub const WORK_QUEUES: i64 = 8;
+
 pub struct Backlog {
     worker: Account,
     senders: [Account; 2],
@@ -15,7 +18,8 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    pub fn declare(node: &Broker, starts_as_work_queue: bool) -> Self {
+    pub fn declare(node: &Broker, cluster_version: i64) -> Self {
+        let starts_as_work_queue = cluster_version >= WORK_QUEUES;
         let declaration = if starts_as_work_queue { json!({"work": {}}) } else { json!({}) };
         assert_eq!(put(node, PATH, &declaration).status, 201);
         let senders = ["first-sender", "second-sender"].map(|userid| node.user(userid));
@@ -24,12 +28,11 @@ impl Backlog {
         backlog
     }
 
-    /// Adds messages through each node. None may accept a work queue, unless the old release does.
-    pub fn grow_while_mixed(&mut self, cluster: &Cluster) {
+    /// Adds messages through each node. None may accept a work queue, unless the first cluster version did.
+    pub fn grow(&mut self, cluster: &Cluster) {
         for node in cluster.nodes() {
             let response = put(node, PATH, &json!({"work": {}}));
-            let refusal = if node.binary.is_some() { 400 } else { 503 };
-            assert_eq!(response.status, if self.starts_as_work_queue { 200 } else { refusal }, "{}", response.text());
+            assert_eq!(response.status, if self.starts_as_work_queue { 200 } else { 503 }, "{}", response.text());
             self.send(node);
         }
     }
@@ -41,11 +44,14 @@ impl Backlog {
 
     /// Checks that each sender has one lane, with its old and new messages in order.
     pub fn check(&self, cluster: &Cluster) {
-        let [held, free] = &self.senders;
         let mut slow = clean_client(&cluster[1], &self.worker, "slow-worker");
         slow.auto_ack = false;
         slow.subscribe(&[SHARED]);
-        let first = slow.expect(TOPIC, &text(held, 0));
+        // Either lane may have the first turn, because a group that becomes a work queue adopts its newest message first.
+        let first = slow.message();
+        let [one, other] = &self.senders;
+        let (held, free) = if first.text() == text(one, 0) { (one, other) } else { (other, one) };
+        assert_eq!(first.text(), text(held, 0));
 
         let mut fast = clean_client(&cluster[3], &self.worker, "fast-worker");
         fast.subscribe(&[SHARED]);

@@ -1,10 +1,9 @@
 //! How long an egress entry's queue keeps its messages, and what an edit of the file does to it.
 
-use std::env;
 use std::fs;
 use std::ops::Range;
-use std::path::PathBuf;
 
+use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Version, happens_within};
 
@@ -225,16 +224,15 @@ fn nodes_that_get_an_edited_file_in_turn_lose_nothing() {
 }
 
 #[test]
-#[ignore = "needs the binary of 2.5.0 in CIQADAMQ_2_5_BIN"]
-fn binary_of_2_5_is_replaced_on_nodes_that_get_an_edited_file_in_turn() {
-    let old = PathBuf::from(env::var_os("CIQADAMQ_2_5_BIN").expect("set CIQADAMQ_2_5_BIN to the binary of 2.5.0"));
+#[ignore = "needs the binary of 2.8.0 in CIQADAMQ_2_8_BIN"]
+fn binary_of_2_8_is_replaced_on_nodes_that_get_an_edited_file_in_turn() {
     let mut kafka = Kafka::start();
     kafka.order("down");
     let options = BrokerOptions::new().set("plugins.dir", ".").set("plugins.enable", [EGRESS]);
     let mut cluster = Cluster::prepare(3, |_| options.clone());
     for n in cluster.ids() {
         fs::write(cluster[n].dir().join(format!("{EGRESS}.toml")), sample(EGRESS, &kafka, &[])).unwrap();
-        cluster[n].binary = Some(old.clone());
+        cluster[n].binary = Some(Release::V2_8.binary());
         cluster[n].spawn();
     }
     cluster.wait_ready();
