@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use ciqadamq_broker::{Connections, Membership, Start};
+use ciqadamq_broker::{Membership, Start};
 use ciqadamq_cluster::{Cluster, ClusterDeps, ClusterMetrics, RoutesPart};
 use ciqadamq_config::{official, settings};
 
@@ -13,14 +13,13 @@ use crate::restart::lost::Lost;
 
 impl Node<'_> {
     /// Offers the cluster's service to the other nodes, or returns `None` outside a cluster. Nothing runs yet.
-    pub(super) fn prepare_cluster(&mut self, connections: Arc<Connections>) -> anyhow::Result<Option<Arc<Cluster>>> {
+    pub(super) fn prepare_cluster(&mut self) -> anyhow::Result<Option<Arc<Cluster>>> {
         let Some((config, ports)) = settings::cluster(self.config).zip(self.loopback_ports.take()) else {
             return Ok(None);
         };
         let deps = ClusterDeps {
             peers: self.peers.clone(),
             health: self.health.clone(),
-            sessions: connections,
             users: self.users.clone(),
             directory: self.users.clone(),
             credentials: match self.rotation.clone() {
@@ -30,9 +29,8 @@ impl Node<'_> {
         };
         let tls = self.certificates.api.clone().zip(self.certificates.links.clone());
         let metrics = ClusterMetrics::new(&self.metrics)?;
-        let has_raft = self.starts(official::CLUSTER);
-        let build = if has_raft { Cluster::guarded } else { Cluster::without_raft };
-        let cluster = build(self.scx.clone(), config, deps, metrics, tls, ports);
+        let has_raft = config.has_plugin;
+        let cluster = Cluster::new(self.scx.clone(), config, deps, metrics, tls, ports);
         self.internal.offer(ciqadamq_cluster::SERVICE, cluster.clone());
         if has_raft {
             self.parts.enter(ciqadamq_cluster::PART, Arc::new(RoutesPart(cluster.clone())));

@@ -80,7 +80,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     let connections = broker.connections().clone();
     let hash_bytes = u64::from(node.auth.params.m_cost) << 10;
     let monitor = ResourceMonitor::start(connections.clone(), config.limits.memory_bytes, hash_bytes, &node.metrics)?;
-    let cluster = node.prepare_cluster(connections.clone())?;
+    let cluster = node.prepare_cluster()?;
     let backups = node.offer_backup(connections.clone());
     // Nodes find each other through the API, and `/ready` says what this one waits for.
     let rest = node.open_api(connections.clone()).await?;

@@ -3,12 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
-use ciqadamq_core::{
-    Condition, Forwarding, FrameHandler, InternalService, NodeId, ServiceError, SessionQuery, watched,
-};
+use ciqadamq_core::{Condition, Forwarding, FrameHandler, InternalService, NodeId, ServiceError, watched};
 use ciqadamq_gate::{ClientTls, ServerTls};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -26,16 +23,12 @@ use crate::raft_plugin::formation::{self, Promise, Role};
 use crate::raft_plugin::introduction;
 use crate::raft_plugin::leader_search::LeaderSearch;
 use crate::raft_plugin::loopback::{LoopbackPorts, Reservation};
-use crate::raft_plugin::raft_guard::RaftGuard;
 use crate::raft_plugin::table::Table;
 use crate::raft_plugin::voters::RoutesRaft;
 use crate::raft_plugin::watch::RoutingHealth;
 use crate::routes::LocalFilters;
-use crate::wire::{Answer, Ask, Participation, Phase};
+use crate::wire::{Answer, Ask, Phase, VERSION_MISMATCH};
 use crate::{port, tunnel};
-
-/// The most sessions in one response.
-const LIST_MAX: usize = 10_000;
 
 /// This node's part in the cluster. Its tasks run until the runtime ends.
 pub struct Cluster {
@@ -49,30 +42,14 @@ pub struct Cluster {
     promise: Promise,
     /// The ports of the tunnels, until [`Self::listen`] opens them.
     tunnels: Mutex<BTreeMap<NodeId, Reservation>>,
-    tunnel_addrs: BTreeMap<NodeId, SocketAddr>,
+    pub(crate) tunnel_addrs: BTreeMap<NodeId, SocketAddr>,
 }
 
 impl Cluster {
-    /// Declares the `routes` readiness condition. Nothing runs yet.
-    pub fn new(scx: ServerContext, config: ClusterConfig, deps: ClusterDeps, metrics: ClusterMetrics) -> Arc<Self> {
-        Self::with_tls(scx, config, deps, metrics, None)
-    }
-
-    /// Like [`Self::new`]. With `tls`, links in both directions must use TLS.
-    pub fn with_tls(
-        scx: ServerContext,
-        config: ClusterConfig,
-        deps: ClusterDeps,
-        metrics: ClusterMetrics,
-        tls: Option<(ServerTls, ClientTls)>,
-    ) -> Arc<Self> {
-        Self::build(Member { tls, ..Member::new(scx, config, deps, metrics) }, BTreeMap::new(), LeaderSearch::default())
-    }
-
-    /// Like [`Self::with_tls`], and also authenticates rmqtt's gRPC and opens the raft's port only to the nodes' addresses.
+    /// Declares the `routes` readiness condition. Nothing runs yet. With `tls`, links in both directions must use TLS.
     ///
     /// `scx` must have been built with [`LoopbackPorts::plugin_settings`].
-    pub fn guarded(
+    pub fn new(
         scx: ServerContext,
         config: ClusterConfig,
         deps: ClusterDeps,
@@ -80,42 +57,16 @@ impl Cluster {
         tls: Option<(ServerTls, ClientTls)>,
         ports: LoopbackPorts,
     ) -> Arc<Self> {
-        let raft_guard = Some(Arc::new(RaftGuard::new(&config.raft, ports.raft)));
-        let member = Member { tls, raft_guard, ..Member::new(scx, config, deps, metrics) };
-        member.liveness.update(|state| state.authenticates_grpc = true);
-        Self::build(member, ports.tunnels, LeaderSearch::new(ports.leader_search.socket))
-    }
-
-    /// Like [`Self::guarded`], for a node that does not start `rmqtt-cluster-raft`. The raft's port stays closed, and
-    /// the node serves from direct announcements.
-    pub fn without_raft(
-        scx: ServerContext,
-        config: ClusterConfig,
-        deps: ClusterDeps,
-        metrics: ClusterMetrics,
-        tls: Option<(ServerTls, ClientTls)>,
-        ports: LoopbackPorts,
-    ) -> Arc<Self> {
-        let member = Member { tls, ..Member::new(scx, config, deps, metrics) };
-        member.liveness.update(|state| {
-            state.authenticates_grpc = true;
-            state.participation = Participation::Detached;
-            state.lacks_plugin = true;
-        });
-        Self::build(member, ports.tunnels, LeaderSearch::default())
-    }
-
-    fn build(member: Member, tunnels: BTreeMap<NodeId, Reservation>, leader_search: LeaderSearch) -> Arc<Self> {
-        let member = Arc::new(member);
+        let member = Arc::new(Member::new(scx, config, deps, metrics, tls, ports.raft));
         Arc::new(Self {
             links: Arc::new(Links::new(member.clone())),
             raft: Arc::default(),
-            leader_search,
+            leader_search: LeaderSearch::new(ports.leader_search.socket),
             filters: Arc::new(LocalFilters::new(member.liveness.own().boot)),
             forwarder: OnceCell::new(),
             promise: Promise::default(),
-            tunnel_addrs: tunnels.iter().map(|(node, tunnel)| (*node, tunnel.addr)).collect(),
-            tunnels: Mutex::new(tunnels),
+            tunnel_addrs: ports.tunnels.iter().map(|(node, tunnel)| (*node, tunnel.addr)).collect(),
+            tunnels: Mutex::new(ports.tunnels),
             member,
         })
     }
@@ -125,7 +76,7 @@ impl Cluster {
     /// # Errors
     /// If either port cannot be opened.
     pub async fn listen(self: &Arc<Self>, addr: SocketAddr, raft: SocketAddr) -> anyhow::Result<()> {
-        if self.member.has_plugin() {
+        if self.member.config.has_plugin {
             // The plugin would end the process without naming the port.
             drop(port::bind("cluster.raft_laddr", raft)?);
         }
@@ -139,7 +90,7 @@ impl Cluster {
     /// Starts probing the other nodes, and waits until `rmqtt-cluster-raft` may start.
     ///
     /// `admitted` resolves when this node is a member of the user directory and has caught up. The internal service must
-    /// be offered and the API open. A [guarded](Self::guarded) cluster opens the raft's port before it returns.
+    /// be offered and the API open. A node with that plugin opens the raft's port before this returns.
     ///
     /// # Errors
     /// After `join_max_retries` attempts, or if that port cannot be opened.
@@ -151,13 +102,13 @@ impl Cluster {
         }
         tokio::spawn(watched("the reach of the nodes", member.clone().watch_reach(self.links.clone())));
         let say = |why: String| member.deps.health.set(CONDITION, Condition::Unmet(why));
-        if !member.has_plugin() {
+        if !member.config.has_plugin {
             return formation::wait_for_admission(member, admitted, say).await;
         }
         if formation::form(member, &self.promise, admitted, say).await? == Role::Starter {
             self.leader_search.report_no_leader()?;
         }
-        member.raft_guard.as_ref().map_or(Ok(()), RaftGuard::open)
+        member.raft_guard.open()
     }
 
     /// Takes the router of `rmqtt-cluster-raft` out of the engine, and leaves a `DefaultRouter` for local sessions.
@@ -168,7 +119,7 @@ impl Cluster {
     }
 
     /// Makes the clients with which rmqtt's plugins call the other nodes. `rmqtt-cluster-raft` makes its own, so only a
-    /// node [without it](Self::without_raft) needs these.
+    /// node without it needs these.
     ///
     /// # Errors
     /// If rmqtt cannot make a client.
@@ -176,8 +127,8 @@ impl Cluster {
         tunnel::clients(&self.member, &self.tunnel_addrs).await
     }
 
-    /// Waits until a majority follows one leader, this node included. After [`Self::take_routing`], it also returns when
-    /// the node can serve from direct announcements instead.
+    /// Waits until a majority follows one leader, this node included. It also returns when the node can serve from
+    /// direct announcements instead.
     pub async fn works(&self) {
         let serves = |verdict: &RoutingHealth| !matches!(verdict, RoutingHealth::Waits(_) | RoutingHealth::Restart(_));
         // The sender lives as long as `self`.
@@ -188,13 +139,6 @@ impl Cluster {
     /// 5 s. Later calls do nothing.
     pub async fn start_forwarding(&self, handler: Arc<dyn FrameHandler>) {
         self.forwarder().await.start(handler).await;
-    }
-
-    /// Reports that this node serves clients, on a stock rmqtt server where `rmqtt-cluster-raft` forwards by itself.
-    #[cfg(feature = "compat")]
-    #[deprecated(note = "use `take_routing` and `start_forwarding`, which keep messages in order")]
-    pub async fn serve(self: &Arc<Self>) {
-        self.member.liveness.update(|state| state.serves = true);
     }
 
     /// Waits until the routing cluster needs a restart of this process, and returns the reason.
@@ -223,16 +167,15 @@ impl Cluster {
             let scx = &self.member.scx;
             let local = Box::new(DefaultRouter::new(Some(scx.clone())));
             let router = std::mem::replace(&mut *scx.extends.router_mut().await, local);
-            let table = self.member.has_plugin().then(|| Table::new(router));
-            self.member.forwards.store(true, Ordering::Release);
+            let table = self.member.config.has_plugin.then(|| Table::new(router));
             Arc::new(Forwarder::new(self.member.clone(), self.links.clone(), self.filters.clone(), table))
         };
         self.forwarder.get_or_init(take).await
     }
 
-    async fn answer(&self, ask: Ask) -> Answer {
-        let Member { liveness, deps, .. } = &*self.member;
-        match ask {
+    async fn answer(&self, ask: Ask) -> Result<Answer, ServiceError> {
+        let liveness = &self.member.liveness;
+        Ok(match ask {
             Ask::State(caller) => {
                 liveness.probed_by(&caller);
                 Answer::State(liveness.own())
@@ -242,11 +185,7 @@ impl Cluster {
                 let is_free = own.phase == Phase::Waiting || own.is_detached();
                 Answer::Promised(is_free && self.promise.give(candidate, boot))
             }
-            Ask::Sessions(query) => {
-                let query = SessionQuery { limit: query.limit.min(LIST_MAX), ..query };
-                Answer::Sessions(deps.sessions.list(&query).await)
-            }
-            Ask::End { client_id } => Answer::Ended(deps.sessions.end(&client_id).await),
+            Ask::Sessions | Ask::End => return Err(ServiceError::BadRequest(VERSION_MISMATCH.into())),
             Ask::Introduce { to } => {
                 introduction::introduce(&self.member, to).await;
                 Answer::Introduced
@@ -257,7 +196,7 @@ impl Cluster {
                 }
                 Answer::Noted
             }
-        }
+        })
     }
 }
 
@@ -272,6 +211,6 @@ impl InternalService for Cluster {
         if let (Ask::State(caller), Ok(peer)) = (&ask, peer.parse()) {
             self.member.note_authenticated(caller.node, caller.boot, peer);
         }
-        self.answer(ask).await.encode().map_err(|error| ServiceError::Unavailable(error.to_string()))
+        self.answer(ask).await?.encode().map_err(|error| ServiceError::Unavailable(error.to_string()))
     }
 }

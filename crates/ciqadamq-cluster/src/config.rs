@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ciqadamq_core::NodeId;
 
-/// The configuration of the routing cluster. It is the same on every node, except for `node`.
+/// The configuration of the routing cluster. It is the same on every node, except for `node` and `has_plugin`.
 #[derive(Debug, Clone)]
 pub struct ClusterConfig {
     /// This node's id.
@@ -18,10 +18,9 @@ pub struct ClusterConfig {
     pub join_retry: Duration,
     /// The number of tries before giving up; 0 means no limit.
     pub join_max_retries: u32,
-    /// Has no effect: the session log keeps the sessions of a node that is down.
-    pub keep_dead: Duration,
-    /// Has no effect: a publisher does not wait for a clean subscriber's node.
-    pub publishers_wait: bool,
+    /// Whether this node runs `rmqtt-cluster-raft`. Without that plugin, the raft's port stays closed, and the node
+    /// serves from direct announcements.
+    pub has_plugin: bool,
     /// The settings of the plugin's raft.
     pub raft: RaftSettings,
 }
@@ -72,8 +71,7 @@ pub(crate) fn test_config(node: NodeId) -> ClusterConfig {
         starter: 1,
         join_retry: Duration::from_secs(5),
         join_max_retries: 0,
-        keep_dead: Duration::from_secs(60),
-        publishers_wait: true,
+        has_plugin: true,
         raft: RaftSettings {
             node_grpc_addrs: Vec::new(),
             raft_peer_addrs: Vec::new(),

@@ -9,8 +9,6 @@
 //!   routing table in memory.
 
 mod cluster;
-#[cfg(feature = "compat")]
-mod compat;
 mod config;
 mod forwarder;
 mod link;
@@ -23,24 +21,16 @@ mod port;
 mod raft_plugin;
 mod reach;
 mod routes;
-#[cfg(feature = "compat")]
-mod sessions;
 #[cfg(test)]
 mod tests;
 mod tunnel;
 mod wire;
 
 pub use cluster::Cluster;
-#[cfg(feature = "compat")]
-#[allow(deprecated)]
-pub use compat::{GiveStray, in_order};
 pub use config::{ClusterConfig, RaftSettings};
 pub use member::ClusterDeps;
 pub use metrics::ClusterMetrics;
 pub use part::{PART, RoutesPart};
 pub use plugin::register;
 pub use raft_plugin::loopback::LoopbackPorts;
-#[cfg(feature = "compat")]
-#[allow(deprecated)]
-pub use sessions::AllSessions;
 pub use wire::SERVICE;

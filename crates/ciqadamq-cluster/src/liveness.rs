@@ -231,25 +231,6 @@ impl Liveness {
         while !is_seen() && changed.changed().await.is_ok() {}
     }
 
-    /// Whether a node last reported that it authenticates rmqtt's gRPC. `None` if it has never responded.
-    pub fn authenticates_grpc(&self, node: NodeId) -> Option<bool> {
-        Some(self.views.read().get(&node)?.state.as_ref()?.authenticates_grpc)
-    }
-
-    /// Whether this node or another live one cannot authenticate rmqtt's gRPC.
-    pub fn needs_plain_grpc(&self) -> bool {
-        if !self.own.lock().authenticates_grpc {
-            return true;
-        }
-        self.views.read().values().filter_map(View::alive).any(|state| !state.authenticates_grpc)
-    }
-
-    /// Waits until [`Self::needs_plain_grpc`] is false.
-    pub async fn plain_grpc_ended(&self) {
-        let mut changed = self.changed.subscribe();
-        while self.needs_plain_grpc() && changed.changed().await.is_ok() {}
-    }
-
     /// Takes the state that another node sent with its probe.
     pub fn probed_by(&self, state: &NodeState) {
         // A request can be left over from an earlier boot, so it never ends forwarding.
@@ -275,7 +256,7 @@ impl Liveness {
     /// Tells another node that this one has drained.
     pub async fn report_drained(&self, to: NodeId) {
         let NodeState { node, boot, .. } = *self.own.lock();
-        // A node that misses this, or is too old for it, waits for its time limits.
+        // A node that misses this waits for its time limits.
         drop(call(&*self.peers, to, &Ask::Drained { node, boot }, ANSWER).await);
     }
 

@@ -2,9 +2,8 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
-use ciqadamq_core::{ClusterPart, Condition, Health, NodeId, Peers, Secret, SessionControl, UserDirectory};
+use ciqadamq_core::{ClusterPart, Condition, Health, NodeId, Peers, Secret, UserDirectory};
 use ciqadamq_gate::{ClientTls, ServerTls};
 use rmqtt::context::ServerContext;
 use tokio::sync::watch;
@@ -12,8 +11,10 @@ use tokio::sync::watch;
 use crate::config::ClusterConfig;
 use crate::liveness::Liveness;
 use crate::metrics::ClusterMetrics;
+use crate::raft_plugin::loopback::Reservation;
 use crate::raft_plugin::raft_guard::RaftGuard;
 use crate::raft_plugin::watch::RoutingHealth;
+use crate::wire::Participation;
 
 /// The readiness condition of the routing cluster.
 pub(crate) const CONDITION: &str = "routes";
@@ -24,8 +25,6 @@ pub struct ClusterDeps {
     pub peers: Arc<dyn Peers>,
     /// Receives the readiness conditions.
     pub health: Arc<Health>,
-    /// The sessions of this node.
-    pub sessions: Arc<dyn SessionControl>,
     /// The raft of the users. Only its members may join the routing cluster.
     pub users: Arc<dyn ClusterPart>,
     /// The user directory.
@@ -43,21 +42,33 @@ pub(crate) struct Member {
     pub deps: ClusterDeps,
     /// With this, links in both directions must use TLS.
     pub tls: Option<(ServerTls, ClientTls)>,
-    /// Without this, the plugin listens on the raft's port itself.
-    pub raft_guard: Option<Arc<RaftGuard>>,
+    pub raft_guard: Arc<RaftGuard>,
     pub liveness: Arc<Liveness>,
     pub metrics: ClusterMetrics,
     pub verdict: watch::Sender<RoutingHealth>,
     /// The reason for a restart. Unlike the verdict, it is never cleared.
     pub restart: watch::Sender<Option<String>>,
-    /// This crate forwards the messages, not the plugin, so the node can serve without the raft.
-    pub forwards: AtomicBool,
 }
 
 impl Member {
-    pub fn new(scx: ServerContext, config: ClusterConfig, deps: ClusterDeps, metrics: ClusterMetrics) -> Self {
+    /// `raft` is the loopback port for the plugin's raft.
+    pub fn new(
+        scx: ServerContext,
+        config: ClusterConfig,
+        deps: ClusterDeps,
+        metrics: ClusterMetrics,
+        tls: Option<(ServerTls, ClientTls)>,
+        raft: Reservation,
+    ) -> Self {
         let others: Vec<_> = config.nodes.iter().copied().filter(|node| *node != config.node).collect();
         let liveness = Arc::new(Liveness::new(deps.peers.clone(), deps.users.clone(), config.node, &others));
+        if !config.has_plugin {
+            liveness.update(|state| {
+                state.participation = Participation::Detached;
+                state.lacks_plugin = true;
+            });
+        }
+        let raft_guard = Arc::new(RaftGuard::new(&config.raft, raft));
         deps.health.set(CONDITION, Condition::Unmet("cluster discovery has not started yet".into()));
         let verdict = watch::Sender::new(RoutingHealth::Waits("starting".into()));
         Self {
@@ -65,13 +76,12 @@ impl Member {
             config,
             others,
             deps,
-            tls: None,
-            raft_guard: None,
+            tls,
+            raft_guard,
             liveness,
             metrics,
             verdict,
             restart: watch::Sender::new(None),
-            forwards: AtomicBool::new(false),
         }
     }
 
@@ -81,21 +91,9 @@ impl Member {
         if voters.is_empty() { self.config.nodes.clone() } else { voters }
     }
 
-    /// Whether this node runs `rmqtt-cluster-raft`.
-    pub fn has_plugin(&self) -> bool {
-        !self.liveness.own().lacks_plugin
-    }
-
-    /// Where the plugin's raft listens.
-    pub fn plugin_raft_addr(&self) -> SocketAddr {
-        self.raft_guard.as_ref().map_or(self.config.raft.laddr, |guard| guard.plugin)
-    }
-
     /// Opens the raft's port to the address from which a node has just authenticated.
     pub fn note_authenticated(&self, node: NodeId, boot: u64, peer: SocketAddr) {
-        if let Some(guard) = &self.raft_guard {
-            guard.trust(node, boot, peer.ip());
-        }
+        self.raft_guard.trust(node, boot, peer.ip());
     }
 
     pub fn verdict(&self) -> RoutingHealth {

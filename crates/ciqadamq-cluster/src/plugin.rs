@@ -38,7 +38,7 @@ struct ClusterPlugin {
 impl Plugin for ClusterPlugin {
     async fn start(&mut self) -> Result<()> {
         let member = &self.cluster.member;
-        if member.has_plugin() {
+        if member.config.has_plugin {
             member.liveness.set_phase(Phase::Running);
             raft_plugin::supervise(&self.cluster);
         } else {

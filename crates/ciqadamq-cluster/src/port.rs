@@ -1,7 +1,6 @@
 //! The port for the other nodes: the engine's calls and our connections share it.
 //!
 //! The engine listens on a loopback port of its own, and gets the connections from the other nodes' [`crate::tunnel`]s.
-//! It also gets plain HTTP/2 while a node cannot authenticate those calls.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use ciqadamq_core::{LogBudget, NodeId, watched};
 use ciqadamq_gate::{Duplex, bind_socket};
 use rmqtt::context::ServerContext;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -125,11 +124,10 @@ where
     }
 }
 
-/// Connects `socket` to a local server until both have finished. `consumed` has already been read from `socket`.
-pub(crate) async fn relay(socket: &mut impl Duplex, server: SocketAddr, consumed: &[u8]) -> anyhow::Result<()> {
+/// Connects `socket` to a local server until both have finished.
+pub(crate) async fn relay(socket: &mut impl Duplex, server: SocketAddr) -> anyhow::Result<()> {
     let mut server = TcpStream::connect(server).await?;
     server.set_nodelay(true)?;
-    server.write_all(consumed).await?;
     tokio::io::copy_bidirectional(socket, &mut server).await?;
     Ok(())
 }
@@ -149,7 +147,8 @@ impl Port {
         let mut magic = Magic::default();
         timeout(GREETING, socket.read_exact(&mut magic)).await.context("the peer sent no data in time")??;
         if magic == *HTTP2 {
-            return self.serve_plain_grpc(socket, peer).await;
+            self.refused(peer, None, "the gRPC call is not authenticated");
+            return Ok(());
         }
         if is_tls != self.member.tls.is_some() {
             self.refused(peer, None, "only one side uses TLS; set api.tls_cert on all nodes or on none");
@@ -168,19 +167,7 @@ impl Port {
         match &magic {
             FRAMES => self.links.receive(socket, &caller).await,
             FILTERS => feed::serve(&self.filters, socket, caller.node).await,
-            _ => relay(&mut socket, self.engine, &[]).await,
-        }
-    }
-
-    async fn serve_plain_grpc(&self, mut socket: Socket, peer: SocketAddr) -> anyhow::Result<()> {
-        let liveness = &self.member.liveness;
-        if !liveness.needs_plain_grpc() {
-            self.refused(peer, None, "the gRPC call is not authenticated, and no live node runs an older version");
-            return Ok(());
-        }
-        tokio::select! {
-            result = relay(&mut socket, self.engine, HTTP2) => result,
-            () = liveness.plain_grpc_ended() => bail!("no live node needs plain gRPC any more"),
+            _ => relay(&mut socket, self.engine).await,
         }
     }
 

@@ -15,8 +15,8 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 use tracing::debug;
 
+use crate::link::dial;
 use crate::link::handshake::GRPC;
-use crate::link::{Socket, dial};
 use crate::member::Member;
 use crate::port;
 
@@ -60,19 +60,9 @@ impl Tunnel {
         local.set_nodelay(true)?;
         // The links to the node fail for the same reasons, and warn of them.
         let report = |error| debug!(node = self.node, error = format!("{error:#}"), "cannot forward gRPC to node");
-        let connecting = dial::retry(|failures| self.attempt(failures), report);
+        let connecting = dial::retry(|failures| dial::authenticated(&self.member, self.node, GRPC, failures), report);
         let mut remote = timeout(WAIT, connecting).await.context("the node was not reached in time")?;
         copy_bidirectional(&mut local, &mut remote).await?;
         Ok(())
-    }
-
-    /// Only a probe, which is authenticated, can select a plain connection. A failed handshake never does.
-    async fn attempt(&self, failures: usize) -> anyhow::Result<Socket> {
-        let Self { member, node, .. } = self;
-        if member.liveness.authenticates_grpc(*node).context("the node has not responded to a probe yet")? {
-            dial::authenticated(member, *node, GRPC, failures).await
-        } else {
-            Ok(Box::new(dial::plain(member, *node).await?))
-        }
     }
 }

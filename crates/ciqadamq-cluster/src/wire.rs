@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
-use ciqadamq_core::{Lane, NodeId, PeerError, Peers, ServiceError, SessionInfo, SessionQuery};
+use anyhow::Context as _;
+use ciqadamq_core::{Lane, NodeId, Peers, ServiceError};
 use serde::{Deserialize, Serialize};
 
 /// The name of the service.
 pub const SERVICE: &str = "routes";
-/// Starts every request. Version 1 has no prefix, and rejects the first byte as an unknown request.
+/// Starts every request. A request without it is refused.
 const VERSION: [u8; 2] = [0x7f, 2];
 pub const VERSION_MISMATCH: &str = "one node runs an older version of the cluster protocol; upgrade all nodes";
 
@@ -19,13 +19,13 @@ pub enum Ask {
     State(NodeState),
     /// Asks whether this boot of `candidate` may start the cluster.
     Promise { candidate: NodeId, boot: u64 },
-    /// Lists the node's sessions.
-    Sessions(SessionQuery),
-    /// Ends a session if the node has it.
-    End { client_id: String },
-    /// See [`crate::raft_plugin::introduction`]. Since version 2.4.
+    /// Refused. It keeps the positions of the later variants.
+    Sessions,
+    /// Refused, like `Sessions`.
+    End,
+    /// See [`crate::raft_plugin::introduction`].
     Introduce { to: NodeId },
-    /// This boot of the caller has no clients any more, and relies on no list of filters. Since version 2.7.
+    /// This boot of the caller has no clients any more, and relies on no list of filters.
     Drained { node: NodeId, boot: u64 },
 }
 
@@ -45,32 +45,37 @@ impl Ask {
 pub enum Answer {
     State(NodeState),
     Promised(bool),
-    Sessions(Vec<SessionInfo>),
-    Ended(bool),
+    Sessions,
+    Ended,
     Introduced,
     Noted,
 }
 
+/// The fields of a [`NodeState`] that only a response carries. They follow the encoded [`Answer`].
+#[derive(Serialize, Deserialize)]
+struct Suffix {
+    participation: Participation,
+    /// Always `true`. Version 2.8.0 would otherwise call rmqtt's gRPC without a handshake.
+    authenticates_grpc: bool,
+    lacks_plugin: bool,
+}
+
 impl Answer {
     pub fn encode(&self) -> postcard::Result<Vec<u8>> {
-        match self {
-            Self::State(state) => {
-                postcard::to_stdvec(&(self, state.participation, state.authenticates_grpc, state.lacks_plugin))
+        match *self {
+            Self::State(NodeState { participation, lacks_plugin, .. }) => {
+                postcard::to_stdvec(&(self, Suffix { participation, authenticates_grpc: true, lacks_plugin }))
             }
             _ => postcard::to_stdvec(self),
         }
     }
 
-    fn decode(bytes: &[u8]) -> postcard::Result<Self> {
+    fn decode(bytes: &[u8]) -> anyhow::Result<Self> {
         let (mut answer, rest) = postcard::take_from_bytes(bytes)?;
-        if let Self::State(state) = &mut answer
-            && !rest.is_empty()
-        {
-            let (participation, rest) = postcard::take_from_bytes(rest)?;
-            state.participation = participation;
-            // A flag is one byte, and an older version sends fewer of them.
-            let flag = |at: usize| rest.get(at) == Some(&1);
-            (state.authenticates_grpc, state.lacks_plugin) = (flag(0), flag(1));
+        if let Self::State(state) = &mut answer {
+            let suffix: Suffix = postcard::from_bytes(rest).context(VERSION_MISMATCH)?;
+            state.participation = suffix.participation;
+            state.lacks_plugin = suffix.lacks_plugin;
         }
         Ok(answer)
     }
@@ -93,15 +98,10 @@ pub struct NodeState {
     pub targets: Vec<NodeId>,
     /// The nodes that are up but acknowledge none of its messages.
     pub unreached: Vec<NodeId>,
-    /// Follows the state in a response, where version 2.1 ignores it.
+    /// Sent in the [`Suffix`].
     #[serde(skip)]
     pub participation: Participation,
-    /// The node makes and accepts rmqtt's gRPC calls on authenticated connections. Follows `participation` in a
-    /// response, where version 2.2 ignores it.
-    #[serde(skip)]
-    pub authenticates_grpc: bool,
-    /// The operator has turned `rmqtt-cluster-raft` off on the node. Follows `authenticates_grpc` in a response, where
-    /// version 2.5 ignores it and sees a detached node.
+    /// The operator has turned `rmqtt-cluster-raft` off on the node. Sent in the [`Suffix`].
     #[serde(skip)]
     pub lacks_plugin: bool,
 }
@@ -109,10 +109,10 @@ pub struct NodeState {
 /// Whether a node can take part in the routing raft.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Participation {
-    /// It does not say. Such a node cannot serve outside a working raft.
-    #[default]
-    OldVersion,
+    /// No node sends this. It keeps the positions of the other variants.
+    Reserved,
     /// It takes part, or will.
+    #[default]
     Attached,
     /// It has left its raft until its next start. See [`crate::raft_plugin::fallback`].
     Detached,
@@ -130,7 +130,6 @@ impl NodeState {
             targets: Vec::new(),
             unreached: Vec::new(),
             participation: Participation::Attached,
-            authenticates_grpc: false,
             lacks_plugin: false,
         }
     }
@@ -162,11 +161,7 @@ pub async fn call(peers: &dyn Peers, node: NodeId, ask: &Ask, timeout: Duration)
     } else {
         Lane::Common
     };
-    match peers.call(node, SERVICE, lane, ask.encode()?, timeout).await {
-        // Version 1 words its decoding errors this way.
-        Err(PeerError::Refused(reason)) if reason.contains("service routes: ") => bail!(VERSION_MISMATCH),
-        answer => Ok(Answer::decode(&answer?)?),
-    }
+    Answer::decode(&peers.call(node, SERVICE, lane, ask.encode()?, timeout).await?)
 }
 
 #[cfg(test)]
@@ -174,39 +169,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_is_that_of_version_2_1_with_a_suffix() {
-        let state = NodeState { participation: Participation::Detached, ..NodeState::new(2, 7) };
-        let released = [0, 2, 7, 4, 0, 0, 0, 0, 0];
-        let bytes = Answer::State(state.clone()).encode().unwrap();
-        assert!(bytes.starts_with(&released), "{bytes:?}");
-        assert!(matches!(Answer::decode(&bytes), Ok(Answer::State(decoded)) if decoded == state));
-        let old = NodeState { participation: Participation::OldVersion, ..state };
-        assert!(matches!(Answer::decode(&released), Ok(Answer::State(decoded)) if decoded == old));
+    fn a_state_has_the_bytes_of_version_2_8() {
+        let attached = NodeState::new(2, 7);
+        let without_plugin =
+            NodeState { participation: Participation::Detached, lacks_plugin: true, ..attached.clone() };
+        for (state, suffix) in [(attached, [1, 1, 0]), (without_plugin, [2, 1, 1])] {
+            let bytes = [&[0, 2, 7, 4, 0, 0, 0, 0, 0][..], &suffix].concat();
+            assert_eq!(Answer::State(state.clone()).encode().unwrap(), bytes);
+            assert!(matches!(Answer::decode(&bytes), Ok(Answer::State(decoded)) if decoded == state));
+        }
     }
 
     #[test]
-    fn a_state_is_that_of_version_2_5_with_a_suffix() {
-        let state = NodeState { authenticates_grpc: true, lacks_plugin: true, ..NodeState::new(2, 7) };
-        let bytes = Answer::State(state.clone()).encode().unwrap();
-        assert!(matches!(Answer::decode(&bytes), Ok(Answer::State(decoded)) if decoded == state));
-
-        let released = [0, 2, 7, 4, 0, 0, 0, 0, 0, 1, 1];
-        assert!(bytes.starts_with(&released), "{bytes:?}");
-        let old = NodeState { lacks_plugin: false, ..state };
-        assert!(matches!(Answer::decode(&released), Ok(Answer::State(decoded)) if decoded == old));
+    fn the_variants_keep_their_positions() {
+        assert_eq!(Ask::Introduce { to: 3 }.encode().unwrap(), [0x7f, 2, 4, 3]);
+        assert_eq!(Ask::Drained { node: 3, boot: 7 }.encode().unwrap(), [0x7f, 2, 5, 3, 7]);
+        assert_eq!(Answer::Introduced.encode().unwrap(), [4]);
+        assert_eq!(Answer::Noted.encode().unwrap(), [5]);
     }
 
     #[test]
-    fn a_state_is_that_of_version_2_2_with_a_suffix() {
-        let state = NodeState { authenticates_grpc: true, ..NodeState::new(2, 7) };
-        let bytes = Answer::State(state.clone()).encode().unwrap();
-        assert!(matches!(Answer::decode(&bytes), Ok(Answer::State(decoded)) if decoded == state));
-
-        // Version 2.2 decodes a response in these two steps.
-        let (_, rest) = postcard::take_from_bytes::<Answer>(&bytes).unwrap();
-        assert_eq!(postcard::from_bytes(rest), Ok(Participation::Attached));
-
-        let released = [0, 2, 7, 4, 0, 0, 0, 0, 0, 1];
-        assert!(matches!(Answer::decode(&released), Ok(Answer::State(decoded)) if decoded == NodeState::new(2, 7)));
+    fn a_state_without_its_whole_suffix_is_that_of_an_older_version() {
+        let error = Answer::decode(&[0, 2, 7, 4, 0, 0, 0, 0, 0, 1, 1]).unwrap_err();
+        assert_eq!(error.to_string(), VERSION_MISMATCH);
     }
 }

@@ -1,23 +1,12 @@
 //! Finds sockets that other code in this process has opened.
 //!
-//! rmqtt and its routing plugin do not expose their sockets, so other code cannot write to one, close a silent one or
+//! rmqtt and its routing plugin do not expose their sockets, so other code cannot close one or
 //! set an option on it. This crate gets them from the operating system instead. Each caller explains why it needs them.
 
 #![cfg(unix)]
 
-#[cfg(feature = "compat")]
-mod finder;
-#[cfg(feature = "compat")]
-mod state;
-
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
-
-#[cfg(feature = "compat")]
-pub use finder::{Connection, Finder};
-#[cfg(feature = "compat")]
-#[allow(deprecated)]
-pub use state::{has_hung_up, peer, room};
 
 /// A duplicate of each socket that is `wanted`.
 ///
@@ -70,7 +59,7 @@ fn duplicate(fd: RawFd, wanted: impl Fn(BorrowedFd<'_>) -> bool) -> Option<Owned
     original.try_clone_to_owned().ok().filter(|socket| wanted(socket.as_fd()))
 }
 
-#[cfg(all(test, feature = "compat"))]
+#[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
 
@@ -85,6 +74,7 @@ mod tests {
         let addr = listener.local_addr().unwrap();
         let mut client = TcpStream::connect(addr).unwrap();
         let (_server, from) = listener.accept().unwrap();
+        let peer = |fd: BorrowedFd<'_>| SocketAddr::try_from(rustix::net::getpeername(fd).ok()??).ok();
         let found: Vec<_> = own(|fd| peer(fd) == Some(from)).collect();
         assert_eq!(found.len(), 1);
         TcpStream::from(found.into_iter().next().unwrap()).write_all(b"x").unwrap();

@@ -72,11 +72,6 @@ pub(crate) async fn authenticated(
     Ok(socket)
 }
 
-/// Connects once, without TLS or a handshake.
-pub(crate) async fn plain(member: &Member, node: NodeId) -> anyhow::Result<TcpStream> {
-    open(Endpoint::parse(address(member, node)?)?).await
-}
-
 async fn open(endpoint: Endpoint) -> anyhow::Result<TcpStream> {
     let socket = endpoint.connect().await?;
     #[cfg(target_os = "linux")]

@@ -26,11 +26,10 @@ const SEARCH_COST_RATIO: u32 = 10;
 
 /// Searches for the raft's connections while the nodes disagree on its leader. Ends when this node detaches.
 pub(crate) async fn watch(member: Arc<Member>) {
-    let Some(guard) = &member.raft_guard else { return };
     while !member.liveness.own().is_detached() {
         sleep_to_tick(CHECK_EVERY).await;
         if !is_leader_agreed(&member) {
-            let addrs = guard.raft_addrs().await;
+            let addrs = member.raft_guard.raft_addrs().await;
             let search = spawn_blocking(move || limit_connections_to(&addrs));
             sleep(search.await.unwrap_or_default() * SEARCH_COST_RATIO).await;
         }

@@ -11,19 +11,16 @@ use ciqadamq_core::NodeId;
 
 use super::watch::RoutingHealth;
 use crate::liveness::{View, majority};
-use crate::wire::{NodeState, Participation};
+use crate::wire::NodeState;
 
 /// How long a starting node waits for the routing cluster before it serves without it.
 const START_GRACE: Duration = Duration::from_secs(5);
-/// How long a node of version 2.1 must have been unable to start before a detached node restarts for it.
-const OLD_NODE_GRACE: Duration = Duration::from_secs(5);
 const DETACHED: &str = "this node has left the routing raft, and rejoins it at its next start";
 
-/// Revises the verdicts of [`super::watch`] on a node that forwards by itself.
+/// Revises the verdicts of [`super::watch`].
 #[derive(Debug, Default)]
 pub struct Fallback {
     first_look: Option<Instant>,
-    old_node_stuck_since: Option<Instant>,
 }
 
 impl Fallback {
@@ -37,30 +34,12 @@ impl Fallback {
         now: Instant,
     ) -> RoutingHealth {
         let running_for = now.duration_since(*self.first_look.get_or_insert(now));
-        let others: Vec<_> = views.values().filter_map(View::alive).filter(|s| members.contains(&s.node)).collect();
         let why = match verdict {
             _ if own.is_detached() => DETACHED.to_owned(),
             RoutingHealth::Waits(why) => why,
             verdict => return verdict,
         };
-        let needed = majority(members);
-        let lack = lack_of_quorum(own, members, views);
-
-        // Version 2.1 serves only as part of a raft that a majority has joined.
-        let attached = others.iter().filter(|state| !state.is_detached()).count();
-        let needs_this_node = own.is_detached() && lack.is_none() && attached < needed;
-        let stuck = others.iter().find(|state| needs_this_node && state.participation == Participation::OldVersion);
-        self.old_node_stuck_since = stuck.map(|_| self.old_node_stuck_since.unwrap_or(now));
-        if let Some((state, since)) = stuck.zip(self.old_node_stuck_since)
-            && now.duration_since(since) >= OLD_NODE_GRACE
-        {
-            return RoutingHealth::Restart(format!(
-                "node {} runs version 2.1 and needs this node in the raft",
-                state.node
-            ));
-        }
-
-        if let Some(lack) = lack {
+        if let Some(lack) = lack_of_quorum(own, members, views) {
             return RoutingHealth::Waits(lack);
         }
         // The raft cannot survive a further restart once a member has left it for good, so nobody need repair it.
@@ -68,9 +47,12 @@ impl Fallback {
         if reported.any(|state| state.lacks_plugin && members.contains(&state.node)) {
             return RoutingHealth::Direct;
         }
+        let others = views.values().filter_map(View::alive).filter(|state| members.contains(&state.node));
+        let attached = others.filter(|state| !state.is_detached()).count();
         let is_starting = !own.serves && running_for < START_GRACE;
         // The raft of a starting node normally gets its majority within moments.
-        if is_starting && 1 + attached >= needed { RoutingHealth::Waits(why) } else { RoutingHealth::Degraded(why) }
+        let expects_raft = is_starting && 1 + attached >= majority(members);
+        if expects_raft { RoutingHealth::Waits(why) } else { RoutingHealth::Degraded(why) }
     }
 }
 
@@ -90,7 +72,7 @@ fn lack_of_quorum(own: &NodeState, members: &[NodeId], views: &BTreeMap<NodeId, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Participation::{Attached, Detached, OldVersion};
+    use crate::wire::Participation::{self, Attached, Detached};
 
     const ALL: &[NodeId] = &[1, 2, 3];
 
@@ -139,16 +121,5 @@ mod tests {
             verdicts(Attached, false, &[Detached]),
             [RoutingHealth::Degraded(_), RoutingHealth::Degraded(_)]
         ));
-    }
-
-    #[test]
-    fn a_detached_node_restarts_only_if_an_old_node_cannot_serve_without_it() {
-        assert!(matches!(
-            verdicts(Detached, true, &[OldVersion]),
-            [RoutingHealth::Degraded(_), RoutingHealth::Restart(_)]
-        ));
-        assert!(matches!(verdicts(Detached, true, &[OldVersion, Detached])[1], RoutingHealth::Restart(_)));
-        assert!(matches!(verdicts(Detached, true, &[OldVersion, OldVersion])[1], RoutingHealth::Degraded(_)));
-        assert!(matches!(verdicts(Detached, true, &[OldVersion, Attached])[1], RoutingHealth::Degraded(_)));
     }
 }

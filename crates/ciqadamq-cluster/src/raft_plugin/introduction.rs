@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// Asks `node` for an introduction after each call from an unknown address, for as long as the process runs.
 pub(crate) async fn request(member: Arc<Member>, node: NodeId) {
-    let Some(mut unknown_callers) = member.raft_guard.as_ref().map(|guard| guard.unknown_callers()) else { return };
+    let mut unknown_callers = member.raft_guard.unknown_callers();
     let ask = Ask::Introduce { to: member.config.node };
     while unknown_callers.changed().await.is_ok() {
         if let Err(error) = call(&*member.deps.peers, node, &ask, TIME_LIMIT).await {

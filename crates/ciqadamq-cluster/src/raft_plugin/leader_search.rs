@@ -31,7 +31,6 @@ use crate::port;
 pub(crate) const NO_NODE: NodeId = 0;
 
 /// The loopback port in the plugin's list of nodes.
-#[derive(Default)]
 pub(crate) struct LeaderSearch {
     reserved: Mutex<Option<TcpSocket>>,
     server: Mutex<Option<JoinHandle<()>>>,

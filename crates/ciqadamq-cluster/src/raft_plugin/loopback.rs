@@ -14,7 +14,7 @@ use crate::config::{ClusterConfig, RaftSettings};
 /// each other node.
 ///
 /// The plugin's settings are fixed when the engine's context is built, so the ports must be known before that. Build the
-/// context with [`Self::plugin_settings`], and then pass this value to [`Cluster::guarded`](crate::Cluster::guarded).
+/// context with [`Self::plugin_settings`], and then pass this value to [`Cluster::new`](crate::Cluster::new).
 #[derive(Debug)]
 pub struct LoopbackPorts {
     pub(crate) raft: Reservation,

@@ -44,7 +44,7 @@ pub(crate) fn supervise(cluster: &Cluster) {
     cluster.leader_search.close();
     tokio::spawn(watched("the routing plugin", member.clone().supervise()));
     tokio::spawn(watched("the routing plugin's voters", member.clone().keep_voters(cluster.raft.clone())));
-    tokio::spawn(watched("the routing plugin's sockets", nodelay::send_at_once(member.plugin_raft_addr())));
+    tokio::spawn(watched("the routing plugin's sockets", nodelay::send_at_once(member.raft_guard.plugin)));
     #[cfg(target_os = "linux")]
     tokio::spawn(watched("the routing plugin's connections", dead_connections::watch(member.clone())));
 }

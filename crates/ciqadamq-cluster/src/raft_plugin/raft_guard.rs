@@ -135,7 +135,7 @@ impl RaftGuard {
             return Ok(());
         }
         socket.set_nodelay(true)?;
-        port::relay(&mut socket, self.plugin, &[]).await
+        port::relay(&mut socket, self.plugin).await
     }
 }
 

@@ -1,7 +1,6 @@
 //! The loop that checks the plugin's raft, reports its state, and detaches or restarts the node.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{Condition, NodeId, RaftRole};
@@ -29,7 +28,7 @@ impl Member {
             let members = self.members();
             let views = self.liveness.views();
             let mut verdict = watch.look(&members, leader, &views, Instant::now());
-            if self.forwards.load(Ordering::Acquire) && !self.is_removed() {
+            if !self.is_removed() {
                 if let RoutingHealth::Restart(why) = &verdict {
                     self.detach(why).await;
                 }
@@ -74,13 +73,11 @@ impl Member {
         if self.liveness.own().phase != Phase::Running {
             return;
         }
-        if let Err(error) = raft_port::close(self.plugin_raft_addr()) {
+        if let Err(error) = raft_port::close(self.raft_guard.plugin) {
             warn!(error = format!("{error:#}"), "cannot leave the routing raft");
             return;
         }
-        if let Some(guard) = &self.raft_guard {
-            guard.close().await;
-        }
+        self.raft_guard.close().await;
         warn!(reason, "left the routing raft; this node rejoins it at its next start");
         self.liveness.update(|state| {
             state.participation = Participation::Detached;

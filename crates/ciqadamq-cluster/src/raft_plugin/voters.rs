@@ -164,8 +164,7 @@ impl Member {
         let prefix = format!("{leader}@");
         let configured = || self.config.raft.raft_peer_addrs.iter().find_map(|entry| entry.strip_prefix(&prefix));
         // Behind NAT, the guard would not recognise this node's own address.
-        let local =
-            self.raft_guard.as_ref().filter(|_| leader == self.config.node).map(|guard| guard.plugin.to_string());
+        let local = (leader == self.config.node).then(|| self.raft_guard.plugin.to_string());
         let addr = local.or(known).or_else(|| configured().map(str::to_owned));
         let addr = addr.context("the routing cluster has no leader")?;
         let endpoint = Endpoint::from_shared(format!("http://{addr}"))?.connect_timeout(ANSWER).timeout(ANSWER);

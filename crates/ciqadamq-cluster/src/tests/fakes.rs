@@ -33,8 +33,8 @@ impl Peers for Services {
     }
 }
 
-/// A member with no users and one session, which is named after the node.
-pub struct Broker(pub NodeId);
+/// A member without users.
+pub struct Broker;
 
 #[async_trait]
 impl ClusterPart for Broker {
@@ -57,16 +57,6 @@ impl ClusterPart for Broker {
     }
     async fn remove_member(&self, _: NodeId) -> Result<(), MembersError> {
         unreachable!()
-    }
-}
-
-#[async_trait]
-impl SessionControl for Broker {
-    async fn list(&self, _: &SessionQuery) -> Vec<SessionInfo> {
-        unreachable!()
-    }
-    async fn end(&self, client_id: &str) -> bool {
-        client_id == self.0.to_string()
     }
 }
 

@@ -1,14 +1,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use ciqadamq_core::{InternalService, ServiceError};
+use ciqadamq_core::InternalService as _;
 use futures::FutureExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::network::{Network, OPEN, eventually};
-use crate::wire::{Ask, NodeState, call};
 
 #[tokio::test]
 async fn frames_arrive_once_and_in_order_over_breaking_connections() {
@@ -90,24 +88,11 @@ async fn a_restarted_node_gets_only_frames_for_its_boot_and_numbers_its_own_anew
     assert!(!one.forwarding.send(9, b"unknown node".into()).await);
 }
 
-struct Version1;
-
-#[async_trait]
-impl InternalService for Version1 {
-    async fn call(&self, body: Vec<u8>) -> Result<Vec<u8>, ServiceError> {
-        assert!(postcard::from_bytes::<u32>(&body).unwrap() >= 17, "version 1 knows this request");
-        Err(ServiceError::BadRequest("service routes: Serde Deserialization Error".into()))
-    }
-}
-
 #[tokio::test]
 async fn version_1_is_refused() {
     let network = Network::new().await;
     let one = network.start(1).await;
     assert!(one.cluster.call(vec![0, 2, 0]).await.unwrap_err().to_string().contains("older version"));
-    network.services.0.lock().insert(2, Arc::new(Version1));
-    let refused = call(&*network.services, 2, &Ask::State(NodeState::new(1, 1)), Duration::MAX).await;
-    assert!(refused.unwrap_err().to_string().contains("older version"));
     let mut socket = TcpStream::connect(network.addrs(1)[0]).await.unwrap();
     socket.write_all(&[&b"CIQADAMQ-LINK-1\n"[..], &2_u64.to_be_bytes(), &[0; 40]].concat()).await.unwrap();
     assert!(socket.read_u8().await.is_err());

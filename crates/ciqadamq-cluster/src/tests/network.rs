@@ -77,31 +77,27 @@ impl Network {
         config
     }
 
-    /// A node that is not guarded. To the others it looks like version 2.2.
     pub async fn cluster(&self, node: NodeId) -> Arc<Cluster> {
-        self.cluster_with(node, None, &["token"]).await
+        self.cluster_with(node, &["token"]).await
     }
 
-    pub async fn cluster_with(&self, node: NodeId, ports: Option<LoopbackPorts>, credentials: &[&str]) -> Arc<Cluster> {
+    pub async fn cluster_with(&self, node: NodeId, credentials: &[&str]) -> Arc<Cluster> {
         let config = self.config(node);
-        let settings = ports.as_ref().map_or(&config.raft, LoopbackPorts::plugin_settings).to_toml(node);
+        let ports = LoopbackPorts::reserve(&config).unwrap();
+        let settings = ports.plugin_settings().to_toml(node);
         let credentials: Vec<_> = credentials.iter().map(|text| Secret::new(*text)).collect();
         let builder = ServerContext::new().node_id(node).busy_check_enable(false);
         let scx = builder.plugins_config_map_add("rmqtt-cluster-raft", settings).build().await;
-        let broker = Arc::new(Broker(node));
+        let broker = Arc::new(Broker);
         let deps = ClusterDeps {
             peers: self.services.clone(),
             health: Arc::default(),
-            sessions: broker.clone(),
             users: broker.clone(),
             directory: broker,
             credentials: Arc::new(move || credentials.clone()),
         };
         let metrics = ClusterMetrics::new(&prometheus::Registry::new()).unwrap();
-        let cluster = match ports {
-            Some(ports) => Cluster::guarded(scx, config, deps, metrics, None, ports),
-            None => Cluster::new(scx, config, deps, metrics),
-        };
+        let cluster = Cluster::new(scx, config, deps, metrics, None, ports);
         self.services.0.lock().insert(node, cluster.clone());
         cluster
     }

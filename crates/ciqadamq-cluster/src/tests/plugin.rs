@@ -36,27 +36,3 @@ async fn the_plugin_replicates_routes_and_their_removal() {
     (1..300).for_each(|n| forwarding.remove_filter(&format!("a/${n}/#")));
     eventually("they are removed", async || replica.relations().len() == 1).await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-#[cfg(feature = "compat")]
-#[allow(deprecated)]
-async fn a_stock_server_keeps_the_plugins_router_and_grpc() {
-    use ciqadamq_core::{Condition, SessionControl as _};
-    use rmqtt::grpc::{Message, MessageReply};
-    use rmqtt::types::Id;
-
-    let network = Network::new().await;
-    let (one, two) = tokio::join!(join(&network, 1), join(&network, 2));
-    tokio::join!(one.serve(), two.serve());
-    let (health, engine) = (&one.member.deps.health, &one.member.scx.extends);
-    eventually("ready", async || health.is_ready() && health.conditions().get("messages") == Some(&Condition::Met))
-        .await;
-    two.member.scx.extends.router().await.add("a", Id::from(2, "c".into()), Default::default()).await.unwrap();
-    eventually("the route is replicated", async || engine.router().await.relations().contains_key("a")).await;
-    let mut client = engine.shared().await.get_grpc_clients()[&2].1.clone();
-    // 198 is the plugin's message type.
-    let reply = client.send_message(198, Message::SubscriptionsGet("c".into()), None).await.unwrap();
-    assert!(matches!(reply, MessageReply::SubscriptionsGet(None)), "{reply:?}");
-    let sessions = crate::AllSessions(one.clone());
-    assert!(sessions.end("2").await && !sessions.end("3").await);
-}

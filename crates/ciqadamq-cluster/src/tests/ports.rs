@@ -1,5 +1,6 @@
 //! Who may use the gRPC port and the raft port.
 
+#[cfg(unix)]
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use rmqtt::grpc::{Message, MessageReply};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::network::{Network, eventually};
+use super::network::Network;
 use crate::link::handshake::{self, Ends, GRPC};
 use crate::raft_plugin::raft_guard::RaftGuard;
 use crate::raft_plugin::sources::{REMEMBERED_MAX, Sources};
@@ -22,10 +23,10 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 #[tokio::test]
 async fn calls_are_authenticated_and_plain_ones_are_refused() {
     let network = Network::new().await;
-    let (one, tunnel) = guarded(&network, 1, &["token"]).await;
-    let (two, _) = guarded(&network, 2, &["token"]).await;
+    let (one, tunnel) = listening(&network, 1, &["token"]).await;
+    let (two, _) = listening(&network, 2, &["token"]).await;
     let port = network.addrs(2)[0];
-    assert!(!is_served(&mut call(port).await).await, "node 1's version is unknown");
+    assert!(!is_served(&mut call(port).await).await, "no probe has shown node 1");
 
     let mut waiting = call(tunnel).await;
     one.member.liveness.probe(2).await;
@@ -35,54 +36,9 @@ async fn calls_are_authenticated_and_plain_ones_are_refused() {
 }
 
 #[tokio::test]
-async fn plain_calls_are_accepted_until_the_old_node_is_upgraded() {
-    let network = Network::new().await;
-    let (one, _) = guarded(&network, 1, &["token"]).await;
-    let port = network.addrs(1)[0];
-    network.cluster(2).await;
-    one.member.liveness.probe(2).await;
-    let mut plain = call(port).await;
-    assert!(is_served(&mut plain).await);
-
-    guarded(&network, 2, &["token"]).await;
-    one.member.liveness.probe(2).await;
-    closed(plain).await;
-    assert!(!is_served(&mut call(port).await).await);
-
-    network.cluster(2).await;
-    one.member.liveness.probe(2).await;
-    assert!(is_served(&mut call(port).await).await, "node 2 was rolled back");
-}
-
-#[tokio::test]
-async fn plain_calls_end_when_the_old_node_is_marked_down() {
-    let network = Network::new().await;
-    let (one, _) = guarded(&network, 1, &["token"]).await;
-    network.cluster(2).await;
-    one.member.liveness.probe(2).await;
-    let mut plain = call(network.addrs(1)[0]).await;
-    assert!(is_served(&mut plain).await);
-
-    network.services.0.lock().remove(&2);
-    tokio::spawn(one.member.liveness.clone().follow(2));
-    closed(plain).await;
-}
-
-#[tokio::test]
-async fn an_old_node_is_called_without_a_handshake() {
-    let network = Network::new().await;
-    // A handshake with this credential would fail.
-    let (one, tunnel) = guarded(&network, 1, &["wrong"]).await;
-    let [port, raft] = network.addrs(2);
-    network.cluster(2).await.listen(port, raft).await.unwrap();
-    one.member.liveness.probe(2).await;
-    assert!(is_served(&mut call(tunnel).await).await);
-}
-
-#[tokio::test]
 async fn a_wrong_credential_does_not_reach_the_engine() {
     let network = Network::new().await;
-    let (two, _) = guarded(&network, 2, &["token"]).await;
+    let (two, _) = listening(&network, 2, &["token"]).await;
     two.member.liveness.probed_by(&NodeState::new(1, 7));
     for (credential, is_right) in [("token", true), ("wrong", false)] {
         let mut socket = TcpStream::connect(network.addrs(2)[0]).await.unwrap();
@@ -97,7 +53,7 @@ async fn a_wrong_credential_does_not_reach_the_engine() {
 #[tokio::test]
 async fn a_process_that_no_probe_has_shown_does_not_reach_the_engine() {
     let network = Network::new().await;
-    let (two, _) = guarded(&network, 2, &["token"]).await;
+    let (two, _) = listening(&network, 2, &["token"]).await;
     two.member.liveness.probed_by(&NodeState::new(1, 7));
     let mut socket = TcpStream::connect(network.addrs(2)[0]).await.unwrap();
     handshake::call(&mut socket, GRPC, Ends { caller: 1, called: 2 }, 8, &Secret::new("token")).await.unwrap();
@@ -109,8 +65,8 @@ async fn a_process_that_no_probe_has_shown_does_not_reach_the_engine() {
 async fn a_tunnel_tries_both_credentials_during_a_rotation() {
     for known in ["new", "old"] {
         let network = Network::new().await;
-        let (one, tunnel) = guarded(&network, 1, &["new", "old"]).await;
-        guarded(&network, 2, &[known]).await;
+        let (one, tunnel) = listening(&network, 1, &["new", "old"]).await;
+        listening(&network, 2, &[known]).await;
         one.member.liveness.probe(2).await;
         assert!(is_served(&mut call(tunnel).await).await, "{known}");
     }
@@ -120,8 +76,8 @@ async fn a_tunnel_tries_both_credentials_during_a_rotation() {
 #[cfg(unix)]
 async fn the_plugin_works_behind_both_ports_until_the_node_detaches() {
     let network = Network::new().await;
-    let (one, _) = guarded(&network, 1, &["token"]).await;
-    let (two, _) = guarded(&network, 2, &["token"]).await;
+    let (one, _) = listening(&network, 1, &["token"]).await;
+    let (two, _) = listening(&network, 2, &["token"]).await;
     let raft = network.addrs(1)[1];
     assert!(refuses(raft).await, "the plugin has not started");
 
@@ -135,7 +91,7 @@ async fn the_plugin_works_behind_both_ports_until_the_node_detaches() {
     one.member.detach("test").await;
     assert!(one.member.liveness.own().is_detached());
     assert!(refuses(raft).await);
-    assert!(refuses(one.member.plugin_raft_addr()).await);
+    assert!(refuses(one.member.raft_guard.plugin).await);
 }
 
 #[test]
@@ -189,8 +145,8 @@ async fn the_raft_allows_what_a_configured_address_resolves_to() {
 #[tokio::test]
 async fn a_probe_opens_the_raft_to_its_source() {
     let network = Network::new().await;
-    let (one, _) = guarded(&network, 1, &["token"]).await;
-    let guard = one.member.raft_guard.as_ref().unwrap();
+    let (one, _) = listening(&network, 1, &["token"]).await;
+    let guard = &one.member.raft_guard;
     assert!(!guard.allows(ip("192.0.2.2")).await);
     let probe = Ask::State(NodeState::new(2, 7)).encode().unwrap();
     one.call_from(probe, "repl", "[::ffff:192.0.2.2]:40000").await.unwrap();
@@ -198,10 +154,9 @@ async fn a_probe_opens_the_raft_to_its_source() {
 }
 
 /// A listening node that does not probe by itself, and the address of its tunnel to the other node.
-async fn guarded(network: &Network, node: NodeId, credentials: &[&str]) -> (Arc<Cluster>, SocketAddr) {
-    let ports = LoopbackPorts::reserve(&network.config(node)).unwrap();
-    let tunnel = ports.tunnels[&(3 - node)].addr;
-    let cluster = network.cluster_with(node, Some(ports), credentials).await;
+async fn listening(network: &Network, node: NodeId, credentials: &[&str]) -> (Arc<Cluster>, SocketAddr) {
+    let cluster = network.cluster_with(node, credentials).await;
+    let tunnel = cluster.tunnel_addrs[&(3 - node)];
     let [port, raft] = network.addrs(node);
     cluster.listen(port, raft).await.unwrap();
     (cluster, tunnel)
@@ -218,14 +173,6 @@ async fn call(addr: SocketAddr) -> TcpStream {
 async fn is_served(socket: &mut TcpStream) -> bool {
     let mut header = [0; 9];
     socket.read_exact(&mut header).await.is_ok() && header[3] == 4
-}
-
-async fn closed(socket: TcpStream) {
-    let is_closed = async || match socket.try_read(&mut [0; 256]) {
-        Ok(count) => count == 0,
-        Err(error) => error.kind() != ErrorKind::WouldBlock,
-    };
-    eventually("the plain connection is closed", is_closed).await;
 }
 
 #[cfg(unix)]

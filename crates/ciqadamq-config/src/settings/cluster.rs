@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ciqadamq_cluster::{ClusterConfig, RaftSettings};
 
-use crate::values::{Config, Durability};
+use crate::values::{Config, ROUTING_PLUGIN};
 
 /// The routing cluster; `None` on a single node.
 pub fn cluster(config: &Config) -> Option<ClusterConfig> {
@@ -20,9 +20,7 @@ pub fn cluster(config: &Config) -> Option<ClusterConfig> {
         starter: cluster.leader_id.into(),
         join_retry: Duration::from_secs(cluster.join_retry_secs.into()),
         join_max_retries: cluster.join_max_retries,
-        keep_dead: Duration::from_secs(config.mqtt.max_session_expiry_secs.into()),
-        // Without durability, a publisher need not wait for another node.
-        publishers_wait: config.mqtt.durability != Durability::Memory,
+        has_plugin: config.plugins.starts(ROUTING_PLUGIN, true),
         raft: RaftSettings {
             node_grpc_addrs: cluster.node_grpc_addrs.clone(),
             raft_peer_addrs: cluster.raft_peer_addrs.clone(),
