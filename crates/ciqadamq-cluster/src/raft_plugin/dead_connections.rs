@@ -13,6 +13,7 @@ use rustix::net::getpeername;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use super::sockets;
 use crate::link::dial::limit_silence;
 use crate::liveness::View;
 use crate::member::Member;
@@ -46,7 +47,7 @@ fn is_leader_agreed(member: &Member) -> bool {
 fn limit_connections_to(addrs: &[SocketAddr]) -> Duration {
     let start = Instant::now();
     let peer = |socket: BorrowedFd<'_>| SocketAddr::try_from(getpeername(socket).ok()??).ok();
-    for socket in ciqadamq_sockets::own(|socket| peer(socket).is_some_and(|peer| addrs.contains(&peer))) {
+    for socket in sockets::own(|socket| peer(socket).is_some_and(|peer| addrs.contains(&peer))) {
         limit_silence(socket, RAFT_SILENCE);
     }
     start.elapsed()

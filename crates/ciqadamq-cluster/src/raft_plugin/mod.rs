@@ -11,6 +11,7 @@
 //! | hangs when its quorum is lost for good | [`supervision`], with the decisions in [`watch`] and [`fallback`] |
 //! | cannot be stopped | [`raft_port`] |
 //! | cannot authenticate | [`loopback`], [`raft_guard`], [`sources`], [`introduction`] |
+//! | does not expose its sockets | `sockets`, on Unix |
 //! | does not set `TCP_NODELAY` | [`nodelay`] |
 //! | keeps connections whose packets vanish | `dead_connections`, on Linux |
 //!
@@ -28,6 +29,8 @@ pub(crate) mod raft_guard;
 mod raft_port;
 pub(crate) mod reconcile;
 mod settings;
+#[cfg(unix)]
+mod sockets;
 pub(crate) mod sources;
 mod supervision;
 pub(crate) mod table;

@@ -32,8 +32,9 @@ pub(crate) async fn send_at_once(addr: SocketAddr) {
 
 #[cfg(unix)]
 mod imp {
-    use ciqadamq_sockets::{is_listener, local, own};
     use rustix::net::sockopt;
+
+    use crate::raft_plugin::sockets::{is_listener, local, own};
 
     /// Sets the option on all TCP sockets with this local port. Returns whether one of them was a listener.
     pub(super) fn set(port: u16) -> bool {

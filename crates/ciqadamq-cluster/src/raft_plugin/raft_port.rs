@@ -16,15 +16,17 @@ pub(crate) fn close(addr: SocketAddr) -> anyhow::Result<()> {
     use anyhow::Context as _;
     use rustix::io::{FdFlags, dup2, fcntl_setfd};
 
+    use super::sockets;
+
     let found = Cell::new(None);
     let note_listener = |fd: BorrowedFd<'_>| {
-        if ciqadamq_sockets::local(fd) == Some(addr) && ciqadamq_sockets::is_listener(fd) {
+        if sockets::local(fd) == Some(addr) && sockets::is_listener(fd) {
             found.set(Some(fd.as_raw_fd()));
         }
         // A duplicate would keep the port open.
         false
     };
-    ciqadamq_sockets::own(note_listener).for_each(drop);
+    sockets::own(note_listener).for_each(drop);
     let descriptor = found.get().with_context(|| format!("this process has no listener on {addr}"))?;
 
     // After `shutdown`, the plugin would retry `accept` in a busy loop. It never hears from a replacement, because its

@@ -1,9 +1,7 @@
 //! Finds sockets that other code in this process has opened.
 //!
-//! rmqtt and its routing plugin do not expose their sockets, so other code cannot close one or
-//! set an option on it. This crate gets them from the operating system instead. Each caller explains why it needs them.
-
-#![cfg(unix)]
+//! The plugin does not expose its sockets, so other code cannot close one or
+//! set an option on it. This module gets them from the operating system instead. Each caller explains why it needs them.
 
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
@@ -12,24 +10,24 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
 ///
 /// This blocks for one pass over the process's file descriptors, about a microsecond each. It finds nothing on a system
 /// that cannot list them.
-pub fn own(wanted: impl Fn(BorrowedFd<'_>) -> bool) -> impl Iterator<Item = OwnedFd> {
+pub(super) fn own(wanted: impl Fn(BorrowedFd<'_>) -> bool) -> impl Iterator<Item = OwnedFd> {
     open_descriptors().into_iter().filter_map(move |fd| duplicate(fd, &wanted))
 }
 
 /// The local address of a TCP socket.
-pub fn local(socket: impl AsFd) -> Option<SocketAddr> {
+pub(super) fn local(socket: impl AsFd) -> Option<SocketAddr> {
     SocketAddr::try_from(rustix::net::getsockname(socket).ok()?).ok()
 }
 
 /// Whether a bound TCP socket accepts connections.
 #[cfg(not(target_vendor = "apple"))]
-pub fn is_listener(socket: impl AsFd) -> bool {
+pub(super) fn is_listener(socket: impl AsFd) -> bool {
     rustix::net::sockopt::socket_acceptconn(socket).unwrap_or(false)
 }
 
 /// Whether a bound TCP socket accepts connections. macOS has no `SO_ACCEPTCONN`, so any socket without a peer counts.
 #[cfg(target_vendor = "apple")]
-pub fn is_listener(socket: impl AsFd) -> bool {
+pub(super) fn is_listener(socket: impl AsFd) -> bool {
     matches!(rustix::net::getpeername(socket), Err(rustix::io::Errno::NOTCONN))
 }
 
@@ -61,8 +59,6 @@ fn duplicate(fd: RawFd, wanted: impl Fn(BorrowedFd<'_>) -> bool) -> Option<Owned
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
-
     use std::io::{Read as _, Write as _};
     use std::net::{TcpListener, TcpStream};
 
