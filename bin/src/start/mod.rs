@@ -28,7 +28,7 @@ use ciqadamq_config::Config;
 use ciqadamq_config::settings::{has_acl, http_backends};
 use ciqadamq_core::{AccessRules, ClusterParts, Condition, Health, InternalServices, Peers, Principals};
 use ciqadamq_http_groups::HttpGroups;
-use ciqadamq_rotation::Rotation;
+use ciqadamq_peers::Rotation;
 use ciqadamq_secrets::Secrets;
 use ciqadamq_session_log::SessionLog;
 use ciqadamq_user_store::ReplicatedUsers;

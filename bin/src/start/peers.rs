@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use ciqadamq_config::{Config, SecretsProvider, settings};
 use ciqadamq_core::{ClusterPart as _, NodeId};
-use ciqadamq_peers::HttpPeers;
-use ciqadamq_rotation::Rotation;
+use ciqadamq_peers::{HttpPeers, Rotation};
 use ciqadamq_secrets::Secrets;
 use ciqadamq_user_store::ReplicatedUsers;
 

@@ -10,6 +10,8 @@
 //!
 //! **Limits.** Each node gets up to 64 concurrent calls, and 32 more in a vital lane that never waits for the others. A
 //! response has at most 8 MiB. The caller's timeout covers every wait.
+//!
+//! **Tokens.** [`Rotation`] keeps an old replication token valid while another node needs it.
 
 mod book;
 mod call;
@@ -25,6 +27,7 @@ mod names;
 mod offer;
 mod pace;
 mod pool;
+mod rotation;
 mod round_trip;
 mod server;
 mod standing;
@@ -36,6 +39,7 @@ pub use client::{HttpPeers, PeersConfig, PeersError};
 pub use dialler::HANDSHAKE_REFUSED;
 pub use frame::{OFFER_HEADER, PIPELINING_HEADER, PROTOCOL, Stream, UPGRADE_SERVICE};
 pub use members::{MEMBERS_HEADER, NODE_HEADER, parse_members};
+pub use rotation::Rotation;
 pub use server::{CallLimits, Caller, NO_SUCH_SERVICE, serve_calls};
 
 #[cfg(doctest)]

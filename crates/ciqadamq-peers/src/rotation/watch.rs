@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use ciqadamq_core::{
     Condition, Health, LogBudget, NodeId, PeerError, Peers as _, Reachability, Secret, watched, with_causes,
 };
-use ciqadamq_peers::HttpPeers;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::tokens::{Refusal, Verdict};
-use crate::{Rotation, record};
+use super::tokens::{Refusal, Verdict};
+use super::{Rotation, record};
+use crate::HttpPeers;
 
 /// The condition in `/ready`.
 const CONDITION: &str = "token-rotation";

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use ciqadamq_core::Secret;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::tokens::Tokens;
+use self::tokens::Tokens;
 
 /// The shortest time for which a retired token is remembered. A kubelet usually updates a mounted Secret within 2 minutes.
 const RETENTION_MIN: Duration = Duration::from_secs(600);

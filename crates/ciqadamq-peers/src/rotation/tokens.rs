@@ -7,7 +7,7 @@ use ciqadamq_core::{NodeId, Secret};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
-use crate::record::{Hash, Record};
+use super::record::{Hash, Record};
 
 /// The most retired tokens. A further one replaces the oldest.
 const RETIRED_MAX: usize = 8;
