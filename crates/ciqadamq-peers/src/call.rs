@@ -86,8 +86,11 @@ impl Call<'_> {
     ) -> Result<Response, PeerError> {
         let request = self.post(service, HeaderMap::new(), body.into())?;
         let (response, connection) = self.authorize(connection, request, shown).await?;
-        let is_doubtful = self.is_outside() || response.status == StatusCode::BAD_REQUEST;
-        self.release(if is_doubtful { connection.and_then(|kept| kept.doubted(Instant::now())) } else { connection });
+        self.release(if self.is_outside() {
+            connection.and_then(|kept| kept.doubted(Instant::now()))
+        } else {
+            connection
+        });
         Ok(response)
     }
 

@@ -5,8 +5,8 @@
 //! response  body length: u32 | HTTP status: u16 | body, or the text of an error
 //! ```
 //!
-//! Numbers are big-endian. Responses come in the order of the calls. The client sends a call before it has the response
-//! to the one before only if the server has sent [`PIPELINING_HEADER`].
+//! Numbers are big-endian. Responses come in the order of the calls. The client may send a call before it has the
+//! response to the one before.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -23,10 +23,9 @@ pub const PROTOCOL: &str = "ciqadamq-calls/1";
 /// The response header with which a node offers [`PROTOCOL`].
 pub const OFFER_HEADER: &str = "ciqadamq-upgrade";
 /// The header of the response to an upgrade with which a node says that it takes several calls at a time.
+/// Version 2.8.0 opens no stream without it.
 pub const PIPELINING_HEADER: &str = "ciqadamq-pipelining";
 /// The service name in the upgrade request, `POST /internal/v1/upgrade`.
-///
-/// Version 2.2 responds to it with 404. On a path that it does not know, it would report the token as wrong.
 pub const UPGRADE_SERVICE: &str = "upgrade";
 
 /// The server closes the connection, and has not run a call since its last response. It may send this unasked.
@@ -74,8 +73,6 @@ fn head(tag: u16, body: &[u8]) -> [u8; HEAD_BYTES] {
 
 /// One end of a standing connection. Its reads are cancel safe.
 pub(crate) struct Framed {
-    /// Whether the server takes several calls at a time.
-    pub(crate) is_pipelining: bool,
     stream: BufReader<Box<dyn Stream>>,
     incoming: Incoming,
     outgoing: Vec<u8>,
@@ -94,7 +91,6 @@ struct Incoming {
 impl Framed {
     pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
         Self {
-            is_pipelining: false,
             stream: BufReader::with_capacity(BUFFER_BYTES, stream),
             incoming: Incoming::default(),
             outgoing: Vec::new(),

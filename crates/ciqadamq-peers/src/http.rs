@@ -13,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use url::{Position, Url};
 
 use crate::connection::Protocol;
-use crate::frame::{Framed, OFFER_HEADER, PIPELINING_HEADER, PROTOCOL, Stream};
+use crate::frame::{Framed, OFFER_HEADER, PROTOCOL, Stream};
 use crate::standing::too_large;
 use crate::trust::Trust;
 
@@ -111,10 +111,8 @@ impl HttpConnection {
         let has = |name: &str, value: &str| head.headers().get_all(name).iter().any(|found| found == value);
         let mut response = Response { status, offers_upgrade: has(OFFER_HEADER, PROTOCOL), body: Vec::new() };
         if status == StatusCode::SWITCHING_PROTOCOLS && has(UPGRADE.as_str(), PROTOCOL) {
-            let is_pipelining = head.headers().contains_key(PIPELINING_HEADER);
             let upgraded = hyper::upgrade::on(head).await.map_err(failed)?;
-            let mut framed = Framed::new(Box::new(TokioIo::new(upgraded)));
-            framed.is_pipelining = is_pipelining;
+            let framed = Framed::new(Box::new(TokioIo::new(upgraded)));
             return Ok((response, Some(Protocol::Standing(framed))));
         }
         let stays_open = !has(CONNECTION.as_str(), "close");

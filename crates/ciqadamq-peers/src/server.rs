@@ -15,7 +15,7 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::frame::{CLOSING, FrameError, Framed, Stream};
 
-/// The error text for an unknown service. Callers recognise older nodes by it.
+/// The error text for an unknown service. Callers recognise a node that is still starting by it.
 pub const NO_SUCH_SERVICE: &str = "this node has no such service";
 
 /// A connection is not read while this many of its calls run.

@@ -33,9 +33,8 @@ pub(crate) async fn exchange(
     let connection = Connection::standing(framed, opened_at);
     let connection = match status {
         CLOSING => return (Exchange::NotTaken(body), None),
-        StatusCode::OK | StatusCode::NOT_FOUND | StatusCode::SERVICE_UNAVAILABLE => Some(connection),
-        // A rejected call is the only sign that a node of version 2.6 belongs to another cluster.
-        StatusCode::BAD_REQUEST => connection.doubted(Instant::now()),
+        StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE => Some(connection),
+        StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => Some(connection),
         _ => None,
     };
     (Exchange::Finished(outcome(status, response)), connection)

@@ -30,10 +30,10 @@ pub(crate) struct StandingStream {
 }
 
 impl StandingStream {
-    /// `None` unless a standing connection is idle, and its node takes several calls at a time.
+    /// `None` unless a standing connection is idle.
     pub(crate) fn take(dialler: Arc<Dialler>, service: &'static str) -> Option<Self> {
         match dialler.take(Need::Standing)? {
-            Connection { protocol: Protocol::Standing(framed), opened_at } if framed.is_pipelining => {
+            Connection { protocol: Protocol::Standing(framed), opened_at } => {
                 let connection = Some(framed);
                 Some(Self {
                     dialler,

@@ -52,8 +52,8 @@ impl Caller for Server {
     fn responded(&self, _: u16, _: Duration) {}
 }
 
-/// A client with one idle standing connection to a server that sends `headers` with its upgrades.
-async fn connect(headers: &'static str) -> (HttpPeers, Arc<Server>) {
+/// A client with one idle standing connection to a server.
+async fn connect() -> (HttpPeers, Arc<Server>) {
     let server = Arc::new(Server {
         arrivals: Mutex::default(),
         together: Barrier::new(TOGETHER),
@@ -62,7 +62,7 @@ async fn connect(headers: &'static str) -> (HttpPeers, Arc<Server>) {
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addresses = vec![(2, format!("http://{}", listener.local_addr().unwrap()))];
-    tokio::spawn(serve(listener, server.clone(), headers));
+    tokio::spawn(serve(listener, server.clone()));
     let credentials = Arc::new(|| vec![Secret::new("the-token")]);
     let peers = HttpPeers::new(PeersConfig { this: 1, addresses, credentials, authorities: None }).unwrap();
     assert!(peers.stream(2, "test").is_none() && peers.round_trip(2).is_none());
@@ -71,7 +71,7 @@ async fn connect(headers: &'static str) -> (HttpPeers, Arc<Server>) {
     (peers, server)
 }
 
-async fn serve(listener: TcpListener, server: Arc<Server>, headers: &str) {
+async fn serve(listener: TcpListener, server: Arc<Server>) {
     let services = Arc::new(InternalServices::new());
     services.offer("test", server.clone());
     loop {
@@ -82,7 +82,7 @@ async fn serve(listener: TcpListener, server: Arc<Server>, headers: &str) {
             continue;
         }
         server.upgrades.fetch_add(1, SeqCst);
-        let response = format!("HTTP/1.1 101 X\r\nconnection: upgrade\r\nupgrade: ciqadamq-calls/1\r\n{headers}\r\n");
+        let response = "HTTP/1.1 101 X\r\nconnection: upgrade\r\nupgrade: ciqadamq-calls/1\r\n\r\n";
         tcp.write_all(response.as_bytes()).await.unwrap();
         let limits = CallLimits { idle_timeout: PATIENCE, request_timeout: PATIENCE };
         let stop = Box::pin(std::future::pending());
@@ -98,11 +98,9 @@ async fn response(stream: &mut Box<dyn CallStream>) -> Result<Vec<u8>, PeerError
     poll_fn(|cx| stream.poll_response(cx)).await
 }
 
-const PIPELINING: &str = "ciqadamq-pipelining: 1\r\n";
-
 #[tokio::test]
 async fn calls_of_any_size_run_together_and_in_order_on_one_connection() {
-    let (peers, server) = connect(PIPELINING).await;
+    let (peers, server) = connect().await;
     let mut stream = peers.stream(2, "test").unwrap();
     let sizes = [5 << 20, 1, 40_000, 3 << 20, 2];
     (0..2 * TOGETHER).for_each(|number| stream.send(vec![number as u8; sizes[number % TOGETHER]]));
@@ -118,16 +116,8 @@ async fn calls_of_any_size_run_together_and_in_order_on_one_connection() {
 }
 
 #[tokio::test]
-async fn an_older_node_gets_no_stream() {
-    let (peers, server) = connect("").await;
-    assert!(peers.stream(2, "test").is_none());
-    assert_eq!(call(&peers).await, b"frame");
-    assert_eq!(server.upgrades.load(SeqCst), 1);
-}
-
-#[tokio::test]
 async fn no_call_gets_the_response_of_a_stream_that_has_failed_or_was_dropped() {
-    let (peers, server) = connect(PIPELINING).await;
+    let (peers, server) = connect().await;
     for first in [&b"no"[..], b"body!"] {
         let mut stream = peers.stream(2, "test").unwrap();
         stream.send(first.to_vec());
@@ -141,7 +131,7 @@ async fn no_call_gets_the_response_of_a_stream_that_has_failed_or_was_dropped() 
 
 #[tokio::test]
 async fn a_revoked_token_ends_a_stream_and_runs_no_further_call() {
-    let (peers, server) = connect(PIPELINING).await;
+    let (peers, server) = connect().await;
     let mut stream = peers.stream(2, "test").unwrap();
     stream.send(b"body!".to_vec());
     assert_eq!(response(&mut stream).await.unwrap(), b"frame");
