@@ -147,7 +147,7 @@ impl<D> Leadership<D> {
     ///
     /// `gives_up` says whether the group wants to replace a leader that responds to probes.
     pub fn complete(&self, own: &mut Own<D>, gives_up: impl FnOnce(Vote) -> bool) {
-        own.status.reaches = Some(self.reached());
+        own.status.reaches = self.reached();
         own.status.agreed = self.agreements();
         own.status.delay = own.status.delay.max(self.remembered_delay());
         own.status.is_unable_to_lead |= self.is_stopping || !own.can_serve;

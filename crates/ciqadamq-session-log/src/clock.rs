@@ -34,7 +34,7 @@ impl Clock {
         (at_origin != UNKNOWN).then(|| at_origin.saturating_add(millis(self.origin.elapsed())))
     }
 
-    /// Falls back to the wall clock. A node serves without a known time only among nodes of version 2.1.0.
+    /// Falls back to the wall clock while the log time is unknown.
     pub(crate) fn now(&self) -> Millis {
         self.known().filter(|_| Safeguard::LogTime.is_on()).unwrap_or_else(|| self.wall())
     }

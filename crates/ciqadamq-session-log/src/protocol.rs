@@ -1,6 +1,6 @@
 //! The calls of the service `sessions`. The order of fields and variants is part of the format.
 //!
-//! A new call goes at the end of its enum. An older node refuses it, and the caller must work without it.
+//! A new call goes at the end of its enum. A node of the previous release refuses it, and the caller must work without it.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(crate) const PART_BYTES: usize = INTERNAL_BODY_BYTES_MAX - 1024;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Call {
-    /// Asks for the node's [`Summary`].
+    /// The probe of version 2.1.0, which is refused. It keeps the positions of the later variants.
     Probe { state_format: u16, lease_for: Option<Process> },
     /// A piece of an encoded call. The reply to the last piece is the reply to that call.
     Part { transfer: u64, offset: u64, total: u64, bytes: Blob },
@@ -28,13 +28,13 @@ pub(crate) enum Call {
     Reach(Process, u64),
     /// A call that a store of another lineage refuses.
     Member(Lineage, MemberCall),
-    /// A probe that also asks for the node's [`Report`].
+    /// A probe without the node's [`Load`]. Version 2.8.0 sends it until it knows the node's highest cluster version.
     Report { lease_for: Option<Process> },
-    /// A probe that asks for the node's [`Load`] too. Since version 2.4.0.
+    /// The usual probe.
     Load { lease_for: Option<Process> },
-    /// A probe that asks for the node's last [`Terms`] too. Since version 2.7.0.
+    /// A probe that asks for the node's last [`Terms`] too.
     Terms { lease_for: Option<Process> },
-    /// Asks a leader in conflict for its members. Since version 2.7.0.
+    /// Asks a leader in conflict for its members.
     Membership,
 }
 
@@ -54,9 +54,9 @@ pub(crate) enum MemberCall {
     Campaign,
     /// Asks a follower to test whether the leader commits.
     Canary,
-    /// Asks for copies of payloads. Since version 2.4.0.
+    /// Asks for copies of payloads.
     Fetch(Fetch),
-    /// Asks for the [`Size`] of the replica. Since version 2.5.0.
+    /// Asks for the [`Size`] of the replica.
     Size,
 }
 
@@ -92,18 +92,19 @@ pub(crate) enum Fetched {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum SnapshotStep {
-    /// Begins a transfer. The reply is the index of the receiver's checkpoint.
+    /// Refused. It keeps the positions of the later variants.
     Begin,
     Payloads(Vec<(PayloadId, Blob)>),
     /// The last step, which carries the last piece of the encoded state.
     Finish(Coverage, Blob),
     /// An earlier piece of the encoded state. Needs cluster version 4.
     State(Blob),
-    /// Like `Begin`, for a snapshot with this many payloads, but the receiver keeps those that it has. Since version 2.4.0.
+    /// Begins the transfer of a snapshot with this many payloads, of which the receiver keeps those that it has. The
+    /// reply is the index of the receiver's checkpoint.
     Resume(u64),
     /// The checksums of the next payloads. The reply is the identifier after which the receiver lacks them.
     Offer(Vec<(PayloadId, u32)>),
-    /// The snapshot's history, which is sent after the payloads. Since version 2.5.0.
+    /// The snapshot's history, which is sent after the payloads.
     Origin(Origin),
 }
 
@@ -115,10 +116,12 @@ pub(crate) struct Origin {
     pub(crate) lacks_payloads: bool,
 }
 
+/// Every `Option` of a probe's response is `Some`, and exists only because the format has it.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Reply {
     Done,
-    Status(Summary),
+    /// No node sends this. It keeps the positions of the later variants.
+    Status,
     Append(wire::Appended),
     Vote(wire::GiveVote),
     Index(Option<u64>),

@@ -22,14 +22,13 @@ pub(crate) type Own = leadership::Own<Details>;
 pub(crate) struct Details {
     pub(crate) is_suspect: bool,
     pub(crate) leading: Option<Leading>,
-    /// `None` from a node of version 2.1.0.
-    pub(crate) figures: Option<Figures>,
+    pub(crate) figures: Figures,
     pub(crate) load: Load,
     /// The terms of [`Figures::term_starts`] with their checksums. Only a node without a lease or in a conflict asks for them.
     pub(crate) terms: Option<Terms>,
 }
 
-/// The part of a [`Status`] that nodes before version 2.4.0 do not send.
+/// What keeps a node from writing entries at its usual speed.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Load {
     /// The node's only fault is that its disk is below the reserve.
@@ -48,7 +47,7 @@ pub(crate) struct Leading {
 }
 
 /// The figures by which the other nodes notice a wrong clock or replica.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Figures {
     /// The highest cluster version that the node accepts.
     pub(crate) version_max: u16,
@@ -60,7 +59,7 @@ pub(crate) struct Figures {
     pub(crate) term_starts: Vec<Position>,
 }
 
-/// The part of a [`Status`] that every version sends.
+/// The first part of an encoded [`Status`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Summary {
     node: NodeId,
@@ -75,7 +74,7 @@ pub(crate) struct Summary {
     leading: Option<Leading>,
 }
 
-/// The part of a [`Status`] that version 2.1.0 does not send.
+/// The second part of an encoded [`Status`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Report {
     figures: Figures,
@@ -86,19 +85,18 @@ pub(crate) struct Report {
     reaches: BTreeSet<NodeId>,
 }
 
-pub(crate) fn split(status: Status) -> (Summary, Option<Report>) {
+pub(crate) fn split(status: Status) -> (Summary, Report) {
     let Status { node, incarnation, lineage, vote, last, applied, is_active, wants_election, .. } = status;
     let Status { agreed, may_have_forgotten, is_unable_to_lead, delay, reaches, details, .. } = status;
     let Details { is_suspect, leading, figures, .. } = details;
-    let reaches = reaches.unwrap_or_default();
     (
         Summary { node, incarnation, lineage, is_suspect, vote, last, applied, is_active, wants_election, leading },
-        figures.map(|figures| Report { figures, agreed, may_have_forgotten, is_unable_to_lead, delay, reaches }),
+        Report { figures, agreed, may_have_forgotten, is_unable_to_lead, delay, reaches },
     )
 }
 
-pub(crate) fn join(summary: Summary, report: Option<Report>, load: Load, terms: Option<Terms>) -> Status {
-    let status = Status {
+pub(crate) fn join(summary: Summary, report: Report, load: Load, terms: Option<Terms>) -> Status {
+    Status {
         node: summary.node,
         incarnation: summary.incarnation,
         lineage: summary.lineage,
@@ -108,12 +106,17 @@ pub(crate) fn join(summary: Summary, report: Option<Report>, load: Load, terms: 
         is_active: summary.is_active,
         is_leading: summary.leading.is_some(),
         wants_election: summary.wants_election,
-        details: Details { is_suspect: summary.is_suspect, leading: summary.leading, figures: None, load, terms },
-        ..Status::default()
-    };
-    let Some(Report { figures, agreed, may_have_forgotten, is_unable_to_lead, delay, reaches }) = report else {
-        return status;
-    };
-    let details = Details { figures: Some(figures), ..status.details };
-    Status { agreed, may_have_forgotten, is_unable_to_lead, delay, reaches: Some(reaches), details, ..status }
+        may_have_forgotten: report.may_have_forgotten,
+        is_unable_to_lead: report.is_unable_to_lead,
+        delay: report.delay,
+        reaches: report.reaches,
+        agreed: report.agreed,
+        details: Details {
+            is_suspect: summary.is_suspect,
+            leading: summary.leading,
+            figures: report.figures,
+            load,
+            terms,
+        },
+    }
 }

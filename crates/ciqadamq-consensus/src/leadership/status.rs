@@ -64,8 +64,8 @@ pub struct Status<D> {
     pub is_unable_to_lead: bool,
     /// How long it takes to write or apply an entry.
     pub delay: Duration,
-    /// The nodes that it can call and that can call it. `None` from version 2.1, which is assumed to be healthy.
-    pub reaches: Option<BTreeSet<NodeId>>,
+    /// The nodes that it can call and that can call it.
+    pub reaches: BTreeSet<NodeId>,
     /// The highest index at which each other node had the same digest.
     pub agreed: BTreeMap<NodeId, u64>,
     /// The group's own fields.
@@ -75,8 +75,7 @@ pub struct Status<D> {
 impl<D> Status<D> {
     /// Whether it has two-way links with a quorum.
     pub fn reaches_quorum(&self, members: &Membership) -> bool {
-        let reaches = |node| self.reaches.as_ref().is_none_or(|reaches| reaches.contains(&node));
-        is_quorum(members, |node, _| node == self.node || reaches(node))
+        is_quorum(members, |node, _| node == self.node || self.reaches.contains(&node))
     }
 
     pub(super) fn is_able_to_lead(&self, members: &Membership) -> bool {

@@ -162,10 +162,6 @@ impl<D> Leadership<D> {
     }
 
     fn would_improve(&self, own: &Own<D>, reason: StepDown, successor: &Status<D>) -> bool {
-        // Version 2.1 takes no handover.
-        if successor.reaches.is_none() {
-            return false;
-        }
         let delays = own.delays;
         let beyond = |time: Duration, limit: Duration| if time >= limit { time } else { Duration::ZERO };
         match reason {
@@ -180,7 +176,8 @@ impl<D> Leadership<D> {
             }
             StepDown::Stalled => self.has_faster_quorum(own, successor, beyond(delays.running_write, STALLED_WRITE)),
             StepDown::Links => {
-                let voters = |status| own.members.voter_ids().filter(|id| is_linked(status, *id)).count();
+                let voters =
+                    |status: &Status<D>| own.members.voter_ids().filter(|id| status.reaches.contains(id)).count();
                 let is_fast_enough = successor.delay < self.timing.slow.max(delays.typical_append * SPEED_RATIO);
                 voters(successor) > voters(&own.status) && is_fast_enough
             }
@@ -192,16 +189,12 @@ impl<D> Leadership<D> {
         let helps = |node: NodeId| {
             let follower = self.followers(own).find(|status| status.node == node);
             follower.is_some_and(|status| is_faster(status, delay))
-                && (node == successor.node || is_linked(successor, node))
+                && (node == successor.node || successor.reaches.contains(&node))
         };
         is_faster(successor, delay) && is_quorum(&own.members, |node, _| helps(node))
     }
 }
 
 fn is_faster<D>(status: &Status<D>, delay: Duration) -> bool {
-    status.reaches.is_some() && status.delay * SPEED_RATIO < delay
-}
-
-fn is_linked<D>(status: &Status<D>, node: NodeId) -> bool {
-    status.reaches.as_ref().is_some_and(|reaches| reaches.contains(&node))
+    status.delay * SPEED_RATIO < delay
 }

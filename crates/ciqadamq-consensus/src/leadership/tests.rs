@@ -31,7 +31,7 @@ fn position(index: u64) -> Option<Position> {
 }
 
 fn healthy(node: NodeId) -> Status<()> {
-    let reaches = Some((1..=3).filter(|other| *other != node).collect());
+    let reaches = (1..=3).filter(|other| *other != node).collect();
     Status { node, vote: Vote { term: 1, node: 1 }, last: position(5), is_active: true, reaches, ..Status::default() }
 }
 
@@ -186,14 +186,6 @@ fn a_slow_leader_hands_over_to_a_much_faster_node_only() {
     assert_eq!(rig.handover(), None, "the successor needs this node's vote");
     rig.own.delays.is_busy = false;
     assert_eq!(rig.handover(), Some(Handover { reason: StepDown::SlowDisk, successors: vec![2] }));
-}
-
-#[test]
-fn a_node_of_version_2_1_is_no_successor() {
-    let mut rig = Rig::leader();
-    rig.others[1].reaches = None;
-    rig.leadership.stop();
-    assert_eq!(rig.handover(), Some(Handover { reason: StepDown::Stopping, successors: vec![2] }));
 }
 
 #[test]

@@ -53,7 +53,7 @@ impl Group {
         if !is_same_group || !Safeguard::ConflictCheck.is_on() {
             return None;
         }
-        let starts = &other.details.figures.as_ref()?.term_starts;
+        let starts = &other.details.figures.term_starts;
         let fork = self.replica.lease.applied().zip(other.applied).and_then(|(own, applied)| {
             let terms = other.details.terms.clone().unwrap_or_else(|| Terms::of_starts(starts));
             differ_at((&self.replica.terms.lock(), own.index), (&terms, applied))
@@ -91,8 +91,7 @@ impl Group {
             return;
         }
         let statuses = contacts.leadership.responses().map(|response| &response.status);
-        let digest =
-            |status: &Status| Some((status.node, status.incarnation, status.details.figures.as_ref()?.digest?));
+        let digest = |status: &Status| Some((status.node, status.incarnation, status.details.figures.digest?));
         let latest: Vec<_> = statuses.filter(|status| status.lineage == lineage).filter_map(digest).collect();
         for (node, incarnation, digest) in latest {
             let earlier = contacts.digests_ahead.remove(&node).filter(|(store, _)| *store == incarnation);

@@ -6,18 +6,14 @@ use ciqadamq_consensus::Incarnation;
 use ciqadamq_consensus::leadership::{Leadership, StepDown};
 use ciqadamq_consensus::tasks::{Host, Signals};
 use ciqadamq_core::{NodeId, PeerError};
-use ciqadamq_session_state::FORMAT_VERSION;
 use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::{MappedMutexGuard, MutexGuard};
 
 use super::Group;
 use crate::lease::LEASE;
 use crate::protocol::{Call, MemberCall, Reply, unexpected_reply};
-use crate::status::{self, Details, Load, Own, Status};
+use crate::status::{self, Details, Own, Status};
 use crate::types::{Raft, Types};
-
-/// A node that accepts this cluster version knows [`Call::Load`].
-const LOAD_VERSION: u16 = 5;
 
 impl Host for Group {
     type Types = Types;
@@ -41,18 +37,9 @@ impl Host for Group {
 
     async fn probe(&self, node: NodeId) -> Result<Status, PeerError> {
         let transport = self.transport().ok_or(PeerError::NoAddress(node))?;
-        let mut reply = Err(unexpected_reply());
-        for call in self.probes_for(node) {
-            reply = transport.call(node, None, call, LEASE).await;
-            if !matches!(reply, Err(PeerError::Refused(_))) {
-                break;
-            }
-        }
-        let status = match reply? {
-            Reply::Status(summary) => status::join(summary, None, Load::default(), None),
-            Reply::Report(summary, report) => status::join(summary, Some(report), Load::default(), None),
-            Reply::Load(summary, report, load) => status::join(summary, report, load, None),
-            Reply::Terms(summary, report, load, terms) => status::join(summary, report, load, terms),
+        let status = match transport.call(node, None, self.probe_for(node), LEASE).await? {
+            Reply::Load(summary, Some(report), load) => status::join(summary, report, load, None),
+            Reply::Terms(summary, Some(report), load, terms) => status::join(summary, report, load, terms),
             _ => return Err(unexpected_reply()),
         };
         if status.node != node {
@@ -106,23 +93,11 @@ impl Group {
         self.leadership().note_members(leader.node, theirs, &own.membership_config);
     }
 
-    /// The forms of a probe, newest first. A node refuses those that its version cannot decode.
-    fn probes_for(&self, node: NodeId) -> Vec<Call> {
+    fn probe_for(&self, node: NodeId) -> Call {
         let lease_for = self.is_active().then_some(self.replica.process);
-        let mut calls = Vec::new();
-        // Only a node whose history is in doubt needs the terms, which spares an older node most refusals.
-        if !self.replica.lease.is_current() || self.leadership().has_reported_conflict(node) {
-            calls.push(Call::Terms { lease_for });
-        }
-        // A node that was rolled back to an older version gets the older call once its last response has become outdated.
-        calls.push(if self.reports_load(node) { Call::Load { lease_for } } else { Call::Report { lease_for } });
-        calls.push(Call::Probe { state_format: FORMAT_VERSION, lease_for });
-        calls
-    }
-
-    fn reports_load(&self, node: NodeId) -> bool {
-        let accepted = |status: &Status| status.details.figures.as_ref().map(|figures| figures.version_max);
-        self.leadership().recent(node).and_then(accepted) >= Some(LOAD_VERSION)
+        // Only a node whose history is in doubt needs the terms.
+        let is_in_doubt = !self.replica.lease.is_current() || self.leadership().has_reported_conflict(node);
+        if is_in_doubt { Call::Terms { lease_for } } else { Call::Load { lease_for } }
     }
 }
 

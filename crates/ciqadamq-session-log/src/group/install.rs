@@ -32,10 +32,12 @@ pub(super) struct Incoming {
     transfer: u64,
     state: Spool,
     payloads: Received,
-    /// Empty if the sender is older than version 2.5.0.
+    /// Empty until the sender has sent it.
     origin: Origin,
-    /// The number of payloads that the sender has offered so far, and the number that it has announced.
-    offered: Option<(u64, u64)>,
+    /// The number of payloads that the sender has announced.
+    announced: u64,
+    /// The number that it has offered so far.
+    offered: u64,
     received_bytes: u64,
     touched: Instant,
 }
@@ -55,11 +57,9 @@ pub(super) enum Progress {
 impl Incoming {
     fn describe(&self) -> String {
         let mib = (self.received_bytes + self.state.len()) >> 20;
-        match self.offered {
-            // Messages that arrive after the announcement are in the snapshot too.
-            Some((done, all)) => format!("receiving a snapshot: {done} of {} messages, {mib} MiB", all.max(done)),
-            None => format!("receiving a snapshot: {mib} MiB"),
-        }
+        // Messages that arrive after the announcement are in the snapshot too.
+        let all = self.announced.max(self.offered);
+        format!("receiving a snapshot: {} of {all} messages, {mib} MiB", self.offered)
     }
 
     fn add(mut self, batch: Vec<(PayloadId, Blob)>) -> io::Result<Self> {
@@ -84,12 +84,12 @@ impl Group {
         if !Arc::ptr_eq(&store, &self.store()) {
             return Err(io::Error::other("the store was replaced"));
         }
-        let is_first = matches!(step, SnapshotStep::Begin | SnapshotStep::Resume(_));
+        let is_first = matches!(step, SnapshotStep::Resume(_));
         let is_offer = matches!(step, SnapshotStep::Offer(_));
         let current = incoming.take_if(|incoming| is_first || incoming.transfer == transfer);
         let next = match (step, current) {
-            (SnapshotStep::Begin, _) => self.begin(&store, transfer, None, None).await?,
-            (SnapshotStep::Resume(count), earlier) => self.begin(&store, transfer, Some(count), earlier).await?,
+            (SnapshotStep::Begin, _) => return Err(io::Error::other("the sender runs an older version; upgrade it")),
+            (SnapshotStep::Resume(count), earlier) => self.begin(&store, transfer, count, earlier).await?,
             (SnapshotStep::Offer(checksums), Some(current)) => self.compare(current, checksums).await?,
             (SnapshotStep::Payloads(batch), Some(current)) => write(&store, move || current.add(batch)).await?,
             (SnapshotStep::Origin(origin), Some(current)) => Incoming { origin, ..current },
@@ -127,32 +127,39 @@ impl Group {
         disk.map_or(Ok(()), |disk| disk.remove(INCOMING))
     }
 
-    /// Begins to receive a snapshot. `count` is `None` if the sender sends all payloads. `earlier` is an interrupted
-    /// transfer to continue.
+    /// Begins to receive a snapshot with about `announced` payloads. `earlier` is an interrupted transfer to continue.
     async fn begin(
         &self,
         store: &Store,
         transfer: u64,
-        count: Option<u64>,
+        announced: u64,
         earlier: Option<Incoming>,
     ) -> io::Result<Incoming> {
         let (payloads, received_bytes) = match earlier {
             Some(earlier) => (earlier.payloads.resumed(), earlier.received_bytes),
             None => {
-                let keeps_own = count.is_some() && !self.needs_all_payloads.load(SeqCst);
+                let keeps_own = !self.needs_all_payloads.load(SeqCst);
                 let own_until = self.replica.payloads.read().last_id().filter(|_| keeps_own);
                 let disk = store.disk.clone();
                 (write(store, move || Received::new(disk, own_until)).await?, 0)
             }
         };
         let state = Spool::new(store.disk.clone());
-        let offered = count.map(|count| (0, count));
         let origin = Origin::default();
-        Ok(Incoming { transfer, state, payloads, origin, offered, received_bytes, touched: Instant::now() })
+        Ok(Incoming {
+            transfer,
+            state,
+            payloads,
+            origin,
+            announced,
+            offered: 0,
+            received_bytes,
+            touched: Instant::now(),
+        })
     }
 
     async fn compare(&self, mut current: Incoming, checksums: Vec<(PayloadId, u32)>) -> io::Result<Incoming> {
-        current.offered = current.offered.map(|(done, all)| (done + checksums.len() as u64, all));
+        current.offered += checksums.len() as u64;
         let replica = self.replica.clone();
         let compare = move || Ok(current.payloads.compare(&replica.payloads, &checksums).then_some(current));
         blocking(compare).await?.ok_or_else(|| self.give_up_own_payloads())

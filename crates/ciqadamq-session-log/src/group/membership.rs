@@ -7,7 +7,6 @@ use std::time::Duration;
 use ciqadamq_consensus::runtime::{blocking, sleep_to_tick};
 use ciqadamq_consensus::{CAUGHT_UP_WITHIN, Member, Metrics, matched_index};
 use ciqadamq_core::NodeId;
-use ciqadamq_session_state::FORMAT_VERSION;
 use openraft::ChangeMembers;
 use tokio::time::{sleep, timeout};
 
@@ -92,9 +91,8 @@ impl Group {
         // Only a node with an empty store is added. Any other node discards its store first.
         let missing =
             wanted.iter().filter(|id| members.get_node(id).is_none()).filter_map(|id| contacts.leadership.recent(*id));
-        let version_max =
-            |status: &Status| status.details.figures.as_ref().map_or(FORMAT_VERSION, |figures| figures.version_max);
-        let is_addable = |status: &&Status| status.is_active && version_max(status) >= self.replica.version();
+        let is_addable =
+            |status: &&Status| status.is_active && status.details.figures.version_max >= self.replica.version();
         let empty = missing.filter(|status| status.lineage.is_none()).filter(is_addable);
         let new: BTreeMap<_, _> = empty.map(|status| (status.node, member(status.incarnation))).collect();
         if !new.is_empty() {

@@ -114,8 +114,7 @@ impl Group {
             term_starts: terms.starts().collect(),
         };
         let load = Load { is_short_of_space: store.is_only_short_of_space(), allowance: self.writes.allowance() };
-        // A node of an older version needs a snapshot with all payloads, so a node that lacks one must not lead it.
-        let is_damaged = store.faults.damage().is_some() || store.faults.needs_older_node.load(SeqCst);
+        let is_damaged = store.faults.damage().is_some();
         Status {
             node: self.config.node,
             incarnation: identity.incarnation,
@@ -126,13 +125,7 @@ impl Group {
             may_have_forgotten: store.may_have_forgotten(),
             is_unable_to_lead: is_damaged || !self.has_room(),
             delay: self.compared_delay(),
-            details: Details {
-                is_suspect: identity.is_suspect,
-                leading: None,
-                figures: Some(figures),
-                load,
-                terms: Some(terms),
-            },
+            details: Details { is_suspect: identity.is_suspect, leading: None, figures, load, terms: Some(terms) },
             ..Status::default()
         }
     }

@@ -77,7 +77,7 @@ impl Group {
     }
 
     /// Asks the other voters for the size of a replica that lacks no payload. Returns `None` if this node may have the
-    /// last copy of a payload, or if the other members are older than version 2.5.0.
+    /// last copy of a payload.
     async fn size_of_complete_copy(&self, members: &Membership) -> Option<u64> {
         for node in members.voter_ids().filter(|node| *node != self.config.node) {
             let reply =

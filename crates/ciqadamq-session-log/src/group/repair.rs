@@ -130,21 +130,17 @@ impl Group {
         let knows_directory = !self.config.is_clustered || directory.contains(&me);
         let mut have_all_responded =
             knows_directory && directory.iter().chain([&me]).all(|node| members.get_node(node).is_some());
-        let mut has_older_node = false;
         let mut wanted = known.iter().chain(&attempt.failing).copied().collect();
         for (node, member) in members.nodes().filter(|(node, _)| **node != me) {
             let asked = self.fetch_from(&self.link(*node, member.incarnation), attempt, &mut wanted).await;
             if let Err(error) = asked {
                 tracing::debug!(node, %error, "a node did not supply copies of damaged messages");
                 have_all_responded = false;
-                has_older_node |= matches!(error, PeerError::Refused(_));
             }
         }
         known.retain(|id| wanted.contains(id));
         self.check_replica(attempt)?;
-        let faults = &attempt.store.faults;
-        *faults.lost.lock() = known.iter().copied().filter(|_| have_all_responded).collect();
-        faults.needs_older_node.store(has_older_node && !known.is_empty(), SeqCst);
+        *attempt.store.faults.lost.lock() = known.iter().copied().filter(|_| have_all_responded).collect();
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use ciqadamq_consensus::runtime::{Safeguard, blocking, spawn};
 use ciqadamq_consensus::tasks::{request_campaign, respond_to_vote};
 use ciqadamq_consensus::{Envelope, Request, decode, encode};
 use ciqadamq_core::{InternalService, NodeId, ServiceError};
-use ciqadamq_session_state::{Change, FORMAT_VERSION};
+use ciqadamq_session_state::Change;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::{Instant, timeout};
 
@@ -63,24 +63,19 @@ impl InternalService for Service {
                 let mut status = group.probed_by(from, lease_for);
                 let (load, terms) = (status.details.load, status.details.terms.take());
                 let (summary, report) = split(status);
-                Reply::Terms(summary, report, load, terms)
+                Reply::Terms(summary, Some(report), load, terms)
             }
             Call::Load { lease_for } => {
                 let status = group.probed_by(from, lease_for);
                 let load = status.details.load;
                 let (summary, report) = split(status);
-                Reply::Load(summary, report, load)
+                Reply::Load(summary, Some(report), load)
             }
-            Call::Report { lease_for } => match split(group.probed_by(from, lease_for)) {
-                (summary, Some(report)) => Reply::Report(summary, report),
-                (summary, None) => Reply::Status(summary),
-            },
-            Call::Probe { state_format: FORMAT_VERSION, lease_for } if store.identity().version == FORMAT_VERSION => {
-                Reply::Status(split(group.probed_by(from, lease_for)).0)
+            Call::Report { lease_for } => {
+                let (summary, report) = split(group.probed_by(from, lease_for));
+                Reply::Report(summary, report)
             }
-            Call::Probe { .. } => {
-                return Err(invalid("has an older session format than the cluster; upgrade the caller"));
-            }
+            Call::Probe { .. } => return Err(invalid("is from an older version; upgrade the caller")),
             Call::Reach(process, index) => {
                 if process == group.replica.process && !group.is_closed.load(SeqCst) {
                     let patience = if group.replica.lease.is_current() { REACH_TIMEOUT } else { Duration::ZERO };
@@ -161,9 +156,7 @@ impl Service {
             MemberCall::Resign => {
                 spawn(group.resign()).await.map_err(unavailable)?.map(|()| Reply::Done).map_err(unavailable)
             }
-            MemberCall::Snapshot(_, SnapshotStep::Begin | SnapshotStep::Resume(_))
-                if !group.may_take_snapshot(caller) =>
-            {
+            MemberCall::Snapshot(_, SnapshotStep::Resume(_)) if !group.may_take_snapshot(caller) => {
                 Err(unavailable("this node has not yet compared its sessions with the leader's"))
             }
             MemberCall::Snapshot(transfer, step) => {

@@ -21,7 +21,7 @@ impl Group {
     pub(super) fn keep_time(&self, contacts: &Contacts, voters: &BTreeSet<NodeId>, leader: Option<NodeId>) {
         let followed = leader.and_then(|leader| contacts.leadership.contact(leader)?.response.as_ref());
         if let Some(response) = followed
-            && let Some(time) = response.status.details.figures.as_ref().and_then(|figures| figures.time)
+            && let Some(time) = response.status.details.figures.time
         {
             let earliest = time.saturating_add(millis(response.received.elapsed()));
             let latest = time.saturating_add(millis(response.asked.elapsed()) + LEAD_MAX);
@@ -59,7 +59,7 @@ impl Group {
                 return Some(self.clock.wall());
             }
             let response = contacts.leadership.recent_response(*node)?;
-            Some(response.status.details.figures.as_ref()?.wall.saturating_add(millis(response.received.elapsed())))
+            Some(response.status.details.figures.wall.saturating_add(millis(response.received.elapsed())))
         };
         let mut times: Vec<Millis> = voters.iter().filter_map(wall).collect();
         times.sort_unstable_by(|a, b| b.cmp(a));

@@ -31,8 +31,8 @@ struct Transfer<'a> {
     number: u64,
     /// The receiver's checkpoint must reach this index.
     needed: Option<u64>,
-    /// The approximate number of payloads. `None` if the receiver is older than version 2.4.0, and needs them all.
-    count: Option<u64>,
+    /// The approximate number of payloads.
+    count: u64,
 }
 
 /// The numbers of payloads that a snapshot lacks.
@@ -50,16 +50,9 @@ pub(super) async fn send(
     store: &Store,
     needed: Option<u64>,
 ) -> Result<(), PeerError> {
-    let count = Some(replica.state.read().usage().messages);
-    let mut transfer = Transfer { link, number: random(), needed, count };
-    let is_installed = match transfer.begin().await {
-        Err(PeerError::Refused(_)) => {
-            transfer.count = None;
-            transfer.begin().await
-        }
-        begun => begun,
-    };
-    if is_installed? {
+    let count = replica.state.read().usage().messages;
+    let transfer = Transfer { link, number: random(), needed, count };
+    if transfer.begin().await? {
         return Ok(());
     }
     // The version is read before the state is copied, so the copy's version cannot be lower.
@@ -79,11 +72,7 @@ pub(super) async fn send(
 
     let (payload_bytes, omitted) = transfer.send_payloads(payloads).await?;
     let origin = Origin { terms, lacks_payloads: omitted.damaged + omitted.failing > 0 };
-    match transfer.call(SnapshotStep::Origin(origin), STEP_TIMEOUT).await {
-        // The receiver is older than version 2.5.0.
-        Err(PeerError::Refused(_)) => {}
-        sent => drop(sent?),
-    }
+    transfer.call(SnapshotStep::Origin(origin), STEP_TIMEOUT).await?;
     let last_piece = loop {
         let piece;
         (piece, state) =
@@ -109,19 +98,18 @@ impl Transfer<'_> {
 
     /// Returns whether the receiver needs no snapshot.
     async fn begin(&self) -> Result<bool, PeerError> {
-        let reply = self.call(self.count.map_or(SnapshotStep::Begin, SnapshotStep::Resume), BEGIN_TIMEOUT).await?;
+        let reply = self.call(SnapshotStep::Resume(self.count), BEGIN_TIMEOUT).await?;
         Ok(matches!(reply, Reply::Index(index) if index >= self.needed))
     }
 
     /// Sends the payloads that the receiver lacks, and returns their size.
     async fn send_payloads(&self, payloads: Payloads) -> Result<(usize, Omitted), PeerError> {
-        let is_resumable = self.count.is_some();
         let mut payloads = payloads.into_live();
         let mut sent_bytes = 0;
         let mut omitted = Omitted::default();
         loop {
             let read = move || {
-                let batch = read_batch(&mut payloads, is_resumable, &mut omitted)?;
+                let batch = read_batch(&mut payloads, &mut omitted)?;
                 let checksums = batch.iter().map(|(id, content)| (*id, crc32fast::hash(&content.0))).collect();
                 Ok((batch, checksums, (payloads, omitted)))
             };
@@ -130,12 +118,10 @@ impl Transfer<'_> {
             if batch.is_empty() {
                 return Ok((sent_bytes, omitted));
             }
-            if is_resumable {
-                let Reply::Index(last) = self.call(SnapshotStep::Offer(checksums), STEP_TIMEOUT).await? else {
-                    return Err(unexpected_reply());
-                };
-                batch.retain(|(id, _)| Some(id.0) > last);
-            }
+            let Reply::Index(last) = self.call(SnapshotStep::Offer(checksums), STEP_TIMEOUT).await? else {
+                return Err(unexpected_reply());
+            };
+            batch.retain(|(id, _)| Some(id.0) > last);
             if !batch.is_empty() {
                 sent_bytes += batch.iter().map(|(_, content)| content.0.len()).sum::<usize>();
                 self.call(SnapshotStep::Payloads(batch), STEP_TIMEOUT).await?;
@@ -161,11 +147,10 @@ impl Transfer<'_> {
     }
 }
 
-/// Reads the next batch, which is empty after the last payload. An unreadable payload is left out if the receiver
-/// `can_repair` it.
+/// Reads the next batch, which is empty after the last payload. An unreadable payload is left out, because the
+/// receiver can repair it.
 fn read_batch(
     payloads: &mut impl Iterator<Item = (PayloadId, Payload)>,
-    can_repair: bool,
     omitted: &mut Omitted,
 ) -> io::Result<Vec<(PayloadId, Blob)>> {
     let mut batch = Vec::new();
@@ -174,11 +159,11 @@ fn read_batch(
         && let Some((id, payload)) = payloads.next()
     {
         let content = match payload.read() {
-            Err(error) if can_repair && is_damage(&error) => {
+            Err(error) if is_damage(&error) => {
                 omitted.damaged += 1;
                 continue;
             }
-            Err(_) if can_repair && omitted.failing < FAILING_MAX => {
+            Err(_) if omitted.failing < FAILING_MAX => {
                 omitted.failing += 1;
                 continue;
             }

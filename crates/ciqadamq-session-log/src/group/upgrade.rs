@@ -61,7 +61,7 @@ impl Group {
         let contacts = self.contacts.lock();
         let version_max = |node: NodeId| match node == self.config.node {
             true => Some(own_max),
-            false => Some(contacts.leadership.recent(node)?.details.figures.as_ref()?.version_max),
+            false => Some(contacts.leadership.recent(node)?.details.figures.version_max),
         };
         nodes.into_iter().map(|node| (node, version_max(node))).collect()
     }

@@ -52,8 +52,6 @@ pub(crate) struct Faults {
     pub(crate) unreadable: Reports,
     /// The missing payloads that no other node has either, in ascending order.
     pub(crate) lost: Mutex<Vec<PayloadId>>,
-    /// A payload is missing, and a node that may have it is too old to send it.
-    pub(crate) needs_older_node: AtomicBool,
     pub(crate) divergence: OnceLock<Divergence>,
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ciqadamq_core::{ClusterPart as _, NodeId, PeerError};
 use ciqadamq_session_log::Durability::Fsync;
 
-use crate::cluster::{Cluster, FINISH, RESUME, snapshot_step};
+use crate::cluster::{Cluster, FINISH, snapshot_step};
 use crate::node::*;
 
 const STORED_BYTES: usize = 1 << 20;
@@ -104,25 +104,13 @@ fn a_node_keeps_none_of_its_payloads_if_one_names_another_message() {
 }
 
 #[test]
-fn an_older_node_gets_all_payloads() {
-    let (mut cluster, leader, late) = with_absent_node();
-    cluster.world.lock().filter = Some(Box::new(|body, _| match snapshot_step(body) {
-        Some(RESUME..) => Err(PeerError::Refused("unknown variant".into())),
-        _ => Ok(()),
-    }));
-    cluster.purge_log(leader);
-    let (received, installs) = catch_up(&mut cluster, late);
-    assert!(received > STORED_BYTES && installs == 1, "{received} bytes and {installs} snapshots");
-}
-
-#[test]
 fn an_interrupted_transfer_goes_on_with_the_payloads_that_have_arrived() {
     let (mut cluster, leader, late) = with_absent_node();
     fs::remove_dir_all(cluster.dir(late)).unwrap();
     cluster.purge_log(leader);
     let mut failures = 2;
     cluster.world.lock().filter = Some(Box::new(move |body, _| {
-        let fails = snapshot_step(body) == Some(FINISH) && failures > 0;
+        let fails = matches!(snapshot_step(body), Some((FINISH, _))) && failures > 0;
         failures -= usize::from(fails);
         if fails { Err(PeerError::Unreachable("connection reset".into())) } else { Ok(()) }
     }));
@@ -135,7 +123,7 @@ fn an_install_that_outlasts_its_call_is_reported_and_not_repeated() {
     let (mut cluster, leader, late) = with_absent_node();
     cluster.purge_log(leader);
     cluster.world.lock().filter = Some(Box::new(|body, limit| {
-        if snapshot_step(body) == Some(FINISH) {
+        if matches!(snapshot_step(body), Some((FINISH, _))) {
             *limit = Duration::from_millis(200);
         }
         Ok(())

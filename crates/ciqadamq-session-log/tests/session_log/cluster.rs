@@ -22,7 +22,6 @@ const SNAPSHOT: u32 = 4;
 pub const FETCH: u32 = 8;
 pub const SIZE: u32 = 9;
 pub const FINISH: u32 = 2;
-pub const RESUME: u32 = 4;
 pub const ORIGIN: u32 = 6;
 
 /// Sees each call, and may change it, shorten its time limit or fail it.
@@ -245,8 +244,8 @@ pub fn member_call(body: &[u8]) -> Option<(u32, &[u8])> {
     (kind == MEMBER).then_some((call, fields))
 }
 
-/// The variant number of a snapshot's step.
-pub fn snapshot_step(body: &[u8]) -> Option<u32> {
+/// The variant number of a snapshot's step, and its fields.
+pub fn snapshot_step(body: &[u8]) -> Option<(u32, &[u8])> {
     let (_, fields) = member_call(body).filter(|(call, _)| *call == SNAPSHOT)?;
-    postcard::take_from_bytes::<(u64, u32)>(fields).ok().map(|((_transfer, step), _)| step)
+    postcard::take_from_bytes::<(u64, u32)>(fields).ok().map(|((_transfer, step), fields)| (step, fields))
 }

@@ -10,12 +10,19 @@ use ciqadamq_session_log::Durability::Fsync;
 use crate::cluster::{Cluster, FETCH, ORIGIN, member_call, snapshot_step};
 use crate::node::*;
 
-/// Keeps the nodes from repairing payloads. `is_older` also makes them behave as version 2.4.0 during a snapshot.
-fn block_repairs(cluster: &Cluster, is_older: bool) {
-    cluster.world.lock().filter = Some(Box::new(move |body, _| match member_call(body) {
-        Some((FETCH, _)) => Err(PeerError::Unavailable("blocked".into())),
-        _ if is_older && snapshot_step(body) == Some(ORIGIN) => Err(PeerError::Refused("unknown variant".into())),
-        _ => Ok(()),
+/// Keeps the nodes from repairing payloads. With `hides_terms`, a snapshot has no terms, as if its sender's file of them
+/// were damaged.
+fn block_repairs(cluster: &Cluster, hides_terms: bool) {
+    cluster.world.lock().filter = Some(Box::new(move |body, _| {
+        if hides_terms && let Some((ORIGIN, fields)) = snapshot_step(body) {
+            const NO_TERMS_AND_LACKS_PAYLOADS: [u8; 2] = [0, 1];
+            body.truncate(body.len() - fields.len());
+            body.extend(NO_TERMS_AND_LACKS_PAYLOADS);
+        }
+        match member_call(body) {
+            Some((FETCH, _)) => Err(PeerError::Unavailable("blocked".into())),
+            _ => Ok(()),
+        }
     }));
 }
 

@@ -1,6 +1,4 @@
 //! Exchanges statuses with the other members, and tells a member whose disk has forgotten something.
-//!
-//! Version 2.1 refuses statuses. Such a node is asked for its vote and last entry instead.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -12,8 +10,7 @@ use ciqadamq_consensus::leadership::{self, Action, Leadership, TICK};
 use ciqadamq_consensus::runtime::random;
 use ciqadamq_consensus::tasks::{Host as _, Monitor, request_campaign};
 use ciqadamq_core::{NodeId, PeerError};
-use openraft::raft::{VoteRequest, VoteResponse};
-use openraft::{LogId, Vote};
+use openraft::LogId;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -25,8 +22,6 @@ use super::status::{Report, Status};
 use super::types::{Call, Incarnation, Reply};
 use super::{comparison, identity};
 
-/// How often a node of version 2.1 is asked whether it has been upgraded. An upgraded node also says so by probing.
-const OLD_VERSION_RETRY: Duration = Duration::from_secs(10);
 /// Probes are more frequent for this long after the loss of the leader.
 const SEARCH_FOR: Duration = Duration::from_secs(5);
 
@@ -48,8 +43,6 @@ pub(crate) struct Probes {
 #[derive(Default)]
 struct Peer {
     incarnation: Incarnation,
-    /// When it last refused a status, as version 2.1 does.
-    refused_at: Option<Instant>,
     /// Its latest boot, and the most commits that it reported.
     writes: Option<(u64, u64)>,
     /// The boot that started with fewer commits than an earlier one had.
@@ -122,7 +115,6 @@ impl Probes {
 impl Peer {
     /// Returns whether the status is the first of a new process.
     fn note(&mut self, status: &Status) -> bool {
-        self.refused_at = None;
         self.departed_boot = self.departed_boot.filter(|boot| *boot == status.boot);
         match self.writes.replace((status.boot, status.writes)) {
             Some((boot, writes)) if boot == status.boot => self.writes = Some((boot, writes.max(status.writes))),
@@ -161,7 +153,7 @@ impl Node {
         let is_trusted = !self.standing.marks().is_diverged;
         let follows = !own.status.wants_election && own.status.vote.node != self.id();
         let resignation = self.leadership().resignation(own.status.vote);
-        let is_linked = |voter: &NodeId| own.status.reaches.as_ref().is_some_and(|reaches| reaches.contains(voter));
+        let is_linked = |voter: &NodeId| own.status.reaches.contains(voter);
         Status {
             boot: self.probes.boot,
             writes_at_boot: self.probes.writes_at_boot,
@@ -244,19 +236,7 @@ pub(super) async fn probe(node: &Node, id: NodeId) -> Result<leadership::Status<
     let known = node.member(id).inspect(|member| node.network.learn(id, member)).map(|member| (id, member.incarnation));
     let leader = (*node.probes.leader.lock()).filter(|leader| leader.0 == id);
     let member = known.or(leader).ok_or_else(|| PeerError::Unavailable("it is no member".into()))?;
-    let refused_at = node.probes.peer(member).refused_at;
-    let status = match refused_at.filter(|at| at.elapsed() < OLD_VERSION_RETRY) {
-        Some(_) => probe_old_version(node, member).await,
-        None => match exchange(node, member).await {
-            // A wrong credential or data directory also fails the second call.
-            Err(PeerError::Refused(_)) => {
-                node.probes.peer(member).refused_at = Some(Instant::now());
-                probe_old_version(node, member).await
-            }
-            status => status,
-        },
-    };
-    status.inspect(|status| node.check_terms(status))
+    exchange(node, member).await.inspect(|status| node.check_terms(status))
 }
 
 /// The entry that a member has applied at the index of this node's last one. `None` if one of the two cannot tell.
@@ -267,12 +247,9 @@ pub(super) async fn entry_of(node: &Node, member: (NodeId, Incarnation)) -> Resu
     // A node that was down may learn of the member only from its snapshot.
     let Some(known) = known.filter(|_| own.state.is_some()) else { return Ok(None) };
     node.network.learn(id, &known);
-    match node.network.call(id, Some(incarnation), Call::Status(own), node.config.timing.election.1).await {
-        Ok(Reply::Status(report)) => Ok(report.earlier.map(|state| state.entry.into())),
-        Ok(_) => Err(unexpected_reply()),
-        // Version 2.1.
-        Err(PeerError::Refused(_)) => Ok(None),
-        Err(error) => Err(error),
+    match node.network.call(id, Some(incarnation), Call::Status(own), node.config.timing.election.1).await? {
+        Reply::Status(report) => Ok(report.earlier.map(|state| state.entry.into())),
+        _ => Err(unexpected_reply()),
     }
 }
 
@@ -309,30 +286,6 @@ async fn compare_members(node: &Node, (id, incarnation): (NodeId, Incarnation)) 
         _ => None,
     };
     node.leadership().note_members(id, theirs, &own.membership_config);
-}
-
-async fn probe_old_version(node: &Node, member: (NodeId, Incarnation)) -> Result<leadership::Status<()>, PeerError> {
-    let (id, incarnation) = member;
-    // The lowest possible vote changes nothing, and the response names the node's vote and last entry.
-    let call = Call::Vote(VoteRequest::new(Vote::default(), None).into());
-    let reply = node.network.call(id, Some(incarnation), call, node.config.timing.election.1).await?;
-    let Reply::Vote(response) = reply else { return Err(unexpected_reply()) };
-    let VoteResponse { vote, last_log_id, .. } = response.into();
-    let mut leadership = node.leadership();
-    leadership.note_call(id, Instant::now());
-    leadership.forget_comparisons(|node| node == id);
-    leadership.note_conflict(id, None);
-    Ok(leadership::Status {
-        node: id,
-        incarnation,
-        vote: vote.leader_id.into(),
-        last: last_log_id.map(Into::into),
-        is_active: true,
-        is_leading: vote.committed && vote.leader_id.node_id == id,
-        // It cannot say, and refuses votes while it has a leader. That leader must have had the time to call this node.
-        wants_election: leadership.now() > node.config.timing.election.1,
-        ..leadership::Status::default()
-    })
 }
 
 fn unexpected_reply() -> PeerError {

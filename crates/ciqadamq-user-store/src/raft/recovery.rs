@@ -2,7 +2,7 @@
 //!
 //! A node that may have forgotten *abstains* from elections until it has caught up. A node that has *diverged* also stops
 //! its raft, copies its files to `diverged/`, and replaces its users and its log with the leader's snapshot. It keeps its
-//! incarnation and its vote, so the membership does not change and a leader of version 2.1 can serve it.
+//! incarnation and its vote, so the membership does not change.
 
 use std::path::Path;
 use std::sync::Arc;

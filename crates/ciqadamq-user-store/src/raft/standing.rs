@@ -1,6 +1,6 @@
 //! What this node knows to be wrong with its own history. The file `raft/recovering` keeps that across restarts.
 //!
-//! Version 2.1 ignores the file and leaves it in place. An outdated file causes only a needless recovery.
+//! An outdated file causes only a needless recovery.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

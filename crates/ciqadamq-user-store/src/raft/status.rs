@@ -79,7 +79,7 @@ impl Status {
             wants_election: !self.has_leader,
             is_unable_to_lead: !self.stands || !self.has_space,
             delay: self.disk_delay,
-            reaches: Some(self.linked),
+            reaches: self.linked,
             agreed: self.agrees_with.into_iter().map(|other| (other, u64::MAX)).collect(),
             ..leadership::Status::default()
         }

@@ -121,11 +121,11 @@ pub(crate) enum Call {
         covering: wire::Position,
         offset: u64,
     },
-    /// Exchanges statuses. Version 2.1 refuses it.
+    /// Exchanges statuses.
     Status(Status),
-    /// Asks a leader in conflict for its members, if its history has the entry that set the caller's. Since version 2.7.0.
+    /// Asks a leader in conflict for its members, if its history has the entry that set the caller's.
     Membership(wire::MembersAt),
-    /// Says that the caller's process with this boot serves no more reads. Since version 2.8.0.
+    /// Says that the caller's process with this boot serves no more reads.
     Leaving(u64),
 }
 
@@ -174,7 +174,7 @@ pub(crate) enum ProposeError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Reached {
     Yes,
-    /// Only version 2.1 sends this. It still serves reads.
+    /// No node sends this. It keeps the position of the next variant.
     NotYet,
     /// The node refuses reads until it has applied the entry.
     NotServing,

@@ -1,6 +1,5 @@
 //! Leadership moves to a node through which the others can commit. These tests use the broker's own timing.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ciqadamq_core::{ClusterPart, NodeId, UserDirectory};
@@ -141,20 +140,4 @@ async fn a_stopping_leader_hands_over_first() {
         cluster.stop(old).await;
         take_users(&cluster, &others).await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_refuse_statuses_take_part_and_are_rarely_asked() {
-    let cluster = Cluster { timing: Timing::default(), ..Cluster::new(&[1, 2, 3]) };
-    cluster.net.old_version.lock().extend([2, 3]);
-    let since = Instant::now();
-    let mut cluster = cluster.started().await;
-    let refused = |cluster: &Cluster| cluster.net.refused_statuses.load(Ordering::Relaxed);
-    eventually(&|| "every node has asked every other".into(), || refused(&cluster) >= 6).await;
-    let [dead, b, c] = cluster.by_role().await;
-    cluster.crash(dead).await;
-    take_users(&cluster, &[b, c]).await;
-    // Each of six directions is tried every 10 s, and twice if a response is slow.
-    let allowed = 6 * 2 * (1 + since.elapsed().as_secs() as usize / 10);
-    assert!(refused(&cluster) <= allowed, "{} statuses were refused", refused(&cluster));
 }

@@ -41,9 +41,6 @@ pub struct Net {
     pub lost: AtomicUsize,
     /// Ordered pairs: calls from the first to the second do not arrive, but responses do.
     blocked: Mutex<BTreeSet<(NodeId, NodeId)>>,
-    /// Nodes that neither send nor accept status requests, like version 2.1.
-    pub old_version: Mutex<BTreeSet<NodeId>>,
-    pub refused_statuses: AtomicUsize,
     /// The nodes that were asked to confirm that they have applied a change.
     pub awaited: Mutex<BTreeSet<NodeId>>,
 }
@@ -121,10 +118,6 @@ impl TestPeers {
         }
         let service = self.net.services.lock().get(&node).and_then(|services| services.get(service));
         let service = service.ok_or_else(|| PeerError::Unreachable("nobody there".into()))?;
-        if is_status && self.net.old_version.lock().iter().any(|old| [self.this, node].contains(old)) {
-            self.net.refused_statuses.fetch_add(1, Ordering::Relaxed);
-            return Err(PeerError::Refused("unknown call".into()));
-        }
         let is_lost = is_long && *self.net.deaf.lock() == Some((self.this, node));
         if is_lost {
             self.net.lost.fetch_add(1, Ordering::Relaxed);
