@@ -40,8 +40,6 @@ pub struct AccessVerdict {
     /// the same for people
     pub reason: String,
     /// running plugins that were not asked and may change the result
-    #[serde(default)] // since 2.1.0
-    #[salvo(schema(required))]
     pub also_decided_by: Vec<String>,
     /// what the user may do instead; only if it is refused
     #[serde(skip_serializing_if = "Option::is_none")]

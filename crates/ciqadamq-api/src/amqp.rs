@@ -83,8 +83,6 @@ pub struct QueueDetails {
     pub details: Option<QueueUse>,
     /// the keys of its bindings to the MQTT exchange that have no arguments
     pub binding_keys: Vec<String>,
-    #[serde(default)] // since 2.3.0
-    #[salvo(schema(required))]
     pub other_bindings: Vec<Binding>,
 }
 

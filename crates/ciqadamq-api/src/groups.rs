@@ -77,12 +77,8 @@ pub struct DeclaredGroup {
     /// always false
     pub closed: bool,
     /// the waiting messages that `messages_max` has deleted
-    #[serde(default)] // since 2.7.0
-    #[salvo(schema(required))]
     pub discarded: usize,
     /// the other waiting messages if `age_max_secs` is new or shorter; it deletes those that no member takes in that time
-    #[serde(default)] // since 2.7.0
-    #[salvo(schema(required))]
     pub expiring: usize,
     /// only for a work queue
     #[serde(skip_serializing_if = "Option::is_none")]

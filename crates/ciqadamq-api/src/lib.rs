@@ -1,11 +1,11 @@
 //! The bodies of the REST API's requests and responses, with their conversions from the types of `ciqadamq-core`.
 //!
-//! The command line must read the responses of older and newer nodes, which gives these rules:
+//! The command line must read the responses of the previous release and of newer ones, which gives these rules:
 //!
-//! - A new field of a released response is an `Option`, or has `#[serde(default)]`.
+//! - A new field of a released response is an `Option`, or has `#[serde(default)]` until its release is the previous one.
 //! - A response refuses no unknown field. It holds one of several words as a `String`, because an enum would refuse a
 //!   new word.
-//! - A request omits a new field unless it is needed, because an older node refuses unknown fields.
+//! - A request omits a new field unless it is needed, because the previous release refuses unknown fields.
 //!
 //! A doc comment on a type or field is its description in the OpenAPI document. salvo takes every `Option` and every
 //! field with a default for optional, so `#[salvo(schema(required))]` marks those that the node always sends.

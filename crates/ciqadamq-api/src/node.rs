@@ -34,8 +34,6 @@ pub struct TokenView {
     /// `management`, `read_only`, or `token:NAME` for a named token
     pub access: String,
     /// the scopes that it has; `admin` comes with all others
-    #[serde(default)]
-    #[salvo(schema(required))]
     pub scopes: Vec<String>,
 }
 

@@ -9,12 +9,8 @@ pub struct Problem {
     /// names a row of the runbook, such as `node`, `no_consumer`, `old_backlog`, `near_limit`, `refused` or `discarded`
     pub kind: String,
     /// `critical` if messages are lost, refused or not taken, or a node does not serve; otherwise `warning`
-    #[serde(default)] // since 2.6.0
-    #[salvo(schema(required))]
     pub severity: String,
     /// the kinds of its effects, such as `refused` beside `no_consumer`
-    #[serde(default)] // since 2.6.0
-    #[salvo(schema(required))]
     pub other_kinds: Vec<String>,
     /// what it is about: `group`, `queue` (AMQP), `session`, `user`, `bridge`, `topic`, `devices`, `store`, `acl`, `settings` or `node`
     pub holder: String,
@@ -36,8 +32,6 @@ pub struct ProblemList {
     /// the nodes whose recent refusals are missing
     pub unreachable_nodes: Vec<u64>,
     /// what is no problem yet, such as a rolling change of the settings; the wording may change
-    #[serde(default)] // since 2.8.0
-    #[salvo(schema(required))]
     pub notes: Vec<String>,
 }
 

@@ -24,8 +24,6 @@ pub struct QueuedMessage {
     #[salvo(schema(required))]
     pub expires_at: Option<i64>,
     /// the last connection of an offline session may have sent it, and got no acknowledgement
-    #[serde(default)] // since 2.3.0
-    #[salvo(schema(required))]
     pub in_flight: bool,
     /// only with `payloads=true`
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -119,8 +119,6 @@ pub struct Disconnect {
     /// a stable word: `client_disconnect`, `connection_closed`, `network_error`, `keep_alive_timeout`, `too_slow`,
     /// `taken_over`, `kicked`, `revoked`, `not_authorized`, `publish_refused`, `protocol_error`, `quota_exceeded`,
     /// `low_memory`, `shutdown`, `server_error` or `unknown`
-    #[serde(default)] // since 2.2.0
-    #[salvo(schema(required))]
     pub code: String,
     /// the same for people
     pub reason: String,

@@ -69,8 +69,6 @@ pub struct Sample {
     /// messages that left a queue unsent since then
     pub dropped: u64,
     /// messages and requests that a limit of the store, a queue or a user has refused since then
-    #[serde(default)] // since 2.6.0
-    #[salvo(schema(required))]
     pub refused: u64,
     /// messages that wait for this node's sessions
     pub queued: u64,

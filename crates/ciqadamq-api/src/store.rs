@@ -25,20 +25,12 @@ pub struct Store {
     /// the queues that have waited longest, oldest first
     pub oldest: Vec<StoredQueue>,
     /// the users who hold most, the one that is nearest to a limit first; with `userid`, only that user
-    #[serde(default)] // since 2.4.0
-    #[salvo(schema(required))]
     pub accounts: Vec<StoreAccount>,
     /// the limit on an account's `memory_bytes`; 0 = no limit
-    #[serde(default)] // since 2.4.0
-    #[salvo(schema(required))]
     pub account_bytes_max: u64,
     /// the limit on its `input_messages`; 0 = no limit
-    #[serde(default)] // since 2.4.0
-    #[salvo(schema(required))]
     pub input_messages_max: u64,
     /// the limit on its `input_bytes`; 0 = no limit
-    #[serde(default)] // since 2.4.0
-    #[salvo(schema(required))]
     pub input_bytes_max: u64,
 }
 

@@ -32,7 +32,7 @@ pub struct StuckDeviceList {
     pub devices: Vec<StuckDevice>,
     /// further devices are stuck
     pub has_more: bool,
-    /// the nodes whose devices are missing, because they are down or run an older version
+    /// the nodes whose devices are missing, because they did not respond
     pub unreachable_nodes: Vec<u64>,
 }
 

@@ -25,7 +25,7 @@ pub struct UseridDetails {
     #[serde(flatten)]
     pub state: UseridView,
     /// left out if there are none
-    #[serde(default, skip_serializing_if = "Vec::is_empty")] // since 2.7.0
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<UseridWarning>,
 }
 

@@ -20,7 +20,7 @@ pub struct UserView {
     /// kept, but may not log in
     pub disabled: bool,
     /// its userid is banned, so it may not log in; left out if false
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")] // since 2.7.0
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub banned: bool,
 }
 

@@ -16,7 +16,7 @@ export const stuckDevices = (params, signal) => [
       () => call("GET stuck-devices", { query: params }),
       ({ devices, has_more, unreachable_nodes }) => [
         ...unreachable_nodes.map((id) =>
-          notice(`Node ${id} did not report its devices. It is down or runs an older version.`, "warning"),
+          notice(`Node ${id} did not report its devices. It may be down.`, "warning"),
         ),
         table(devices, "No stuck devices found.", {
           "Client id": ({ clientid }) => link(clientid, "sessions/show", { clientid }),

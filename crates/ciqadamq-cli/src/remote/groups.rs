@@ -136,7 +136,7 @@ pub(super) fn group_path(name: &str) -> Result<String, Failure> {
 
 /// The groups that would end with the sessions of the user or userid at `path`.
 ///
-/// The list is empty if the node refuses it, as an older one does, because that must not prevent a revocation.
+/// The list is empty if the node refuses it, because that must not prevent a revocation.
 pub(super) async fn ending_with(api: &Api, path: &str, keep_sessions: bool) -> Result<Vec<Group>, Failure> {
     let query = if keep_sessions { "?keep_sessions=true" } else { "" };
     match api.get(&format!("{path}/groups{query}")).await {

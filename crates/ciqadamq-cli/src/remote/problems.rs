@@ -30,11 +30,10 @@ fn list_text(ProblemList { problems, omitted, unreachable_nodes, .. }: &ProblemL
 }
 
 fn problem_text(problem: &Problem) -> String {
-    let [kind, cause, remedy] = [&problem.kind, &problem.cause, &problem.remedy].map(cell);
-    // A node of version 2.5.0 gives no severity. It stands last, because scripts match the start of the line.
-    let severity = if problem.severity.is_empty() { String::new() } else { format!(" [{}]", cell(&problem.severity)) };
+    let [kind, cause, severity, remedy] = [&problem.kind, &problem.cause, &problem.severity, &problem.remedy].map(cell);
     let details = command_for_details(problem).map(|command| format!("\n  See: ciqadamq {command}"));
-    format!("{kind}: {cause}{severity}\n  {remedy}{}", details.unwrap_or_default())
+    // The severity stands last, because scripts match the start of the line.
+    format!("{kind}: {cause} [{severity}]\n  {remedy}{}", details.unwrap_or_default())
 }
 
 fn command_for_details(problem: &Problem) -> Option<String> {

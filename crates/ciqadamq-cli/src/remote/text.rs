@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use rmqtt::utils::format_timestamp_millis;
 
-/// Stands for a value that is null, or that an older node does not send.
+/// Stands for a value that is null.
 pub(super) const ABSENT: &str = "-";
 
 /// A value for the terminal. Clients choose these texts, so control characters are escaped.

@@ -61,7 +61,7 @@ impl Agreement {
         Some(self.differences.lock().report(self.node, fingerprints))
     }
 
-    /// Asks the other nodes, and returns the differences between those that respond. Version 2.7.0 refuses the call.
+    /// Asks the other nodes, and returns the differences between those that respond.
     pub(crate) async fn compare(&self) -> Vec<Difference> {
         let now = Millis::try_from(self.origin.elapsed().as_millis()).unwrap_or(Millis::MAX);
         let Some(own) = self.report() else { return Vec::new() };

@@ -87,7 +87,6 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
     let broker = connections.started()?;
     let replica = broker.replica();
     let surveys = connections.surveys();
-    // An older node may report only its incidents, and is not unreachable for that.
     let troubles = join4(
         surveys.ask_others::<Vec<Incident>>(&Call::Incidents),
         surveys.ask_others::<Vec<Fault>>(&Call::Faults),

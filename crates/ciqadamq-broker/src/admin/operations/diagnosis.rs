@@ -17,7 +17,6 @@ pub(super) async fn inspect(connections: &Connections, client_id: &str) -> Inspe
     let (mut page, (others, unreachable), (departures, _), stuck) = join4(
         connections.search(Search { query: &query, online: None, visits_max: 1 }),
         surveys.ask_others::<Findings>(&Call::Diagnose(client_id.into())),
-        // A 2.1.0 node does not know this call.
         surveys.ask_others::<Option<Departure>>(&Call::Departure(client_id.into())),
         stuck::list(connections, DeviceChoice::ClientId(client_id.into())),
     )

@@ -39,7 +39,6 @@ async fn http_target(connections: &Connections, key: &SubscriptionKey, members: 
     let own = connections.env().targets().get(&group)?;
     let without_latency = Target { latency: None, ..own.clone() };
     let Some(reader) = members.iter().find_map(|member| member.node) else { return Some(without_latency) };
-    // An older node refuses the call.
     let response = connections.surveys().ask(reader, Call::Target(group), async { Some(own) }).await;
     Some(response.ok().flatten().unwrap_or(without_latency))
 }

@@ -73,7 +73,6 @@ impl Responder {
         let ask = |node| self.surveys.ask(node, Call::Refusals(since), async move { self.refusals(since) });
         let refusals = join_all(nodes.iter().map(|(node, _)| ask(*node))).await;
         for ((_, samples), refusals) in nodes.iter_mut().zip(refusals) {
-            // A node of version 2.5.0 does not count them.
             let Ok(refusals) = refusals else { continue };
             samples.iter_mut().for_each(|sample| sample.refused = refusals.get(&sample.at).copied().unwrap_or(0));
         }

@@ -16,7 +16,7 @@ use crate::replica::{Replica, SKEW_TOLERATED};
 /// The most devices in a node's response, and in the list.
 pub(crate) const LISTED_MAX: usize = 1000;
 
-/// Asks all nodes. A node of version 2.7.0 does not know the call, and counts as unreachable.
+/// Asks all nodes.
 pub(crate) async fn list(connections: &Connections, choice: DeviceChoice) -> StuckDevices {
     let own = on_this_node(connections.env(), connections.sessions().replica(), &choice);
     let (others, unreachable) = connections.surveys().ask_others::<Vec<StuckDevice>>(&Call::Stuck(choice)).await;

@@ -26,7 +26,7 @@ fn list_text(StuckDeviceList { devices, has_more, unreachable_nodes }: &StuckDev
     if *has_more {
         lines.push("more devices are stuck; use --userid to find those of one person".into());
     }
-    let missing = |node| format!("node {node} did not report its devices; it is down or runs an older version");
+    let missing = |node| format!("node {node} did not report its devices; it may be down");
     lines.extend(unreachable_nodes.iter().map(missing));
     let remedies: BTreeSet<_> = devices.iter().map(|device| (&device.kind, &device.remedy)).collect();
     lines.extend(remedies.into_iter().map(|(kind, remedy)| format!("\n{}: {}", cell(kind), cell(remedy))));
