@@ -3,13 +3,13 @@
 image:
   # Required. `cargo xtask image` builds the image; push it to your registry.
   repository: ""
-  # Empty: the chart's appVersion. The chart needs 2.6.0 or later.
+  # Empty: the chart's appVersion. The chart needs 2.8.0 or later.
   tag: ""
   # Names of Secrets for a private registry. The jobs do not get those of the service account `default`.
   pullSecrets: []
 
 # "chat" is recommended for a new site. It gives the settings of a chat service, and limits that follow from `memory` and
-# `volume.size`. It needs an image of 2.8.0 or later. Before you set it for a running site, read docs/operating/upgrade.md.
+# `volume.size`. Before you set it for a running site, read docs/operating/upgrade.md.
 preset: ""
 # With the preset, the broker posts messages and events here, as in http://backend.chat.svc:3000/events.
 # Give a URL with a query as the variable PRESET_BACKEND_URL in `extraEnv`, from a Secret.

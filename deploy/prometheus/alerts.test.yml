@@ -277,32 +277,32 @@ tests:
         values: 0+60x20
       - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="group",name="workers/chatsync"}
         values: 0+0x20
-      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="group",name="workers/chatsync"}
-        values: 0+0x20
+      - series: ciqadamq_backend_queue_needs_consumer{job="ciqadamq",instance="a",kind="group",name="workers/chatsync"}
+        values: 1+0x20
       - series: ciqadamq_backend_queue_messages{job="ciqadamq",instance="b",kind="group",name="workers/chatsync"}
         values: 1+0x20
       - series: ciqadamq_backend_queue_oldest_seconds{job="ciqadamq",instance="b",kind="group",name="workers/chatsync"}
         values: 0+60x20
       - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="b",kind="group",name="workers/chatsync"}
         values: 0+0x20
-      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="b",kind="group",name="workers/chatsync"}
-        values: 0+0x20
+      - series: ciqadamq_backend_queue_needs_consumer{job="ciqadamq",instance="b",kind="group",name="workers/chatsync"}
+        values: 1+0x20
       - series: ciqadamq_backend_queue_messages{job="ciqadamq",instance="a",kind="queue",name="delay"}
         values: 9+0x20
       - series: ciqadamq_backend_queue_oldest_seconds{job="ciqadamq",instance="a",kind="queue",name="delay"}
         values: 0+60x20
       - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="queue",name="delay"}
         values: 0+0x20
-      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="queue",name="delay"}
-        values: 1+0x20
+      - series: ciqadamq_backend_queue_needs_consumer{job="ciqadamq",instance="a",kind="queue",name="delay"}
+        values: 0+0x20
       - series: ciqadamq_backend_queue_messages{job="ciqadamq",instance="a",kind="queue",name="polled"}
         values: 9+0x20
       - series: ciqadamq_backend_queue_oldest_seconds{job="ciqadamq",instance="a",kind="queue",name="polled"}
         values: 20+0x20
       - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="queue",name="polled"}
         values: 0+0x20
-      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="queue",name="polled"}
-        values: 0+0x20
+      - series: ciqadamq_backend_queue_needs_consumer{job="ciqadamq",instance="a",kind="queue",name="polled"}
+        values: 1+0x20
     alert_rule_test:
       - alertname: CiqadamqBacklogWithoutConsumer
         eval_time: 4m
@@ -329,16 +329,16 @@ tests:
         values: 0+60x20
       - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="queue",name="behind"}
         values: 2+0x20
-      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="queue",name="behind"}
-        values: 0+0x20
+      - series: ciqadamq_backend_queue_needs_consumer{job="ciqadamq",instance="a",kind="queue",name="behind"}
+        values: 1+0x20
       - series: ciqadamq_backend_queue_messages{job="ciqadamq",instance="a",kind="queue",name="recovering"}
         values: 900-9x20
       - series: ciqadamq_backend_queue_oldest_seconds{job="ciqadamq",instance="a",kind="queue",name="recovering"}
         values: 3000-60x20
       - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="queue",name="recovering"}
         values: 2+0x20
-      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="queue",name="recovering"}
-        values: 0+0x20
+      - series: ciqadamq_backend_queue_needs_consumer{job="ciqadamq",instance="a",kind="queue",name="recovering"}
+        values: 1+0x20
     promql_expr_test:
       - expr: *firing
         eval_time: 9m
@@ -568,8 +568,6 @@ tests:
         values: 0+60x20
       - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="queue",name="parked"}
         values: 0+0x20
-      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="queue",name="parked"}
-        values: 0+0x20
       - series: ciqadamq_backend_queue_needs_consumer{job="ciqadamq",instance="a",kind="queue",name="parked"}
         values: 0+0x20
       - series: ciqadamq_session_store_usage_ratio{job="ciqadamq",instance="a"}
@@ -592,8 +590,8 @@ tests:
         values: 1+0x20
       - series: ciqadamq_backend_queue_consumers{job="ciqadamq",instance="a",kind="group",name="latest/chatsync"}
         values: 0+0x20
-      - series: ciqadamq_backend_queue_delaying{job="ciqadamq",instance="a",kind="group",name="latest/chatsync"}
-        values: 0+0x20
+      - series: ciqadamq_backend_queue_needs_consumer{job="ciqadamq",instance="a",kind="group",name="latest/chatsync"}
+        values: 1+0x20
       - series: ciqadamq_backend_queue_qos_0_members{job="ciqadamq",instance="a",kind="group",name="workers/chatsync"}
         values: 1+0x9 0+0x10
       - series: ciqadamq_auth_too_many_sessions_total{job="ciqadamq",instance="a"}

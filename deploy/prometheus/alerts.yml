@@ -189,7 +189,6 @@ groups:
       # Every node reports the same queues.
       - alert: CiqadamqBacklogWithoutConsumer
         # The age leaves out queues that a client polls. Nobody polls a group, and its limits can keep its messages young.
-        # Nodes of version 2.5.0 report only `delaying`.
         expr: |
           max by (job, kind, name) (
             ciqadamq_backend_queue_messages
@@ -198,8 +197,7 @@ groups:
                 or (ciqadamq_backend_queue_messages{kind="group"} > 0 and ciqadamq_backend_queue_messages offset 2m > 0)
               )
               and ciqadamq_backend_queue_consumers == 0
-              and ciqadamq_backend_queue_delaying == 0
-              unless ciqadamq_backend_queue_needs_consumer == 0
+              and ciqadamq_backend_queue_needs_consumer == 1
           )
         for: 2m
         labels: {severity: critical}

@@ -17,7 +17,6 @@ pub mod reload;
 pub mod settings;
 mod system_limits;
 pub mod thresholds;
-mod unused_mount;
 mod values;
 
 pub use agreement::SharedSettings;
@@ -61,7 +60,6 @@ struct WritingAPlugin;
 fn with_warnings(mut loaded: Loaded) -> Loaded {
     loaded.warnings.extend(official::warnings(&loaded.config));
     loaded.warnings.extend(system_limits::warnings(&loaded.config));
-    loaded.warnings.extend(unused_mount::warning(&loaded.source));
     loaded
 }
 

@@ -19,7 +19,6 @@
   {{- $_ := set $mqtt "msg_max_bytes" (int64 $store.bytes) -}}
   {{- $_ := set $mqtt "msg_max_msgs" (int64 $store.messages) -}}
 {{- end -}}
-{{- /* An older image refuses this key, but would ignore the variable. */ -}}
 {{- if .Values.awaitRestore }}{{ $_ := set $config "await_restore" true }}{{ end -}}
 
 {{- if gt (int .Values.replicas) 1 -}}
@@ -52,8 +51,7 @@
 
 {{- $config = mergeOverwrite $config $own -}}
 {{- if .Values.preset }}{{ include "ciqadamq.declarePrivatePorts" (dict "chart" . "config" $config) }}{{ end -}}
-{{- /* With `[::]`, an image of 2.6 fails on a machine without IPv6. */ -}}
-{{- if not (regexMatch `^v?2\.6(\.|$)` (toString .Values.image.tag)) }}{{ include "ciqadamq.serveIPv6" $config }}{{ end -}}
+{{- include "ciqadamq.serveIPv6" $config -}}
 {{- toToml $config -}}
 {{- end }}
 
@@ -65,8 +63,8 @@
   {{- fail "volume.size must be a whole number of Gi or Ti, such as 50Gi" -}}
 {{- else if lt (include "ciqadamq.bytes" .Values.memory | int64) (mul 256 1024 1024) -}}
   {{- fail "memory must be at least 256Mi, because the node needs 100 MB before it stores a message" -}}
-{{- else if and (or .Values.preset .Values.awaitRestore) (regexMatch `^v?2\.[0-7]([.-]|$)` (toString .Values.image.tag)) -}}
-  {{- fail (printf "preset and awaitRestore need an image of 2.8.0 or later, but image.tag is %v; upgrade the image first" .Values.image.tag) -}}
+{{- else if regexMatch `^v?2\.[0-7]([.-]|$)` (toString .Values.image.tag) -}}
+  {{- fail (printf "this chart needs an image of 2.8.0 or later, but image.tag is %v; upgrade to 2.8.0 with that release's chart first" .Values.image.tag) -}}
 {{- else if and .Values.backendUrl (not .Values.preset) -}}
   {{- fail "backendUrl has no effect without a preset; set preset to chat, or remove it" -}}
 {{- else if regexMatch `\?|//[^/]*@` (.Values.backendUrl | default "") -}}

@@ -62,7 +62,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
-            # An older image ignores this variable, but would refuse the key in its file.
             - {name: SHUTDOWN_DELAY_SECS, value: {{ quote $delay }}}
             {{- include "ciqadamq.env" . | nindent 12 }}
           ports:

@@ -75,7 +75,7 @@ fn a_mistake_in_the_values_is_refused_with_its_place() {
         (json!({"config": "api.addr = '127.0.0.1:8090'"}), "api.addr in config must be 0.0.0.0:8090"),
         (json!({"preset": "iot"}), "must be one of '', 'chat'"),
         (json!({"preset": "chat", "memory": "255Mi"}), "memory must be at least 256Mi"),
-        (json!({"preset": "chat", "image": {"tag": "2.7.0"}}), "need an image of 2.8.0 or later"),
+        (json!({"image": {"tag": "2.7.0"}}), "needs an image of 2.8.0 or later"),
         (json!({"awaitRestore": true, "image": {"tag": "v2.6"}}), "need an image of 2.8.0 or later"),
         (json!({"backendUrl": "http://backend"}), "backendUrl has no effect without a preset"),
         (json!({"preset": "chat", "backendUrl": "https://a/?key=1"}), "PRESET_BACKEND_URL in extraEnv"),
@@ -182,14 +182,11 @@ fn the_jobs_take_little_of_a_quota_and_do_not_stay() {
 }
 
 #[test]
-fn every_listener_on_all_addresses_serves_ipv6_unless_the_image_is_too_old() {
+fn every_listener_on_all_addresses_serves_ipv6() {
     let mut values = every_option();
     values["config"] = include_str!("../../../../configs/rabbitmq.toml").into();
     let said = check_config(configuration(&render(&values)));
     assert!(!said.contains("0.0.0.0") && said.contains("[::]:15675"), "{said}");
-
-    values["image"]["tag"] = "2.6.0".into();
-    assert!(!configuration(&render(&values)).contains("[::]"));
 
     let objects = render(&json!({"config": "rabbitmq.management_addr = '127.0.0.1:15672'"}));
     assert!(configuration(&objects).contains("127.0.0.1:15672"));
