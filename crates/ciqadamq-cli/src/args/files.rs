@@ -51,6 +51,5 @@ pub struct UsersExportArgs {
 pub enum UserFormat {
     Csv,
     Json,
-    #[value(alias = "ndjson")]
     Jsonl,
 }

@@ -15,10 +15,7 @@ pub struct InitArgs {
     pub dir: PathBuf,
     /// Recommended: let the configuration name this preset in place of its settings. The backend then gets batches, and a cluster's nodes share one file
     #[arg(long, value_name = "NAME", value_parser = [preset::CHAT])]
-    preset: Option<String>,
-    /// The same as `--preset chat`
-    #[arg(long, requires = "backend", hide = true)]
-    batches: bool,
+    pub preset: Option<String>,
     /// The URL to which the broker posts the users' messages and all events [default: no HTTP groups]
     #[arg(long, value_name = "URL", value_parser = url)]
     pub backend: Option<String>,
@@ -58,13 +55,6 @@ pub struct InitArgs {
     /// Allow a setting that `check-config --production` refuses, and record that in the configuration; may be repeated
     #[arg(long, value_name = "KEY", value_delimiter = ',')]
     pub accept: Vec<String>,
-}
-
-impl InitArgs {
-    /// The name of the preset.
-    pub fn preset(&self) -> Option<&str> {
-        self.preset.as_deref().or(self.batches.then_some(preset::CHAT))
-    }
 }
 
 /// Drops the spaces and line ends that come from pasting.

@@ -40,7 +40,7 @@ fn preset(site: &Site<'_>, disk: u64) -> DocumentMut {
     let mut root = Section(document.as_table_mut());
     let mut preset = root.section("preset");
     preset.0.decor_mut().set_prefix(PRESET_HEADER);
-    preset.set("name", site.args.preset().unwrap_or_default());
+    preset.set("name", site.args.preset.as_deref().unwrap_or_default());
     let comment = "The limits follow from each node's memory and disk. Lowering either can drop stored messages.";
     preset.explain("memory", show_large_size(site.size.memory), comment);
     preset.set("disk", show_large_size(disk));
@@ -88,7 +88,7 @@ fn listed_limits(root: &mut Section<'_>, site: &Site<'_>, sizing: &Sizing) {
 }
 
 fn production(root: &mut Section<'_>, site: &Site<'_>) {
-    if site.args.preset().is_some() && site.has_tls_at_proxy() {
+    if site.args.preset.is_some() && site.has_tls_at_proxy() {
         let comment = "Only the proxy, the backend and the nodes may reach the plain ports.";
         root.section("production").explain("tls_at_proxy", true, comment);
     }
@@ -133,7 +133,7 @@ fn proxies(root: &mut Section<'_>, site: &Site<'_>) {
 /// Adds what a preset lacks: without one the token and the HTTP group, and otherwise only the site's own userids.
 fn backend(root: &mut Section<'_>, site: &Site<'_>) {
     let token = format!("api.tokens.{BACKEND}");
-    let has_preset = site.args.preset().is_some();
+    let has_preset = site.args.preset.is_some();
     if !has_preset {
         root.section(&token).set("scopes", Value::from_iter(BACKEND_SCOPES));
     }
@@ -181,7 +181,7 @@ fn cluster(root: &mut Section<'_>, site: &Site<'_>, node: &Node) -> anyhow::Resu
         cluster.set("peer_ca", text(certificate.peer_ca()?));
     }
     root.section("api").explain("internal_addr", address(site, node, INTERNAL_PORT), private);
-    if site.args.preset().is_none() {
+    if site.args.preset.is_none() {
         let comment = "This plugin's port cannot use TLS. The nodes exchange their routes without it.";
         root.section("plugins").explain("disable", Value::from_iter(["rmqtt-cluster-raft"]), comment);
     }

@@ -72,7 +72,7 @@ impl<'a> Site<'a> {
 
     /// The file that the nodes' own files include, if they have one.
     pub fn shared_file(&self) -> Option<PathBuf> {
-        (self.is_cluster() && self.args.preset().is_some()).then(|| self.dir.join("site.toml"))
+        (self.is_cluster() && self.args.preset.is_some()).then(|| self.dir.join("site.toml"))
     }
 
     pub fn secrets_dir(&self) -> PathBuf {

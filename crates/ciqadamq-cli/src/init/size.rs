@@ -29,7 +29,7 @@ impl Size {
     pub fn plan(args: &InitArgs, hosts: &[Host], data_dir: &Path, warnings: &mut Vec<String>) -> anyhow::Result<Self> {
         let nodes_here = hosts.iter().filter(|host| host.is_loopback()).count().max(1) as u64;
         let memory = memory(args, nodes_here)?;
-        let limits = match args.preset() {
+        let limits = match args.preset.as_deref() {
             Some(_) => Limits::Preset { disk: disk(args, data_dir, nodes_here)? },
             None => Limits::Listed(listed_limits(memory, warnings)),
         };
@@ -46,7 +46,7 @@ fn memory(args: &InitArgs, nodes_here: u64) -> anyhow::Result<u64> {
         show_large_size(MEMORY_MIN),
         memory >> 20
     );
-    let is_rounded = args.memory.is_none() && args.preset().is_some();
+    let is_rounded = args.memory.is_none() && args.preset.is_some();
     Ok(if is_rounded { memory >> 20 << 20 } else { memory })
 }
 

@@ -60,7 +60,7 @@ pub enum SessionsCommand {
 #[derive(Debug, Args)]
 pub struct ListArgs {
     /// Only sessions with this login name
-    #[arg(long, alias = "username", value_name = "USERNAME")]
+    #[arg(long, value_name = "USERNAME")]
     user: Option<String>,
     /// Only sessions with this user id
     #[arg(long)]

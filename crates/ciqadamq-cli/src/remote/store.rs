@@ -28,7 +28,7 @@ pub enum DelayedCommand {
     /// List the delayed messages in the order in which they are due
     List {
         /// Only the messages that count against this user
-        #[arg(long, alias = "username", value_name = "USERNAME")]
+        #[arg(long, value_name = "USERNAME")]
         user: Option<String>,
         /// Start after the message with this id
         #[arg(long, value_name = "ID")]

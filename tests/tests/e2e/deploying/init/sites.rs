@@ -130,7 +130,6 @@ fn wrong_options_are_explained_and_leave_nothing() {
         ("--proxy 10.0.0.7", "with --node"),
         ("--proxy nginx", "mqtt.proxy_protocol_from"),
         ("--backend localhost:3000", "http_groups"),
-        ("--batches", "--backend"),
         ("--issuer https://id.example.com", "--audience"),
         ("--issuer id.example.com --audience web", "auth.oidc.issuer"),
         ("--userid-pattern (", "userid_pattern"),
