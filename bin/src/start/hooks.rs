@@ -16,7 +16,6 @@ const WITHOUT_MESSAGE_HOOKS: &[&str] = &[
     "ciqadamq-auth-http",
     "ciqadamq-cluster",
     "ciqadamq-connection",
-    "ciqadamq-delivery",
     "ciqadamq-expiry",
     "ciqadamq-metrics",
     "ciqadamq-rabbitmq",

@@ -49,9 +49,6 @@ impl Node<'_> {
     /// Registers the remaining plugins. The connection plugin, the APIs and the cluster's plugins are already running.
     pub(super) async fn register_plugins(&self, broker: &Start) -> anyhow::Result<Plugins> {
         let (scx, metrics) = (&self.scx, &self.metrics);
-        if self.starts("ciqadamq-delivery") {
-            ciqadamq_delivery::register_name(scx).await.context("ciqadamq-delivery")?;
-        }
         let mut filter_cache = None;
         if self.starts("ciqadamq-router") {
             filter_cache = Some(ciqadamq_router::register(scx, metrics).await.context("ciqadamq-router")?);

@@ -54,8 +54,6 @@ pub struct RaftSettings {
     pub grpc_timeout: Duration,
     /// The timeout of a call to another node's broker.
     pub node_grpc_timeout: Duration,
-    /// How long an unfinished CONNECT keeps its client id locked.
-    pub try_lock_timeout: Duration,
     /// The interval between snapshots.
     pub snapshot_interval: Duration,
     /// Further settings of the plugin, each as a line of TOML.
@@ -86,7 +84,6 @@ pub(crate) fn test_config(node: NodeId) -> ClusterConfig {
             proposal_batch_timeout: Duration::ZERO,
             grpc_timeout: Duration::from_secs(1),
             node_grpc_timeout: Duration::from_secs(1),
-            try_lock_timeout: Duration::from_secs(3),
             snapshot_interval: Duration::from_secs(600),
             more: Vec::new(),
         },

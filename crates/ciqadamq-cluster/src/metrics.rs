@@ -30,8 +30,6 @@ impl ClusterMetrics {
     pub fn new(registry: &Registry) -> prometheus::Result<Self> {
         let up = table::CLUSTER_NODE_UP.register(registry)?;
         let reached = table::CLUSTER_NODE_REACHED.register(registry)?;
-        table::CLUSTER_SESSIONS_HANDED_OVER_TOTAL.register(registry)?;
-        table::CLUSTER_STALE_DELIVERIES_TOTAL.register(registry)?;
         Ok(Self {
             forwarded: table::CLUSTER_FORWARDED_TOTAL.register(registry)?,
             dropped: table::CLUSTER_FORWARD_DROPPED_TOTAL.register(registry)?,

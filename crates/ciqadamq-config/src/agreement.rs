@@ -94,7 +94,6 @@ const LOCAL: &[&str] = &[
     "cluster.join_retry_secs",
     "cluster.version_max",
     "cluster.raft_worker_threads",
-    "cluster.raft.try_lock_timeout_ms",
     "rabbitmq.amqp_addr",
     "rabbitmq.amqp_tls_addr",
     "rabbitmq.amqp_proxy_protocol_from",

@@ -41,7 +41,6 @@ impl RaftSettings {
         line("health.exit_on_node_unavailable", &false);
         let ms = |duration: Duration| format!("\"{}ms\"", duration.as_millis());
         line("node_grpc_client_timeout", &ms(self.node_grpc_timeout));
-        line("try_lock_timeout", &ms(self.try_lock_timeout));
         let merged = self.merged_ticks();
         line("raft.heartbeat", &ms((self.tick + TIMER_ROUNDING) * merged - TIMER_ROUNDING));
         line("raft.proposal_batch_size", &self.proposal_batch_size);

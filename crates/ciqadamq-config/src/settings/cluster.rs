@@ -35,7 +35,6 @@ pub fn cluster(config: &Config) -> Option<ClusterConfig> {
             proposal_batch_timeout: ms(cluster.raft.proposal_batch_timeout_ms),
             grpc_timeout: ms(cluster.raft.grpc_timeout_ms),
             node_grpc_timeout: ms(cluster.raft.node_grpc_timeout_ms),
-            try_lock_timeout: ms(cluster.raft.try_lock_timeout_ms),
             snapshot_interval: Duration::from_secs(cluster.raft.snapshot_interval_secs.into()),
             more: cluster.raft.more.clone(),
         },

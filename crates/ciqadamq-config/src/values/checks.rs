@@ -24,7 +24,6 @@ pub const OWN_PLUGINS: &[(&str, &[&str])] = &[
     ("ciqadamq-expiry", &[]),
     ("ciqadamq-retain", &["ciqadamq-user-store"]),
     ("ciqadamq-router", &[]),
-    ("ciqadamq-delivery", &[]),
     ("ciqadamq-metrics", &[]),
     ("ciqadamq-rabbitmq", &[]),
     ("ciqadamq-amqp", &[]),

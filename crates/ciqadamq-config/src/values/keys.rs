@@ -305,7 +305,6 @@ keys! {
     cluster.raft.proposal_batch_timeout_ms = Millis::<u32>(0, 10_000);
     cluster.raft.grpc_timeout_ms = Millis::<u32>(100, 60_000);
     cluster.raft.node_grpc_timeout_ms = Millis::<u32>(100, 60_000);
-    cluster.raft.try_lock_timeout_ms = Millis::<u32>(100, 60_000);
     cluster.raft.snapshot_interval_secs = Secs::<u32>(1, 86_400);
     cluster.raft.more = List;
 

@@ -851,8 +851,6 @@ pub struct Raft {
     pub grpc_timeout_ms: u32,
     /// The time limit of the official plugins' calls to another node. Milliseconds.
     pub node_grpc_timeout_ms: u32,
-    /// Deprecated. It has no effect, because the session log decides who holds a client id.
-    pub try_lock_timeout_ms: u32,
     /// The time between snapshots of the routing raft. Seconds.
     pub snapshot_interval_secs: u32,
     /// Further lines for the plugin's own configuration, each as `name = value`.
@@ -867,7 +865,6 @@ impl Default for Raft {
             proposal_batch_timeout_ms: 0,
             grpc_timeout_ms: 1000,
             node_grpc_timeout_ms: 1000,
-            try_lock_timeout_ms: 3000,
             snapshot_interval_secs: 600,
             more: Vec::new(),
         }

@@ -28,16 +28,10 @@ metrics! {
     SESSION_STORE_EVICTED_TOTAL: IntCounter = "ciqadamq_session_store_evicted_total";
     /// Delayed messages in the whole cluster. A full store cannot drop them.
     SESSION_STORE_DELAYED: IntGauge = "ciqadamq_session_store_delayed";
-    /// Deprecated; always 0.
-    SESSION_STORE_UNKEPT_TOTAL: IntCounter = "ciqadamq_session_store_unkept_total";
     /// Size of queued and retained messages, without the 48 bytes that each further queue counts against the limit.
     SESSION_STORE_BYTES: IntGauge = "ciqadamq_session_store_bytes";
     /// Size of the session store on disk; normally up to a few times that of its messages, plus 64 MiB of log.
     SESSION_STORE_DISK_BYTES: IntGauge = "ciqadamq_session_store_disk_bytes";
-    /// Deprecated; always 0.
-    SESSION_STORE_AWAY: IntGauge = "ciqadamq_session_store_away";
-    /// Deprecated; always 0.
-    SESSION_STORE_AWAY_DROPPED_TOTAL: IntCounter = "ciqadamq_session_store_away_dropped_total";
     /// Queued messages in the whole cluster, each counted once.
     SESSION_STORE_MESSAGES: IntGauge = "ciqadamq_session_store_messages";
     /// Length of the stored queues of this node's sessions.
@@ -155,12 +149,8 @@ metrics! {
     CLUSTER_FORWARDED_TOTAL: IntCounter = "ciqadamq_cluster_forwarded_total";
     /// Messages that bypass the log, dropped because their node is down, has restarted or is stalled.
     CLUSTER_FORWARD_DROPPED_TOTAL: IntCounter = "ciqadamq_cluster_forward_dropped_total";
-    /// Deprecated; always 0.
-    CLUSTER_STALE_DELIVERIES_TOTAL: IntCounter = "ciqadamq_cluster_stale_deliveries_total";
     /// Local filters missing from the routing table. The nodes exchange them directly meanwhile.
     CLUSTER_UNROUTED: IntGauge = "ciqadamq_cluster_unrouted";
-    /// Deprecated; always 0.
-    CLUSTER_SESSIONS_HANDED_OVER_TOTAL: IntCounter = "ciqadamq_cluster_sessions_handed_over_total";
     /// Routes removed after their node went down, restarted or left.
     CLUSTER_DEAD_ROUTES_REMOVED_TOTAL: IntCounter = "ciqadamq_cluster_dead_routes_removed_total";
 }

@@ -11,7 +11,7 @@ use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge};
 use crate::base::metrics::Metrics;
 use crate::sessions::Sessions;
 
-const GAUGES: [Metric<IntGauge>; 9] = [
+const GAUGES: [Metric<IntGauge>; 8] = [
     table::SESSION_STORE_SESSIONS,
     table::SESSION_STORE_OWED,
     table::SESSION_STORE_MESSAGES,
@@ -20,17 +20,11 @@ const GAUGES: [Metric<IntGauge>; 9] = [
     table::SESSION_STORE_DISK_BYTES,
     table::SESSION_STORE_WRITABLE,
     table::SESSION_STORE_DELAYED,
-    table::SESSION_STORE_AWAY,
 ];
 const RATIOS: [Metric<Gauge>; 3] =
     [table::SESSION_STORE_USAGE_RATIO, table::SESSION_STORE_LARGEST_QUEUE_RATIO, table::SESSION_STORE_BACKEND_RATIO];
-const COUNTERS: [Metric<IntCounter>; 5] = [
-    table::SESSION_STORE_COMMITS_TOTAL,
-    table::SESSION_STORE_CHECKPOINTS_TOTAL,
-    table::SESSION_STORE_EVICTED_TOTAL,
-    table::SESSION_STORE_UNKEPT_TOTAL,
-    table::SESSION_STORE_AWAY_DROPPED_TOTAL,
-];
+const COUNTERS: [Metric<IntCounter>; 3] =
+    [table::SESSION_STORE_COMMITS_TOTAL, table::SESSION_STORE_CHECKPOINTS_TOTAL, table::SESSION_STORE_EVICTED_TOTAL];
 
 #[derive(Default)]
 pub(super) struct Totals {
@@ -103,7 +97,7 @@ impl Collector for StoreGauges {
         let messages = usage.messages.saturating_sub(retained);
         let is_writable = log.fault().is_none().into();
         let values =
-            [sessions, queued, messages, retained, usage.bytes, status.disk_bytes, is_writable, delayed, 0, owned];
+            [sessions, queued, messages, retained, usage.bytes, status.disk_bytes, is_writable, delayed, owned];
         self.gauges.iter().zip(values).for_each(|(gauge, value)| gauge.set(value as i64));
         self.ratios.iter().zip(loads).for_each(|(gauge, load)| gauge.set(load.ratio(&log.config().limits)));
         for (counter, value) in self.counters.iter().zip([status.commits, status.checkpoints, evicted]) {
