@@ -1,6 +1,3 @@
-use std::sync::Arc;
-use std::time::Duration;
-
 use ciqadamq_core::InternalService as _;
 use futures::FutureExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -6,7 +6,7 @@ use ciqadamq_core::{ClusterPart, NodeId, UserDirectory};
 use ciqadamq_user_store::Timing;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{Cluster, create, eventually};
+use crate::support::{Cluster, create};
 
 /// A cluster in which every node has heard from every other.
 async fn cluster(nodes: &[NodeId]) -> Cluster {
