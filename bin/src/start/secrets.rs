@@ -21,10 +21,7 @@ pub(super) async fn load(config: &Config, health: Arc<Health>, metrics: &Registr
         setup.configured.api_token = Some(load_or_create_token_file(&path)?);
         info!(path = %path.display(), "management token");
     }
-    let (tokens, webhooks) = (settings::api_tokens(config), settings::webhook_secrets(config));
-    let secrets = Secrets::load_with_webhooks(setup, tokens, webhooks, health, metrics).await?;
-    secrets.follow_webhook_headers(&settings::webhook_headers(config)).await;
-    Ok(Arc::new(secrets))
+    Ok(Arc::new(Secrets::load(setup, health, metrics).await?))
 }
 
 /// The API's tokens, which follow the secrets.

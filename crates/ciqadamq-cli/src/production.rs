@@ -4,7 +4,7 @@ use anyhow::bail;
 use ciqadamq_config::production::{Risk, machine_risks, risks};
 use ciqadamq_config::{Config, SecretsProvider};
 use ciqadamq_core::SecretName;
-use ciqadamq_secrets::{Duplicate, Finding, SecretId, State, TokenFinding};
+use ciqadamq_secrets::{Duplicate, Finding, SecretId, State};
 
 use crate::secrets_check;
 
@@ -13,8 +13,10 @@ use crate::secrets_check;
 pub fn check(config: &Config, accepted: &[String]) -> anyhow::Result<Vec<Risk>> {
     let secrets = secrets_check::look(config)?;
     let mut found = [risks(config), machine_risks(config)].concat();
-    found.extend(secrets.findings.iter().filter_map(|finding| node_secret(config, finding)));
-    found.extend(secrets.tokens.iter().filter_map(|finding| named_secret(config, finding)));
+    found.extend(secrets.findings.iter().filter_map(|finding| match finding.id {
+        SecretId::Node(name) => node_secret(config, name, finding),
+        _ => named_secret(config, finding),
+    }));
     require_accepted(found, &[accepted, &config.production.accept].concat())
 }
 
@@ -30,7 +32,7 @@ pub fn require_accepted(risks: Vec<Risk>, accepted: &[String]) -> anyhow::Result
     )
 }
 
-fn node_secret(config: &Config, Finding { name, place, state }: &Finding) -> Option<Risk> {
+fn node_secret(config: &Config, name: SecretName, Finding { id, place, state, .. }: &Finding) -> Option<Risk> {
     let (key, consequence, is_needed) = match name {
         SecretName::ApiToken => ("api.token", "the node will not start", !secrets_check::makes_one(config)),
         SecretName::ReplToken => {
@@ -40,15 +42,14 @@ fn node_secret(config: &Config, Finding { name, place, state }: &Finding) -> Opt
     };
     let text = match state {
         State::Absent if is_needed => {
-            format!("is missing, so {consequence}; {}", supply(config, &(*name).into(), place))
+            format!("is missing, so {consequence}; {}", supply(config, id, place))
         }
         state => failure(place, state)?,
     };
     Some(Risk::new(key, text))
 }
 
-fn named_secret(config: &Config, finding: &TokenFinding) -> Option<Risk> {
-    let TokenFinding { id, place, state, duplicate, .. } = finding;
+fn named_secret(config: &Config, Finding { id, place, state, duplicate }: &Finding) -> Option<Risk> {
     let text = match (duplicate, state) {
         (Some(duplicate), _) => format!("{duplicate}; {}", Duplicate::REMEDY),
         (None, State::Absent) => format!("is missing; {}", supply(config, id, place)),

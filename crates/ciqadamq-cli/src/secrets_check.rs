@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use ciqadamq_config::{Config, SecretsProvider, load, settings};
 use ciqadamq_core::SecretName;
-use ciqadamq_secrets::{Duplicate, Examination, Finding, SecretId, State, TokenFinding, examine_with_headers};
+use ciqadamq_secrets::{Duplicate, Examination, Finding, SecretId, State, examine};
 
 use crate::args::Global;
 use crate::print::{failed, say};
@@ -19,14 +19,11 @@ pub fn run(global: &Global) -> ExitCode {
         Err(problems) => return failed(&problems),
     };
     match look(&config) {
-        Ok(Examination { findings, tokens, warnings, .. }) => {
-            let own =
-                findings.iter().map(|Finding { name, place, state }| line(&config, &(*name).into(), place, state));
-            let named = tokens.iter().map(|token| token_line(&config, token));
-            let mut text: Vec<String> = own.chain(named).collect();
+        Ok(Examination { findings, warnings }) => {
+            let mut text: Vec<_> = findings.iter().map(|finding| line(&config, finding)).collect();
             text.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
             match say(&text.join("\n")) {
-                Ok(()) => ExitCode::from(code(&config, &findings, &tokens)),
+                Ok(()) => ExitCode::from(code(&config, &findings)),
                 Err(_) => ExitCode::FAILURE,
             }
         }
@@ -38,30 +35,26 @@ pub fn look(config: &Config) -> anyhow::Result<Examination> {
     let mut setup = settings::secrets(config)?;
     settings::add_pepper_file(config, &mut setup)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    Ok(runtime.block_on(examine_with_headers(
-        &setup,
-        settings::api_tokens(config),
-        settings::webhook_secrets(config),
-        &settings::webhook_headers(config),
-    ))?)
+    Ok(runtime.block_on(examine(&setup))?)
 }
 
 /// The exit code: 0 if all is well, 1 if a secret failed but the broker would start, and [`NO_SECRET`] if it would not
 /// start.
-fn code(config: &Config, findings: &[Finding], tokens: &[TokenFinding]) -> u8 {
+fn code(config: &Config, findings: &[Finding]) -> u8 {
     let no_start = |finding: &&Finding| {
-        finding.name == SecretName::ApiToken
+        finding.id == SecretName::ApiToken.into()
             && !makes_one(config)
             && matches!(finding.state, State::Absent | State::Failed(_))
     };
     if findings.iter().any(|finding| no_start(&finding)) {
         return NO_SECRET;
     }
-    let has_failed = |state: &State| matches!(state, State::Failed(_) | State::Substitute(_));
-    let is_unusable =
-        |token: &TokenFinding| has_failed(&token.state) || token.state == State::Absent || token.duplicate.is_some();
-    let lacks_token = tokens.iter().any(is_unusable);
-    (lacks_token || findings.iter().any(|finding| has_failed(&finding.state))).into()
+    let is_unusable = |finding: &Finding| match finding.state {
+        State::Failed(_) | State::Substitute(_) => true,
+        State::Absent => !matches!(finding.id, SecretId::Node(_)),
+        State::Usable { .. } | State::Configured => finding.duplicate.is_some(),
+    };
+    findings.iter().any(is_unusable).into()
 }
 
 /// A node without any other source makes a management token at its first start.
@@ -69,15 +62,10 @@ pub fn makes_one(config: &Config) -> bool {
     config.secrets.provider() == SecretsProvider::Environment
 }
 
-fn token_line(config: &Config, token: &TokenFinding) -> String {
-    let TokenFinding { id, place, state, duplicate, .. } = token;
-    match duplicate {
-        Some(duplicate) => row(id, "FAILED", place, &format!("it {duplicate}; {}", Duplicate::REMEDY)),
-        None => line(config, id, place, state),
+fn line(config: &Config, Finding { id, place, state, duplicate }: &Finding) -> String {
+    if let Some(duplicate) = duplicate {
+        return row(id, "FAILED", place, &format!("it {duplicate}; {}", Duplicate::REMEDY));
     }
-}
-
-fn line(config: &Config, id: &SecretId, place: &str, state: &State) -> String {
     let variable = id.variable();
     let (verdict, note) = match state {
         State::Usable { version } => {
@@ -112,6 +100,6 @@ fn without(id: &SecretId) -> &'static str {
         SecretId::Node(SecretName::Pepper) => "the fast verifier is off",
         SecretId::Node(SecretName::ReplToken) => "/internal/ is closed or accepts the management token",
         SecretId::Webhook(_) | SecretId::WebhookHeaders(_) => "the messages of its HTTP group wait",
-        _ => "nobody can use this token",
+        SecretId::Token(_) => "nobody can use this token",
     }
 }

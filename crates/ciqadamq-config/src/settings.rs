@@ -23,7 +23,7 @@ use ciqadamq_core::{AccessRules, LoopbackUsers, Rate, Secret, SecretSource as _}
 use ciqadamq_gate::{GateConfig, GateListener, ProxyProtocol, Transport, tls_config};
 use ciqadamq_peers::PeersConfig;
 use ciqadamq_rest::RestConfig;
-use ciqadamq_secrets::{Configured, ConfiguredTokens, Files, Hyperion, Secrets, Setup, SetupError, Source};
+use ciqadamq_secrets::{Configured, Files, Hyperion, Secrets, Setup, SetupError, Source};
 use ciqadamq_session_log::LogConfig;
 use ciqadamq_session_state::{ClusterSettings, SubscriptionKey};
 use ciqadamq_topic_acl::{AclConfig, Limits};
@@ -35,7 +35,7 @@ pub(crate) use auth_http::auth_http_problem;
 pub use broker::broker;
 pub use cluster::cluster;
 pub(crate) use http_groups::http_group_problems;
-pub use http_groups::{http_backends, webhook_headers, webhook_secrets};
+pub use http_groups::{http_backends, webhook_headers};
 pub use oidc::oidc;
 pub(crate) use oidc::oidc_problem;
 pub use pepper::add_pepper_file;
@@ -216,12 +216,6 @@ pub fn broker_secrets(config: &Config) -> Result<Setup, SetupError> {
     secrets_with(config, Some(refusal_file(config)))
 }
 
-/// The named API tokens, which are read beside the other secrets.
-pub fn api_tokens(config: &Config) -> ConfiguredTokens {
-    let named = config.api.tokens.iter().map(|(name, token)| (name.clone(), token.token.clone())).collect();
-    ConfiguredTokens { named, read_only: config.api.read_token.clone() }
-}
-
 fn refusal_file(config: &Config) -> PathBuf {
     config.db.data_dir().join("vault-refusal")
 }
@@ -234,8 +228,8 @@ fn secrets_with(config: &Config, refusal_file: Option<PathBuf>) -> Result<Setup,
     let source: Option<Arc<dyn Source>> = match secrets.provider() {
         SecretsProvider::Environment => None,
         SecretsProvider::HyperionVault => {
-            let vault = Hyperion::new(&addr, timeout, poll, secrets.ca_file.as_deref())?;
-            Some(Arc::new(vault.with_refusal_file(refusal_file)))
+            let vault = Hyperion::new(&addr, timeout, poll, secrets.ca_file.as_deref(), refusal_file)?;
+            Some(Arc::new(vault))
         }
         SecretsProvider::Vault => Some(vault::source(config, addr, timeout, poll, refusal_file)?),
         SecretsProvider::Files => Some(Arc::new(Files::new(secrets.dir.clone().unwrap_or_default()))),
@@ -244,6 +238,10 @@ fn secrets_with(config: &Config, refusal_file: Option<PathBuf>) -> Result<Setup,
         api_token: config.api.token.clone(),
         pepper: config.auth.pepper.clone(),
         repl_token: config.api.repl_token.clone(),
+        read_token: config.api.read_token.clone(),
+        tokens: config.api.tokens.iter().map(|(name, token)| (name.clone(), token.token.clone())).collect(),
+        webhook_secrets: http_groups::webhook_secrets(config),
+        webhook_headers: webhook_headers(config),
     };
     Ok(Setup {
         source,

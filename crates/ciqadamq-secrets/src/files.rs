@@ -10,10 +10,9 @@ use ciqadamq_core::Secret;
 use ciqadamq_os::permissions::explain_read;
 use zeroize::Zeroizing;
 
-use crate::backend::Backend;
 use crate::error::ReadError;
 use crate::id::SecretId;
-use crate::source::{Found, Pace};
+use crate::source::{Found, Pace, Source};
 use crate::value::{BadValue, VALUE_BYTES_MAX};
 
 /// The polling interval. It is short because reading a small file is cheap.
@@ -38,9 +37,9 @@ impl Files {
 }
 
 #[async_trait]
-impl Backend for Files {
-    async fn fetch(&self, id: SecretId) -> Result<Found, ReadError> {
-        let dir = self.dir.clone();
+impl Source for Files {
+    async fn read(&self, id: &SecretId) -> Result<Found, ReadError> {
+        let (dir, id) = (self.dir.clone(), id.clone());
         let reading = tokio::task::spawn_blocking(move || read(&dir, &id));
         match tokio::time::timeout(TIMEOUT, reading).await {
             Ok(Ok(found)) => found,
@@ -49,7 +48,7 @@ impl Backend for Files {
         }
     }
 
-    fn place(&self, id: &SecretId) -> String {
+    fn describe(&self, id: &SecretId) -> String {
         format!("file {}", self.dir.join(id.short()).display())
     }
 
@@ -107,17 +106,16 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::source::Source;
     use ciqadamq_core::SecretName::{ApiToken, Pepper};
 
     #[tokio::test]
     async fn a_file_is_reread_each_time_without_its_line_ending() {
         let dir = tempfile::tempdir().unwrap();
         let files = Files::new(dir.path());
-        assert!(matches!(files.read(ApiToken).await, Ok(Found::Absent)));
+        assert!(matches!(files.read(&ApiToken.into()).await, Ok(Found::Absent)));
         for value in ["first-0123456789", "second-0123456789"] {
             fs::write(dir.path().join("api-token"), format!("{value}\n")).unwrap();
-            let Ok(Found::Value { secret, .. }) = files.read(ApiToken).await else { panic!() };
+            let Ok(Found::Value { secret, .. }) = files.read(&ApiToken.into()).await else { panic!() };
             assert_eq!(secret.expose(), value.as_bytes());
         }
     }
@@ -129,19 +127,19 @@ mod tests {
         let path = dir.path().join("pepper");
         for content in ["", "\n", "hunter2", &"x".repeat(10 << 20)] {
             fs::write(&path, content).unwrap();
-            let error = files.read(Pepper).await.unwrap_err();
+            let error = files.read(&Pepper.into()).await.unwrap_err();
             assert_eq!(error.kind(), "nonsense");
             assert!(!format!("{error} {error:?}").contains("hunter2"));
         }
         fs::remove_file(&path).unwrap();
         fs::create_dir(&path).unwrap();
-        assert_eq!(files.read(Pepper).await.unwrap_err().kind(), "file");
+        assert_eq!(files.read(&Pepper.into()).await.unwrap_err().kind(), "file");
     }
 
     #[tokio::test]
     async fn a_missing_directory_is_an_error_and_not_an_absent_secret() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(Files::new(dir.path().join("gone")).read(ApiToken).await.unwrap_err().kind(), "file");
+        assert_eq!(Files::new(dir.path().join("gone")).read(&ApiToken.into()).await.unwrap_err().kind(), "file");
     }
 
     #[cfg(unix)]
@@ -150,6 +148,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let status = std::process::Command::new("mkfifo").arg(dir.path().join("api-token")).status().unwrap();
         assert!(status.success());
-        assert_eq!(Files::new(dir.path()).read(ApiToken).await.unwrap_err().kind(), "file");
+        assert_eq!(Files::new(dir.path()).read(&ApiToken.into()).await.unwrap_err().kind(), "file");
     }
 }

@@ -47,7 +47,6 @@ const RESERVED: &[(&str, BadHeaders)] = reserved![
 
 /// What the configuration says about a group's headers.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub enum ConfiguredHeaders {
     /// The group has none, and no source is asked for them.
     #[default]

@@ -11,13 +11,12 @@ use reqwest::header::{ACCEPT, HeaderValue};
 use reqwest::{Method, Request, Url};
 use tokio::sync::Mutex;
 
-use crate::backend::Backend;
 use crate::error::{NOT_CURRENT, NOT_HYPERION, ReadError};
 use crate::http::{Answer, Http, SetupError, UNRESERVED, base, parse_address};
 use crate::id::SecretId;
 use crate::json::{Fields, parse};
 use crate::refusal::{Fingerprint, LastRefusal};
-use crate::source::{Found, Pace};
+use crate::source::{Found, Pace, Source};
 use crate::value::BadValue;
 
 /// By default, hyperion-vault locks an address for 900 s after five 403s within 300 s.
@@ -63,24 +62,25 @@ impl Versions {
 }
 
 impl Hyperion {
-    /// A client of the vault at `address`; nothing is sent yet.
-    pub fn new(address: &str, timeout: Duration, poll: Duration, ca_file: Option<&Path>) -> Result<Self, SetupError> {
+    /// A client of the vault at `address`; nothing is sent yet. It records refusals in `refusal_file`, so that a
+    /// restarted process does not repeat them.
+    pub fn new(
+        address: &str,
+        timeout: Duration,
+        poll: Duration,
+        ca_file: Option<&Path>,
+        refusal_file: Option<PathBuf>,
+    ) -> Result<Self, SetupError> {
         Ok(Self {
             http: Http::new(timeout, ca_file)?,
             base: base(&parse_address(address)?),
             poll,
             timeout,
-            refusal: LastRefusal::default(),
+            refusal: LastRefusal::new(refusal_file),
             admitted: AtomicBool::new(false),
             probe: Mutex::new(()),
             versions: Versions::default(),
         })
-    }
-
-    /// Records refusals in `file`, so that a restarted process does not repeat them.
-    pub fn with_refusal_file(mut self, file: Option<PathBuf>) -> Self {
-        self.refusal.file = file;
-        self
     }
 
     async fn send(&self, request: Request) -> Result<Answer, ReadError> {
@@ -110,9 +110,9 @@ impl Hyperion {
 }
 
 #[async_trait]
-impl Backend for Hyperion {
-    async fn fetch(&self, id: SecretId) -> Result<Found, ReadError> {
-        let mut request = Request::new(Method::GET, self.url(&id)?);
+impl Source for Hyperion {
+    async fn read(&self, id: &SecretId) -> Result<Found, ReadError> {
+        let mut request = Request::new(Method::GET, self.url(id)?);
         request.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/json"));
         let answer = self.send(request).await?;
         // The vault has no rate limit and sends no Retry-After. A 429 with that header comes from a proxy.
@@ -120,15 +120,15 @@ impl Backend for Hyperion {
             return Err(ReadError::LockedOut);
         }
         if answer.status == 404 {
-            self.versions.forget(&id);
+            self.versions.forget(id);
             return Ok(Found::Absent);
         }
         answer.check_status()?;
-        let found = read_answer(&id, &answer.body)?;
-        self.versions.check(id, found)
+        let found = read_answer(id, &answer.body)?;
+        self.versions.check(id.clone(), found)
     }
 
-    fn place(&self, id: &SecretId) -> String {
+    fn describe(&self, id: &SecretId) -> String {
         format!("hyperion-vault at {} (secret {id})", self.base)
     }
 
@@ -168,7 +168,7 @@ mod tests {
     fn the_name_is_one_encoded_segment_below_the_address() {
         let url = |address| {
             let wait = Duration::from_secs(1);
-            Hyperion::new(address, wait, wait, None).unwrap().url(&ApiToken.into()).unwrap().to_string()
+            Hyperion::new(address, wait, wait, None, None).unwrap().url(&ApiToken.into()).unwrap().to_string()
         };
         assert_eq!(url("http://vault:8200"), "http://vault:8200/v1/secrets/ciqada%2Fapi-token");
         assert_eq!(url("http://vault:8200/"), "http://vault:8200/v1/secrets/ciqada%2Fapi-token");

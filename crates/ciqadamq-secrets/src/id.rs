@@ -13,7 +13,6 @@ use crate::value::{self, BadValue};
 
 /// A secret that a source may hold.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum SecretId {
     /// One of the secrets that every node has.
     Node(SecretName),
@@ -46,17 +45,7 @@ impl SecretId {
         }
     }
 
-    /// The named tokens and the groups' signing secrets, each with its configured value.
-    pub(crate) fn of_named(
-        tokens: BTreeMap<String, Option<Secret>>,
-        webhooks: BTreeMap<String, Option<Secret>>,
-    ) -> BTreeMap<Self, Option<Secret>> {
-        let tokens = tokens.into_iter().map(|(name, configured)| (Self::Token(name.into()), configured));
-        let webhooks = webhooks.into_iter().map(|(name, configured)| (Self::Webhook(name.into()), configured));
-        tokens.chain(webhooks).collect()
-    }
-
-    /// The same for the headers of those groups that need some.
+    /// The headers of those groups that need some, each with its configured value.
     pub(crate) fn of_headers(groups: &BTreeMap<String, ConfiguredHeaders>) -> BTreeMap<Self, Option<Secret>> {
         let needed = groups.iter().filter(|(_, headers)| headers.are_needed());
         needed
@@ -68,7 +57,7 @@ impl SecretId {
         matches!(self, Self::Webhook(_) | Self::WebhookHeaders(_))
     }
 
-    /// Validates a source's value. [`Self::read`] checks the format of a group's secrets, also for other crates' sources.
+    /// Validates a source's value. [`Self::read`] checks the format of a group's secrets.
     pub(crate) fn check(&self, raw: &[u8]) -> Result<Secret, BadValue> {
         match self {
             Self::Node(name) => value::check(*name, raw),
@@ -78,34 +67,19 @@ impl SecretId {
         }
     }
 
+    /// Reads the secret from a source, and checks the format of a group's secrets.
     pub(crate) async fn read(&self, source: &dyn Source) -> Result<Found, ReadError> {
-        match self {
-            Self::Node(name) => source.read(*name).await,
-            Self::Token(name) => source.read_token(name).await,
-            Self::Webhook(name) => match source.read_webhook(name).await? {
-                Found::Value { secret, version } => {
-                    let checked = value::check_webhook_secret(secret.expose());
-                    Ok(Found::Value { secret: checked.ok_or(ReadError::Nonsense(NOT_WEBHOOK_SECRET))?, version })
-                }
-                Found::Absent => Ok(Found::Absent),
-            },
-            Self::WebhookHeaders(name) => match source.read_webhook_headers(name).await {
-                Ok(Found::Value { secret, version }) => {
-                    Ok(Found::Value { secret: headers::check(secret.expose())?, version })
-                }
-                // The remedy for a bad value would ask for a random one.
-                Err(ReadError::Value(fault)) => Err(BadHeaders::from(fault).into()),
-                other => other,
-            },
-        }
-    }
-
-    pub(crate) fn describe(&self, source: &dyn Source) -> String {
-        match self {
-            Self::Node(name) => source.describe(*name),
-            Self::Token(name) => source.describe_token(name),
-            Self::Webhook(name) => source.describe_webhook(name),
-            Self::WebhookHeaders(name) => source.describe_webhook_headers(name),
+        match (self, source.read(self).await) {
+            (Self::Webhook(_), Ok(Found::Value { secret, version })) => {
+                let checked = value::check_webhook_secret(secret.expose());
+                Ok(Found::Value { secret: checked.ok_or(ReadError::Nonsense(NOT_WEBHOOK_SECRET))?, version })
+            }
+            (Self::WebhookHeaders(_), Ok(Found::Value { secret, version })) => {
+                Ok(Found::Value { secret: headers::check(secret.expose())?, version })
+            }
+            // The remedy for a bad value would ask for a random one.
+            (Self::WebhookHeaders(_), Err(ReadError::Value(fault))) => Err(BadHeaders::from(fault).into()),
+            (_, other) => other,
         }
     }
 }

@@ -1,34 +1,19 @@
 //! Reports, without starting a node, where each secret would come from and whether it is usable.
 
-use std::collections::BTreeMap;
-
-use ciqadamq_core::{Secret, SecretName};
+use ciqadamq_core::SecretName;
 use prometheus::Registry;
 
 use crate::claims::{Claims, Duplicate};
 use crate::error::ReadError;
-use crate::headers::ConfiguredHeaders;
 use crate::id::SecretId;
 use crate::metrics::Metrics;
-use crate::secrets::{ConfiguredTokens, Setup};
+use crate::secrets::Setup;
 use crate::start::{ONE_ATTEMPT, Origin, Resolved, resolve, resolve_named};
 
 /// The result for one secret, without its value.
 #[derive(Debug)]
 pub struct Finding {
-    /// The secret's name.
-    pub name: SecretName,
-    /// Where it was looked up: a source, or the configuration.
-    pub place: String,
-    /// The result.
-    pub state: State,
-}
-
-/// The result for one named API token or one secret of an HTTP group, without its value.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct TokenFinding {
-    /// The token's secret.
+    /// The secret.
     pub id: SecretId,
     /// Where it was looked up: a source, or the configuration.
     pub place: String,
@@ -58,63 +43,31 @@ pub enum State {
 
 /// The result of [`examine`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Examination {
-    /// One for each secret.
+    /// One for each secret, the node's own first.
     pub findings: Vec<Finding>,
-    /// One for each named API token and each secret of an HTTP group.
-    pub tokens: Vec<TokenFinding>,
     /// Problems with the source's own credential.
     pub warnings: Vec<String>,
 }
 
-/// The findings of [`examine`].
-pub async fn inspect(setup: &Setup) -> Result<Vec<Finding>, prometheus::Error> {
-    Ok(examine(setup).await?.findings)
-}
-
 /// Asks for all secrets once, tries to renew the source's credential, and then logs out.
 pub async fn examine(setup: &Setup) -> Result<Examination, prometheus::Error> {
-    examine_with_tokens(setup, ConfiguredTokens::default()).await
-}
-
-/// Like [`examine`], and also asks for these named API tokens.
-pub async fn examine_with_tokens(setup: &Setup, tokens: ConfiguredTokens) -> Result<Examination, prometheus::Error> {
-    examine_with_webhooks(setup, tokens, BTreeMap::new()).await
-}
-
-/// Like [`examine_with_tokens`], with the further secrets of [`crate::Secrets::load_with_webhooks`].
-pub async fn examine_with_webhooks(
-    setup: &Setup,
-    tokens: ConfiguredTokens,
-    webhooks: BTreeMap<String, Option<Secret>>,
-) -> Result<Examination, prometheus::Error> {
-    examine_with_headers(setup, tokens, webhooks, &BTreeMap::new()).await
-}
-
-/// Like [`examine_with_webhooks`], with the further secrets of [`crate::Secrets::follow_webhook_headers`].
-pub async fn examine_with_headers(
-    setup: &Setup,
-    tokens: ConfiguredTokens,
-    webhooks: BTreeMap<String, Option<Secret>>,
-    headers: &BTreeMap<String, ConfiguredHeaders>,
-) -> Result<Examination, prometheus::Error> {
     let metrics = Metrics::register(&Registry::new())?;
-    let mut named = SecretId::of_named(tokens.named, webhooks);
-    named.extend(SecretId::of_headers(headers));
+    let mut named = setup.configured.named();
+    named.extend(SecretId::of_headers(&setup.configured.webhook_headers));
     let (own, named) = tokio::join!(read_all(setup, &metrics), resolve_named(setup.source.as_ref(), named, &metrics));
-    let claims = Claims::new(tokens.read_only, setup.overlap, own.iter().chain(&named));
-    let token = |(id, resolved): (SecretId, Resolved)| {
+    let claims = Claims::new(setup.configured.read_token.clone(), setup.overlap, own.iter().chain(&named));
+    let finding = |id, resolved, duplicate| Finding { place: place(setup, &id), id, state: state(resolved), duplicate };
+    let mut findings: Vec<_> = own.into_iter().map(|(id, resolved)| finding(id, resolved, None)).collect();
+    let has_failed = |finding: &Finding| matches!(finding.state, State::Failed(_) | State::Substitute(_));
+    let has_responded = !findings.iter().all(has_failed);
+    for (id, resolved) in named {
         let duplicate = claims.claim_first(&id, &resolved).err();
-        TokenFinding { place: place(setup, &id), id, state: state(resolved), duplicate }
-    };
-    let tokens = named.into_iter().map(token).collect();
-    let finding = |(name, (id, resolved))| Finding { name, place: place(setup, &id), state: state(resolved) };
-    let findings: Vec<_> = SecretName::ALL.into_iter().zip(own).map(finding).collect();
+        findings.push(finding(id, resolved, duplicate));
+    }
     let mut warnings = Vec::new();
     if let Some(source) = &setup.source {
-        let has_failed = |finding: &Finding| matches!(finding.state, State::Failed(_) | State::Substitute(_));
-        if !findings.iter().all(has_failed) {
+        if has_responded {
             source.upkeep().await;
             warnings.extend(source.renewal_problem().map(String::from));
         }
@@ -125,7 +78,7 @@ pub async fn examine_with_headers(
             ));
         }
     }
-    Ok(Examination { findings, tokens, warnings })
+    Ok(Examination { findings, warnings })
 }
 
 /// Reads the node's own secrets, in the order of [`SecretName::ALL`].
@@ -152,7 +105,7 @@ fn state(resolved: Resolved) -> State {
 
 fn place(setup: &Setup, id: &SecretId) -> String {
     match &setup.source {
-        Some(source) => id.describe(&**source),
+        Some(source) => source.describe(id),
         None => format!("configuration or {}", id.variable()),
     }
 }

@@ -18,7 +18,6 @@
 //! servers, and a switch that disables certificate checks. Logs and errors never quote a server's response, which may
 //! contain the secret.
 
-mod backend;
 mod claims;
 mod error;
 mod files;
@@ -45,12 +44,9 @@ pub use files::Files;
 pub use http::{SetupError, parse_address};
 pub use hyperion::Hyperion;
 pub use id::SecretId;
-pub use inspect::{
-    Examination, Finding, State, TokenFinding, examine, examine_with_headers, examine_with_tokens,
-    examine_with_webhooks, inspect,
-};
+pub use inspect::{Examination, Finding, State, examine};
 pub use path::path_problem;
-pub use secrets::{Configured, ConfiguredTokens, Secrets, Setup};
+pub use secrets::{Configured, Secrets, Setup};
 pub use source::{Found, Pace, Source};
 pub use start::StartError;
 #[cfg(feature = "vault")]

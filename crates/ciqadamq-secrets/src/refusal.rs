@@ -43,13 +43,16 @@ impl Pause {
 }
 
 /// The last refusal. The file is read at every check, so deleting it ends the pause of a running node.
-#[derive(Default)]
 pub(crate) struct LastRefusal {
-    pub(crate) file: Option<PathBuf>,
+    file: Option<PathBuf>,
     unsaved: Mutex<Option<Pause>>,
 }
 
 impl LastRefusal {
+    pub(crate) fn new(file: Option<PathBuf>) -> Self {
+        Self { file, unsaved: Mutex::default() }
+    }
+
     /// Fails during the pause for these credentials. An unreadable or damaged file counts as no pause.
     pub(crate) async fn check(&self, fingerprint: Fingerprint, cause: &ReadError) -> Result<(), ReadError> {
         let unsaved = *self.unsaved.lock();
@@ -119,7 +122,7 @@ mod tests {
         fs::write(&damaged, "{\"finger").unwrap();
         let fingerprint = Fingerprint::of(&["vault"]);
         for file in [None, Some(damaged.join("below-a-file")), Some(damaged)] {
-            let refusal = LastRefusal { file, ..LastRefusal::default() };
+            let refusal = LastRefusal::new(file);
             assert_eq!(refusal.check(fingerprint, &ReadError::Forbidden).await, Ok(()));
             refusal.record(fingerprint, Duration::from_secs(3600)).await;
             assert_eq!(refusal.check(fingerprint, &ReadError::Forbidden).await.unwrap_err().kind(), "forbidden");

@@ -16,6 +16,7 @@ use tracing::warn;
 use self::groups::FollowedHeaders;
 use crate::claims::{Claims, Duplicate};
 use crate::error::ReadError;
+use crate::headers::ConfiguredHeaders;
 use crate::id::SecretId;
 use crate::metrics::Metrics;
 use crate::slot::{Before, First, Slot, Trouble};
@@ -28,15 +29,6 @@ const RENEWAL_CONDITION: &str = "secrets-renewal";
 /// A node that stops does not wait long for a vault that is down.
 const LOG_OUT_WAIT: Duration = Duration::from_secs(2);
 
-/// The API tokens besides the management and replication tokens.
-#[derive(Debug, Clone, Default)]
-pub struct ConfiguredTokens {
-    /// The names of the named tokens, each with its value from the configuration, if it has one.
-    pub named: BTreeMap<String, Option<Secret>>,
-    /// The read-only token, whose value no named token may have.
-    pub read_only: Option<Secret>,
-}
-
 /// The values from the configuration. They apply if there is no source, or if it fails at start-up.
 #[derive(Debug, Clone, Default)]
 pub struct Configured {
@@ -46,6 +38,14 @@ pub struct Configured {
     pub pepper: Option<Secret>,
     /// The token of `/internal/*`.
     pub repl_token: Option<Secret>,
+    /// The read-only token, whose value no named token may have. No source holds it.
+    pub read_token: Option<Secret>,
+    /// The names of the named API tokens, each with its value if the configuration has one.
+    pub tokens: BTreeMap<String, Option<Secret>>,
+    /// The names of the HTTP groups, each with its signing secret if the configuration has one.
+    pub webhook_secrets: BTreeMap<String, Option<Secret>>,
+    /// The names of the HTTP groups, each with its extra headers.
+    pub webhook_headers: BTreeMap<String, ConfiguredHeaders>,
 }
 
 impl Configured {
@@ -56,6 +56,14 @@ impl Configured {
             SecretName::Pepper => self.pepper.as_ref(),
             SecretName::ReplToken => self.repl_token.as_ref(),
         }
+    }
+
+    /// The named tokens and the groups' signing secrets, each with its configured value.
+    pub(crate) fn named(&self) -> BTreeMap<SecretId, Option<Secret>> {
+        let tokens = self.tokens.iter().map(|(name, value)| (SecretId::Token(name.as_str().into()), value.clone()));
+        let webhooks =
+            self.webhook_secrets.iter().map(|(name, value)| (SecretId::Webhook(name.as_str().into()), value.clone()));
+        tokens.chain(webhooks).collect()
     }
 }
 
@@ -102,32 +110,11 @@ impl Secrets {
     ///
     /// Fails without a management token. If the replication token can be neither read nor found in the configuration,
     /// `/internal/*` stays closed until the source responds. Without a pepper, each login costs an Argon2 hash.
+    /// A named token or a group's secret without a value only causes a warning.
     pub async fn load(setup: Setup, health: Arc<Health>, registry: &Registry) -> Result<Self, StartError> {
-        Self::load_with_tokens(setup, ConfiguredTokens::default(), health, registry).await
-    }
-
-    /// Like [`Self::load`], and also reads these named API tokens. A token without a value of its own only causes a
-    /// warning.
-    pub async fn load_with_tokens(
-        setup: Setup,
-        tokens: ConfiguredTokens,
-        health: Arc<Health>,
-        registry: &Registry,
-    ) -> Result<Self, StartError> {
-        Self::load_with_webhooks(setup, tokens, BTreeMap::new(), health, registry).await
-    }
-
-    /// Like [`Self::load_with_tokens`], and also reads the secrets of HTTP groups. `webhooks` has their names, each with
-    /// its value from the configuration, if it has one.
-    pub async fn load_with_webhooks(
-        setup: Setup,
-        tokens: ConfiguredTokens,
-        webhooks: BTreeMap<String, Option<Secret>>,
-        health: Arc<Health>,
-        registry: &Registry,
-    ) -> Result<Self, StartError> {
         let Setup { source, configured, start_timeout, overlap } = setup;
         let metrics = Metrics::register(registry)?;
+        let named = configured.named();
         let ids = SecretName::ALL.map(SecretId::Node);
         let [api_id, pepper_id, repl_id] = &ids;
         let (api_token, pepper, repl_token) = tokio::join!(
@@ -148,7 +135,7 @@ impl Secrets {
                 "secret cannot be read; /internal/ stays closed until it is available");
         }
         // The source has had its time to come up, and a node needs no named token to start.
-        let named = resolve_named(source.as_ref(), SecretId::of_named(tokens.named, webhooks), &metrics).await;
+        let named = resolve_named(source.as_ref(), named, &metrics).await;
         if let Some(source) = &source {
             named.iter().for_each(|(id, resolved)| warn_if_missing(&**source, id, resolved));
         }
@@ -158,7 +145,7 @@ impl Secrets {
         // The pepper may not change while a node runs.
         let mut fixed = BTreeMap::from_iter(value(pepper).map(|pepper| (pepper_id, pepper)));
         let watched: Vec<_> = [(api_id, api_token), (repl_id, repl_token)].into_iter().chain(named).collect();
-        let claims = Arc::new(Claims::new(tokens.read_only, overlap, &watched));
+        let claims = Arc::new(Claims::new(configured.read_token, overlap, &watched));
         match &source {
             None => {
                 for (id, resolved) in watched {
@@ -214,6 +201,7 @@ impl Secrets {
             tasks: Mutex::default(),
         };
         secrets.show();
+        secrets.follow_webhook_headers(&configured.webhook_headers).await;
         Ok(secrets)
     }
 
@@ -381,7 +369,7 @@ async fn log_out(source: &dyn Source) {
 }
 
 fn warn_if_missing(source: &dyn Source, id: &SecretId, resolved: &Resolved) {
-    let (source, instead) = (id.describe(source), id.variable());
+    let (source, instead) = (source.describe(id), id.variable());
     let user = if id.is_of_group() { "HTTP group" } else { "API token" };
     match resolved {
         Resolved::Value(..) => {}
@@ -404,7 +392,7 @@ fn value(resolved: Resolved) -> Option<Secret> {
 
 fn refusal(source: &dyn Source, api_token: Resolved, tried: Duration) -> StartError {
     let name = SecretName::ApiToken;
-    let source_name = source.describe(name);
+    let source_name = source.describe(&name.into());
     match api_token {
         Resolved::Unknown(error) => StartError::NoAnswer { name, source_name, error, tried_secs: tried.as_secs() },
         Resolved::Value(..) | Resolved::Absent => StartError::NoValue { name, source_name },

@@ -304,7 +304,7 @@ impl Slot {
         let before = std::mem::replace(&mut *self.failing.lock(), true);
         self.metrics.stale(name, true);
         if !before {
-            let source = name.describe(&*self.source);
+            let source = self.source.describe(name);
             warn!(secret = %name, %source, error = why, remedy, "secret cannot be read; keeping the last valid value");
         }
         (self.trouble)(name, Some(self.trouble_text(summary)));

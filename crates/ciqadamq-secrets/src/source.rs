@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{Secret, SecretName};
+use ciqadamq_core::Secret;
 
 use crate::error::ReadError;
+use crate::id::SecretId;
 
 /// The result of reading a secret.
 #[derive(Debug, Clone)]
@@ -34,40 +35,10 @@ pub struct Pace {
 #[async_trait]
 pub trait Source: Send + Sync {
     /// Reads a secret.
-    async fn read(&self, name: SecretName) -> Result<Found, ReadError>;
+    async fn read(&self, id: &SecretId) -> Result<Found, ReadError>;
 
     /// Describes a secret's location for an operator: the kind of source, its address and the secret's name there.
-    fn describe(&self, name: SecretName) -> String;
-
-    /// Reads the named API token `name`. By default, the source has none.
-    async fn read_token(&self, _name: &str) -> Result<Found, ReadError> {
-        Ok(Found::Absent)
-    }
-
-    /// Like [`Self::describe`], for a named API token.
-    fn describe_token(&self, _name: &str) -> String {
-        self.kind().into()
-    }
-
-    /// Reads the secret of the HTTP group `name`. By default, the source has none.
-    async fn read_webhook(&self, _name: &str) -> Result<Found, ReadError> {
-        Ok(Found::Absent)
-    }
-
-    /// Like [`Self::describe`], for the secret of an HTTP group.
-    fn describe_webhook(&self, _name: &str) -> String {
-        self.kind().into()
-    }
-
-    /// Reads the extra headers of the HTTP group `name`. By default, the source has none.
-    async fn read_webhook_headers(&self, _name: &str) -> Result<Found, ReadError> {
-        Ok(Found::Absent)
-    }
-
-    /// Like [`Self::describe`], for the headers of an HTTP group.
-    fn describe_webhook_headers(&self, _name: &str) -> String {
-        self.kind().into()
-    }
+    fn describe(&self, id: &SecretId) -> String;
 
     /// The kind of source, for unauthenticated responses.
     fn kind(&self) -> &'static str;

@@ -103,7 +103,7 @@ async fn insist(source: &dyn Source, name: &SecretId, budget: Duration, metrics:
         }
         if !said {
             said = true;
-            let source = name.describe(source);
+            let source = source.describe(name);
             warn!(secret = %name, %source, %error, budget_secs = budget.as_secs(), "secret cannot be read yet; trying again");
         }
         tokio::time::sleep(wait).await;
@@ -152,7 +152,7 @@ pub(crate) async fn resolve(
         }
         (Ok(Found::Absent), None) => Resolved::Absent,
         (Err(error), Some(secret)) => {
-            let (source, remedy) = (name.describe(&**source), error.remedy());
+            let (source, remedy) = (source.describe(name), error.remedy());
             warn!(secret = %name, %source, %error, remedy, instead = name.variable(), "secret cannot be read; the configured value is used");
             Resolved::Value(secret, Origin::Substitute(error))
         }

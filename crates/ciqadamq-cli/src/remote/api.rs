@@ -212,7 +212,7 @@ fn local_token(local: &Config, name: SecretName) -> Result<Option<Secret>, Failu
     let setup = settings::secrets(local).map_err(|error| wrong(&error))?;
     let Some(source) = setup.source else { return Ok(configured.or(setup.configured.api_token)) };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| wrong(&error))?;
-    let found = runtime.block_on(source.read(name));
+    let found = runtime.block_on(source.read(&name.into()));
     if let Err(error) = runtime.block_on(source.log_out()) {
         eprintln!("warning: this command's vault token stays valid until it expires: the vault {error}");
     }
@@ -221,11 +221,11 @@ fn local_token(local: &Config, name: SecretName) -> Result<Option<Secret>, Failu
         (_, Some(configured)) => Ok(Some(configured)),
         (Ok(Found::Absent), None) if name == SecretName::ReplToken => local_token(local, SecretName::ApiToken),
         (Ok(Found::Absent), None) => {
-            let place = source.describe(name);
+            let place = source.describe(&name.into());
             Err(Failure::Usage(format!("{kind} token: not found in {place}; use --token-file")))
         }
         (Err(error), None) => {
-            let place = source.describe(name);
+            let place = source.describe(&name.into());
             Err(Failure::Unreachable(format!("{kind} token: {place} {error}; {}", error.remedy())))
         }
     }

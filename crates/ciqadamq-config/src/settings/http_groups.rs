@@ -22,7 +22,7 @@ pub fn http_backends(config: &Config) -> anyhow::Result<Vec<Backend>> {
 }
 
 /// The name of each group, with the secret that the file or the environment gives it.
-pub fn webhook_secrets(config: &Config) -> BTreeMap<String, Option<Secret>> {
+pub(super) fn webhook_secrets(config: &Config) -> BTreeMap<String, Option<Secret>> {
     config.http_groups.iter().map(|(name, group)| (name.clone(), group.secret.clone())).collect()
 }
 

@@ -16,10 +16,16 @@ pub fn source(
     poll: Duration,
     refusal_file: Option<PathBuf>,
 ) -> Result<Arc<dyn Source>, SetupError> {
-    Ok(Arc::new(Vault::new(vault_config(config, address, timeout, poll))?.with_refusal_file(refusal_file)))
+    Ok(Arc::new(Vault::new(vault_config(config, address, timeout, poll, refusal_file))?))
 }
 
-fn vault_config(config: &Config, address: String, timeout: Duration, poll: Duration) -> VaultConfig {
+fn vault_config(
+    config: &Config,
+    address: String,
+    timeout: Duration,
+    poll: Duration,
+    refusal_file: Option<PathBuf>,
+) -> VaultConfig {
     let vault = &config.secrets.vault;
     let given = |value: &Option<Secret>, file: &Option<PathBuf>| match (value, file) {
         (Some(value), _) => Some(Credential::Value(value.clone())),
@@ -52,5 +58,6 @@ fn vault_config(config: &Config, address: String, timeout: Duration, poll: Durat
         timeout,
         poll,
         ca_file: config.secrets.ca_file.clone(),
+        refusal_file,
     }
 }

@@ -59,7 +59,7 @@ impl Secrets {
     }
 
     /// Starts or ends the polling of these groups' headers, and leaves other groups as they are. It waits for one attempt
-    /// to read the new ones. Call it at the start and at each reload, one call at a time.
+    /// to read the new ones. Call it at each reload, one call at a time.
     pub async fn follow_webhook_headers(&self, groups: &BTreeMap<String, ConfiguredHeaders>) {
         let Some(source) = &self.source else { return };
         let mut new = SecretId::of_headers(groups);

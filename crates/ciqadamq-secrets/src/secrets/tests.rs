@@ -9,13 +9,14 @@ struct Told(Mutex<BTreeMap<SecretName, &'static str>>);
 
 #[async_trait]
 impl Source for Told {
-    async fn read(&self, name: SecretName) -> Result<Found, ReadError> {
-        Ok(match self.0.lock().get(&name) {
+    async fn read(&self, id: &SecretId) -> Result<Found, ReadError> {
+        let SecretId::Node(name) = id else { return Ok(Found::Absent) };
+        Ok(match self.0.lock().get(name) {
             Some(value) => Found::Value { secret: Secret::new(*value), version: None },
             None => Found::Absent,
         })
     }
-    fn describe(&self, _: SecretName) -> String {
+    fn describe(&self, _: &SecretId) -> String {
         "told".into()
     }
     fn kind(&self) -> &'static str {

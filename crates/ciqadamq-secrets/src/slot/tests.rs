@@ -26,7 +26,7 @@ struct Fake {
 
 #[async_trait]
 impl Source for Fake {
-    async fn read(&self, _: SecretName) -> Result<Found, ReadError> {
+    async fn read(&self, _: &SecretId) -> Result<Found, ReadError> {
         self.asked.fetch_add(1, Ordering::SeqCst);
         let at_once = self.at_once.fetch_add(1, Ordering::SeqCst) + 1;
         self.most_at_once.fetch_max(at_once, Ordering::SeqCst);
@@ -37,7 +37,7 @@ impl Source for Fake {
         self.at_once.fetch_sub(1, Ordering::SeqCst);
         answer
     }
-    fn describe(&self, _: SecretName) -> String {
+    fn describe(&self, _: &SecretId) -> String {
         "fake".into()
     }
     fn kind(&self) -> &'static str {

@@ -31,6 +31,8 @@ pub struct VaultConfig {
     pub poll: Duration,
     /// A PEM file with the authority that signs the vault's certificate.
     pub ca_file: Option<PathBuf>,
+    /// Records refused AppRole logins, so that a restarted process does not repeat them.
+    pub refusal_file: Option<PathBuf>,
 }
 
 impl VaultConfig {

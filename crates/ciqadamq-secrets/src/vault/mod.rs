@@ -9,7 +9,6 @@ mod config;
 mod mount;
 mod session;
 
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -18,13 +17,12 @@ use ciqadamq_core::Secret;
 use serde::Deserialize;
 use vaultrs::api::{kv1::requests::GetSecretRequest, kv2::requests::ReadSecretRequest};
 
-use crate::backend::Backend;
 use crate::error::{NOT_KV_1, NOT_KV_2, ReadError};
 use crate::http::{Answer, SetupError};
 use crate::hyperion::AT_LEAST;
 use crate::id::SecretId;
 use crate::json::{Field, Fields, parse};
-use crate::source::{Found, Pace};
+use crate::source::{Found, Pace, Source};
 use crate::value::BadValue;
 
 use call::Api;
@@ -47,14 +45,8 @@ impl Vault {
     /// A client of the vault; nothing is sent yet.
     pub fn new(config: VaultConfig) -> Result<Self, SetupError> {
         let api = Api::new(&config)?;
-        let session = Session::new(config.login.clone());
+        let session = Session::new(config.login.clone(), config.refusal_file.clone());
         Ok(Self { config, api, session, is_version_confirmed: AtomicBool::new(false) })
-    }
-
-    /// Records refused AppRole logins in `file`, so that a restarted process does not repeat them.
-    pub fn with_refusal_file(mut self, file: Option<PathBuf>) -> Self {
-        self.session.refusal.file = file;
-        self
     }
 
     /// Reads a secret. If the token is refused and another is available, it retries once.
@@ -101,14 +93,14 @@ impl Vault {
 }
 
 #[async_trait]
-impl Backend for Vault {
-    async fn fetch(&self, id: SecretId) -> Result<Found, ReadError> {
+impl Source for Vault {
+    async fn read(&self, id: &SecretId) -> Result<Found, ReadError> {
         // The timeout covers the login, the read and the retry.
         let timeout = self.config.timeout;
-        tokio::time::timeout(timeout, self.read_in_time(&id)).await.unwrap_or(Err(ReadError::Timeout(timeout)))
+        tokio::time::timeout(timeout, self.read_in_time(id)).await.unwrap_or(Err(ReadError::Timeout(timeout)))
     }
 
-    fn place(&self, id: &SecretId) -> String {
+    fn describe(&self, id: &SecretId) -> String {
         let Self { config, api, .. } = self;
         let namespace = config.namespace.as_deref().map(|n| format!(", namespace {n}")).unwrap_or_default();
         let (mount, path, field) = (&config.mount, config.path(id), config.field(id));

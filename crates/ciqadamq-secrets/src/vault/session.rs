@@ -1,5 +1,6 @@
 //! Obtains, renews and replaces the node's own token for the vault.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::Secret;
@@ -61,17 +62,17 @@ impl Lease {
 
 pub(super) struct Session {
     login: Login,
-    pub(super) refusal: LastRefusal,
+    refusal: LastRefusal,
     /// Held during a login, because all concurrent readers need its token.
     lease: Mutex<Option<Lease>>,
     renewal_problem: parking_lot::Mutex<Option<&'static str>>,
 }
 
 impl Session {
-    pub(super) fn new(login: Login) -> Self {
+    pub(super) fn new(login: Login, refusal_file: Option<PathBuf>) -> Self {
         Self {
             login,
-            refusal: LastRefusal::default(),
+            refusal: LastRefusal::new(refusal_file),
             lease: Mutex::new(None),
             renewal_problem: parking_lot::Mutex::default(),
         }

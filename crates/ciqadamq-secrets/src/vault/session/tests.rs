@@ -49,6 +49,7 @@ async fn vault(answers: Vec<Canned>) -> Rig {
         timeout: Duration::from_secs(10),
         poll: Duration::from_secs(30),
         ca_file: None,
+        refusal_file: None,
     };
     Rig { asked, api: Api::new(&config).unwrap() }
 }
@@ -64,7 +65,7 @@ const FORBIDDEN: Canned = (403, "", "{}");
 #[tokio::test]
 async fn a_token_that_could_not_be_looked_up_is_looked_up_again() {
     let vault = vault(vec![(503, "", "{}"), (200, "", "<html>"), MONTH, RENEWED]).await;
-    let session = Session::new(token());
+    let session = Session::new(token(), None);
     for _ in 0..2 {
         assert_eq!(session.upkeep(&vault.api).await, Some(UPKEEP_AGAIN));
     }
@@ -78,7 +79,7 @@ async fn a_token_that_could_not_be_looked_up_is_looked_up_again() {
 #[tokio::test]
 async fn a_token_that_may_not_renew_itself_is_reported_until_it_may() {
     let vault = vault(vec![FORBIDDEN, FORBIDDEN, MONTH, FORBIDDEN, FORBIDDEN, RENEWED]).await;
-    let session = Session::new(token());
+    let session = Session::new(token(), None);
     for problem in [Some(RENEWAL_FORBIDDEN), Some(RENEWAL_FORBIDDEN), None] {
         assert_eq!(session.upkeep(&vault.api).await, Some(UPKEEP.1));
         assert_eq!(session.renewal_problem(), problem);
@@ -94,7 +95,7 @@ async fn upkeep_honours_retry_after() {
         (429, "", ""),
     ];
     let vault = vault(answers).await;
-    let session = Session::new(token());
+    let session = Session::new(token(), None);
     for secs in [17, 5, 300, 60] {
         assert_eq!(session.upkeep(&vault.api).await, Some(Duration::from_secs(secs)));
     }
