@@ -63,7 +63,7 @@ impl Node<'_> {
             broker.register_store(storage, self.retained_by(), metrics).await.context("ciqadamq-session-store")?;
         let mut dropped = None;
         if self.starts("ciqadamq-metrics") {
-            dropped = Some(ciqadamq_metrics::register_counting(scx, metrics).await.context("ciqadamq-metrics")?);
+            dropped = Some(ciqadamq_metrics::register(scx, metrics).await.context("ciqadamq-metrics")?);
         }
         if self.starts("ciqadamq-user-store") {
             ciqadamq_user_store::register(scx, &self.users).await.context("ciqadamq-user-store")?;

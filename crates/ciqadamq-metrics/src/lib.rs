@@ -9,4 +9,4 @@ mod hooks;
 mod plugin;
 
 pub use hooks::PRIORITY;
-pub use plugin::{register, register_counting};
+pub use plugin::register;

@@ -17,12 +17,9 @@ use crate::hooks::{self, Counters};
 const NAME: &str = env!("CARGO_PKG_NAME");
 
 /// Registers and starts the plugin; its metrics go to `registry`.
-pub async fn register(scx: &ServerContext, registry: &Registry) -> Result<()> {
-    register_counting(scx, registry).await.map(drop)
-}
-
-/// Like [`register`]. Returns `ciqadamq_messages_dropped_total`, for code that drops messages without firing a hook.
-pub async fn register_counting(scx: &ServerContext, registry: &Registry) -> Result<IntCounterVec> {
+///
+/// Returns `ciqadamq_messages_dropped_total`, for code that drops messages without firing a hook.
+pub async fn register(scx: &ServerContext, registry: &Registry) -> Result<IntCounterVec> {
     let counters = Arc::new(Counters::new(registry)?);
     let dropped = counters.dropped.clone();
     registry.register(Box::new(EngineGauges::new(scx.clone())?))?;
