@@ -14,7 +14,7 @@ use ciqadamq_core::{
     UserDirectory as _,
 };
 use ciqadamq_gate::Gate;
-use ciqadamq_session_log::{Durability, LogOptions, SessionLog};
+use ciqadamq_session_log::{Durability, LogConfig, SessionLog};
 use ciqadamq_session_store::OldStore;
 use ciqadamq_user_store::{ReplicatedUsers, StoreConfig, UserStore};
 use prometheus::Registry;
@@ -118,18 +118,17 @@ async fn open_sessions(
     voters: &[NodeId],
     health: Arc<Health>,
 ) -> anyhow::Result<(Arc<SessionLog>, Option<OldStore>)> {
-    let (settings, expiry) =
-        (settings::session_log(config), Duration::from_secs(config.mqtt.message_expiry_secs.into()));
-    let mut options = LogOptions::default();
-    options.version_max = config.cluster.version_max;
-    options.settings = Some(settings::cluster_settings(config));
-    options.memory_bytes = ciqadamq_config::memory_limit(config).unwrap_or(u64::MAX);
-    options.erase_within = Duration::from_secs(config.mqtt.erase_within_secs.into());
-    options.is_only_member = voters == [settings.node];
+    let settings = settings::session_log(config);
+    let settings = LogConfig {
+        memory_bytes: ciqadamq_config::memory_limit(config).unwrap_or(u64::MAX),
+        is_only_member: voters == [settings.node],
+        ..settings
+    };
+    let expiry = Duration::from_secs(config.mqtt.message_expiry_secs.into());
     let opening = tokio::task::spawn_blocking(move || {
         let old_dir = settings.path.parent().filter(|_| settings.durability != Durability::Memory);
         let old = old_dir.map(|dir| OldStore::open(dir, settings.node, expiry, &health)).transpose()?.flatten();
-        Ok((SessionLog::open_with(settings, options, health)?, old))
+        Ok((SessionLog::open(settings, health)?, old))
     });
     opening.await?
 }

@@ -132,7 +132,7 @@ impl Flush {
 impl Replica {
     pub(crate) fn new(env: Arc<Env>, log: Arc<SessionLog>) -> Self {
         let (mailboxes, logins, waiters, unawaited, limits_reached) = Default::default();
-        let pending_bytes_max = PENDING_BYTES_MAX.min(log.options().memory_bytes / PENDING_MEMORY_DIVISOR) as usize;
+        let pending_bytes_max = PENDING_BYTES_MAX.min(log.config().memory_bytes / PENDING_MEMORY_DIVISOR) as usize;
         let mut node = Node::new(log.process(), NodeConfig { pending_bytes_max, retry_millis: RETRY_MILLIS });
         node.take_turns(TURNS_FROM_BYTES);
         let inner = Inner { node, mailboxes, logins, waiters, unawaited, limits_reached, sync_until: 0 };

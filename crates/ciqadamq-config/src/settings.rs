@@ -167,6 +167,9 @@ pub fn session_log(config: &Config) -> LogConfig {
         },
         flush_every: Duration::from_secs(mqtt.msg_flush_secs.into()),
         checkpoint_bytes: mqtt.checkpoint_bytes,
+        version_max: config.cluster.version_max,
+        settings: cluster_settings(config),
+        erase_within: Duration::from_secs(mqtt.erase_within_secs.into()),
         ..LogConfig::new(config.cluster.node_id.into(), config.db.data_dir().join("sessions/raft"), limits)
     }
 }

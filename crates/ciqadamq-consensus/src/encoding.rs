@@ -6,7 +6,6 @@ use thiserror::Error;
 
 /// Why a value was not encoded or decoded. The text continues a sentence that names the value.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum EncodingError {
     /// There are no bytes.
     #[error("is empty")]
@@ -28,12 +27,12 @@ pub enum EncodingError {
 }
 
 /// Encodes a value after its version.
-pub fn to_bytes<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, EncodingError> {
+pub fn encode<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, EncodingError> {
     Ok(postcard::to_stdvec(&(version, value))?)
 }
 
 /// Decodes a value of this version.
-pub fn from_bytes<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, EncodingError> {
+pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, EncodingError> {
     let (&found, rest) = bytes.split_first().ok_or(EncodingError::Empty)?;
     if found != version {
         return Err(EncodingError::Version { found, expected: version });
@@ -42,14 +41,4 @@ pub fn from_bytes<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, E
         (value, []) => Ok(value),
         _ => Err(EncodingError::TrailingBytes),
     }
-}
-
-/// Like [`to_bytes`], with the error as text.
-pub fn encode<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, String> {
-    to_bytes(version, value).map_err(|error| error.to_string())
-}
-
-/// Like [`from_bytes`], with the error as text.
-pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, String> {
-    from_bytes(version, bytes).map_err(|error| error.to_string())
 }

@@ -18,7 +18,7 @@ mod view;
 pub mod wire;
 
 use ciqadamq_core::NodeId;
-pub use encoding::{EncodingError, decode, encode, from_bytes, to_bytes};
+pub use encoding::{EncodingError, decode, encode};
 pub use members::{CAUGHT_UP_WITHIN, Incarnation, Member, Membership, is_quorum, matched_index};
 pub use metrics::RaftGauges;
 use openraft::{Entry, RaftTypeConfig};

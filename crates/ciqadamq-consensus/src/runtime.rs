@@ -19,7 +19,6 @@ pub type RaftRuntime = openraft::TokioRuntime;
 
 /// A protection against a faulty node. The simulation turns each off to show that it would notice its absence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Safeguard {
     /// A node that may have forgotten entries withholds its vote.
     WithheldVote,

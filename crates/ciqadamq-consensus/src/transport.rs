@@ -73,7 +73,7 @@ impl Transport {
 
     /// Encodes a call for a [`ciqadamq_core::CallStream`].
     pub fn envelope<R: Request>(&self, to: Option<(NodeId, Incarnation)>, call: R) -> Result<Vec<u8>, PeerError> {
-        encode(R::VERSION, &Envelope { from: self.me, to, call }).map_err(PeerError::Refused)
+        encode(R::VERSION, &Envelope { from: self.me, to, call }).map_err(|error| PeerError::Refused(error.to_string()))
     }
 }
 

@@ -1,6 +1,5 @@
 //! The access to the log that backup and restore need.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use async_trait::async_trait;
@@ -19,28 +18,21 @@ pub trait Commits: Send + Sync {
     async fn commit(&self, commands: Vec<Command>) -> io::Result<()>;
 
     /// Like [`Self::commit`], for the commands of cluster version 3. Fails while an earlier version is in force.
-    async fn commit_operations(&self, _operations: Vec<Operation>) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
+    async fn commit_operations(&self, operations: Vec<Operation>) -> io::Result<()>;
 
     /// Ends the sessions that bridges have made for their queues, if the state has no others and those queues are
     /// empty. The bridges create them again after a second, so a restore must begin within that time.
-    async fn end_idle_bridges(&self) -> io::Result<()> {
-        Ok(())
-    }
+    async fn end_idle_bridges(&self) -> io::Result<()>;
 
     /// Makes the nodes that respond refuse logins for some seconds, or until a restore has begun.
-    async fn pause_logins(&self) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
+    async fn pause_logins(&self) -> io::Result<()>;
 
     /// Ends the sessions with these Client Identifiers, without their Wills.
-    async fn end_sessions(&self, _client_ids: &[Box<str>]) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
+    async fn end_sessions(&self, client_ids: &[Box<str>]) -> io::Result<()>;
 }
 
-/// The content that a copy of the replica refers to.
+/// The content that a copy of the replica refers to. It has no handle for each message, because those would take as much
+/// memory as the replica.
 pub struct CapturedPayloads(Payloads);
 
 impl CapturedPayloads {
@@ -51,15 +43,8 @@ impl CapturedPayloads {
 }
 
 impl SessionLog {
-    /// A copy of the replica at one index, and handles to its content. Blocks, but entries do not wait for it.
-    pub fn capture(&self) -> io::Result<(State, BTreeMap<PayloadId, Payload>)> {
-        let (.., snapshot, payloads) = self.group.replica.copy();
-        Ok((snapshot.into_state(), payloads.into_live().collect()))
-    }
-
-    /// Like [`Self::capture`], but creates no handle for each message. The handles would take as much memory as the
-    /// replica.
-    pub fn capture_shared(&self) -> (State, CapturedPayloads) {
+    /// A copy of the replica at one index, and its content. Blocks, but entries do not wait for it.
+    pub fn capture(&self) -> (State, CapturedPayloads) {
         let (.., snapshot, payloads) = self.group.replica.copy();
         (snapshot.into_state(), CapturedPayloads(payloads))
     }

@@ -29,7 +29,7 @@ impl Bookmark {
     /// Finds the payload where it is now. Hold the result for one read only.
     ///
     /// Returns `None` once a snapshot has replaced the state. A released payload is also gone if it is damaged, or if
-    /// [`crate::LogOptions::erase_within`] allows no longer wait.
+    /// [`crate::LogConfig::erase_within`] allows no longer wait.
     pub fn payload(&self) -> Option<Payload> {
         self.replica.upgrade()?.payloads.read().bookmarked(self.id, self.serial)
     }

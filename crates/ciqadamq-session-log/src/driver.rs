@@ -1,23 +1,13 @@
 //! The interface to the program that proposes changes and acts on their effects.
 
-use ciqadamq_session_state::{Change, Effects, OfflineNotices, Record, State, StreamNotice};
+use ciqadamq_session_state::{Change, Effects, OfflineNotices, State, StreamNotice};
 
-/// Records for the leader.
+/// A batch of changes for the leader.
 #[derive(Debug, Default)]
-pub struct Batch {
-    /// May be empty.
-    pub records: Vec<Record>,
-    /// Whether a single node syncs them before it applies them. A cluster always does.
-    pub needs_sync: bool,
-}
-
-/// A [`Batch`] whose records name the sessions that they are meant for.
-#[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Changes {
     /// May be empty.
     pub changes: Vec<Change>,
-    /// See [`Batch::needs_sync`].
+    /// Whether a single node syncs them before it applies them. A cluster always does.
     pub needs_sync: bool,
     /// Whether a client cannot go on before the commit, so that the batch must not wait for further changes.
     pub is_urgent: bool,
@@ -33,32 +23,15 @@ impl Changes {
     }
 }
 
-impl From<Batch> for Changes {
-    fn from(batch: Batch) -> Self {
-        Self::new(batch.records.into_iter().map(Into::into).collect(), batch.needs_sync)
-    }
-}
-
-impl From<Changes> for Batch {
-    fn from(Changes { changes, needs_sync, .. }: Changes) -> Self {
-        Self { records: changes.iter().filter_map(Change::record).cloned().collect(), needs_sync }
-    }
-}
-
 /// The source of proposals and the consumer of effects. A driver must not block. In the lock order, its locks come
 /// after the lock of the state.
 pub trait Driver: Send + Sync {
-    /// The next records: up to `bytes_max`, or a single larger one. Called after [`crate::SessionLog::wake`], after an
+    /// The next changes: up to `bytes_max`, or a single larger one. Called after [`crate::SessionLog::wake`], after an
     /// apply and every 100 ms, but only while there is a leader. Between distant nodes, earlier batches may still be
     /// on their way; they reach the log first.
-    fn poll_records(&self, state: &State, bytes_max: usize) -> Batch;
+    fn poll_changes(&self, state: &State, bytes_max: usize) -> Changes;
 
-    /// The log calls this in place of [`Self::poll_records`]. Implement it so that replicas can check identities.
-    fn poll_changes(&self, state: &State, bytes_max: usize) -> Changes {
-        self.poll_records(state, bytes_max).into()
-    }
-
-    /// The records that have not been applied may be lost, and must be polled again.
+    /// The changes that have not been applied may be lost, and must be polled again.
     fn retry(&self);
 
     /// An entry was applied. The state is write-locked, and both stored and released payloads are readable.

@@ -12,7 +12,6 @@ use crate::{LogConfig, OpenError};
 
 /// What a store holds that can be trusted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Findings {
     /// One description for each damaged file. Empty if the store is intact.
     pub damage: Vec<String>,

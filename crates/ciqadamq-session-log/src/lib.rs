@@ -31,8 +31,8 @@ pub use bookmark::Bookmark;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub use ciqadamq_consensus::simulation;
-pub use config::{ClusterDeps, DiskHook, Durability, LogConfig, LogOptions, Policies, WallClock};
-pub use driver::{Batch, Changes, Driver};
+pub use config::{ClusterDeps, DiskHook, Durability, LogConfig, WallClock};
+pub use driver::{Changes, Driver};
 pub use error::{Fault, OpenError};
 pub use lease::Availability;
 pub use log::{LogStatus, SessionLog};

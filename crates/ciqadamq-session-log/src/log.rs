@@ -17,9 +17,7 @@ use tokio::time::Instant;
 use crate::copies::{CLUSTER_WAIT_MAX, WAIT_MAX};
 use crate::group::Group;
 use crate::rewinds::Rewind;
-use crate::{
-    Availability, ClusterDeps, Driver, Durability, Fault, LogConfig, LogOptions, OpenError, Payload, Policies,
-};
+use crate::{Availability, ClusterDeps, Driver, Durability, Fault, LogConfig, OpenError, Payload};
 
 /// The time limit of [`SessionLog::settled`]. It is longer than it takes to detect the loss of the quorum.
 const SETTLE_WITHIN: Duration = Duration::from_secs(7);
@@ -49,19 +47,13 @@ impl SessionLog {
     /// In a cluster, a store with a damaged log or checkpoint is renamed to `NAME.corrupt-TIME`, reported as
     /// `session-store-damage` and replaced by an empty one. On a single node it is an error; see [`crate::inspect`].
     pub fn open(config: LogConfig, health: Arc<Health>) -> Result<Arc<Self>, OpenError> {
-        Self::open_with(config, LogOptions::default(), health)
-    }
-
-    /// Like [`Self::open`], with further settings.
-    pub fn open_with(config: LogConfig, options: LogOptions, health: Arc<Health>) -> Result<Arc<Self>, OpenError> {
         if config.checkpoint_bytes < 65_536 {
             return Err(OpenError::Config("checkpoint_bytes must be at least 65536"));
         }
         if config.flush_every.is_zero() {
             return Err(OpenError::Config("flush_every is 0; use durability fsync"));
         }
-        let group =
-            Group::open(config.clone(), options, health).map_err(|error| OpenError::new(&config.path, error))?;
+        let group = Group::open(config.clone(), health).map_err(|error| OpenError::new(&config.path, error))?;
         Ok(Arc::new(Self { group: Arc::new(group), tasks: Mutex::default() }))
     }
 
@@ -116,26 +108,8 @@ impl SessionLog {
         &self.group.config
     }
 
-    /// The options that it was opened with.
-    pub fn options(&self) -> &LogOptions {
-        &self.group.options
-    }
-
-    /// This node's policies. [`State::policy`] has those in force, which are the leader's.
-    pub fn policies(&self) -> Arc<Policies> {
-        Arc::new(Policies::of(&self.settings()))
-    }
-
-    /// Changes this node's policies. A leader puts the change in force with its next entry.
-    pub fn change_policies(&self, change: impl FnOnce(&mut Policies)) {
-        self.change_settings(|settings| {
-            let mut policies = Policies::of(settings);
-            change(&mut policies);
-            policies.apply_to(settings);
-        });
-    }
-
-    /// The settings that this node writes into the log while it leads. This replaces [`Self::policies`].
+    /// The settings that this node writes into the log while it leads. The state has those in force, which are the
+    /// leader's.
     pub fn settings(&self) -> Arc<ClusterSettings> {
         self.group.settings()
     }
@@ -207,7 +181,7 @@ impl SessionLog {
         self.group.replica.report_mismatch(node);
     }
 
-    /// Asks for a call to [`Driver::poll_records`].
+    /// Asks for a call to [`Driver::poll_changes`].
     pub fn wake(&self) {
         self.group.replica.poll.notify_one();
     }

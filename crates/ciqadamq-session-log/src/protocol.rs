@@ -2,6 +2,7 @@
 //!
 //! A new call goes at the end of its enum. A node of the previous release refuses it, and the caller must work without it.
 
+use std::io;
 use std::time::Duration;
 
 use ciqadamq_consensus::runtime::{blocking, random};
@@ -182,8 +183,8 @@ impl Link {
         if size <= PART_BYTES {
             return transport.call(node, incarnation, call, limit(size)).await;
         }
-        let encoded = blocking(move || Ok(encode(Call::VERSION, &call))).await;
-        let bytes = encoded.unwrap_or_else(|error| Err(error.to_string())).map_err(PeerError::Refused)?;
+        let encoded = blocking(move || encode(Call::VERSION, &call).map_err(io::Error::other)).await;
+        let bytes = encoded.map_err(|error| PeerError::Refused(error.to_string()))?;
         let (transfer, total, mut offset, mut reply) = (random(), bytes.len() as u64, 0, Reply::Done);
         for part in bytes.chunks(PART_BYTES) {
             let call = Call::Part { transfer, offset, total, bytes: part.into() };

@@ -15,7 +15,6 @@ use crate::disk::LowSpace;
 
 /// Why a [`UserStore`](crate::UserStore) did not open. Nothing on the disk was emptied or replaced.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum OpenError {
     /// A setting is out of its range.
     #[error("user store: {0}")]

@@ -31,7 +31,7 @@ impl Backup {
         let (log, directory, logs_retained) = (deps.log.clone(), deps.directory.clone(), deps.logs_retained);
         deps.commits.catch_up().await?;
         ensure!(!Usage::current().has_memory_alarm, ALARM);
-        let (state, payloads) = spawn_blocking(move || log.capture_shared()).await?;
+        let (state, payloads) = spawn_blocking(move || log.capture()).await?;
         ensure!(!state.is_restoring(), "a restore is not complete; finish it first");
         // Read the users after the state, so that they are at least as new as every login in it.
         directory.up_to_date().await?;

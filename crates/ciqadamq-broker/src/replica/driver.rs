@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ciqadamq_session_log::{Batch, Changes, Driver};
+use ciqadamq_session_log::{Changes, Driver};
 use ciqadamq_session_state::{
     Audience, Change, CloseReason, DiscardCause, Effect, Effects, Event, Feature, Message, Node, Notice,
     OfflineNotices, Process, Refusal, Reply, State, StreamNotice, SyncNeed, UserEvent,
@@ -19,10 +19,6 @@ use crate::replica::content::Stored;
 use crate::replica::{notices, streams};
 
 impl Driver for Replica {
-    fn poll_records(&self, state: &State, bytes_max: usize) -> Batch {
-        self.poll_changes(state, bytes_max).into()
-    }
-
     fn poll_changes(&self, state: &State, bytes_max: usize) -> Changes {
         let mut inner = self.inner.lock();
         if !self.schedule.take() {

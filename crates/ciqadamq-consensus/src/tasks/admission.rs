@@ -7,7 +7,6 @@ use crate::leadership::Vote;
 
 /// Why a node takes no entries or snapshot from a leader. The request has had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum Refusal {
     /// One of the two gives way once a majority has decided.
     #[error("this node has committed entries that the leader lacks")]

@@ -1,4 +1,4 @@
-//! Keeps [`crate::LogOptions::erase_within`]: asks for a checkpoint, a purge and compaction when sizes alone would not.
+//! Keeps [`crate::LogConfig::erase_within`]: asks for a checkpoint, a purge and compaction when sizes alone would not.
 //!
 //! Each node has a *turn* at fixed log times, twice within the limit. A turn starts a *pass*, which removes all that has
 //! ended before it, and has until the next turn for that. Nothing about a pass is stored. A start repeats the pass of the
@@ -99,7 +99,7 @@ struct Progress {
 impl Group {
     /// Starts or continues a pass. The caller holds `checkpointing`.
     pub(super) async fn erase(self: &Arc<Self>, store: &Arc<Store>, erasure: &mut Erasure) -> Demands {
-        let period = self.options.erase_within / 2;
+        let period = self.config.erase_within / 2;
         if period.is_zero() || store.disk.is_none() {
             return Demands::default();
         }
@@ -171,7 +171,7 @@ impl Group {
     }
 
     fn drain_time(&self) -> Duration {
-        let period = self.options.erase_within / 2;
+        let period = self.config.erase_within / 2;
         DRAIN_MAX.min(period / 4)
     }
 

@@ -189,7 +189,7 @@ impl Group {
         self.replica.lease.exclude();
         self.repeat(move |group| group.move_store(&reason)).await;
         self.repeat(|group| {
-            let (store, image) = Store::open(&group.config, opening(&group.config, &group.options))?;
+            let (store, image) = Store::open(&group.config, opening(&group.config))?;
             *group.store.write() = store;
             group.replica.install(image);
             let mut contacts = group.contacts.lock();

@@ -145,7 +145,7 @@ impl Group {
 
     /// Whether payloads should move from memory to segments. That happens long before a checkpoint is due.
     pub(super) fn needs_flush(&self, store: &Store) -> bool {
-        let by_memory = (self.options.memory_bytes / UNFLUSHED_MEMORY_DIVISOR).clamp(FLUSH_BYTES_MIN, SEGMENT_BYTES);
+        let by_memory = (self.config.memory_bytes / UNFLUSHED_MEMORY_DIVISOR).clamp(FLUSH_BYTES_MIN, SEGMENT_BYTES);
         let bytes_max = by_memory.min(self.threshold(store) / 4);
         store.disk.is_some() && self.replica.payloads.read().bytes_in_memory() >= bytes_max
     }

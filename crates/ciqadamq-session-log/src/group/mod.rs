@@ -65,7 +65,7 @@ use crate::rewinds::Rewinds;
 use crate::stopwatch::Stopwatch;
 use crate::store::{CORRUPT, Opening, Store, set_aside};
 use crate::types::{Raft, Vote};
-use crate::{Availability, ClusterDeps, Driver, Fault, LogConfig, LogOptions};
+use crate::{Availability, ClusterDeps, Driver, Fault, LogConfig};
 
 /// The limit of batches that wait at the leader. Each node's window limits its own, in number and in bytes.
 const QUEUED_BATCHES_MAX: usize = 256;
@@ -83,9 +83,8 @@ pub(crate) struct Group {
     pub(crate) cluster: OnceLock<ClusterDeps>,
     pub(crate) clock: Clock,
     pub(crate) counters: Counters,
-    pub(crate) options: LogOptions,
     pub(crate) rewinds: Arc<Rewinds>,
-    /// This node's settings. They start as those of `options`, and a reload can change them.
+    /// This node's settings. They start as those of `config`, and a reload can change them.
     settings: Mutex<Arc<ClusterSettings>>,
     health: Arc<Health>,
     store: RwLock<Arc<Store>>,
@@ -135,9 +134,9 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    pub(crate) fn open(config: LogConfig, options: LogOptions, health: Arc<Health>) -> io::Result<Self> {
+    pub(crate) fn open(config: LogConfig, health: Arc<Health>) -> io::Result<Self> {
         let counters = Counters::new().map_err(io::Error::other)?;
-        let opening = opening(&config, &options);
+        let opening = opening(&config);
         let (store, image) = match Store::open(&config, opening) {
             Err(error) if is_damage(&error) && opening == Opening::Replicated => {
                 counters.damage.inc();
@@ -147,18 +146,17 @@ impl Group {
             opened => opened?,
         };
         let rewinds = Arc::new(Rewinds::open(&config)?);
-        let clock = Clock::new(options.wall_clock.clone());
+        let clock = Clock::new(config.wall_clock.clone());
         if !config.is_clustered {
             clock.advance_to(clock.wall());
         }
         let process = Process { node: config.node, boot: random() };
         let group = Self {
             replica: Arc::new(Replica::new(process, image, config.limits, counters.mismatches.clone())),
+            settings: Mutex::new(Arc::new(config.settings.clone())),
             config,
             clock,
             counters,
-            settings: Mutex::new(Arc::new(options.cluster_settings())),
-            options,
             rewinds,
             health,
             store: RwLock::new(store),
@@ -314,8 +312,8 @@ impl Group {
     }
 }
 
-fn opening(config: &LogConfig, options: &LogOptions) -> Opening {
-    let has_copies = config.is_clustered && !options.is_only_member;
+fn opening(config: &LogConfig) -> Opening {
+    let has_copies = config.is_clustered && !config.is_only_member;
     if has_copies { Opening::Replicated } else { Opening::Quick }
 }
 

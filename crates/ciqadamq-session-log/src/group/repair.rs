@@ -40,7 +40,7 @@ impl Group {
     pub(super) async fn scrub(self: Arc<Self>) {
         loop {
             sleep_to_tick(TICK).await;
-            let next = self.replica.payloads.read().next_to_scrub(self.options.scrub_every);
+            let next = self.replica.payloads.read().next_to_scrub(self.config.scrub_every);
             let Some(segment) = next else { continue };
             let paced_bytes = segment.verified_at().map_or(0, |_| segment.record_bytes());
             let has_copies = self.config.is_clustered && !self.has_only_copy();

@@ -14,9 +14,9 @@ use tempfile::TempDir;
 
 use super::Group;
 use super::machine::Machine;
+use crate::LogConfig;
 use crate::store::Store;
 use crate::types::Types;
-use crate::{LogConfig, LogOptions};
 
 struct Builder;
 
@@ -26,7 +26,7 @@ impl StoreBuilder<Types, Arc<Store>, Machine, TempDir> for Builder {
         let limits =
             Limits { queue_messages: 1, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
         let config = LogConfig { is_clustered: true, ..LogConfig::new(0, dir.path().join("raft"), limits) };
-        let group = Group::open(config, LogOptions::default(), Arc::default()).unwrap();
+        let group = Group::open(config, Arc::default()).unwrap();
         let machine = Machine {
             replica: group.replica.clone(),
             store: group.store(),

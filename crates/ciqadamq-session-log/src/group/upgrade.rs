@@ -11,7 +11,7 @@ use super::Group;
 impl Group {
     /// The highest version that this node accepts. The setting cannot undo an upgrade.
     pub(super) fn version_max(&self) -> u16 {
-        self.options.version_max.min(LATEST_VERSION).max(self.store().identity().version)
+        self.config.version_max.min(LATEST_VERSION).max(self.store().identity().version)
     }
 
     /// The nodes that hold the next version back, because they do not accept it or do not respond.

@@ -14,6 +14,7 @@ fn a_released_payload_moves_to_a_file_stays_out_of_copies_and_is_freed_with_its_
     let node = Node::single(config(0, dir.path()));
     let picture = TEXT.repeat(100_000);
     node.put("picture", &picture);
+    let released = node.log.state().payloads().next().unwrap();
     let [first, second] = ["picture"; 2].map(|topic| node.bookmark(topic));
     node.put("picture", b"1");
     drop(first);
@@ -23,8 +24,9 @@ fn a_released_payload_moves_to_a_file_stays_out_of_copies_and_is_freed_with_its_
     assert!(payload.cached().is_none());
     assert_eq!(payload.read_unverified(1000..1100).unwrap(), picture[1000..1100]);
     assert!(payload.read_unverified(0..picture.len() + 1).is_err());
-    let (state, captured) = node.log.capture().unwrap();
-    assert!(state.payloads().eq(captured.into_keys()));
+    let (state, captured) = node.log.capture();
+    assert!(state.payloads().all(|id| captured.get(id).is_some()));
+    assert!(captured.get(released).is_none());
 
     drop((payload, second));
     eventually(|| size(&dir.path().join("raft/payloads")) < picture.len() as u64);

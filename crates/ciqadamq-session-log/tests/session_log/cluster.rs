@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::*;
-use ciqadamq_session_log::{Availability, ClusterDeps, Durability, LogConfig, LogOptions};
+use ciqadamq_session_log::{Availability, ClusterDeps, Durability, LogConfig};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
@@ -45,9 +45,8 @@ pub struct World {
 pub struct Cluster {
     pub nodes: BTreeMap<NodeId, Node>,
     pub world: Arc<Mutex<World>>,
-    pub options: LogOptions,
     /// Changes the settings of the nodes that start.
-    pub configure: fn(&mut LogConfig),
+    pub configure: Box<dyn Fn(&mut LogConfig) + Send + Sync>,
     durability: Durability,
     root: TempDir,
 }
@@ -55,14 +54,7 @@ pub struct Cluster {
 impl Cluster {
     pub fn stopped(size: u64, durability: Durability) -> Self {
         let world = Arc::new(Mutex::new(World { voters: (1..=size).collect(), ..World::default() }));
-        Self {
-            nodes: BTreeMap::new(),
-            world,
-            options: LogOptions::default(),
-            configure: |_| (),
-            durability,
-            root: TempDir::new().unwrap(),
-        }
+        Self { nodes: BTreeMap::new(), world, configure: Box::new(|_| ()), durability, root: TempDir::new().unwrap() }
     }
 
     /// A running cluster in which every node has the message `first`.
@@ -72,7 +64,7 @@ impl Cluster {
 
     /// Like [`Self::new`], with other settings.
     pub fn configured(size: u64, durability: Durability, configure: fn(&mut LogConfig)) -> Self {
-        let mut cluster = Self { configure, ..Self::stopped(size, durability) };
+        let mut cluster = Self { configure: Box::new(configure), ..Self::stopped(size, durability) };
         (1..=size).for_each(|id| cluster.start(id));
         cluster[1].put("first", b"first content");
         cluster.check();
@@ -99,7 +91,7 @@ impl Cluster {
         let deps = ClusterDeps { peers, services: services.clone(), users: directory.clone(), directory };
         let mut config = LogConfig { durability: self.durability, ..config(id, &self.dir(id)) };
         (self.configure)(&mut config);
-        let node = Node::start_on(hook, config, self.options.clone(), Some(deps));
+        let node = Node::start_on(hook, config, Some(deps));
         self.world.lock().services.insert(id, (services, node.runtime.handle().clone()));
         self.nodes.insert(id, node);
     }

@@ -24,14 +24,12 @@ const PERIOD: Millis = WEEK.as_millis() as Millis / 2;
 /// A turn of node 0.
 const TURN: Millis = 6000 * PERIOD;
 
-fn within(limit: Duration) -> LogOptions {
-    let mut options = LogOptions::default();
-    options.erase_within = limit;
-    options
+fn within(dir: &Path, limit: Duration) -> LogConfig {
+    LogConfig { erase_within: limit, ..config(0, dir) }
 }
 
-fn start(dir: &Path, hook: Arc<Hook>, options: LogOptions) -> Node {
-    let node = Node::start_on(hook, config(0, dir), options, None);
+fn start(hook: Arc<Hook>, config: LogConfig) -> Node {
+    let node = Node::start_on(hook, config, None);
     node.run(node.log.joined());
     node
 }
@@ -55,7 +53,7 @@ fn store_and_end_secret(node: &Node) {
 #[test]
 fn a_busy_node_erases_and_an_idle_one_then_stops_writing_checkpoints() {
     let dir = TempDir::new().unwrap();
-    let node = start(dir.path(), Arc::default(), within(Duration::from_secs(1)));
+    let node = start(Arc::default(), within(dir.path(), Duration::from_secs(1)));
     store_and_end_secret(&node);
     eventually(|| node.put("traffic", b"1") && !has_secret(dir.path()));
     assert!(node.has("kept", KEPT));
@@ -81,9 +79,8 @@ fn a_node_that_restarts_every_day_keeps_a_week_and_finishes_an_interrupted_pass(
             let file = fs::File::options().write(true).open(segment.unwrap().path()).unwrap();
             file.set_modified(file.metadata().unwrap().modified().unwrap() - DAY).unwrap();
         }
-        let mut options = within(WEEK);
-        options.wall_clock = Arc::new(move || TURN + (DAY * day).as_millis() as Millis);
-        start(dir.path(), hook, options)
+        let wall_clock = Arc::new(move || TURN + (DAY * day).as_millis() as Millis);
+        start(hook, LogConfig { wall_clock, ..within(dir.path(), WEEK) })
     };
     store_and_end_secret(&start_on_day(0, Arc::default()));
     for day in 1..=3 {
@@ -112,7 +109,7 @@ fn a_nearly_full_disk_keeps_its_reserve_and_reports_that_the_limit_is_at_risk() 
     store_and_end_secret(&Node::single(config(0, dir.path())));
     let hook = Arc::new(Hook::default());
     *hook.capacity.lock() = Some(store_size(&dir.path().join("raft")) + config(0, dir.path()).reserve_bytes + 50_000);
-    let node = start(dir.path(), hook, within(Duration::from_secs(1)));
+    let node = start(hook, within(dir.path(), Duration::from_secs(1)));
     eventually(|| node.reports(CONDITION, "too little space"));
     assert!(node.put("traffic", b"1") && node.log.fault().is_none() && has_secret(dir.path()));
 
@@ -123,7 +120,7 @@ fn a_nearly_full_disk_keeps_its_reserve_and_reports_that_the_limit_is_at_risk() 
 #[test]
 fn a_reader_that_keeps_a_replaced_segment_is_reported() {
     let dir = TempDir::new().unwrap();
-    let node = start(dir.path(), Arc::default(), within(Duration::from_secs(1)));
+    let node = start(Arc::default(), within(dir.path(), Duration::from_secs(1)));
     node.put("stored", SECRET);
     node.checkpoint();
     let reader = node.payload("stored").unwrap();
@@ -180,10 +177,12 @@ fn the_leader_keeps_its_log_for_an_absent_member_while_the_limit_allows_it() {
 fn cluster_with_clock() -> (Cluster, Arc<AtomicI64>) {
     let (shift, began) = (Arc::new(AtomicI64::new(0)), Instant::now());
     let mut cluster = Cluster::stopped(3, Durability::Fsync);
-    cluster.options = within(WEEK);
     let clock_shift = shift.clone();
-    cluster.options.wall_clock =
-        Arc::new(move || TURN + clock_shift.load(SeqCst) + began.elapsed().as_millis() as Millis);
+    let wall_clock = Arc::new(move || TURN + clock_shift.load(SeqCst) + began.elapsed().as_millis() as Millis);
+    cluster.configure = Box::new(move |config| {
+        config.erase_within = WEEK;
+        config.wall_clock = wall_clock.clone();
+    });
     (1..=3).for_each(|id| cluster.start(id));
     cluster[1].put("first", b"first content");
     cluster.check();

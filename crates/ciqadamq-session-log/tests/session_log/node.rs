@@ -202,10 +202,10 @@ pub struct Seen {
 pub struct TestDriver(pub Mutex<Seen>, state::Process);
 
 impl Driver for TestDriver {
-    fn poll_records(&self, state: &State, bytes_max: usize) -> Batch {
+    fn poll_changes(&self, state: &State, bytes_max: usize) -> Changes {
         let mut seen = self.0.lock();
         // The clock stands still, so only `retry` repeats a proposal.
-        Batch { records: seen.node.poll_records(state, 0, bytes_max), needs_sync: seen.needs_sync }
+        Changes::new(seen.node.poll_changes(state, 0, bytes_max), seen.needs_sync)
     }
 
     fn retry(&self) {
@@ -251,17 +251,13 @@ pub struct Node {
 
 impl Node {
     pub fn start(config: LogConfig, cluster: Option<ClusterDeps>) -> Self {
-        Self::start_with(config, LogOptions::default(), cluster)
+        Self::start_on(Arc::default(), config, cluster)
     }
 
-    pub fn start_with(config: LogConfig, options: LogOptions, cluster: Option<ClusterDeps>) -> Self {
-        Self::start_on(Arc::default(), config, options, cluster)
-    }
-
-    pub fn start_on(hook: Arc<Hook>, config: LogConfig, options: LogOptions, cluster: Option<ClusterDeps>) -> Self {
+    pub fn start_on(hook: Arc<Hook>, config: LogConfig, cluster: Option<ClusterDeps>) -> Self {
         let health = Arc::new(Health::new());
         let config = LogConfig { is_clustered: cluster.is_some(), disk_hook: Some(hook.clone()), ..config };
-        let log = SessionLog::open_with(config, options, health.clone()).unwrap();
+        let log = SessionLog::open(config, health.clone()).unwrap();
         let node = state::Node::new(log.process(), NodeConfig { pending_bytes_max: 1 << 30, retry_millis: 1 });
         let (replies, applied, installs, was_down, was_live) = Default::default();
         let seen = Seen { node, replies, applied, needs_sync: true, installs, was_down, was_live, pause: None };

@@ -62,7 +62,7 @@ fn a_node_without_its_payload_files_fetches_them_even_if_one_is_larger_than_a_re
 #[test]
 fn the_scrub_finds_damage_that_nobody_reads() {
     let mut cluster = Cluster::stopped(3, Fsync);
-    cluster.options.scrub_every = Duration::from_millis(100);
+    cluster.configure = Box::new(|config| config.scrub_every = Duration::from_millis(100));
     (1..=3).for_each(|id| cluster.start(id));
     let content = [&b"unread"[..], &[1; 1 << 20]].concat();
     cluster[1].put("unread", &content);

@@ -148,11 +148,10 @@ fn a_step_of_the_wall_clock_changes_neither_the_log_time_nor_expiry() {
     const DAY: i64 = 86_400_000;
     let dir = TempDir::new().unwrap();
     let step = Arc::new(AtomicI64::new(0));
-    let mut options = LogOptions::default();
-    let (system, offset) = (options.wall_clock.clone(), step.clone());
-    options.wall_clock = Arc::new(move || system() + offset.load(SeqCst));
-    let node = Node::start_with(config(0, dir.path()), options, None);
-    node.run(node.log.joined());
+    let mut config = config(0, dir.path());
+    let (system, offset) = (config.wall_clock.clone(), step.clone());
+    config.wall_clock = Arc::new(move || system() + offset.load(SeqCst));
+    let node = Node::single(config);
     node.log.enable_expiry();
     node.propose("lasting", b"1", 3600);
     for offset in [DAY, -DAY] {

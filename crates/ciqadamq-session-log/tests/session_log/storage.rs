@@ -82,10 +82,7 @@ fn the_header_of_meta_keeps_version_1_until_the_cluster_version_is_raised() {
     let config = config(0, dir.path());
     let state_version_in_meta = || fs::read(config.path.join("meta")).unwrap()[8];
     for (version_max, expected) in [(1, 1), (2, 2), (1, 2)] {
-        let mut options = LogOptions::default();
-        options.version_max = version_max;
-        let node = Node::start_with(config.clone(), options, None);
-        node.run(node.log.joined());
+        let node = Node::single(LogConfig { version_max, ..config.clone() });
         node.put(&expected.to_string(), b"kept");
         node.checkpoint();
         assert!(node.has("1", b"kept"));

@@ -49,13 +49,12 @@ impl Broker {
     pub fn start(
         process: simulation::Process,
         config: LogConfig,
-        options: LogOptions,
         deps: ClusterDeps,
         disk: Arc<Access>,
         checks_identities: bool,
     ) -> Arc<Self> {
         let health = Arc::new(Health::new());
-        let log = SessionLog::open_with(config, options, health.clone()).unwrap();
+        let log = SessionLog::open(config, health.clone()).unwrap();
         let mut node = Node::new(log.process(), NodeConfig { pending_bytes_max: 1 << 30, retry_millis: 1000 });
         // Proposals take turns as soon as one waits.
         node.take_turns(1);
@@ -178,17 +177,13 @@ impl SimulatedDriver {
 }
 
 impl Driver for SimulatedDriver {
-    fn poll_records(&self, state: &State, bytes_max: usize) -> Batch {
-        let now = self.started.elapsed().as_millis() as u64;
-        Batch { records: self.inner.lock().node.poll_records(state, now, bytes_max), needs_sync: true }
-    }
-
     fn poll_changes(&self, state: &State, bytes_max: usize) -> Changes {
-        if !self.checks_identities {
-            return self.poll_records(state, bytes_max).into();
-        }
         let now = self.started.elapsed().as_millis() as u64;
-        Changes::new(self.inner.lock().node.poll_changes(state, now, bytes_max), true)
+        let mut changes = self.inner.lock().node.poll_changes(state, now, bytes_max);
+        if !self.checks_identities {
+            changes = changes.iter().filter_map(|change| change.record().cloned()).map(Into::into).collect();
+        }
+        Changes::new(changes, true)
     }
 
     fn retry(&self) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ciqadamq_core::{ClusterPart as _, InternalServices, NodeId, RaftRole};
 use ciqadamq_session_log::simulation::{Network, Process, number};
-use ciqadamq_session_log::{Availability, ClusterDeps, LogConfig, LogOptions};
+use ciqadamq_session_log::{Availability, ClusterDeps, LogConfig};
 use ciqadamq_session_state::{LATEST_VERSION, Limits};
 use parking_lot::Mutex;
 use prometheus::Registry;
@@ -94,19 +94,17 @@ impl World {
     pub fn start(self: &Arc<Self>, id: NodeId) {
         let machine = &self.machines[&id];
         let disk = Arc::new(Access { sync_time: machine.sync_time.clone(), is_dead: AtomicBool::new(false) });
+        let (started, offset) = (self.started, machine.clock_offset.clone());
         let config = LogConfig {
             is_clustered: true,
             checkpoint_bytes: self.checkpoint_bytes,
             reserve_bytes: 0,
+            version_max: machine.version_max.load(SeqCst),
+            wall_clock: Arc::new(move || START_OF_TIME + started.elapsed().as_millis() as i64 + offset.load(SeqCst)),
+            scrub_every: Duration::from_secs(5),
             disk_hook: Some(disk.clone()),
             ..LogConfig::new(id, machine.store.clone(), LIMITS)
         };
-        let (started, offset) = (self.started, machine.clock_offset.clone());
-        let mut options = LogOptions::default();
-        options.version_max = machine.version_max.load(SeqCst);
-        options.wall_clock =
-            Arc::new(move || START_OF_TIME + started.elapsed().as_millis() as i64 + offset.load(SeqCst));
-        options.scrub_every = Duration::from_secs(5);
         let voters: Vec<_> = self.ids().collect();
         let has_users = machine.has_users.clone();
         let view = move || if has_users.load(SeqCst) { (voters.clone(), true) } else { (Vec::new(), false) };
@@ -115,7 +113,7 @@ impl World {
         let services = Arc::new(InternalServices::new());
         let peers = self.network.attach(id, services.clone(), process.clone());
         let deps = ClusterDeps { peers, services, users: directory.clone(), directory };
-        let broker = Broker::start(process, config, options, deps, disk, self.checks_identities);
+        let broker = Broker::start(process, config, deps, disk, self.checks_identities);
         let registry = Registry::new();
         broker.log.register_metrics(&registry).unwrap();
         self.registries.lock().push(registry);

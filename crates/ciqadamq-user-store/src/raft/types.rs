@@ -198,12 +198,12 @@ pub(crate) enum ChangeError {
 
 /// Encodes a value, prefixed with the protocol version.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, EncodingError> {
-    ciqadamq_consensus::to_bytes(PROTOCOL, value)
+    ciqadamq_consensus::encode(PROTOCOL, value)
 }
 
 /// Reverses [`encode`].
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
-    ciqadamq_consensus::from_bytes(PROTOCOL, bytes)
+    ciqadamq_consensus::decode(PROTOCOL, bytes)
 }
 
 /// A response that cannot be encoded is a bug. The caller gets an error instead of this node panicking.
