@@ -76,7 +76,7 @@ fn a_mistake_in_the_values_is_refused_with_its_place() {
         (json!({"preset": "iot"}), "must be one of '', 'chat'"),
         (json!({"preset": "chat", "memory": "255Mi"}), "memory must be at least 256Mi"),
         (json!({"image": {"tag": "2.7.0"}}), "needs an image of 2.8.0 or later"),
-        (json!({"awaitRestore": true, "image": {"tag": "v2.6"}}), "need an image of 2.8.0 or later"),
+        (json!({"image": {"tag": "v2.6"}}), "needs an image of 2.8.0 or later"),
         (json!({"backendUrl": "http://backend"}), "backendUrl has no effect without a preset"),
         (json!({"preset": "chat", "backendUrl": "https://a/?key=1"}), "PRESET_BACKEND_URL in extraEnv"),
         (json!({"preset": "chat", "backendUrl": "https://user:word@a/"}), "PRESET_BACKEND_URL in extraEnv"),
