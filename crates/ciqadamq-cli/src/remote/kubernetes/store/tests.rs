@@ -5,7 +5,8 @@ use super::*;
 /// A store with 300 messages in 3,000 bytes.
 fn running([messages_max, bytes_max]: [u64; 2], overflow: &str) -> Store {
     let store = json!({"messages": 300, "messages_max": messages_max, "bytes": 3000, "bytes_max": bytes_max,
-        "overflow": overflow, "evicted": 0, "delayed": 0, "largest": [], "oldest": []});
+        "overflow": overflow, "evicted": 0, "delayed": 0, "largest": [], "oldest": [],
+        "accounts": [], "account_bytes_max": 0, "input_messages_max": 0, "input_bytes_max": 0});
     serde_json::from_value(store).unwrap()
 }
 
