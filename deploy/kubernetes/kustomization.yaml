@@ -21,4 +21,4 @@ configMapGenerator:
 images:
   - name: ciqadamq
     newName: registry.example/ciqadamq
-    newTag: 2.8.0
+    newTag: 2.9.0
