@@ -81,7 +81,7 @@ mod tests {
     fn a_change_to_test_support_stops_at_the_tests_that_use_it() -> anyhow::Result<()> {
         let packages = workspace::packages()?;
         let affected = with_dependants(&packages, &["ciqadamq-tests"].into());
-        assert!(affected.contains("ciqadamq-connection"));
+        assert!(affected.contains("ciqadamq-broker"));
         assert!(!affected.contains("ciqadamq-config"));
         Ok(())
     }

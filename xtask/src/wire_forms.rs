@@ -10,21 +10,18 @@ use crate::cargo::root;
 /// The variants of `Operation` that are one of several forms of a command.
 const OPERATIONS: &str = "Attach Connect ConnectWithToken Publish PublishKeyed PublishRouted PublishWithPriority Yield \
     Leave Flow QueueFlow Queue QueueFor Exchange Manage PublishOnce LeaveExcused Decline Nack";
-/// The other forms, and the released methods that give or take one.
+/// The other forms.
 const NAMES: &str = "Command::Attach Command::Publish Request::Publish Request::Detach KeyedMessage RoutedMessage \
-    Change::Configure DeliveryPolicy AccountPolicy BackendPolicy SettingsParts attach_checked attach_limited \
-    publish_keyed delivery_policy account_policy backend_policy change_policies \
+    Change::Configure DeliveryPolicy AccountPolicy BackendPolicy \
     Change::ConfigureDelivery Change::ConfigureAccounts Change::ConfigureBackend Change::ConfigureKeys";
 
-/// The formats, their conversions, and the released API. Each is the start of a path.
-const EDGE: [&str; 8] = [
+/// The formats and their conversions. Each is the start of a path.
+const EDGE: [&str; 6] = [
     "crates/ciqadamq-session-state/src/entry",
     "crates/ciqadamq-session-state/src/wire",
     "crates/ciqadamq-session-state/src/lib.rs",
     "crates/ciqadamq-session-state/src/rules/features.rs",
     "crates/ciqadamq-session-state/src/transfer/snapshot.rs",
-    "crates/ciqadamq-session-log/src/config.rs",
-    "crates/ciqadamq-session-log/src/log.rs",
     "crates/ciqadamq-session-store/src/migration",
 ];
 

@@ -148,9 +148,10 @@ impl From<ciqadamq_core::GroupDeclaration> for GroupDeclaration {
 
 impl From<DeclareGroup> for ciqadamq_core::GroupDeclaration {
     fn from(request: DeclareGroup) -> Self {
-        let mut declaration = Self::default();
-        declaration.messages_max = request.messages_max.map(Into::into);
-        declaration.age_max_secs = request.age_max_secs;
-        declaration
+        Self {
+            messages_max: request.messages_max.map(Into::into),
+            age_max_secs: request.age_max_secs,
+            ..Self::default()
+        }
     }
 }

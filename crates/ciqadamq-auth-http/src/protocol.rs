@@ -103,7 +103,6 @@ impl Caller {
             ServiceAction::Queue(access, name) => vec![self.resource("queue", name, access)],
             ServiceAction::Exchange(access, name) => vec![self.resource("exchange", name, access)],
             ServiceAction::Key { access, exchange, key } => vec![self.topic(exchange, key, access)],
-            _ => return None,
         })
     }
 

@@ -381,7 +381,7 @@ impl Replica {
         identities: Identities,
         flush: Flush,
     ) -> Result<Commit, Failure> {
-        self.submit(submitter, flush, |node| node.propose_for(submitter, command, identities)).await
+        self.submit(submitter, flush, |node| node.propose(submitter, command, identities)).await
     }
 
     /// Proposes a durable operation, with the identity of the session that it names.
@@ -409,7 +409,7 @@ impl Replica {
             return Err(Failure::OldVersion(operation.version()));
         }
         let identities = Identities { session, addressee: None };
-        self.submit(submitter, Flush::Now, |node| node.propose_operation_for(submitter, operation, identities)).await
+        self.submit(submitter, Flush::Now, |node| node.propose_operation(submitter, operation, identities)).await
     }
 
     /// Makes a large message wait for the usual room. A few such messages would use up the reserve for logins and chats.

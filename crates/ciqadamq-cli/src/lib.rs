@@ -46,7 +46,6 @@ pub fn parse(version: &'static str) -> Request {
 }
 
 /// What the command line asks for.
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum Request {
     /// Run the broker, which is the launcher's job.

@@ -47,10 +47,12 @@ use crate::values::{Config, Durability, Mqtt, OTHER_AUTHENTICATION, OnDeny, Reta
 pub fn cluster_settings(config: &Config) -> ClusterSettings {
     /// The bytes that an event's PUBLISH needs apart from its payload.
     const EVENT_HEADER_BYTES: u32 = 512;
-    let mut settings = ClusterSettings::default();
-    settings.overflow = config.mqtt.store_overflow;
-    settings.stream_subscribers = config.mqtt.stream_subscribers;
-    settings.presence_grace_secs = config.presence.grace_secs;
+    let mut settings = ClusterSettings {
+        overflow: config.mqtt.store_overflow,
+        stream_subscribers: config.mqtt.stream_subscribers,
+        presence_grace_secs: config.presence.grace_secs,
+        ..ClusterSettings::default()
+    };
     settings.message_expiry_secs =
         if config.mqtt.message_expiry_secs == 0 { u32::MAX } else { config.mqtt.message_expiry_secs };
     let prefixes = config.acl.fanout_prefixes.iter().chain(&config.acl.admin_prefixes);

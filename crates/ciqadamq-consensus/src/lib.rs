@@ -2,16 +2,12 @@
 #![forbid(unsafe_code)]
 
 mod encoding;
-#[doc(hidden)]
 pub mod leadership;
 mod members;
 mod metrics;
-#[doc(hidden)]
 pub mod runtime;
 #[cfg(feature = "simulation")]
-#[doc(hidden)]
 pub mod simulation;
-#[doc(hidden)]
 pub mod tasks;
 mod transport;
 mod view;

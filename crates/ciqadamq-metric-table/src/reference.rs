@@ -69,9 +69,8 @@ const SECTIONS: &[(&str, &str, &[Entry])] = &[
     ),
 ];
 
-/// These files serve only released APIs for a stock rmqtt server. The broker does not export their metrics.
-const STOCK_SERVER_FILES: [&str; 3] =
-    ["ciqadamq-auth/src/stock.rs", "ciqadamq-expiry/src/stock.rs", "ciqadamq-session-store/src/engine/metrics.rs"];
+/// This file serves only a stock rmqtt server. The broker does not export its metrics.
+const STOCK_SERVER_FILE: &str = "ciqadamq-auth/src/stock.rs";
 
 pub(crate) struct Entry {
     pub(crate) constant: &'static str,
@@ -104,7 +103,7 @@ fn every_declared_metric_is_used() {
 fn no_metric_is_declared_outside_the_table() {
     for (path, code) in sources() {
         let names_a_metric = code.contains("prometheus::") && code.contains("\"ciqadamq_");
-        let is_exempt = STOCK_SERVER_FILES.iter().any(|file| path.ends_with(file));
+        let is_exempt = path.ends_with(STOCK_SERVER_FILE);
         assert!(!names_a_metric || is_exempt, "{} names a metric; declare it in the table", path.display());
     }
 }

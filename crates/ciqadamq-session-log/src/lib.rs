@@ -29,14 +29,12 @@ mod types;
 pub use backup::{CapturedPayloads, Commits};
 pub use bookmark::Bookmark;
 #[cfg(feature = "simulation")]
-#[doc(hidden)]
 pub use ciqadamq_consensus::simulation;
 pub use config::{ClusterDeps, DiskHook, Durability, LogConfig, WallClock};
 pub use driver::{Changes, Driver};
 pub use error::{Fault, OpenError};
 pub use lease::Availability;
 pub use log::{LogStatus, SessionLog};
-#[doc(hidden)]
 pub use pacing::Lockstep;
 pub use rewinds::Rewind;
 pub use store::Payload;

@@ -66,4 +66,3 @@ pub use types::{
     RetainHandling, SessionId, ShareId, Subscription, SubscriptionKey,
 };
 pub use userids::{BANS_MAX, Restriction};
-pub use wire::SettingsParts;

@@ -18,11 +18,11 @@ pub use self::outbox::{Outbound, Outbox, OutboxGuard, Urgency};
 use self::proposer::{Pending, Proposer, Purpose};
 pub use self::turns::Submitter;
 use self::turns::{Place, Sender};
-use crate::wire::{Encoded, encode_connect};
+use crate::wire::encode_connect;
 use crate::{
     Attach, Change, Class, Client, CloseReason, Command, ConnectionId, Delay, Detach, DueWill, Effect, Epoch, Handle,
-    Identities, Inbound, Leave, Message, Notice, Operation, Process, Publication, Record, Refusal, Reply, Request,
-    Session, SessionIdentity, State,
+    Identities, Inbound, Leave, Message, Notice, Operation, Process, Publication, Refusal, Reply, Request, Session,
+    SessionIdentity, State,
 };
 
 /// Limits of the proposals that a node has made and not yet applied.
@@ -205,15 +205,6 @@ impl Node {
         holder: Option<SessionIdentity>,
         client: Client,
     ) -> Result<ConnectionId, ProposeError> {
-        self.attach_with(attach, holder, |attach| encode_connect(version, attach, client))
-    }
-
-    pub(crate) fn attach_with(
-        &mut self,
-        attach: Attach,
-        holder: Option<SessionIdentity>,
-        proposal: impl FnOnce(Box<Attach>) -> Encoded,
-    ) -> Result<ConnectionId, ProposeError> {
         self.check_room()?;
         // The login's sequence number is its connection's id, so it cannot wait for a turn. The takeover would make the
         // old connection's acknowledgements and messages stale, so they go first.
@@ -221,7 +212,7 @@ impl Node {
         self.flush_all();
         let purpose = Purpose::Attach(attach.client_id.clone(), SessionIdentity::new(&attach.client_id, &attach.owner));
         let identities = Identities { session: holder, addressee: None };
-        self.proposer.push(place, proposal(Box::new(attach)), identities, purpose);
+        self.proposer.push(place, encode_connect(version, Box::new(attach), client), identities, purpose);
         let id = ConnectionId(self.proposer.last_sequence());
         self.attaching.insert(id);
         Ok(id)
@@ -262,13 +253,8 @@ impl Node {
         })
     }
 
-    /// Proposes an operation that belongs to no connection, and returns its sequence number. Needs version 3.
-    pub fn propose_operation(&mut self, operation: Operation, identities: Identities) -> Result<u64, ProposeError> {
-        self.propose_operation_for(Submitter::Node, operation, identities)
-    }
-
-    /// Like [`Self::propose_operation`], in the turn of `submitter`.
-    pub fn propose_operation_for(
+    /// Proposes an operation in the turn of `submitter`, and returns its sequence number. Needs version 3.
+    pub fn propose_operation(
         &mut self,
         submitter: Submitter,
         operation: Operation,
@@ -291,17 +277,7 @@ impl Node {
 
     /// Proposes a client's request, and returns its sequence number.
     pub fn request(&mut self, id: ConnectionId, request: Request) -> Result<u64, ProposeError> {
-        self.request_checked(id, request, None)
-    }
-
-    /// Like [`Self::request`], with the identity of the message's [`crate::Audience::Direct`].
-    pub fn request_checked(
-        &mut self,
-        id: ConnectionId,
-        request: Request,
-        addressee: Option<SessionIdentity>,
-    ) -> Result<u64, ProposeError> {
-        self.operate(id, addressee, |handle| Command::Session(handle, request))
+        self.operate(id, None, |handle| Command::Session(handle, request))
     }
 
     /// Proposes a message under the cluster version in force, which must be at least [`Publication::version`].
@@ -329,18 +305,9 @@ impl Node {
         Ok(self.proposer.push(self.place(submitter), publication.encode(version, None), identities, Purpose::Command))
     }
 
-    /// Proposes a command that belongs to no connection, and returns its sequence number.
-    pub fn propose(&mut self, command: Command) -> Result<u64, ProposeError> {
-        self.propose_checked(command, Identities::default())
-    }
-
-    /// Like [`Self::propose`], with the identities of the sessions that the command names by number.
-    pub fn propose_checked(&mut self, command: Command, identities: Identities) -> Result<u64, ProposeError> {
-        self.propose_for(Submitter::Node, command, identities)
-    }
-
-    /// Like [`Self::propose_checked`], in the turn of `submitter`.
-    pub fn propose_for(
+    /// Proposes a command in the turn of `submitter`, and returns its sequence number. `identities` are those of the
+    /// sessions that the command names by number.
+    pub fn propose(
         &mut self,
         submitter: Submitter,
         command: Command,
@@ -393,13 +360,8 @@ impl Node {
         None
     }
 
-    /// The next records for the leader: up to `bytes_max`, or a single larger one. They may be lost, repeated or
+    /// The next changes for the leader: up to `bytes_max`, or a single larger one. They may be lost, repeated or
     /// reordered on the way. Call this after other calls, and periodically for retries, with a monotonic clock.
-    pub fn poll_records(&mut self, state: &State, now_millis: u64, bytes_max: usize) -> Vec<Record> {
-        self.poll_changes(state, now_millis, bytes_max).iter().filter_map(Change::record).cloned().collect()
-    }
-
-    /// Like [`Self::poll_records`], with the identities of the sessions that the records name.
     pub fn poll_changes(&mut self, state: &State, now_millis: u64, bytes_max: usize) -> Vec<Change> {
         self.flush_all();
         self.has_urgent_acks = false;

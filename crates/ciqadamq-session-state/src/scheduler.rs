@@ -75,11 +75,7 @@ pub(crate) enum Attempt {
 
 impl Scheduler {
     pub(crate) fn status(&self) -> WorkStatus {
-        let mut status = WorkStatus::default();
-        status.settings = self.settings;
-        status.failing = self.failing.len();
-        status.parked = self.parked.len();
-        status
+        WorkStatus { settings: self.settings, failing: self.failing.len(), parked: self.parked.len() }
     }
 
     pub(crate) fn configure(&mut self, settings: WorkSettings) {

@@ -30,7 +30,6 @@ use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::Timers;
 use crate::transfer::{ByTransfer, Migration};
 use crate::userids::{ByUserids, Restrictions, Sweep};
-use crate::wire::SettingsInForce;
 use crate::{
     Change, ClusterSettings, Delayed, DueWill, Epoch, Estimator, ImportPhase, Limits, Matches, Millis, NodeId,
     PayloadId, Process, RestoreProgress, Retained, Route, RoutingHeaders, Session, SessionId, ShareId, SubscriptionKey,
@@ -66,7 +65,7 @@ pub(crate) struct Data {
     pub(crate) restore: Owned<Option<RestoreProgress>, ByTransfer>,
     pub(crate) rules: Rules,
     pub(crate) history: Option<History>,
-    pub(crate) settings: SettingsInForce,
+    pub(crate) settings: ClusterSettings,
     /// [`Limits::queue_messages`] of the last entry, for queries.
     pub(crate) queue_messages: u32,
     pub(crate) streams: Owned<Streams, ByStreams>,

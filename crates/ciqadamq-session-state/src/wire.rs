@@ -5,11 +5,9 @@
 
 mod decode;
 mod encode;
-mod released;
 mod settings;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use self::encode::{Encoded, encode_connect};
-pub use self::settings::SettingsParts;
-pub(crate) use self::settings::{SettingsInForce, SettingsPart};
+pub(crate) use self::settings::SettingsPart;

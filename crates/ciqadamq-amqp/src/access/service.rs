@@ -57,7 +57,6 @@ impl Service<'_> {
                 self.forward_to(name).await?;
                 self.use_key(Read, &binding.source, &binding.key).await
             }
-            _ => Err(denied("this request is not known")),
         }
     }
 

@@ -44,9 +44,7 @@ impl Connection {
 
     /// Returns the declaration of a reply consumer's queue. The request to consume follows if that succeeds.
     pub(super) fn consume_replies(&mut self, consume: Request) -> Request {
-        let mut settings = QueueSettings::default();
-        settings.is_exclusive = true;
-        settings.is_auto_delete = true;
+        let settings = QueueSettings { is_exclusive: true, is_auto_delete: true, ..QueueSettings::default() };
         let Request { channel, method, .. } = consume;
         let queue = consume.queue.clone();
         let response = Response::Then(Box::new(consume));

@@ -89,9 +89,7 @@ impl Connection {
             Err(QueueError::Locked)
                 if request.request == QueueRequest::Inspect && request.queue.starts_with(DIRECT_REPLY_TO) =>
             {
-                let mut reply = QueueReply::default();
-                reply.consumers = 1;
-                reply
+                QueueReply { consumers: 1, ..QueueReply::default() }
             }
             Err(error) => {
                 let exception = Exception::of(&error, &format!("queue '{}'", request.queue));

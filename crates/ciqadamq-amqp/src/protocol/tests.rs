@@ -88,8 +88,7 @@ impl Peer {
     }
 
     fn outcomes(&mut self, outcomes: &[PublishOutcome]) {
-        let mut progress = QueueProgress::default();
-        progress.outcomes = outcomes.into();
+        let progress = QueueProgress { outcomes: outcomes.into(), ..QueueProgress::default() };
         self.0.progress(progress);
     }
 
@@ -146,8 +145,7 @@ impl Peer {
 }
 
 fn found() -> Result<QueueReply, QueueError> {
-    let mut reply = QueueReply::default();
-    reply.id = QUEUE;
+    let reply = QueueReply { id: QUEUE, ..QueueReply::default() };
     Ok(reply)
 }
 

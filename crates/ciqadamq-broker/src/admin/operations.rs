@@ -57,11 +57,7 @@ impl Operations for Connections {
         Ok(self.sessions().replica().read(|state| {
             let describe = |userid: &String| {
                 let found = state.presence(userid);
-                let mut presence = UserPresence::default();
-                presence.online = found.online;
-                presence.devices = found.devices;
-                presence.last_seen = found.last_seen;
-                presence
+                UserPresence { online: found.online, devices: found.devices, last_seen: found.last_seen }
             };
             userids.iter().map(describe).collect()
         }))
@@ -70,9 +66,7 @@ impl Operations for Connections {
     async fn failed_logins(&self, username: &str) -> Result<FailedLogins, OperationError> {
         let call = Call::FailedLogins(username.into());
         let (others, unreachable) = self.surveys().ask_others::<Vec<FailedLogin>>(&call).await;
-        let mut found = FailedLogins::default();
-        found.logins = self.env().recorder().failed_logins(username);
-        found.unreachable = unreachable;
+        let mut found = FailedLogins { logins: self.env().recorder().failed_logins(username), unreachable };
         others.into_iter().flatten().for_each(|login| recorder::merge_login(&mut found.logins, login));
         Ok(found)
     }

@@ -31,10 +31,6 @@ impl Targets {
 
 impl From<Target> for HttpTarget {
     fn from(target: Target) -> Self {
-        let mut public = Self::default();
-        public.origin = target.origin;
-        public.timeout = target.timeout;
-        public.latency = target.latency;
-        public
+        Self { origin: target.origin, timeout: target.timeout, latency: target.latency, ..Self::default() }
     }
 }

@@ -60,8 +60,7 @@ pub fn restore(global: &Global, args: &ApiArgs, path: &Path, end_sessions: bool,
     run_with(api, async |api| {
         let verified = open_verified(global, path);
         let (file, checksum, summary) = verified.map_err(|error| bad_file(path, format!("{error:#}")))?;
-        let mut options = RestoreOptions::default();
-        options.end_sessions = end_sessions;
+        let options = RestoreOptions { end_sessions };
         let Some(transfer) = begin(&api, &(Call::Restore(checksum, summary), options), patience).await? else {
             return Ok(report("already restored", summary, args.json));
         };

@@ -71,7 +71,6 @@ pub(crate) fn definition_json(definition: &PolicyDefinition) -> Value {
         PolicyValue::Number(number) => Value::from(*number),
         PolicyValue::Text(text) => Value::from(&**text),
         PolicyValue::Exchange(name) => Value::from(name.as_str()),
-        _ => Value::Null,
     };
     definition.iter().map(|(key, value)| (&**key, json(value))).collect()
 }

@@ -29,10 +29,11 @@ pub(crate) async fn list_delayed(req: &mut Request, depot: &mut Depot) -> Answer
     let mut query = Query::of(req)?;
     let invalid = || ApiError::invalid("after".into(), "must be the id of a delayed message, as in `next`");
     let after = query.take("after").filter(|after| !after.is_empty());
-    let mut wanted = DelayedQuery::default();
-    wanted.after = after.map(|after| DelayedId::parse(&after).ok_or_else(invalid)).transpose()?;
-    wanted.limit = query.limit()?.unwrap_or(LIMIT_DEFAULT);
-    wanted.username = query.take("username");
+    let wanted = DelayedQuery {
+        after: after.map(|after| DelayedId::parse(&after).ok_or_else(invalid)).transpose()?,
+        limit: query.limit()?.unwrap_or(LIMIT_DEFAULT),
+        username: query.take("username"),
+    };
     let Page { items, next, .. } = call.operations()?.list_delayed(&wanted).await?;
     Reply::json(&api::DelayedList { delayed: items.into_iter().map(Into::into).collect(), next })
 }

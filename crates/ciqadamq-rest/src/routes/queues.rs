@@ -82,10 +82,11 @@ where
 pub(crate) fn read_query(call: &Call, req: &Request) -> Result<QueueQuery, ApiError> {
     let mut query = Query::of(req)?;
     let skip = query.take("after").map_or(Ok(0), |text| text.parse::<u32>());
-    let mut wanted = QueueQuery::default();
-    wanted.skip = skip.map_err(|_| ApiError::invalid("after".into(), "must be a number of messages"))? as usize;
-    wanted.limit = query.limit()?.unwrap_or(LIMIT_DEFAULT);
-    wanted.with_payloads = query.boolean("payloads")?.unwrap_or(false);
+    let wanted = QueueQuery {
+        skip: skip.map_err(|_| ApiError::invalid("after".into(), "must be a number of messages"))? as usize,
+        limit: query.limit()?.unwrap_or(LIMIT_DEFAULT),
+        with_payloads: query.boolean("payloads")?.unwrap_or(false),
+    };
     if wanted.with_payloads {
         call.require(ApiScope::Admin, "reading payloads")?;
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use ciqadamq_session_log::*;
-use ciqadamq_session_state::{Command, Millis};
+use ciqadamq_session_state::{Command, Identities, Millis, Submitter};
 use tempfile::TempDir;
 
 use crate::cluster::Cluster;
@@ -61,7 +61,7 @@ fn a_busy_node_erases_and_an_idle_one_then_stops_writing_checkpoints() {
     let (checkpoints, began) = (node.log.status().checkpoints, node.log.now());
     while node.log.now() < began + 4000 {
         let mut applied = node.log.applied();
-        node.driver.0.lock().node.propose(Command::Beat).unwrap();
+        node.driver.0.lock().node.propose(Submitter::Node, Command::Beat, Identities::default()).unwrap();
         node.log.wake();
         node.run(applied.changed()).unwrap();
         std::thread::sleep(Duration::from_millis(200));

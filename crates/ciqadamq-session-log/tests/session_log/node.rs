@@ -10,7 +10,8 @@ use std::{fmt, fs, io};
 use ciqadamq_core::Health;
 use ciqadamq_session_log::*;
 use ciqadamq_session_state::{
-    self as state, Audience, Command, Effects, Event, Limits, Message, NodeConfig, QoS, Retain, State,
+    self as state, Audience, Command, Effects, Event, Identities, Limits, Message, NodeConfig, QoS, Retain, State,
+    Submitter,
 };
 use parking_lot::{Mutex, RwLock};
 use tempfile::TempDir;
@@ -300,7 +301,8 @@ impl Node {
             audience: Audience::All,
             members: Vec::new(),
         };
-        let sequence = self.driver.0.lock().node.propose(Command::Publish(Box::new(message))).unwrap();
+        let command = Command::Publish(Box::new(message));
+        let sequence = self.driver.0.lock().node.propose(Submitter::Node, command, Identities::default()).unwrap();
         self.log.wake();
         sequence
     }

@@ -85,7 +85,8 @@ impl Broker {
         self.hold().await?;
         let holder = self.log.state().session(&attach.client_id).map(|held| (held.attach_epoch, held.identity()));
         attach.claim = holder.map(|(epoch, _)| (epoch, Claim::Resume));
-        let id = self.driver.inner.lock().node.attach_checked(attach, holder.map(|(_, identity)| identity)).ok()?;
+        let client = Client { receive_max: std::num::NonZeroU16::MAX, is_superuser: false, token: None };
+        let id = self.driver.inner.lock().node.connect(1, attach, holder.map(|(_, identity)| identity), client).ok()?;
         let accepted = self.result(Proposal::Login(id)).await;
         if accepted.is_none() {
             self.detach(id);
@@ -118,7 +119,7 @@ impl Broker {
 
     pub async fn store(&self, message: Message) -> Option<()> {
         let command = Command::Publish(Box::new(message));
-        let ticket = self.driver.inner.lock().node.propose_for(Submitter::Api, command, Identities::default()).ok()?;
+        let ticket = self.driver.inner.lock().node.propose(Submitter::Api, command, Identities::default()).ok()?;
         self.result(Proposal::Ticket(ticket)).await.map(drop)
     }
 

@@ -45,11 +45,11 @@ impl History {
     }
 
     pub fn group_declaration(&mut self) -> GroupDeclaration {
-        let mut declaration = GroupDeclaration::default();
-        declaration.messages_max = self.maybe(0.3, &[1, 4]).and_then(NonZeroU64::new);
-        declaration.age_max_secs = self.maybe(0.3, &[1, 20]).and_then(NonZeroU32::new);
-        declaration.is_durable = self.rng.random_bool(0.8);
-        declaration.is_closed = self.rng.random_bool(0.1);
-        declaration
+        GroupDeclaration {
+            messages_max: self.maybe(0.3, &[1, 4]).and_then(NonZeroU64::new),
+            age_max_secs: self.maybe(0.3, &[1, 20]).and_then(NonZeroU32::new),
+            is_durable: self.rng.random_bool(0.8),
+            is_closed: self.rng.random_bool(0.1),
+        }
     }
 }

@@ -72,17 +72,18 @@ impl History {
     }
 
     fn declaration(&mut self) -> QueueDeclaration {
-        let mut settings = QueueSettings::default();
-        settings.is_durable = self.rng.random();
-        settings.is_quorum = self.rng.random_bool(0.3);
-        settings.is_exclusive = self.rng.random_bool(0.2);
-        settings.is_auto_delete = self.rng.random_bool(0.2);
-        settings.message_ttl_millis = self.maybe(0.4, &[0, 500, 3000]);
-        settings.messages_max = self.maybe(0.3, &[0, 2, 6]);
-        settings.bytes_max = self.maybe(0.15, &[300, 2000]);
-        settings.rejects_publish = self.rng.random_bool(0.2);
-        settings.expires_millis = self.maybe(0.3, &[2000, 10_000]);
-        settings.delivery_limit = self.maybe(0.3, &[0, 1]);
+        let mut settings = QueueSettings {
+            is_durable: self.rng.random(),
+            is_quorum: self.rng.random_bool(0.3),
+            is_exclusive: self.rng.random_bool(0.2),
+            is_auto_delete: self.rng.random_bool(0.2),
+            message_ttl_millis: self.maybe(0.4, &[0, 500, 3000]),
+            messages_max: self.maybe(0.3, &[0, 2, 6]),
+            bytes_max: self.maybe(0.15, &[300, 2000]),
+            rejects_publish: self.rng.random_bool(0.2),
+            expires_millis: self.maybe(0.3, &[2000, 10_000]),
+            delivery_limit: self.maybe(0.3, &[0, 1]),
+        };
         let dead_lettering = DeadLettering {
             exchange: ExchangeName::new(self.pick(&DEAD_LETTER_EXCHANGES)),
             key: self.maybe(0.6, &ROUTING_KEYS).map(Into::into),
@@ -98,13 +99,13 @@ impl History {
     }
 
     fn options(&mut self) -> QueueOptions {
-        let mut options = QueueOptions::default();
-        options.priority_max = self.pick(&[0, 0, 2, 9]);
-        options.is_at_least_once = self.maybe(0.4, &[true, true, true, false]);
-        options.consumer_timeout_millis = self.maybe(0.1, &[1000]);
-        options.has_no_delivery_limit = self.rng.random_bool(0.1);
-        options.drops_head = self.rng.random_bool(0.1);
-        options
+        QueueOptions {
+            priority_max: self.pick(&[0, 0, 2, 9]),
+            is_at_least_once: self.maybe(0.4, &[true, true, true, false]),
+            consumer_timeout_millis: self.maybe(0.1, &[1000]),
+            has_no_delivery_limit: self.rng.random_bool(0.1),
+            drops_head: self.rng.random_bool(0.1),
+        }
     }
 
     pub fn address(&mut self) -> Address {

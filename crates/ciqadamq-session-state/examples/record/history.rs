@@ -181,35 +181,37 @@ impl History {
 
     fn configure(&mut self) {
         if self.version >= 3 {
-            let mut policy = Policy::default();
-            policy.overflow = self.pick(&[Overflow::Refuse, Overflow::DropOldest]);
-            policy.stream_subscribers = self.pick(&[2, 3, 256]);
-            policy.work_per_entry = self.pick(&[3, 20, 2000]);
-            policy.presence_grace_secs = self.pick(&[0, 0, 1]);
-            policy.message_expiry_secs = self.pick(&[5, 30, u32::MAX]);
-            policy.fanout_prefixes = vec!["f".into()];
+            let policy = Policy {
+                overflow: self.pick(&[Overflow::Refuse, Overflow::DropOldest]),
+                stream_subscribers: self.pick(&[2, 3, 256]),
+                work_per_entry: self.pick(&[3, 20, 2000]),
+                presence_grace_secs: self.pick(&[0, 0, 1]),
+                message_expiry_secs: self.pick(&[5, 30, u32::MAX]),
+                fanout_prefixes: vec!["f".into()],
+            };
             self.changes.push(Change::Configure(Box::new(policy)));
         }
         if self.version >= 4 {
-            let mut policy = DeliveryPolicy::default();
-            policy.affinity = self.maybe(0.5, &[Affinity::Topic, Affinity::Publisher]);
-            policy.delayed_per_user = self.pick(&[0, 2]);
-            policy.push_wait_secs = self.pick(&[0, 1]);
-            policy.push_per_device = self.rng.random();
-            policy.event_bytes = self.pick(&[0, 4000]);
+            let policy = DeliveryPolicy {
+                affinity: self.maybe(0.5, &[Affinity::Topic, Affinity::Publisher]),
+                delayed_per_user: self.pick(&[0, 2]),
+                push_wait_secs: self.pick(&[0, 1]),
+                push_per_device: self.rng.random(),
+                event_bytes: self.pick(&[0, 4000]),
+            };
             self.changes.push(Change::ConfigureDelivery(policy));
         }
         if self.version >= 5 {
-            let mut policy = AccountPolicy::default();
-            policy.account_bytes = self.pick(&[0, 0, 5000, 9000, 25_000]);
-            policy.input_messages = self.pick(&[0, 0, 2, 8]);
-            policy.input_bytes = self.pick(&[0, 0, 2000]);
-            policy.quorum_delivery_limit = self.maybe(0.5, &[0, 2]);
+            let policy = AccountPolicy {
+                account_bytes: self.pick(&[0, 0, 5000, 9000, 25_000]),
+                input_messages: self.pick(&[0, 0, 2, 8]),
+                input_bytes: self.pick(&[0, 0, 2000]),
+                quorum_delivery_limit: self.maybe(0.5, &[0, 2]),
+            };
             self.changes.push(Change::ConfigureAccounts(policy));
         }
         if self.version >= 6 {
-            let mut policy = BackendPolicy::default();
-            policy.abandoned_after_secs = self.pick(&[0, 1, 1, 5, 3600]);
+            let policy = BackendPolicy { abandoned_after_secs: self.pick(&[0, 1, 1, 5, 3600]) };
             self.changes.push(Change::ConfigureBackend(policy));
         }
         if self.version >= 8 {

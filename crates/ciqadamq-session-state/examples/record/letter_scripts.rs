@@ -70,8 +70,7 @@ pub fn restore_of_waiting_letters(log: &mut History) {
     let mut source = History::scripted(log.version);
     source.log_in(&[BACKEND], 10);
     source.change_settings(|policy| policy.work_per_entry = 20);
-    let mut durable = QueueSettings::default();
-    durable.is_durable = true;
+    let durable = QueueSettings { is_durable: true, ..QueueSettings::default() };
     source.declare("parked", QueueDeclaration::new(durable, None));
     let expiring = dead_lettering("", Some("parked"), |settings| {
         settings.is_durable = true;
@@ -94,8 +93,7 @@ pub fn shortened_queue(log: &mut History) {
     let name = PolicyName { is_operator: false, name: "rejecting".into() };
     let definition = [("overflow".into(), PolicyValue::Text("reject-publish".into()))].into();
     let policy = QueuePolicy { pattern: "^q".into(), scope: PolicyScope::Queues, priority: 0, definition };
-    let mut settings = QueueSettings::default();
-    settings.messages_max = Some(LENGTH);
+    let settings = QueueSettings { messages_max: Some(LENGTH), ..QueueSettings::default() };
     log.log_in(&[BACKEND], 100);
     log.operate(Operation::SetPolicy(name.clone(), Some(Box::new(policy))));
     log.declare("q", QueueDeclaration::new(settings, None));

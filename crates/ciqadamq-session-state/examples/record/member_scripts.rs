@@ -93,8 +93,7 @@ pub fn many_silences(log: &mut History) {
 /// A member's time for a message of one queue starts when it has finished the older message of another.
 pub fn member_of_two_queues(log: &mut History) {
     const STEP: Millis = 5000;
-    let mut hurried = WorkSettings::default();
-    hurried.ack_wait_secs = 10;
+    let hurried = WorkSettings { ack_wait_secs: 10, ..WorkSettings::default() };
     let key = SubscriptionKey { filter: "other".into(), ..group() };
     let declaration = GroupChange::DeclareWork(GroupDeclaration::default(), Some(hurried));
     log.operate(Operation::ChangeGroup(key, Box::new(declaration)));

@@ -89,9 +89,7 @@ pub fn many_held_letters(log: &mut History) {
     (0..retries).for_each(|_| _ = log.wait(retry_millis));
     assert_eq!(log.status("source").held, LETTERS);
 
-    let mut narrow = QueueSettings::default();
-    narrow.rejects_publish = true;
-    narrow.messages_max = Some(200);
+    let narrow = QueueSettings { rejects_publish: true, messages_max: Some(200), ..QueueSettings::default() };
     log.declare("target", QueueDeclaration::new(narrow, None));
     log.ask_queue("target", QueueRequest::bind(binding(FANOUT, "")));
     log.change_settings(|policy| policy.work_per_entry = 100);

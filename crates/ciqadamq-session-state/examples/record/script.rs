@@ -4,9 +4,9 @@ use std::num::{NonZeroU16, NonZeroU32};
 
 use ciqadamq_core::Revision;
 use ciqadamq_session_state::{
-    AccountPolicy, Attach, Audience, Blob, Change, Claim, Client, Command, DeliveryPolicy, Detach, DiscardCause,
-    Effect, Handle, Message, Millis, Notice, Operation, Options, Owner, Policy, QoS, Record, Refusal, Request, Retain,
-    RetainHandling, Session, StreamNotice, Subscription, SubscriptionKey,
+    AccountPolicy, Attach, Audience, BackendPolicy, Blob, Change, Claim, Client, Command, DeliveryPolicy, Detach,
+    DiscardCause, Effect, Handle, Message, Millis, Notice, Operation, Options, Owner, Policy, QoS, Record, Refusal,
+    Request, Retain, RetainHandling, Session, StreamNotice, Subscription, SubscriptionKey,
 };
 
 use crate::history::{History, UNLIMITED};
@@ -28,7 +28,7 @@ impl History {
 
     /// A new work budget applies from the entry after this one, so this commits.
     pub fn change_settings(&mut self, change: impl FnOnce(&mut Policy)) {
-        let mut policy = self.state.policy().clone();
+        let (mut policy, ..): (Policy, DeliveryPolicy, AccountPolicy, BackendPolicy) = self.state.settings().into();
         change(&mut policy);
         self.changes.push(Change::Configure(Box::new(policy)));
         self.commit();

@@ -107,8 +107,7 @@ pub fn long_groups(log: &mut History) {
 /// A group pins so many keys to its members that it removes the outdated pins.
 pub fn many_affinity_keys(log: &mut History) {
     const PRUNED_MIN: usize = 64;
-    let mut policy = DeliveryPolicy::default();
-    policy.affinity = Some(Affinity::Topic);
+    let policy = DeliveryPolicy { affinity: Some(Affinity::Topic), ..DeliveryPolicy::default() };
     log.changes.push(Change::ConfigureDelivery(policy));
     let members = names("m", 2);
     log.log_in(&members, 1000);

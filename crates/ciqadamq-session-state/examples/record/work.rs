@@ -80,11 +80,13 @@ impl History {
         let existing = self.state.groups().map(|group| group.key.clone()).collect();
         let existing = self.pick_any(existing).filter(|_| self.rng.random_bool(0.7));
         let key = existing.unwrap_or_else(|| self.subscription(SUPERUSER).key);
-        let mut settings = WorkSettings::default();
-        settings.is_ordered = self.rng.random_bool(0.6);
-        settings.ack_wait_secs = self.pick(&[2, 10, 60]);
-        settings.park_after_secs = self.pick(&[1, 1, 3600]);
-        settings.fixed_window = self.maybe(0.3, &[2, 8]).and_then(NonZeroU16::new);
+        let settings = WorkSettings {
+            is_ordered: self.rng.random_bool(0.6),
+            ack_wait_secs: self.pick(&[2, 10, 60]),
+            park_after_secs: self.pick(&[1, 1, 3600]),
+            fixed_window: self.maybe(0.3, &[2, 8]).and_then(NonZeroU16::new),
+            ..WorkSettings::default()
+        };
         let change = GroupChange::DeclareWork(self.group_declaration(), self.maybe(0.85, &[settings]));
         self.operate(Operation::ChangeGroup(key, Box::new(change)));
     }

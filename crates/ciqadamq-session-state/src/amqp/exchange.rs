@@ -170,7 +170,6 @@ pub(crate) fn exchange_command(cx: &mut Apply<'_>, ExchangeCommand { name, reque
         (ExchangeRequest::Delete { .. }, _) => delete_exchanges(cx, vec![name.clone()]),
         (ExchangeRequest::Bind(binding), _) => add_binding(cx, &destination, binding)?,
         (ExchangeRequest::Unbind(binding), _) => remove_binding(cx, &destination, binding),
-        _ => return Err(Refusal::Invalid),
     }
     Ok(Reply::Done)
 }

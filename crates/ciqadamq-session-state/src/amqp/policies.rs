@@ -96,9 +96,11 @@ impl Policies {
     }
 
     pub(crate) fn combine(&self, choice: &Choice) -> AppliedPolicies {
-        let mut applied = AppliedPolicies::default();
-        applied.policy = choice.ordinary.as_ref().map(|chosen| chosen.name.clone());
-        applied.operator_policy = choice.operator.as_ref().map(|chosen| chosen.name.clone());
+        let mut applied = AppliedPolicies {
+            policy: choice.ordinary.as_ref().map(|chosen| chosen.name.clone()),
+            operator_policy: choice.operator.as_ref().map(|chosen| chosen.name.clone()),
+            ..AppliedPolicies::default()
+        };
         for compiled in choice.ordinary.iter().chain(&choice.operator).filter_map(|name| self.all.get(name)) {
             precedence::merge(&mut applied.definition, &compiled.policy.definition);
         }

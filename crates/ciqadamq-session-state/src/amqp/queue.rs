@@ -223,9 +223,7 @@ impl State {
     fn queue_status(&self, id: ShareId) -> Option<QueueStatus> {
         let share = self.data.shares.get(&id)?;
         let queue = share.queue.as_ref()?;
-        let mut status = QueueStatus::default();
-        status.id = id.0;
-        status.name = share.key.filter.to_string();
+        let mut status = QueueStatus { id: id.0, name: share.key.filter.to_string(), ..QueueStatus::default() };
         let declared = queue.declaration();
         status.settings = declared.settings;
         status.ready = share.backlog.items().len() as u64;

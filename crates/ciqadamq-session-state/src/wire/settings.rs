@@ -1,11 +1,9 @@
 //! Converts between [`ClusterSettings`] and the part of it that each version has added.
 
-use std::ops::Deref;
-
 use crate::{AccountPolicy, BackendPolicy, Change, ClusterSettings, DeliveryPolicy, Policy, State};
 
-/// The parts of versions 3 to 6, which released functions take and return. It never gets the part of a later version.
-pub type SettingsParts = (Policy, DeliveryPolicy, AccountPolicy, BackendPolicy);
+/// The parts of versions 3 to 6.
+type SettingsParts = (Policy, DeliveryPolicy, AccountPolicy, BackendPolicy);
 
 #[derive(Clone, Copy)]
 pub(crate) enum SettingsPart<'a> {
@@ -16,43 +14,23 @@ pub(crate) enum SettingsPart<'a> {
     Version8(u32),
 }
 
-/// A replica's settings. It keeps their parts too, because snapshots encode those and released methods lend them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct SettingsInForce {
-    whole: ClusterSettings,
-    parts: SettingsParts,
-}
-
-impl Deref for SettingsInForce {
-    type Target = ClusterSettings;
-
-    fn deref(&self) -> &ClusterSettings {
-        &self.whole
-    }
-}
-
-impl SettingsInForce {
-    pub(crate) fn parts(&self) -> &SettingsParts {
-        &self.parts
-    }
-
-    pub(crate) fn set(&mut self, part: SettingsPart<'_>) {
-        let (policy, delivery, accounts, backend) = &mut self.parts;
-        match part {
-            SettingsPart::Version3(new) => policy.clone_from(new),
-            SettingsPart::Version4(new) => *delivery = new,
-            SettingsPart::Version5(new) => *accounts = new,
-            SettingsPart::Version6(new) => *backend = new,
-            SettingsPart::Version8(keys) => self.whole.idempotency_keys = keys,
-        }
-        self.whole.set_parts(self.parts.clone());
-    }
-}
-
 impl ClusterSettings {
-    /// Replaces the settings that the parts have, and keeps those of later versions.
-    pub fn set_parts(&mut self, parts: SettingsParts) {
-        *self = Self { idempotency_keys: self.idempotency_keys, ..parts.into() };
+    pub(crate) fn parts(&self) -> SettingsParts {
+        self.into()
+    }
+
+    /// Replaces the settings of one part, and keeps the others.
+    pub(crate) fn set(&mut self, part: SettingsPart<'_>) {
+        let mut parts = self.parts();
+        let mut idempotency_keys = self.idempotency_keys;
+        match part {
+            SettingsPart::Version3(new) => parts.0.clone_from(new),
+            SettingsPart::Version4(new) => parts.1 = new,
+            SettingsPart::Version5(new) => parts.2 = new,
+            SettingsPart::Version6(new) => parts.3 = new,
+            SettingsPart::Version8(new) => idempotency_keys = new,
+        }
+        *self = Self { idempotency_keys, ..parts.into() };
     }
 }
 
@@ -122,26 +100,6 @@ impl State {
         }
         let pairs = changes(wanted).into_iter().zip(changes(self.settings()));
         pairs.filter(|(new, old)| new != old && new.class().version <= version).map(|(new, _)| new).collect()
-    }
-
-    /// The settings in force. They have no effect before version 3.
-    pub fn policy(&self) -> &Policy {
-        &self.data.settings.parts.0
-    }
-
-    /// The settings in force that version 4 has added.
-    pub fn delivery_policy(&self) -> &DeliveryPolicy {
-        &self.data.settings.parts.1
-    }
-
-    /// The settings in force that version 5 has added.
-    pub fn account_policy(&self) -> &AccountPolicy {
-        &self.data.settings.parts.2
-    }
-
-    /// The settings in force that version 6 has added.
-    pub fn backend_policy(&self) -> &BackendPolicy {
-        &self.data.settings.parts.3
     }
 }
 

@@ -94,5 +94,5 @@ fn each_version_puts_its_own_part_of_the_settings_in_force() {
         assert_eq!(first_version, version);
         state.data.settings.set(part);
     }
-    assert_eq!((state.settings(), state.account_policy().input_bytes), (&wanted, 5));
+    assert_eq!(state.settings(), &wanted);
 }

@@ -93,9 +93,10 @@ impl Replica {
     pub fn poll(&mut self, now: Millis) -> Vec<Record> {
         while let Some((client_id, will)) = self.node.poll_will(&self.store.state) {
             let message = Some(Box::new(message("will", Q2, &self.store.payloads[&will.payload])));
-            self.node.propose(Command::PublishWill { client_id, epoch: will.epoch, message }).unwrap();
+            self.node.submit(Command::PublishWill { client_id, epoch: will.epoch, message }).unwrap();
         }
-        self.node.poll_records(&self.store.state, now as u64, 400)
+        let changes = self.node.poll_changes(&self.store.state, now as u64, 400);
+        changes.iter().filter_map(Change::record).cloned().collect()
     }
 }
 

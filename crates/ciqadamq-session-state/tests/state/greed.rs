@@ -236,7 +236,7 @@ impl World {
         self.rig.advance(1100);
         while let Some((client_id, will)) = self.rig.node.poll_will(&self.rig.store.state) {
             let message = Some(Box::new(sized("greedy/0", "will", 1000)));
-            self.rig.node.propose(Command::PublishWill { client_id, epoch: will.epoch, message }).unwrap();
+            self.rig.node.submit(Command::PublishWill { client_id, epoch: will.epoch, message }).unwrap();
             self.rig.reply().ok();
         }
         let state = self.rig.state();
@@ -311,7 +311,7 @@ impl World {
                 let before = Revision(self.greedy_login);
                 self.rig
                     .node
-                    .propose(Command::Revoke { username: "greedy".into(), before, clear_retained: true })
+                    .submit(Command::Revoke { username: "greedy".into(), before, clear_retained: true })
                     .unwrap();
                 self.rig.reply().unwrap();
             }
@@ -333,8 +333,7 @@ impl World {
     }
 
     fn bind_exclusive_queue(&mut self, name: &str) {
-        let mut settings = QueueSettings::default();
-        settings.is_exclusive = true;
+        let settings = QueueSettings { is_exclusive: true, ..QueueSettings::default() };
         let source = if self.rig.version >= 4 && self.rng.random() { "relay" } else { "amq.topic" };
         for request in
             [QueueRequest::Declare(settings), QueueRequest::bind(binding(source, "greedy.#")), QueueRequest::Get]

@@ -10,10 +10,7 @@ use crate::values::*;
 pub const SUPERUSER: &str = "root";
 
 pub fn policy(stream_subscribers: u32, work_per_entry: u32) -> Policy {
-    let mut policy = Policy::default();
-    policy.stream_subscribers = stream_subscribers;
-    policy.work_per_entry = work_per_entry;
-    policy
+    Policy { stream_subscribers, work_per_entry, ..Policy::default() }
 }
 
 /// A message as its client sees it: content, QoS, RETAIN and Subscription Identifiers.
@@ -211,7 +208,7 @@ impl Rig {
     }
 
     pub fn operate(&mut self, operation: Operation) -> Result<Reply, Refusal> {
-        self.node.propose_operation(operation, Identities::default()).unwrap();
+        self.node.submit_operation(operation).unwrap();
         self.reply()
     }
 
@@ -300,7 +297,8 @@ impl Rig {
         rig.configure(|policy| *policy = self.delivery_policy);
         rig.limit_accounts(|policy| *policy = self.account_policy);
         if self.version >= 6 {
-            rig.commit(vec![Change::ConfigureBackend(*self.state().backend_policy())]);
+            let abandoned_after_secs = self.state().settings().abandoned_after_secs;
+            rig.commit(vec![Change::ConfigureBackend(BackendPolicy { abandoned_after_secs })]);
         }
         if self.version >= 8 {
             rig.commit(vec![Change::ConfigureKeys(self.state().settings().idempotency_keys)]);
@@ -313,14 +311,14 @@ impl Rig {
         rig.checks_entries = self.checks_entries;
         let steps = (0..).zip(items).map(|(number, item)| Restore::Item(number, Some(item)));
         for step in [Restore::Begin].into_iter().chain(steps) {
-            rig.node.propose(Command::Restore(Box::new(([1; 32], step)))).unwrap();
+            rig.node.submit(Command::Restore(Box::new(([1; 32], step)))).unwrap();
         }
         assert_eq!(rig.reply(), Ok(Reply::Done));
         for (number, extra) in (counts.0..).zip(extras) {
             assert_eq!(rig.operate(Operation::Restore(Box::new(([1; 32], number, extra)))), Ok(Reply::Done));
         }
         meanwhile(&mut rig);
-        rig.node.propose(Command::Restore(Box::new(([1; 32], Restore::End(counts.1))))).unwrap();
+        rig.node.submit(Command::Restore(Box::new(([1; 32], Restore::End(counts.1))))).unwrap();
         assert_eq!(rig.reply(), Ok(Reply::Done));
         rig.check();
         rig.overflows = self.overflows;

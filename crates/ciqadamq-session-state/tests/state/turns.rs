@@ -26,7 +26,7 @@ impl Turns {
     fn attach(&mut self, client_id: &str) -> ConnectionId {
         let holder = self.0.state().session(client_id).map(|session| (session.attach_epoch, session.identity()));
         let attach = Attach { claim: holder.map(|(epoch, _)| (epoch, Claim::Resume)), ..persistent(client_id) };
-        self.0.node.attach_checked(attach, holder.map(|(_, identity)| identity)).unwrap()
+        self.0.node.connect(1, attach, holder.map(|(_, identity)| identity), CLIENT).unwrap()
     }
 
     fn connect(&mut self, client_id: &str) -> ConnectionId {
@@ -157,7 +157,7 @@ fn a_command_of_the_node_follows_all_earlier_proposals_and_delays_no_later_one()
     let mut turns = Turns::new();
     let [backend, phone] = ["backend", "phone"].map(|client_id| turns.connect(client_id));
     turns.publish(backend, "burst", 100, 1000);
-    turns.0.node.propose(Command::Beat).unwrap();
+    turns.0.node.submit(Command::Beat).unwrap();
     turns.publish(phone, "chat", 1, 100);
     let all = turns.commit_all();
     assert!(position(&all, "chat/0") < 5);
@@ -230,7 +230,7 @@ fn a_change_to_a_session_passes_a_burst_and_precedes_its_next_login() {
     turns.publish(backend, "burst", 100, 1000);
     let session = Submitter::Session(turns.0.node.identity(phone).unwrap());
     turns.0.node.detach(phone, Detach::default());
-    turns.0.node.propose_for(session, Command::Beat, Identities::default()).unwrap();
+    turns.0.node.propose(session, Command::Beat, Identities::default()).unwrap();
     turns.attach("phone");
     let mut batch = turns.commit();
     batch.retain(|name| !name.starts_with("burst"));

@@ -1,5 +1,6 @@
 //! Commands with ordinary settings.
 
+use ciqadamq_core::Routing;
 use ciqadamq_session_state::*;
 
 pub const GROUP: RaftGroupId = RaftGroupId(7);
@@ -67,4 +68,40 @@ pub fn subscription(filter: &str, qos: QoS) -> Subscription {
     };
     let options = Options { qos, limit, is_v5: true, ..Options::default() };
     Subscription { key: SubscriptionKey { filter: filter.into(), share }, options }
+}
+
+/// Version 1 stores none of these facts.
+pub const CLIENT: Client = Client { receive_max: std::num::NonZeroU16::MAX, is_superuser: false, token: None };
+
+/// A message from an AMQP client that only queues take.
+pub fn from_amqp(message: Message, routing: Routing, expiry_millis: Option<u64>, priority: u8) -> Publication {
+    let from_amqp = Some(FromAmqp { routing, expiry_millis, priority });
+    Publication { from_amqp, skips_sessions: true, ..Publication::new(message) }
+}
+
+/// The node's calls with the arguments that most tests need.
+pub trait Shorthands {
+    /// Connects as under version 1.
+    fn attach(&mut self, attach: Attach) -> Result<ConnectionId, ProposeError>;
+    fn publish(&mut self, version: u16, id: ConnectionId, publication: Publication) -> Result<u64, ProposeError>;
+    fn submit(&mut self, command: Command) -> Result<u64, ProposeError>;
+    fn submit_operation(&mut self, operation: Operation) -> Result<u64, ProposeError>;
+}
+
+impl Shorthands for Node {
+    fn attach(&mut self, attach: Attach) -> Result<ConnectionId, ProposeError> {
+        self.connect(1, attach, None, CLIENT)
+    }
+
+    fn publish(&mut self, version: u16, id: ConnectionId, publication: Publication) -> Result<u64, ProposeError> {
+        self.propose_message(version, Submitter::Connection(id), Some(id), publication, None)
+    }
+
+    fn submit(&mut self, command: Command) -> Result<u64, ProposeError> {
+        self.propose(Submitter::Node, command, Identities::default())
+    }
+
+    fn submit_operation(&mut self, operation: Operation) -> Result<u64, ProposeError> {
+        self.propose_operation(Submitter::Node, operation, Identities::default())
+    }
 }

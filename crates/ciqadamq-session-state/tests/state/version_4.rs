@@ -65,8 +65,7 @@ impl Rig {
     }
 
     pub fn durable_queue(&mut self, name: &str, key: &str) {
-        let mut settings = QueueSettings::default();
-        settings.is_durable = true;
+        let settings = QueueSettings { is_durable: true, ..QueueSettings::default() };
         for request in [QueueRequest::Declare(settings), QueueRequest::Bind(key.into())] {
             let command = QueueCommand { session: None, name: name.into(), request };
             self.operate(Operation::Queue(Box::new(command))).unwrap();

@@ -31,7 +31,7 @@ impl Rig {
     /// Publishes as the backend does over MQTT.
     pub fn publish_fully(&mut self, publication: Publication) -> Result<Reply, Refusal> {
         let id = self.amqp();
-        self.node.publish(id, publication, None).unwrap();
+        self.node.publish(self.version, id, publication).unwrap();
         self.reply()
     }
 

@@ -59,7 +59,7 @@ impl Pair {
     /// A has applied an entry that took one number. B has applied an empty one at the same index.
     fn diverged(version: u16) -> Self {
         let mut pair = Self::new(version);
-        pair.a.node.propose(Command::Publish(Box::new(retained("r", "forgotten")))).unwrap();
+        pair.a.node.submit(Command::Publish(Box::new(retained("r", "forgotten")))).unwrap();
         let forgotten = pair.a.poll();
         pair.a.apply(&pair.entry(forgotten));
         pair.b.apply(&pair.entry(Vec::new()));
@@ -98,7 +98,7 @@ impl Pair {
     }
 
     fn publish(&mut self, message: Message) {
-        self.b.node.propose(Command::Publish(Box::new(message))).unwrap();
+        self.b.node.submit(Command::Publish(Box::new(message))).unwrap();
         self.settle();
     }
 }
@@ -133,7 +133,7 @@ fn a_direct_message_never_reaches_another_users_session() {
     let direct =
         Message { audience: Audience::Direct(session.handle().session, vec![]), ..message("p", Q1, "private") };
     let identities = Identities { session: None, addressee: Some(session.identity()) };
-    pair.b.node.propose_checked(Command::Publish(Box::new(direct)), identities).unwrap();
+    pair.b.node.propose(Submitter::Node, Command::Publish(Box::new(direct)), identities).unwrap();
     pair.settle();
     assert_eq!(queued(&pair.b.state, "u1"), 1);
     assert_eq!((queued(&pair.a.state, "u0"), pair.a.mismatches), (0, 1));
@@ -154,7 +154,7 @@ fn a_login_never_resumes_another_users_session() {
 
     let holder = pair.b.state.session("phone").unwrap();
     let resume = Attach { claim: Some((holder.attach_epoch, Claim::Resume)), ..phone("u1") };
-    pair.b.node.attach_checked(resume, Some(holder.identity())).unwrap();
+    pair.b.node.connect(1, resume, Some(holder.identity()), CLIENT).unwrap();
     pair.settle();
     assert_eq!((pair.a.state.session("phone").unwrap().owner.clone(), pair.a.mismatches), (owner("u0", 1), 1));
     assert_eq!(pair.b.mismatches, 0);
@@ -182,7 +182,7 @@ fn a_process_goes_on_after_the_cluster_has_lost_its_proposals() {
     let mut pair = Pair::diverged(2);
     pair.a.state = pair.b.snapshot();
     pair.a.node.replaced(&pair.a.state);
-    let sequence = pair.a.node.propose(Command::Beat).unwrap();
+    let sequence = pair.a.node.submit(Command::Beat).unwrap();
     pair.settle();
     assert_eq!(pair.a.events.last(), Some(&Event::Reply(sequence, Ok(Reply::Done))));
     assert_eq!(pair.a.state, pair.b.state);

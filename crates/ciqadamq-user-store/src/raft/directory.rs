@@ -150,7 +150,6 @@ impl ReplicatedUsers {
     }
 
     /// Makes each write of this node slower, for tests.
-    #[doc(hidden)]
     pub fn delay_writes(&self, delay: Duration) {
         *self.node.progress.disk.added_delay.lock() = delay;
     }

@@ -135,8 +135,7 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
     }
     let mut items = findings::into_problems(found);
     items.sort_by_key(|problem| Reverse(problem.severity));
-    let mut problems = Problems::default();
-    problems.omitted = items.len().saturating_sub(PROBLEMS_MAX);
+    let mut problems = Problems { omitted: items.len().saturating_sub(PROBLEMS_MAX), ..Problems::default() };
     items.truncate(PROBLEMS_MAX);
     problems.items = items;
     problems.unreachable = unreachable;

@@ -76,7 +76,7 @@ async fn change_by(
         let mut management =
             Management::new(TopologyChange::Exchange(ExchangeCommand { session: None, name, request }));
         management.author = author;
-        node.propose_operation_for(Submitter::Operator, management.encode(replica.version()), Identities::default())
+        node.propose_operation(Submitter::Operator, management.encode(replica.version()), Identities::default())
     };
     change(replica, name, request, propose).await
 }

@@ -109,13 +109,13 @@ pub(super) async fn commit(replica: &Replica, operation: Operation) -> Result<Re
 }
 
 fn describe(summary: GroupSummary<'_>) -> SharedGroup {
-    let mut group = SharedGroup::default();
-    group.name = summary.key.share.as_deref().unwrap_or_default().into();
-    group.filter = summary.key.filter.to_string();
-    group.members = summary.members;
-    group.online = summary.online;
-    group.backlog = summary.backlog + summary.held_by_reader;
-    group.declaration = summary.declaration;
-    group.work = summary.work;
-    group
+    SharedGroup {
+        name: summary.key.share.as_deref().unwrap_or_default().into(),
+        filter: summary.key.filter.to_string(),
+        members: summary.members,
+        online: summary.online,
+        backlog: summary.backlog + summary.held_by_reader,
+        declaration: summary.declaration,
+        work: summary.work,
+    }
 }

@@ -34,11 +34,13 @@ pub(super) async fn read(
     let Some((found, next)) = found else { return Ok(None) };
     let mut lanes = Vec::new();
     for (status, first) in found {
-        let mut lane = WorkLane::default();
-        lane.id = status.id;
-        lane.sender = status.sender.as_deref().map(Into::into);
-        lane.messages = status.messages;
-        lane.retry_at = status.retry_at;
+        let mut lane = WorkLane {
+            id: status.id,
+            sender: status.sender.as_deref().map(Into::into),
+            messages: status.messages,
+            retry_at: status.retry_at,
+            ..WorkLane::default()
+        };
         // Only the content has the topic. One message at a time limits the memory.
         let loaded = connections.sessions().contents().load(first.as_slice()).await?;
         lane.topic = loaded.first().map(|delivery| delivery.message.publish.topic.to_string());

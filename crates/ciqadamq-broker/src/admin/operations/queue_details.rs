@@ -61,9 +61,11 @@ pub(super) fn of_queue(connections: &Connections, name: &str) -> Result<Option<Q
 }
 
 fn describe(state: &State, id: ShareId, now: Millis) -> Option<QueueDetails> {
-    let mut details = QueueDetails::default();
-    details.is_backend = state.shared_queue(id)?.is_backend;
-    details.consumers = state.consumers_of(id).take(CONSUMERS_MAX).map(describe_consumer).collect();
+    let mut details = QueueDetails {
+        is_backend: state.shared_queue(id)?.is_backend,
+        consumers: state.consumers_of(id).take(CONSUMERS_MAX).map(describe_consumer).collect(),
+        ..QueueDetails::default()
+    };
     let is_rejecting = state.effective_declaration(id).is_some_and(|queue| queue.settings.rejects_publish);
     let loss = match details.is_backend {
         false if is_rejecting && Feature::RefusalBySoleQueue.is_in(state.version()) => {
@@ -80,11 +82,11 @@ fn describe(state: &State, id: ShareId, now: Millis) -> Option<QueueDetails> {
 }
 
 fn describe_consumer(session: &Session) -> QueueConsumer {
-    let mut consumer = QueueConsumer::default();
-    consumer.client_id = session.client_id.to_string();
-    consumer.username = redact(&session.owner.username).into();
-    consumer.node = session.connection().map(|(process, _)| process.node);
-    consumer
+    QueueConsumer {
+        client_id: session.client_id.to_string(),
+        username: redact(&session.owner.username).into(),
+        node: session.connection().map(|(process, _)| process.node),
+    }
 }
 
 fn group_losses(state: &State, declaration: Option<GroupDeclaration>) -> Vec<String> {

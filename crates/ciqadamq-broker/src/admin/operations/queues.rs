@@ -94,9 +94,7 @@ pub(super) async fn load_page(
     query: QueueQuery,
 ) -> Result<QueuePage, OperationError> {
     let loaded = connections.sessions().contents().load(stored).await?;
-    let mut page = QueuePage::default();
-    page.total = total;
-    page.messages = loaded.iter().map(|delivery| describe(delivery, query)).collect();
+    let page = QueuePage { total, messages: loaded.iter().map(|delivery| describe(delivery, query)).collect() };
     Ok(page)
 }
 
@@ -141,13 +139,14 @@ fn select<T>(all: impl Iterator<Item = T>, query: QueueQuery, size: impl Fn(&T) 
 
 fn describe(delivery: &Delivery, query: QueueQuery) -> QueuedMessage {
     let publish = &delivery.message.publish;
-    let mut message = QueuedMessage::default();
-    message.topic = publish.topic.to_string();
-    message.qos = delivery.qos.value();
-    message.retain = delivery.retain;
-    message.bytes = publish.payload.len();
-    message.published_at = publish.create_time;
-    message.expires_at = Some(delivery.expires_at).filter(|at| *at < Millis::MAX);
-    message.payload = query.with_payloads.then(|| publish.payload.to_vec());
-    message
+    QueuedMessage {
+        topic: publish.topic.to_string(),
+        qos: delivery.qos.value(),
+        retain: delivery.retain,
+        bytes: publish.payload.len(),
+        published_at: publish.create_time,
+        expires_at: Some(delivery.expires_at).filter(|at| *at < Millis::MAX),
+        payload: query.with_payloads.then(|| publish.payload.to_vec()),
+        ..QueuedMessage::default()
+    }
 }

@@ -16,9 +16,8 @@ pub(super) async fn status(connections: &Connections, limit: usize) -> Result<St
     let replica = connections.started()?.replica();
     connections.calls().refresh().await;
     let limits = replica.log.config().limits;
-    let mut status = StoreStatus::default();
-    status.messages_max = limits.store_messages;
-    status.bytes_max = limits.store_bytes;
+    let mut status =
+        StoreStatus { messages_max: limits.store_messages, bytes_max: limits.store_bytes, ..StoreStatus::default() };
     let (largest, oldest) = replica.read(|state| {
         status.messages = state.charged().messages;
         status.bytes = state.charged().bytes;
@@ -81,7 +80,6 @@ fn describe(replica: &Replica, summary: QueueSummary<'_>) -> (StoredQueue, Store
         QueueHolder::Group(key) => ("group", format!("{}/{}", key.share.as_deref().unwrap_or_default(), key.filter)),
         QueueHolder::Queue(name) => ("queue", name.into()),
         QueueHolder::Stream(filter) => ("stream", filter.into()),
-        _ => ("other", String::new()),
     };
     queue.messages = summary.load.messages;
     queue.bytes = summary.load.bytes;
@@ -91,14 +89,14 @@ fn describe(replica: &Replica, summary: QueueSummary<'_>) -> (StoredQueue, Store
 }
 
 fn describe_account(Account { userid, memory_bytes, input, queued, .. }: Account) -> StoreAccount {
-    let mut account = StoreAccount::default();
-    account.userid = userid.into();
-    account.memory_bytes = memory_bytes;
-    account.input_messages = input.messages;
-    account.input_bytes = input.bytes;
-    account.queued_messages = queued.messages;
-    account.queued_bytes = queued.bytes;
-    account
+    StoreAccount {
+        userid: userid.into(),
+        memory_bytes,
+        input_messages: input.messages,
+        input_bytes: input.bytes,
+        queued_messages: queued.messages,
+        queued_bytes: queued.bytes,
+    }
 }
 
 /// Fills in when each queue's first message was published. That time is only in the message's stored content.
@@ -112,12 +110,13 @@ async fn with_dates(all: Vec<(StoredQueue, Stored)>) -> Vec<StoredQueue> {
 }
 
 fn describe_delayed(state: &State, delayed: Delayed, topic: &str) -> DelayedMessage {
-    let mut message = DelayedMessage::default();
-    message.id = DelayedId { due_at: delayed.due_at, number: delayed.payload.0 };
-    message.topic = topic.into();
-    message.bytes = state.delayed_size(delayed).unwrap_or_default().into();
-    message.owner = state.delayed_owner(delayed).map(|owner| redact(&owner.username).into());
-    message
+    DelayedMessage {
+        id: DelayedId { due_at: delayed.due_at, number: delayed.payload.0 },
+        topic: topic.into(),
+        bytes: state.delayed_size(delayed).unwrap_or_default().into(),
+        owner: state.delayed_owner(delayed).map(|owner| redact(&owner.username).into()),
+        ..DelayedMessage::default()
+    }
 }
 
 fn key_of(id: DelayedId) -> Delayed {

@@ -21,8 +21,7 @@ pub(crate) async fn list(connections: &Connections, choice: DeviceChoice) -> Stu
     let own = on_this_node(connections.env(), connections.sessions().replica(), &choice);
     let (others, unreachable) = connections.surveys().ask_others::<Vec<StuckDevice>>(&Call::Stuck(choice)).await;
     let mut items = choose(others.into_iter().flatten().chain(own).collect());
-    let mut found = StuckDevices::default();
-    found.has_more = items.len() > LISTED_MAX;
+    let mut found = StuckDevices { has_more: items.len() > LISTED_MAX, ..StuckDevices::default() };
     items.truncate(LISTED_MAX);
     items.sort_by(|a, b| (&a.userid, &a.client_id).cmp(&(&b.userid, &b.client_id)));
     found.items = items;
@@ -84,11 +83,12 @@ mod tests {
     use super::*;
 
     fn record(userid: usize, number: usize, last_at: i64) -> StuckDevice {
-        let mut device = StuckDevice::default();
-        device.userid = Some(userid.to_string());
-        device.client_id = number.to_string();
-        device.last_at = last_at;
-        device
+        StuckDevice {
+            userid: Some(userid.to_string()),
+            client_id: number.to_string(),
+            last_at,
+            ..StuckDevice::default()
+        }
     }
 
     #[test]

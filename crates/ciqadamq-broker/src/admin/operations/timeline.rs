@@ -54,18 +54,20 @@ impl Timeline {
         let replica = self.sessions.replica();
         let now = replica.log.now();
         let usage = replica.read(|state| state.usage());
-        let mut sample = Sample::default();
-        sample.at = now - now.rem_euclid(INTERVAL_MILLIS);
-        sample.connections = self.sessions.table().len() as u64;
-        sample.sessions = replica.read(|state| state.session_count() as u64);
-        sample.received = self.env.metrics().received.get();
-        sample.sent = self.env.metrics().sent.get();
-        sample.dropped = self.env.recorder().dropped_total();
-        sample.refused = self.env.metrics().discards.refusals();
-        sample.queued = self.env.scx().stats.message_queues.count().max(0) as u64;
-        sample.store_messages = usage.messages;
-        sample.store_bytes = usage.bytes;
-        sample.disk_bytes = replica.log.status().disk_bytes;
+        let mut sample = Sample {
+            at: now - now.rem_euclid(INTERVAL_MILLIS),
+            connections: self.sessions.table().len() as u64,
+            sessions: replica.read(|state| state.session_count() as u64),
+            received: self.env.metrics().received.get(),
+            sent: self.env.metrics().sent.get(),
+            dropped: self.env.recorder().dropped_total(),
+            refused: self.env.metrics().discards.refusals(),
+            queued: self.env.scx().stats.message_queues.count().max(0) as u64,
+            store_messages: usage.messages,
+            store_bytes: usage.bytes,
+            disk_bytes: replica.log.status().disk_bytes,
+            ..Sample::default()
+        };
         let path = replica.log.config().path.clone();
         let measuring = spawn_blocking(move || (resident_bytes(), fs2::available_space(path).ok()));
         (sample.memory_bytes, sample.disk_free_bytes) = measuring.await.unwrap_or_default();
@@ -92,8 +94,7 @@ mod tests {
     fn samples_cover_one_hour_and_stay_in_order() {
         let mut samples = Samples::default();
         for step in (1..=1000).chain([990]) {
-            let mut sample = Sample::default();
-            sample.at = step * INTERVAL_MILLIS;
+            let sample = Sample { at: step * INTERVAL_MILLIS, ..Sample::default() };
             samples.push(sample);
         }
         let steps: Vec<_> = samples.0.iter().map(|sample| sample.at / INTERVAL_MILLIS).collect();

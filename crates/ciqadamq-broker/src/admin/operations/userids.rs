@@ -139,11 +139,11 @@ async fn change(replica: &Replica, userid: &str, change: UseridChange) -> Result
 }
 
 fn describe(replica: &Replica, state: &State, userid: &str) -> UseridStatus {
-    let mut status = UseridStatus::default();
-    status.userid = userid.into();
-    status.banned_at = state.restriction(userid).banned_at;
-    status.logged_out_at = logout_in_force(state, userid);
-    status.has_trusted_session = state.sessions_with_userid(userid).any(Session::is_trusted);
-    status.is_in_memory = replica.log.config().durability == Durability::Memory;
-    status
+    UseridStatus {
+        userid: userid.into(),
+        banned_at: state.restriction(userid).banned_at,
+        logged_out_at: logout_in_force(state, userid),
+        has_trusted_session: state.sessions_with_userid(userid).any(Session::is_trusted),
+        is_in_memory: replica.log.config().durability == Durability::Memory,
+    }
 }

@@ -61,7 +61,6 @@ impl Holder {
             }
             QueueHolder::Queue(name) => Self::new(HolderKind::Queue, name),
             QueueHolder::Stream(filter) => Self::new(HolderKind::Stream, filter),
-            _ => Self { kind: "other".into(), name: String::new() },
         }
     }
 

@@ -70,12 +70,13 @@ impl History {
     }
 
     pub(super) fn add_failed_login(&self, id: &Id, reason: String) {
-        let mut login = FailedLogin::default();
-        login.at = timestamp_millis();
-        login.client_id = excerpt(&id.client_id).into();
-        login.address = id.remote_addr.map(|address| address.ip().to_string());
-        login.reason = reason;
-        login.count = 1;
+        let login = FailedLogin {
+            at: timestamp_millis(),
+            client_id: excerpt(&id.client_id).into(),
+            address: id.remote_addr.map(|address| address.ip().to_string()),
+            reason,
+            count: 1,
+        };
         self.failed_logins.update(id.username_ref(), |all| merge_login(all, login));
     }
 

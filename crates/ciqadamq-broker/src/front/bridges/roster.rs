@@ -37,10 +37,7 @@ pub(super) struct Entry {
 
 impl QueueLimits {
     fn declaration(self) -> GroupDeclaration {
-        let mut declaration = GroupDeclaration::default();
-        declaration.is_durable = self.is_durable;
-        declaration.messages_max = self.messages_max;
-        declaration
+        GroupDeclaration { is_durable: self.is_durable, messages_max: self.messages_max, ..GroupDeclaration::default() }
     }
 }
 

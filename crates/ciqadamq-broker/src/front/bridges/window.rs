@@ -59,9 +59,7 @@ mod tests {
         Limits { queue_messages: 0, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
 
     fn window(filter: &str, is_ordered: bool, messages_max: u64, store: Limits) -> u16 {
-        let mut work = WorkSettings::default();
-        work.is_ordered = is_ordered;
-        work.fixed_window = NonZeroU16::new(3200);
+        let work = WorkSettings { is_ordered, fixed_window: NonZeroU16::new(3200), ..WorkSettings::default() };
         let limits = QueueLimits { is_durable: true, messages_max: NonZeroU64::new(messages_max) };
         Width { filter, limits, store, requests_max: 16 }.narrow(work).fixed_window.unwrap().get()
     }

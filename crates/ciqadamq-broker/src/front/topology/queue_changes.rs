@@ -63,11 +63,12 @@ pub(crate) async fn complete(
     };
     let status = status.unwrap_or_default();
     let is_discarding = matches!(request, QueueRequest::Purge | QueueRequest::Delete { .. });
-    let mut reply = QueueReply::default();
-    reply.id = status.id;
-    reply.messages = if is_discarding { discarded } else { status.ready };
-    reply.consumers = status.consumers;
-    reply.is_quorum = status.settings.is_quorum;
+    let reply = QueueReply {
+        id: status.id,
+        messages: if is_discarding { discarded } else { status.ready },
+        consumers: status.consumers,
+        is_quorum: status.settings.is_quorum,
+    };
     Ok(reply)
 }
 

@@ -9,8 +9,10 @@ use crate::error::ApiError;
 use crate::json::Object;
 
 pub(super) fn read_properties(mut object: Object) -> Result<MessageProperties, ApiError> {
-    let mut properties = MessageProperties::default();
-    properties.is_utf8_payload = object.boolean("utf8_payload")?.unwrap_or(false);
+    let mut properties = MessageProperties {
+        is_utf8_payload: object.boolean("utf8_payload")?.unwrap_or(false),
+        ..MessageProperties::default()
+    };
     let expiry_secs = object.number("message_expiry_secs", 1, u32::MAX.into())?;
     properties.expiry_secs = expiry_secs.and_then(|secs| NonZeroU32::new(secs as u32));
     properties.content_type = object.string("content_type")?;

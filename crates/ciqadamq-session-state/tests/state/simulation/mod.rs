@@ -70,8 +70,7 @@ impl World {
         let mut rng = SmallRng::seed_from_u64(seed);
         let (has_clean_workers, may_overflow) = (rng.random_bool(0.5), rng.random_bool(0.2));
         let limits = if may_overflow { Limits { queue_messages: 3, queue_bytes: 60, ..LIMITS } } else { LIMITS };
-        let mut policy = Policy::default();
-        policy.work_per_entry = rng.random_range(1..10);
+        let mut policy = Policy { work_per_entry: rng.random_range(1..10), ..Policy::default() };
         // The checker needs to know which session lost a message, and a stream reports only how many did.
         policy.stream_subscribers = if may_overflow { u32::MAX } else { rng.random_range(1..3) };
         let upgrade = rng.random_bool(0.7).then(|| {

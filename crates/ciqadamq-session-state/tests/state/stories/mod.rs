@@ -128,7 +128,7 @@ impl Cluster {
     }
 
     fn propose(&mut self, node: usize, command: Command) -> Outcome {
-        let sequence = self.replicas[node].node.propose(command).unwrap();
+        let sequence = self.replicas[node].node.submit(command).unwrap();
         self.reply(node, sequence)
     }
 

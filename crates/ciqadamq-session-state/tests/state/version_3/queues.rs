@@ -1,6 +1,8 @@
 //! Named queues.
 
-use ciqadamq_core::{QueueArgument, QueueError, QueueRequest, QueueSettings, Settlement};
+use ciqadamq_core::{
+    Address, ExchangeName, QueueArgument, QueueError, QueueRequest, QueueSettings, Routing, Settlement,
+};
 use ciqadamq_session_state::*;
 
 use crate::rig::{Rig, policy};
@@ -161,14 +163,8 @@ fn exclusive_and_auto_delete_queues_end_with_their_users() {
 #[test]
 fn the_format_of_queues_does_not_change() {
     let mut rig = with_queue(settings(&[("x-message-ttl", 1000), ("x-max-length", 9), ("x-delivery-limit", 3)]));
-    let keyed = KeyedMessage {
-        message: message("t", Q1, "m"),
-        reaches_sessions: false,
-        key: "q".into(),
-        is_direct: true,
-        expiry_millis: Some(500),
-    };
-    rig.node.publish_keyed(rig.connections["b"], keyed).unwrap();
+    let routing = Routing { address: Address::new(ExchangeName::Default, "q"), may_enter_mqtt: false, body_bytes: 1 };
+    rig.node.publish(3, rig.connections["b"], from_amqp(message("t", Q1, "m"), routing, Some(500), 0)).unwrap();
     assert_eq!(rig.reply(), Ok(Reply::Published(1)));
     ask(&mut rig, "a", CONSUME).unwrap();
     let taken = take(&mut rig, "a", 1);

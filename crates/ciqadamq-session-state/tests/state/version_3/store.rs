@@ -20,7 +20,7 @@ fn offline_queues_and_wills_leave_a_reserve_for_online_sessions() {
     rig.publish_numbers("large", Q1, 0..10);
     assert_eq!(rig.publish(message("large", Q1, "refused")), Err(Refusal::StoreFull));
     for expected in [Ok(Reply::Published(1)), Err(Refusal::StoreFull)] {
-        rig.node.propose(Command::Publish(Box::new(message("large", Q1, "from a plugin")))).unwrap();
+        rig.node.submit(Command::Publish(Box::new(message("large", Q1, "from a plugin")))).unwrap();
         assert_eq!(rig.reply(), expected);
     }
     assert_eq!(rig.publish(message("all", Q1, "refused")), Err(Refusal::StoreFull));

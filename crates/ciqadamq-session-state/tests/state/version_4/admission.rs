@@ -65,7 +65,7 @@ fn the_retained_messages_of_one_user_stop_growing_as_a_backlog_does() {
 fn a_restore_that_does_not_fit_stops_and_can_continue() {
     let mut rig = rig(Overflow::DropOldest, Limits { store_messages: 10, ..ROOMY });
     let step = |rig: &mut Rig, step| {
-        rig.node.propose(Command::Restore(Box::new(([1; 32], step)))).unwrap();
+        rig.node.submit(Command::Restore(Box::new(([1; 32], step)))).unwrap();
         rig.reply()
     };
     let content = |number| Restore::Item(number, Some(Saved::Content(PayloadId(number), 10, b"x"[..].into())));

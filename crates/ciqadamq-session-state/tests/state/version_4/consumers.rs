@@ -64,9 +64,7 @@ fn a_passive_declaration_postpones_the_expiry_of_a_queue() {
 fn an_exclusive_queue_may_change_its_durability_but_no_queue_its_exclusiveness() {
     let mut rig = roomy();
     let declare = |is_exclusive, is_durable| {
-        let mut settings = QueueSettings::default();
-        settings.is_exclusive = is_exclusive;
-        settings.is_durable = is_durable;
+        let settings = QueueSettings { is_exclusive, is_durable, ..QueueSettings::default() };
         QueueRequest::Declare(settings)
     };
     for is_exclusive in [true, false] {

@@ -25,7 +25,7 @@ fn a_users_delayed_messages_have_a_quota_survive_a_restore_and_end_with_the_user
     assert_eq!(outcomes, [true, true, false, true, true, true]);
     let mut rig = rig.restored();
     for (clear_retained, left) in [(false, 2), (true, 0)] {
-        rig.node.propose(Command::Revoke { username: "ann".into(), before: Revision(2), clear_retained }).unwrap();
+        rig.node.submit(Command::Revoke { username: "ann".into(), before: Revision(2), clear_retained }).unwrap();
         rig.reply().unwrap();
         assert_eq!((rig.state().delayed_count_of("ann"), rig.state().delayed_count()), (left, left + 3));
     }

@@ -82,8 +82,7 @@ impl Rig {
     pub fn send_routed(&mut self, routing: Routing, text: &str) -> Result<usize, Refusal> {
         let id = self.amqp();
         let message = super::sized("unused", text, 100 + routing.body_bytes);
-        let routed = RoutedMessage { message, reaches_sessions: false, routing, expiry_millis: None };
-        self.node.publish_routed(id, routed, None).unwrap();
+        self.node.publish(self.version, id, from_amqp(message, routing, None, 0)).unwrap();
         self.reply().map(|reply| if let Reply::Published(count) = reply { count } else { panic!("{reply:?}") })
     }
 

@@ -82,9 +82,8 @@ fn routing_headers_are_kept_once_and_count_against_their_publisher() {
         let address =
             Address { headers: (0..100).map(header).collect(), ..Address::new(ExchangeName::new("wide"), "") };
         let routing = Routing { address, may_enter_mqtt: false, body_bytes: 1 };
-        let routed =
-            RoutedMessage { message: sized("x", "m", 90_000), reaches_sessions: false, routing, expiry_millis: None };
-        rig.node.publish_routed(rig.connections["eve"], routed, None).unwrap();
+        let publication = from_amqp(sized("x", "m", 90_000), routing, None, 0);
+        rig.node.publish(rig.version, rig.connections["eve"], publication).unwrap();
         rig.reply()
     };
     assert_eq!((0..9).take_while(|_| send(&mut rig).is_ok()).count(), 5);
@@ -107,7 +106,7 @@ fn a_users_queue_refuses_only_messages_from_that_user_or_for_that_queue_alone() 
     assert_eq!(rig.publish_as("eve", message("fanout/x", Q1, "own")), Err(Refusal::StoreFull));
     assert_eq!(rig.send("", "trap", "only for it"), Err(Refusal::StoreFull));
     rig.offline("phone");
-    rig.node.propose(Command::Revoke { username: "eve".into(), before: Revision(9), clear_retained: true }).unwrap();
+    rig.node.submit(Command::Revoke { username: "eve".into(), before: Revision(9), clear_retained: true }).unwrap();
     rig.reply().unwrap();
     for rig in [&mut rig.restored(), &mut rig] {
         rig.publish(message("fanout/x", Q1, "news")).unwrap();

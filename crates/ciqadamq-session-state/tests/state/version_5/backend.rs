@@ -46,7 +46,7 @@ fn the_quota_also_stops_qos_0_and_delayed_messages_and_counts_bytes() {
     rig.publish_as("eve", sized("chatsync/eve", "large", 1000)).unwrap();
     rig.publish_as("eve", message("chatsync/eve", Q0, "typing")).unwrap();
     let unawaited = Message { publisher: "eve".into(), ..message("chatsync/eve", Q0, "typing") };
-    rig.node.propose(Command::Publish(Box::new(unawaited))).unwrap();
+    rig.node.submit(Command::Publish(Box::new(unawaited))).unwrap();
     rig.reply().unwrap();
     assert_eq!((rig.ready("input"), rig.discarded("input", "input_quota")), (1, 2));
     rig.node.delay(rig.connections["eve"], message("chatsync/eve", Q1, "later"), 1, None).unwrap();
@@ -67,7 +67,7 @@ fn the_wills_of_ended_sessions_stop_at_the_quota() {
         rig.settle();
         let epoch = rig.state().due_will("tab").unwrap().epoch;
         let message = Some(Box::new(message("chatsync/eve", Q1, "gone")));
-        rig.node.propose(Command::PublishWill { client_id: "tab".into(), epoch, message }).unwrap();
+        rig.node.submit(Command::PublishWill { client_id: "tab".into(), epoch, message }).unwrap();
         rig.reply().unwrap();
     }
     assert_eq!((rig.ready("input"), rig.discarded("input", "input_quota")), (2, 3));

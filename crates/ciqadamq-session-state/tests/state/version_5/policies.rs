@@ -29,7 +29,7 @@ fn a_policy_reaches_many_queues_and_shortens_a_long_one_over_several_entries() {
     (0..250).for_each(|number| rig.queue(&format!("q{number}"), &[dead_letter_to(""), key("spilled")], &[]));
     numbers(0..350).iter().for_each(|text| _ = rig.send("", "q0", text).unwrap());
     rig.checks_entries = true;
-    rig.node.propose_operation(set("^q", "max-length", PolicyValue::Number(2)), Identities::default()).unwrap();
+    rig.node.submit_operation(set("^q", "max-length", PolicyValue::Number(2))).unwrap();
     rig.step();
     assert!(rig.ready("q0") >= 250 && rig.state().is_applying_policies());
     rig.settle();

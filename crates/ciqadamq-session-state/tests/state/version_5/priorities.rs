@@ -11,9 +11,7 @@ const RANKED: (&str, QueueArgument<'_>) = ("x-max-priority", QueueArgument::Numb
 fn send(rig: &mut Rig, queue: &str, text: &str, priority: u8) -> Result<Reply, Refusal> {
     let id = rig.user("ann");
     let routing = Routing { address: Address::new(ExchangeName::Default, queue), may_enter_mqtt: false, body_bytes: 1 };
-    let routed =
-        RoutedMessage { message: sized("unused", text, 100), reaches_sessions: false, routing, expiry_millis: None };
-    rig.node.publish_with_priority(id, routed, None, priority).unwrap();
+    rig.node.publish(rig.version, id, from_amqp(sized("unused", text, 100), routing, None, priority)).unwrap();
     rig.reply()
 }
 

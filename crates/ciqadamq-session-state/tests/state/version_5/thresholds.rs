@@ -16,14 +16,14 @@ impl Rig {
                 self.reply().unwrap();
                 self.log.clear();
             }
-            self.node.propose_operation(operation, Identities::default()).unwrap();
+            self.node.submit_operation(operation).unwrap();
         }
         self.reply()
     }
 
     fn publish_many(&mut self, message: &Message, count: usize) {
         for _ in 0..count {
-            self.node.propose(Command::Publish(Box::new(message.clone()))).unwrap();
+            self.node.submit(Command::Publish(Box::new(message.clone()))).unwrap();
         }
         self.reply().unwrap();
     }
@@ -87,7 +87,7 @@ fn a_purge_frees_its_messages_and_their_quota_over_many_entries() {
         rig.node.request(user, Request::Publish(Box::new(message("in", Q1, "x")), None)).unwrap();
     }
     rig.reply().unwrap();
-    rig.node.propose_operation(queue_operation("input", QueueRequest::Purge), Identities::default()).unwrap();
+    rig.node.submit_operation(queue_operation("input", QueueRequest::Purge)).unwrap();
     rig.step();
     assert_eq!((rig.ready("input"), rig.state().usage().messages), (0, 8400));
     rig.check();
@@ -118,7 +118,7 @@ fn readers_with_many_subscriptions_are_served_over_many_entries() {
     let filters = numbers(0..400);
     let filters: Vec<_> = filters.iter().map(String::as_str).collect();
     (0..10).for_each(|number| rig.subscriber(device(&format!("tab{number}"), "eve"), &filters));
-    rig.node.propose(Command::Publish(Box::new(message("7", Q1, "text")))).unwrap();
+    rig.node.submit(Command::Publish(Box::new(message("7", Q1, "text")))).unwrap();
     rig.step();
     assert_eq!(rig.state().sessions().filter(|session| session.in_flight().len() > 0).count(), 1);
     assert_eq!(rig.texts("tab9"), ["text"]);

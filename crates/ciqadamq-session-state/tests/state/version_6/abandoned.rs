@@ -56,8 +56,7 @@ fn an_abandoned_queue_with_reject_publish_still_refuses() {
 #[test]
 fn no_queue_is_abandoned_if_the_time_is_0() {
     let mut rig = filled(Overflow::DropOldest, &[]);
-    let mut policy = BackendPolicy::default();
-    policy.abandoned_after_secs = 0;
+    let policy = BackendPolicy { abandoned_after_secs: 0 };
     rig.commit(vec![Change::ConfigureBackend(policy)]);
     rig.advance(HOUR + 1000);
     assert!(!is_accepted(&mut rig));

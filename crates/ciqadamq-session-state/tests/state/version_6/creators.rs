@@ -16,7 +16,7 @@ fn publish_from_device(rig: &mut Rig, text: &str) -> Result<Reply, Refusal> {
     let id = rig.user("device");
     let mut publication = Publication::new(Message { publisher: "device".into(), ..message("in", Q1, text) });
     publication.has_direct_recipients = false;
-    rig.node.publish(id, publication, None).unwrap();
+    rig.node.publish(rig.version, id, publication).unwrap();
     rig.reply()
 }
 

@@ -19,9 +19,7 @@ fn queues_that_feed_each_other_through_the_mqtt_exchange_pass_a_message_on_once_
     // The queues' deadlines stay due while many letters wait for the driver, so the state does not settle in between.
     while let Some(referral) = rig.next_referral() {
         let allowed = Resolution::Allowed(Some(Box::new(message("phone", Q1, "text"))));
-        rig.node
-            .propose_operation(Operation::Resolve(referral.ticket, Box::new(allowed)), Identities::default())
-            .unwrap();
+        rig.node.submit_operation(Operation::Resolve(referral.ticket, Box::new(allowed))).unwrap();
         rig.step();
     }
     rig.reply().unwrap();

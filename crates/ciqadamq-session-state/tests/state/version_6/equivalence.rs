@@ -115,7 +115,7 @@ impl World {
     fn revoke(&mut self, user: usize) {
         self.logins[user] += 1;
         let before = ciqadamq_core::Revision(self.logins[user]);
-        self.rig.node.propose(Command::Revoke { username: USERS[user].into(), before, clear_retained: true }).unwrap();
+        self.rig.node.submit(Command::Revoke { username: USERS[user].into(), before, clear_retained: true }).unwrap();
         self.rig.reply().unwrap();
     }
 

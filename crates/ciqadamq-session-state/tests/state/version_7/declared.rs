@@ -122,7 +122,7 @@ fn a_revoked_members_messages_return_at_every_qos_and_with_every_affinity() {
             rig.publish_numbers("in", qos, 0..10);
             assert!(rig.take_without_acknowledging("backend") > 0);
             let revoke = Command::Revoke { username: SUPERUSER.into(), before: Revision(2), clear_retained: false };
-            rig.node.propose(revoke).unwrap();
+            rig.node.submit(revoke).unwrap();
             rig.reply().unwrap();
             rig.advance(HOUR);
             rig.subscriber(Attach { owner: owner(SUPERUSER, 2), ..worker("backend") }, &[SHARED]);

@@ -38,7 +38,7 @@ impl Rig {
     /// Applies only the entry with the change.
     fn begin_change(&mut self, change: UseridChange) {
         let operation = Operation::ChangeUserid("ann".into(), Box::new(change));
-        self.node.propose_operation(operation, Identities::default()).unwrap();
+        self.node.submit_operation(operation).unwrap();
         self.step();
         assert_eq!(self.take_reply(), Ok(Reply::Done));
         assert!(self.state().is_logging_out("ann"));

@@ -103,7 +103,7 @@ impl World {
         self.login += 1;
         let revoke =
             Command::Revoke { username: SUPERUSER.into(), before: Revision(self.login), clear_retained: false };
-        self.rig.node.propose(revoke).unwrap();
+        self.rig.node.submit(revoke).unwrap();
         self.rig.reply().unwrap();
     }
 

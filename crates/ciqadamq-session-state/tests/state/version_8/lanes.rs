@@ -56,8 +56,7 @@ fn emptying_a_lane_deletes_its_messages_in_every_state_and_no_others() {
 #[test]
 fn without_order_a_senders_refused_messages_still_belong_to_its_lane() {
     let mut rig = queue(&["a1!", "a2!", "b1!"]);
-    let mut settings = WorkSettings::default();
-    settings.is_ordered = false;
+    let settings = WorkSettings { is_ordered: false, ..WorkSettings::default() };
     rig.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), Some(settings)));
     rig.work("w");
     assert_eq!((delayed(&rig), rig.empty_lane("a")), (vec![], Some(2)));

@@ -77,7 +77,7 @@ fn redeclare(rig: &mut Rig, rng: &mut StdRng) {
     settings.ack_wait_secs = rng.random_range(1..10);
     settings.park_after_secs = rng.random_range(1..4);
     let change = GroupChange::DeclareWork(declaration, rng.random_bool(0.7).then_some(settings));
-    rig.node.propose_operation(Operation::ChangeGroup(key(), Box::new(change)), Identities::default()).unwrap();
+    rig.node.submit_operation(Operation::ChangeGroup(key(), Box::new(change))).unwrap();
     if let Some(id) = rig.connections.remove("u") {
         rig.node.detach(id, Detach::default());
     }

@@ -5,8 +5,7 @@ use super::*;
 /// With a `window`, the member is a reader inside the broker. The first letter of each text is its sender.
 fn queue(window: u16, texts: &[&str]) -> Rig {
     let mut rig = rig(Overflow::Refuse, ROOMY);
-    let mut settings = WorkSettings::default();
-    settings.fixed_window = NonZeroU16::new(window);
+    let settings = WorkSettings { fixed_window: NonZeroU16::new(window), ..WorkSettings::default() };
     rig.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), Some(settings)));
     rig.send_texts(texts);
     rig.subscriber(Attach { window: NonZeroU16::new(100).unwrap(), ..worker("w") }, &[SHARED]);

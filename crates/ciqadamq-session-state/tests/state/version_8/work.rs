@@ -51,9 +51,11 @@ fn a_parked_message_keeps_its_id_its_sender_and_its_quota_through_a_restore() {
 fn a_parked_message_counts_against_the_length_and_the_age() {
     for (messages_max, age_max_secs) in [(1, 0), (0, 5)] {
         let mut rig = with_parked_message();
-        let mut declaration = GroupDeclaration::default();
-        declaration.messages_max = std::num::NonZeroU64::new(messages_max);
-        declaration.age_max_secs = std::num::NonZeroU32::new(age_max_secs);
+        let declaration = GroupDeclaration {
+            messages_max: std::num::NonZeroU64::new(messages_max),
+            age_max_secs: std::num::NonZeroU32::new(age_max_secs),
+            ..GroupDeclaration::default()
+        };
         rig.change_work(GroupChange::Declare(declaration));
         rig.advance(6000);
         rig.send_texts(&["b2", "b3"]);
@@ -219,8 +221,7 @@ fn a_length_that_comes_with_the_work_queue_waits_for_the_lanes() {
 #[test]
 fn failing_lanes_get_half_of_the_bytes_of_a_readers_window() {
     let mut rig = rig(Overflow::Refuse, ROOMY);
-    let mut settings = WorkSettings::default();
-    settings.fixed_window = NonZeroU16::new(64);
+    let settings = WorkSettings { fixed_window: NonZeroU16::new(64), ..WorkSettings::default() };
     rig.change_work(GroupChange::DeclareWork(GroupDeclaration::default(), Some(settings)));
     rig.subscriber(Attach { window_bytes: 4000, ..worker("w") }, &[SHARED]);
     for user in numbers(0..8) {
@@ -236,8 +237,7 @@ fn failing_lanes_get_half_of_the_bytes_of_a_readers_window() {
 #[test]
 fn the_length_drops_from_the_longest_lane() {
     let mut rig = queue(&["b1", "b2", "c1"]);
-    let mut declaration = GroupDeclaration::default();
-    declaration.messages_max = 5.try_into().ok();
+    let declaration = GroupDeclaration { messages_max: 5.try_into().ok(), ..GroupDeclaration::default() };
     rig.change_work(GroupChange::Declare(declaration));
     rig.send_texts(&["a1", "a2", "a3", "a4", "a5", "a6"]);
     let mut done = rig.work("w");
@@ -266,8 +266,7 @@ fn neither_qos_0_nor_a_short_expiry_evades_the_waits() {
 #[test]
 fn the_senders_quota_applies_beside_a_length() {
     let mut rig = queue(&[]);
-    let mut declaration = GroupDeclaration::default();
-    declaration.messages_max = 50.try_into().ok();
+    let declaration = GroupDeclaration { messages_max: 50.try_into().ok(), ..GroupDeclaration::default() };
     rig.change_work(GroupChange::Declare(declaration));
     rig.limit_accounts(|policy| policy.input_messages = 2);
     rig.send_texts(&["a1", "a2", "a3"]);

@@ -160,8 +160,7 @@ pub(super) fn into_problems(findings: Vec<Finding>) -> Vec<Problem> {
 fn join(mut findings: Vec<Finding>) -> Option<Problem> {
     findings.sort_by_key(|finding| finding.kind);
     let first = findings.first()?;
-    let mut problem = Problem::default();
-    problem.kind = first.kind.as_str();
+    let mut problem = Problem { kind: first.kind.as_str(), ..Problem::default() };
     problem.holder.clone_from(&first.holder.kind);
     problem.name.clone_from(&first.holder.name);
 

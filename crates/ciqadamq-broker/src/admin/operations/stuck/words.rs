@@ -33,14 +33,14 @@ pub(super) fn describe(Streak { device, trouble, count, since, last_at }: Streak
             ("client_id_conflict", cause, USE_OWN_ID)
         }
     };
-    let mut stuck = StuckDevice::default();
-    stuck.client_id = device.client_id.into();
-    stuck.username = device.username.into();
-    stuck.userid = device.userid.map(Into::into);
-    stuck.kind = kind.into();
-    stuck.cause = cause;
-    stuck.remedy = remedy.into();
-    stuck.since = since;
-    stuck.last_at = last_at;
-    stuck
+    StuckDevice {
+        client_id: device.client_id.into(),
+        username: device.username.into(),
+        userid: device.userid.map(Into::into),
+        kind: kind.into(),
+        cause,
+        remedy: remedy.into(),
+        since,
+        last_at,
+    }
 }
