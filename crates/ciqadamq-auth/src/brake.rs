@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 const REMEMBERED: u64 = 100_000;
 
 /// Counts the failures of each key within a window.
-pub struct Brake {
+pub(crate) struct Brake {
     limit: u32,
     /// Failure counts. A key without failures has no entry.
     failed: Cache<String, Arc<AtomicU32>>,
@@ -39,7 +39,7 @@ struct Busy {
 }
 
 /// A login in progress.
-pub struct Attempt<'a> {
+pub(crate) struct Attempt<'a> {
     brake: &'a Brake,
     key: String,
     /// Whether dropping the attempt counts as a failure.
@@ -132,12 +132,12 @@ impl Attempt<'_> {
     }
 
     /// The password was right.
-    pub fn succeed(mut self) {
+    pub(crate) fn succeed(mut self) {
         self.counts = false;
     }
 
     /// Ends the attempt without counting it, for example because the hashing pool was busy.
-    pub fn cancel(mut self) {
+    pub(crate) fn cancel(mut self) {
         self.counts = false;
     }
 }

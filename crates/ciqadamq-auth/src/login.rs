@@ -75,7 +75,7 @@ impl Login<'_> {
 
 /// The parts of a Will Message that a login checks.
 #[derive(Debug, Clone, Copy)]
-pub struct WillOf<'a> {
+pub(crate) struct WillOf<'a> {
     /// Topic Name
     pub topic: &'a str,
     /// Will Retain
@@ -86,7 +86,7 @@ pub struct WillOf<'a> {
 
 /// Why a CONNECT is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     /// The user name or the password is missing or empty.
     MissingCredentials,
     /// The user does not exist.
@@ -144,13 +144,13 @@ impl Refusal {
     /// Whether the client is told "bad user name or password" (v5 0x86, v3 4) rather than "not authorized" (0x87, 5).
     ///
     /// This is the result of rmqtt's hook. `ciqadamq-connection` reports throttling as "server unavailable" instead.
-    pub fn is_credentials(self) -> bool {
+    pub(crate) fn is_credentials(self) -> bool {
         matches!(self, Self::MissingCredentials | Self::UnknownUser | Self::WrongPassword | Self::Braked)
     }
 }
 
 /// Judges logins.
-pub struct Judge {
+pub(crate) struct Judge {
     directory: Arc<dyn UserDirectory>,
     /// `None` if the ACL is off.
     rules: Option<Arc<AccessRules>>,
@@ -506,7 +506,7 @@ impl Judge {
     ///
     /// # Errors
     /// If the directory cannot answer.
-    pub fn confirm(&self, principal: &Principal) -> Result<bool, DirectoryError> {
+    pub(crate) fn confirm(&self, principal: &Principal) -> Result<bool, DirectoryError> {
         if principal.login.is_external() && self.has_disabled_user(&principal.userid)? {
             principal.withdraw();
         }

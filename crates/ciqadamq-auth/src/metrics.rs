@@ -10,7 +10,7 @@ use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge, Registry};
 use crate::pool::HashPool;
 
 /// The plugin's metrics. Register them once per process.
-pub struct AuthMetrics {
+pub(crate) struct AuthMetrics {
     /// Logins by result.
     pub logins: IntCounterVec,
     /// Seconds from CONNECT to the decision.

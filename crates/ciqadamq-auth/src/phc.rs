@@ -37,7 +37,7 @@ impl Default for HashParams {
 
 /// A hash that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum PhcError {
+pub(crate) enum PhcError {
     /// not a PHC string
     #[error("not a PHC string")]
     Malformed,

@@ -19,7 +19,7 @@ use crate::{AdmissionDeps, AuthConfig, Authenticator, HashPool};
 pub use sessions::Sessions;
 
 /// Whether a subject may have a subscription.
-pub type MaySubscribe = Arc<dyn Fn(&Subject<'_>, &TopicFilter, &SubscriptionOptions) -> bool + Send + Sync>;
+pub(crate) type MaySubscribe = Arc<dyn Fn(&Subject<'_>, &TopicFilter, &SubscriptionOptions) -> bool + Send + Sync>;
 
 /// What [`register`] works with.
 pub struct AuthDeps {

@@ -37,6 +37,6 @@ pub use front::bridges::{
     BridgeConsumer, BridgeError, BridgeMemory, BridgeMessage, BridgePublisher, BridgeQueue, BridgeReceipt,
     BridgeReporter, Bridges, Job, QueueLimits, Unpublishable, Verdict, WorkConsumer, WorkQueue,
 };
-pub use publish::shortcuts::{HookShortcuts, PublishCheck, UnusedHooks};
+pub use publish::shortcuts::{HookShortcuts, UnusedHooks};
 pub use sessions::retention::RetainedBy;
 pub use start::{Deps, Membership, Plugins, Start, StoragePlugins, Store};

@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use ciqadamq_config::Overrides;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-pub use self::files::{UserFormat, UsersExportArgs, UsersImportArgs};
+pub(crate) use self::files::{UserFormat, UsersExportArgs, UsersImportArgs};
 use crate::check_config::CheckConfigArgs;
 use crate::init::{InitArgs, TEST_SECRETS, TestBrokerArgs};
 use crate::remote::{RemoteCommand, StoreArgs};
 use crate::store::StoreCommand;
 
-pub const EXIT_CODES: &str = "Exit codes: 0 success; 1 refused, not found or invalid configuration; 2 usage error; 3 node unreachable; 4 a \
+pub(crate) const EXIT_CODES: &str = "Exit codes: 0 success; 1 refused, not found or invalid configuration; 2 usage error; 3 node unreachable; 4 a \
  required secret is unavailable";
 
 /// An MQTT broker for backends that talk to every device of every user
@@ -110,7 +110,7 @@ pub enum Command {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum StoreAction {
+pub(crate) enum StoreAction {
     /// Show how full the store of a running broker is, with its largest and oldest queues
     Status {
         #[command(flatten)]
@@ -123,7 +123,7 @@ pub enum StoreAction {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum ImportCommand {
+pub(crate) enum ImportCommand {
     /// Import users, passwords, permissions, exchanges and queues from a RabbitMQ definitions file. Run it again to resume or update
     Rabbitmq {
         /// The file that `rabbitmqctl export_definitions` or GET /api/definitions wrote, or - for standard input
@@ -151,7 +151,7 @@ fn userid_pattern(regex: &str) -> anyhow::Result<String> {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum SecretsCommand {
+pub(crate) enum SecretsCommand {
     /// Show each secret's source and status, but not its value. Exits with 1 if a secret cannot be read,
     /// or with 4 if the broker would not start
     Check,
@@ -159,7 +159,7 @@ pub enum SecretsCommand {
 
 /// How to reach the node.
 #[derive(Debug, Clone, Args)]
-pub struct ApiArgs {
+pub(crate) struct ApiArgs {
     /// The node's REST API [default: api.addr of the local configuration]
     #[arg(long, global = true, value_name = "URL", help_heading = "API options")]
     pub api: Option<String>,
@@ -172,7 +172,7 @@ pub struct ApiArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum UsersCommand {
+pub(crate) enum UsersCommand {
     /// Create a user
     Add {
         /// Login name
@@ -217,7 +217,7 @@ pub enum UsersCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct SetArgs {
+pub(crate) struct SetArgs {
     /// Login name
     pub username: String,
     /// New user id
@@ -247,7 +247,7 @@ pub struct SetArgs {
 
 /// Where a password is read from. Never an argument: those are visible to every process and stay in the history.
 #[derive(Debug, Clone, Args)]
-pub struct PasswordArgs {
+pub(crate) struct PasswordArgs {
     /// Read the password from a file; a byte order mark and surrounding line breaks are ignored
     #[arg(long, value_name = "FILE", conflicts_with = "password_stdin")]
     pub password_file: Option<PathBuf>,
@@ -258,13 +258,13 @@ pub struct PasswordArgs {
 
 impl PasswordArgs {
     /// Whether a source of the password was given.
-    pub fn is_given(&self) -> bool {
+    pub(crate) fn is_given(&self) -> bool {
         self.password_file.is_some() || self.password_stdin
     }
 }
 
 #[derive(Debug, Subcommand)]
-pub enum ClusterCommand {
+pub(crate) enum ClusterCommand {
     /// Show each node's state, role and replication progress. Exits with 1 if the queried node is not
     /// ready or refuses user changes
     Status,
@@ -283,7 +283,7 @@ pub enum ClusterCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum AclCommand {
+pub(crate) enum AclCommand {
     /// Show whether the ACL allows an action, and by which rule. Exits with 1 if it is denied
     Check {
         /// Login name
@@ -299,7 +299,7 @@ pub enum AclCommand {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub enum Action {
+pub(crate) enum Action {
     Publish,
     Subscribe,
 }

@@ -12,7 +12,7 @@ use crate::print::{failed, said};
 use crate::production;
 
 #[derive(Debug, Args)]
-pub struct CheckConfigArgs {
+pub(crate) struct CheckConfigArgs {
     /// Print the effective configuration as TOML, with each value's source, secrets redacted and the plugins listed
     #[arg(long)]
     print: bool,

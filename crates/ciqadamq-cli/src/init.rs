@@ -22,9 +22,10 @@ use ciqadamq_config::production::{self, Risk};
 use ciqadamq_config::{Config, from_text};
 use toml_edit::DocumentMut;
 
-pub use self::args::InitArgs;
+pub(crate) use self::args::InitArgs;
 use self::site::Site;
-pub use self::test_broker::{TEST_SECRETS, TestBrokerArgs, TestSite};
+pub(crate) use self::test_broker::TEST_SECRETS;
+pub use self::test_broker::{TestBrokerArgs, TestSite};
 use crate::print::{failed, said};
 use crate::production::require_accepted;
 

@@ -21,7 +21,7 @@ pub fn check(config: &Config, accepted: &[String]) -> anyhow::Result<Vec<Risk>> 
 }
 
 /// Returns `risks` if all their keys are in `accepted`, and otherwise an error that lists the others.
-pub fn require_accepted(risks: Vec<Risk>, accepted: &[String]) -> anyhow::Result<Vec<Risk>> {
+pub(crate) fn require_accepted(risks: Vec<Risk>, accepted: &[String]) -> anyhow::Result<Vec<Risk>> {
     let (accepted, refused): (Vec<_>, Vec<_>) = risks.into_iter().partition(|risk| accepted.contains(&risk.key));
     let Some(first) = refused.first() else { return Ok(accepted) };
     let lines: String = refused.iter().map(|risk| format!("\n  {risk}")).collect();

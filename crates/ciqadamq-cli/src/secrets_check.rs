@@ -58,7 +58,7 @@ fn code(config: &Config, findings: &[Finding]) -> u8 {
 }
 
 /// A node without any other source makes a management token at its first start.
-pub fn makes_one(config: &Config) -> bool {
+pub(crate) fn makes_one(config: &Config) -> bool {
     config.secrets.provider() == SecretsProvider::Environment
 }
 

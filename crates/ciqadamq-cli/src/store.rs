@@ -17,7 +17,7 @@ const NOTHING_LEFT: &str = "Nothing can be salvaged. Run `ciqadamq store discard
 const LATER_BANS: &str = "Later changes are lost, including bans and logouts";
 
 #[derive(Debug, Clone, Copy, Subcommand)]
-pub enum StoreCommand {
+pub(crate) enum StoreCommand {
     /// Verify every file and change nothing. Exit with 1 if something is damaged
     Check,
     /// Keep the checkpoint and the log up to the damage. Later changes, such as bans, are lost; the old directory is kept aside

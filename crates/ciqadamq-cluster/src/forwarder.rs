@@ -74,7 +74,7 @@ impl Forwarder {
     }
 
     /// Stops following the other nodes' filters. This node forwards every message to all of them from now on.
-    pub async fn give_up_leases(&self) {
+    pub(crate) async fn give_up_leases(&self) {
         let mut feeds = std::mem::take(&mut *self.feeds.lock());
         feeds.shutdown().await;
         self.remote.values().for_each(|remote| remote.reset());

@@ -34,7 +34,7 @@ pub fn majority(members: &[NodeId]) -> usize {
 
 /// What is known of another node.
 #[derive(Debug, Clone)]
-pub struct View {
+pub(crate) struct View {
     /// Its last reported state, or `None` if it has never responded.
     pub state: Option<NodeState>,
     /// Since when it is dead.
@@ -159,7 +159,7 @@ enum Change {
 /// This node's own state, and what it knows of the others.
 ///
 /// A *target* is a node that messages are forwarded to: it serves, and has not been silent for [`GIVE_UP_AFTER`].
-pub struct Liveness {
+pub(crate) struct Liveness {
     peers: Arc<dyn Peers>,
     users: Arc<dyn ClusterPart>,
     own: Mutex<NodeState>,
@@ -190,17 +190,17 @@ impl Liveness {
         change(&mut self.own.lock());
     }
 
-    pub fn set_phase(&self, phase: Phase) {
+    pub(crate) fn set_phase(&self, phase: Phase) {
         self.own.lock().phase = phase;
     }
 
     /// The other nodes.
-    pub fn views(&self) -> BTreeMap<NodeId, View> {
+    pub(crate) fn views(&self) -> BTreeMap<NodeId, View> {
         self.views.read().clone()
     }
 
     /// Whether a node missed the latest probe.
-    pub fn is_silent(&self, node: NodeId) -> bool {
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         self.views.read().get(&node).is_some_and(View::is_silent)
     }
 
@@ -208,31 +208,31 @@ impl Liveness {
         self.views.read().iter().filter(|(_, view)| view.serving.is_some()).map(|(node, _)| *node).collect()
     }
 
-    pub fn is_target(&self, node: NodeId) -> bool {
+    pub(crate) fn is_target(&self, node: NodeId) -> bool {
         self.target_boot(node).is_some()
     }
 
     /// The boot of a node, if it is a target.
-    pub fn target_boot(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn target_boot(&self, node: NodeId) -> Option<u64> {
         self.views.read().get(&node)?.serving.map(|(boot, _)| boot)
     }
 
     /// Waits until [`Self::target_boot`] differs from `boot`.
-    pub async fn target_changed(&self, node: NodeId, boot: Option<u64>) {
+    pub(crate) async fn target_changed(&self, node: NodeId, boot: Option<u64>) {
         let mut changed = self.changed.subscribe();
         while self.target_boot(node) == boot && changed.changed().await.is_ok() {}
     }
 
     /// Waits until a probe in either direction has shown this boot of a node. A node of another cluster gets no probe
     /// through.
-    pub async fn boot_seen(&self, node: NodeId, boot: u64) {
+    pub(crate) async fn boot_seen(&self, node: NodeId, boot: u64) {
         let is_seen = || self.views.read().get(&node).is_some_and(|view| view.has_boot(boot));
         let mut changed = self.changed.subscribe();
         while !is_seen() && changed.changed().await.is_ok() {}
     }
 
     /// Takes the state that another node sent with its probe.
-    pub fn probed_by(&self, state: &NodeState) {
+    pub(crate) fn probed_by(&self, state: &NodeState) {
         // A request can be left over from an earlier boot, so it never ends forwarding.
         self.edit(state.node, |view| {
             view.has_called = true;
@@ -244,7 +244,7 @@ impl Liveness {
     }
 
     /// Ends the forwarding to this boot of a node. Returns `false` if another boot has called since.
-    pub fn note_drained(&self, node: NodeId, boot: u64) -> bool {
+    pub(crate) fn note_drained(&self, node: NodeId, boot: u64) -> bool {
         let is_current = self.edit(node, |view| {
             view.drained_boot = Some(boot);
             view.serving.take_if(|(serving, _)| *serving == boot);
@@ -254,7 +254,7 @@ impl Liveness {
     }
 
     /// Tells another node that this one has drained.
-    pub async fn report_drained(&self, to: NodeId) {
+    pub(crate) async fn report_drained(&self, to: NodeId) {
         let NodeState { node, boot, .. } = *self.own.lock();
         // A node that misses this waits for its time limits.
         drop(call(&*self.peers, to, &Ask::Drained { node, boot }, ANSWER).await);

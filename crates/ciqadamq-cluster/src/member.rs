@@ -92,7 +92,7 @@ impl Member {
     }
 
     /// Opens the raft's port to the address from which a node has just authenticated.
-    pub fn note_authenticated(&self, node: NodeId, boot: u64, peer: SocketAddr) {
+    pub(crate) fn note_authenticated(&self, node: NodeId, boot: u64, peer: SocketAddr) {
         self.raft_guard.trust(node, boot, peer.ip());
     }
 
@@ -102,7 +102,7 @@ impl Member {
 
     /// Whether the routes have a leader that responds. A proposal at any other time makes the plugin cache the old
     /// leader for 5 s.
-    pub fn has_leader(&self) -> bool {
+    pub(crate) fn has_leader(&self) -> bool {
         matches!(self.verdict(), RoutingHealth::Works { leader } if !self.liveness.is_silent(leader))
     }
 }

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 pub const SERVICE: &str = "routes";
 /// Starts every request. A request without it is refused.
 const VERSION: [u8; 2] = [0x7f, 2];
-pub const VERSION_MISMATCH: &str = "one node runs an older version of the cluster protocol; upgrade all nodes";
+pub(crate) const VERSION_MISMATCH: &str = "one node runs an older version of the cluster protocol; upgrade all nodes";
 
 /// A request. Add new variants at the end.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Ask {
+pub(crate) enum Ask {
     /// Exchanges the caller's state for that of the called node.
     State(NodeState),
     /// Asks whether this boot of `candidate` may start the cluster.
@@ -42,7 +42,7 @@ impl Ask {
 
 /// The response to the [`Ask`] in the same position.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Answer {
+pub(crate) enum Answer {
     State(NodeState),
     Promised(bool),
     Sessions,
@@ -83,7 +83,7 @@ impl Answer {
 
 /// The state that a node reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeState {
+pub(crate) struct NodeState {
     pub node: NodeId,
     /// Distinguishes the processes of one node.
     pub boot: u64,
@@ -108,7 +108,7 @@ pub struct NodeState {
 
 /// Whether a node can take part in the routing raft.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Participation {
+pub(crate) enum Participation {
     /// No node sends this. It keeps the positions of the other variants.
     Reserved,
     /// It takes part, or will.
@@ -134,7 +134,7 @@ impl NodeState {
         }
     }
 
-    pub fn is_detached(&self) -> bool {
+    pub(crate) fn is_detached(&self) -> bool {
         self.participation == Participation::Detached
     }
 }

@@ -200,11 +200,6 @@ pub fn decode_connection(bytes: &[u8]) -> Option<ConnectInfo> {
     (version == VERSION).then_some(connection)
 }
 
-/// The options of a subscription.
-pub fn encode_options(options: &SubscriptionOptions) -> postcard::Result<Vec<u8>> {
-    postcard::to_stdvec(&(VERSION, options))
-}
-
 /// `None` if they were written by another version.
 pub fn decode_options(bytes: &[u8]) -> Option<SubscriptionOptions> {
     let (version, options): (u8, SubscriptionOptions) = postcard::from_bytes(bytes).ok()?;

@@ -18,7 +18,7 @@ pub const KEYS: [&str; 6] = [
 ///
 /// # Errors
 /// If the new trusted users are safe only with other changes, which need a restart.
-pub fn reloaded(started: &Config, new: &Config) -> anyhow::Result<Config> {
+pub(crate) fn reloaded(started: &Config, new: &Config) -> anyhow::Result<Config> {
     let mut running = started.clone();
     running.limits.account_bytes = new.limits.account_bytes;
     running.limits.input_messages_per_user = new.limits.input_messages_per_user;

@@ -39,12 +39,12 @@ pub fn in_force(previous: &Config, new: &Config) -> anyhow::Result<Config> {
 }
 
 /// Whether this key only decides the values of other keys, whose own rules then apply.
-pub fn is_indirect(key: &str) -> bool {
+pub(crate) fn is_indirect(key: &str) -> bool {
     key == "include" || key.starts_with("preset.")
 }
 
 /// Whether a reload applies every change of this key.
-pub fn always_applies(key: &str) -> bool {
+pub(crate) fn always_applies(key: &str) -> bool {
     let is_acl_rule = key.starts_with("acl.") && key != "acl.enabled";
     key == "log" || key.starts_with("production.") || is_acl_rule || quotas::KEYS.contains(&key)
 }

@@ -24,8 +24,9 @@ use self::conflicts::Rival;
 pub use self::contacts::{Contact, Response};
 pub use self::divergence::{Comparison, contradicts};
 pub use self::status::{Delays, Lineage, Own, Resignation, Status, Vote};
+pub(crate) use self::succession::Handover;
 use self::succession::Tenure;
-pub use self::succession::{Handover, SPEED_RATIO, StepDown};
+pub use self::succession::{SPEED_RATIO, StepDown};
 
 /// The longest time between two reviews.
 pub const TICK: Duration = Duration::from_millis(100);
@@ -124,7 +125,7 @@ impl<D> Leadership<D> {
     }
 
     /// Lets time pass. A gap much longer than a [`TICK`] was a pause of this process, and does not count.
-    pub fn advance(&mut self, elapsed: Duration) {
+    pub(crate) fn advance(&mut self, elapsed: Duration) {
         self.now += elapsed.min(2 * TICK);
     }
 
@@ -168,7 +169,7 @@ impl<D> Leadership<D> {
     }
 
     /// Draws the conclusions from the latest responses. Call it after each, and at least once in a [`TICK`].
-    pub fn review(&mut self, own: &Own<D>) -> Option<Action> {
+    pub(crate) fn review(&mut self, own: &Own<D>) -> Option<Action> {
         self.own_node = Some(own.status.node);
         self.is_leading = own.status.is_leading;
         let has_leader = self.is_leading || self.leader(&own.status).is_some();

@@ -16,9 +16,9 @@ use crate::topic::{
 };
 
 /// The most entries in `acl.publish_topics`. Every publish is compared with all of them.
-pub const PUBLISH_TOPICS_MAX: usize = 64;
+pub(crate) const PUBLISH_TOPICS_MAX: usize = 64;
 /// The maximum number of fan-out prefixes, and of admin prefixes.
-pub const PREFIXES_MAX: usize = 64;
+pub(crate) const PREFIXES_MAX: usize = 64;
 /// The maximum number of levels in a topic name or filter, unless [`AccessRules::with_levels_max`] says otherwise.
 pub const LEVELS_MAX: usize = 128;
 
@@ -248,7 +248,7 @@ enum TemplateLevel {
 ///
 /// The value is compared as one literal level: a client id with `/` or `+` in it reaches no other topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TopicTemplate {
+pub(crate) struct TopicTemplate {
     text: Arc<str>,
     levels: Vec<TemplateLevel>,
 }

@@ -156,12 +156,6 @@ impl ClusterParts {
         self.0.write().insert(name, part);
     }
 
-    /// Whether the cluster has left cluster version 1. No node of version 2.1 can then be a member, so user records may hold
-    /// what that version cannot read. A node that has not caught up returns `false`; [`Self::has_version`] fails there.
-    pub fn is_past_version_1(&self) -> bool {
-        self.all().iter().filter_map(|(_, part)| part.cluster_version()).any(|version| version.current > 1)
-    }
-
     /// Whether a part has reached this version.
     ///
     /// # Errors

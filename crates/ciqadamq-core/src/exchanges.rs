@@ -8,7 +8,7 @@ mod name;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
-pub use self::binding::{Address, BINDING_ARGUMENTS_BYTES_MAX, Binding, Destination, HeaderValue, Headers};
+pub use self::binding::{Address, Binding, Destination, HeaderValue, Headers};
 pub use self::name::{ExchangeName, check_mqtt_exchange, mqtt_exchange, set_mqtt_exchange, swap_mqtt_exchange};
 use crate::{Page, QueueError};
 

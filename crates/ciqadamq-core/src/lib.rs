@@ -99,10 +99,7 @@ pub const AUDIT: &str = "audit";
 /// The [`InternalService`] to which the REST API passes the requests of `ciqadamq import rabbitmq`.
 pub const RABBITMQ_IMPORT_SERVICE: &str = "rabbitmq-import";
 
-pub use access::{
-    AccessRules, AccessRulesError, Grant, LEVELS_MAX, PREFIXES_MAX, PUBLISH_TOPICS_MAX, PublishRefusal, Subject,
-    SubscribeRefusal, TopicTemplate,
-};
+pub use access::{AccessRules, AccessRulesError, Grant, LEVELS_MAX, PublishRefusal, Subject, SubscribeRefusal};
 pub use account::Account;
 pub use admission::{AMQP_LISTENER, Admission, Claim, Identity, LoginVerdict, SessionOwners, login_tag};
 pub use api_scope::{ApiScope, NAMED_TOKEN_PREFIX};
@@ -116,9 +113,9 @@ pub use event_keys::{is_reserved_topic, names_event};
 pub use event_kind::EventKind;
 pub use excerpt::excerpt;
 pub use exchanges::{
-    ALTERNATE_EXCHANGE, Address, BINDING_ARGUMENTS_BYTES_MAX, Binding, Destination, ExchangeKind, ExchangeName,
-    ExchangeRequest, ExchangeSettings, ExchangeStatus, Exchanges, HeaderValue, Headers, check_mqtt_exchange,
-    mqtt_exchange, set_mqtt_exchange, swap_mqtt_exchange,
+    ALTERNATE_EXCHANGE, Address, Binding, Destination, ExchangeKind, ExchangeName, ExchangeRequest, ExchangeSettings,
+    ExchangeStatus, Exchanges, HeaderValue, Headers, check_mqtt_exchange, mqtt_exchange, set_mqtt_exchange,
+    swap_mqtt_exchange,
 };
 pub use filter_cache::FilterCache;
 pub use forwarding::{Forwarding, FrameHandler};

@@ -87,13 +87,6 @@ impl Principal {
         self
     }
 
-    /// Like [`Self::with_account`], but parses the profile of a stored record.
-    #[must_use]
-    pub fn with_permissions_of(self, user: &User) -> Self {
-        self.set_permissions(Permissions::of(user));
-        self
-    }
-
     /// Adds the rights of a login with the revision [`Revision::SERVICE`], or of one that is [delegated](Self::delegate).
     #[must_use]
     pub fn with_service(self, rights: Arc<dyn ServiceRights>) -> Self {
@@ -290,17 +283,9 @@ impl Principals {
         self.put(&mut self.by_user.lock(), principal);
     }
 
-    /// Like [`Self::insert`], unless the user would have more than `max` sessions. 0 means no limit.
+    /// Fails if this login would give its user more than `max` sessions. 0 means no limit.
     ///
     /// Offline sessions count, and one that is taken over counts once.
-    pub fn insert_within(&self, principal: Arc<Principal>, max: usize) -> Result<(), TooManySessions> {
-        let mut by_user = self.by_user.lock();
-        place_in(&by_user, &principal, max)?;
-        self.put(&mut by_user, principal);
-        Ok(())
-    }
-
-    /// Whether [`Principals::insert_within`] would succeed now.
     pub fn has_place(&self, principal: &Principal, max: usize) -> Result<(), TooManySessions> {
         place_in(&self.by_user.lock(), principal, max)
     }
@@ -380,6 +365,10 @@ mod tests {
     use super::*;
     use crate::{PasswordHash, User, Username};
 
+    fn insert_within(all: &Principals, principal: Arc<Principal>, max: usize) -> Result<(), TooManySessions> {
+        all.has_place(&principal, max).map(|()| all.insert(principal))
+    }
+
     fn principal(user: &str, client: &str, tag: u64, login: u64) -> Arc<Principal> {
         Arc::new(Principal::new(user, UserId::new("u").unwrap(), client, tag, Revision(login), false, false))
     }
@@ -432,15 +421,15 @@ mod tests {
     fn the_session_limit_refuses_new_sessions_and_keeps_existing_ones() {
         let all = Principals::new();
         for client in ["c1", "c2"] {
-            all.insert_within(principal("a", client, 1, 1), 2).unwrap();
+            insert_within(&all, principal("a", client, 1, 1), 2).unwrap();
         }
-        assert_eq!(all.insert_within(principal("a", "c3", 1, 1), 2), Err(TooManySessions));
+        assert_eq!(insert_within(&all, principal("a", "c3", 1, 1), 2), Err(TooManySessions));
         assert!(all.get("c3").is_none());
-        all.insert_within(principal("a", "c2", 2, 1), 2).unwrap();
-        all.insert_within(principal("b", "c3", 1, 1), 2).unwrap();
+        insert_within(&all, principal("a", "c2", 2, 1), 2).unwrap();
+        insert_within(&all, principal("b", "c3", 1, 1), 2).unwrap();
         all.remove("c1", 1);
-        all.insert_within(principal("a", "c4", 1, 1), 2).unwrap();
-        all.insert_within(principal("a", "c5", 1, 1), 0).unwrap();
+        insert_within(&all, principal("a", "c4", 1, 1), 2).unwrap();
+        insert_within(&all, principal("a", "c5", 1, 1), 0).unwrap();
     }
 
     #[test]

@@ -1,13 +1,12 @@
 //! The tags, permissions and limits of a RabbitMQ user. [`crate::credentials`] stores them.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::UserId;
 use crate::pattern::{ANYTHING, includes};
-use crate::{LoopbackUsers, UserId};
 
 /// The longest profile as JSON, in bytes. Escaped once more, it still fits into a request that restores a backup.
 pub const PROFILE_BYTES_MAX: usize = 24 * 1024;
@@ -98,12 +97,6 @@ impl Profile {
             && includes(&after.configure, &before.configure)
             && includes(&after.write, &before.write)
             && includes(&after.read, &before.read)
-    }
-
-    /// Whether RabbitMQ accepts a name from an address. It reads a colon as the end of a virtual host, and by default
-    /// it accepts `guest`, whose password is well known, from loopback only.
-    pub fn accepts_login(username: &str, address: Option<IpAddr>) -> bool {
-        LoopbackUsers::default().accepts_login(username, address)
     }
 
     /// Prepares a parsed profile to stay in memory.

@@ -35,7 +35,7 @@ pub use proxy::{read_proxy_source, skip_proxy_header};
 pub use socket::bind_socket;
 pub use stream::{Accepted, CloseReason, Handler, Stream};
 pub use tls::chain::{Chain, Issuers};
-pub use tls::pinned::{pinned_tls_config, pinned_tls_config_or};
+pub use tls::pinned::pinned_tls_config_or;
 pub use tls::pool::HandshakePool;
 pub use tls::shared::{ClientTls, Duplex, ServerTls};
 pub use tls::validity::{Standing, Validity};

@@ -100,7 +100,7 @@ impl Stream {
     ///
     /// # Errors
     /// On systems other than Linux, and if the socket refuses the option.
-    pub fn limit_unsent_bytes(&self, bytes: usize) -> io::Result<()> {
+    pub(crate) fn limit_unsent_bytes(&self, bytes: usize) -> io::Result<()> {
         self.io.limit_unsent_bytes(bytes)
     }
 
@@ -111,7 +111,7 @@ impl Stream {
     ///
     /// # Errors
     /// If the runtime is shutting down.
-    pub fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.io.poll_room(cx)
     }
 
@@ -119,7 +119,7 @@ impl Stream {
     ///
     /// # Errors
     /// If the socket refuses the option.
-    pub fn reset_on_drop(&self) -> io::Result<()> {
+    pub(crate) fn reset_on_drop(&self) -> io::Result<()> {
         self.io.tcp().map_or(Ok(()), |tcp| tcp.set_zero_linger())
     }
 

@@ -80,7 +80,12 @@ impl HttpPeers {
     }
 
     /// Asks whether a node accepts `credential`. If it does, the following calls to it begin with that one.
-    pub async fn accepts(&self, node: NodeId, credential: &Secret, timeout: Duration) -> Result<bool, PeerError> {
+    pub(crate) async fn accepts(
+        &self,
+        node: NodeId,
+        credential: &Secret,
+        timeout: Duration,
+    ) -> Result<bool, PeerError> {
         let way = self.book.way(node).ok_or(PeerError::NoAddress(node))?;
         let shown = vec![Credential::new(credential.clone())?];
         let call = self.call_on(Some(node), &way, Lane::Common);

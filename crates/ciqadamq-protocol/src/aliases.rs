@@ -9,7 +9,7 @@ use crate::{ByteString, Config, Publish, Violation, code};
 const BUDGET_BYTES_MIN: usize = 64 * 1024;
 
 #[derive(Default)]
-pub struct Aliases {
+pub(crate) struct Aliases {
     topics: BTreeMap<NonZeroU16, ByteString>,
     bytes: usize,
 }

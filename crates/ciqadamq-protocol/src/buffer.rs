@@ -4,7 +4,7 @@
 const OUTPUT_CAPACITY_MIN: usize = 256;
 
 #[derive(Default)]
-pub struct Buffer {
+pub(crate) struct Buffer {
     bytes: Vec<u8>,
     consumed: usize,
 }
@@ -14,7 +14,7 @@ impl Buffer {
         &self.bytes[self.consumed..]
     }
 
-    pub fn capacity(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
 
@@ -27,7 +27,7 @@ impl Buffer {
     }
 
     /// Frees the consumed bytes.
-    pub fn compact(&mut self) {
+    pub(crate) fn compact(&mut self) {
         if self.consumed > 0 {
             *self = Self { bytes: self.pending().to_vec(), consumed: 0 };
         }
@@ -46,7 +46,7 @@ impl Buffer {
     }
 
     /// Makes room for `len` bytes of output and returns the vector to push them to.
-    pub fn reserve(&mut self, len: usize) -> &mut Vec<u8> {
+    pub(crate) fn reserve(&mut self, len: usize) -> &mut Vec<u8> {
         if self.bytes.capacity() - self.bytes.len() < len {
             // Compact only if that moves no more bytes than were consumed, which keeps the cost per byte constant.
             if self.consumed >= self.pending().len() {

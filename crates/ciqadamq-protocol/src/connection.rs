@@ -182,14 +182,7 @@ impl Connection {
         result
     }
 
-    /// Whether the latest event was an acknowledgement with a Reason Code of 0x80 or more.
-    ///
-    /// After [`Event::Acknowledged`], this means that the client has not accepted the message (MQTT 5.0 §3.4.2.1).
-    pub fn was_refusal(&self) -> bool {
-        self.failure_code.is_some()
-    }
-
-    /// The Reason Code of the latest event, if that [was a refusal](Self::was_refusal).
+    /// The Reason Code of the latest event, if that was a failure.
     pub fn failure_code(&self) -> Option<u8> {
         self.failure_code
     }

@@ -84,7 +84,7 @@ impl Writer {
         Self { buffer: Buffer::default(), version: None, max_packet_size: u32::MAX, aliases: None }
     }
 
-    pub fn is_v5(&self) -> bool {
+    pub(crate) fn is_v5(&self) -> bool {
         self.version == Some(Version::V5)
     }
 
@@ -112,7 +112,7 @@ impl Writer {
     }
 
     /// Like [`Self::ack`], with a Reason String unless that makes the packet too large (MQTT-3.4.2-2).
-    pub fn ack_with_reason(&mut self, first_byte: u8, packet_id: NonZeroU16, code: u8, reason: Option<&str>) {
+    pub(crate) fn ack_with_reason(&mut self, first_byte: u8, packet_id: NonZeroU16, code: u8, reason: Option<&str>) {
         let [high, low] = packet_id.get().to_be_bytes();
         if reason.is_none_or(|reason| self.explained(first_byte, &[high, low, code], reason).is_err()) {
             self.ack(first_byte, packet_id, code);
@@ -133,7 +133,7 @@ impl Writer {
     }
 
     /// Writes SUBACK or UNSUBACK.
-    pub fn filter_ack(&mut self, first_byte: u8, packet_id: NonZeroU16, codes: &[u8]) {
+    pub(crate) fn filter_ack(&mut self, first_byte: u8, packet_id: NonZeroU16, codes: &[u8]) {
         let mut body = packet_id.get().to_be_bytes().to_vec();
         if self.is_v5() {
             body.varint(0);
@@ -145,7 +145,7 @@ impl Writer {
     }
 
     /// The Reason String is left out if it makes the packet too large (MQTT-3.14.2-3).
-    pub fn disconnect(&mut self, code: u8, reason: Option<&str>) {
+    pub(crate) fn disconnect(&mut self, code: u8, reason: Option<&str>) {
         let valid = code != code::DISCONNECT_WITH_WILL_MESSAGE && v5::DisconnectReasonCode::try_from(code).is_ok();
         let code = if valid { code } else { code::UNSPECIFIED_ERROR };
         if self.is_v5() && reason.is_none_or(|reason| self.explained(first_byte::DISCONNECT, &[code], reason).is_err())

@@ -29,7 +29,7 @@ pub enum Event {
         /// The identifier was open on this connection.
         known: bool,
     },
-    /// PUBACK with any Reason Code. The exchange has ended. `was_refusal` says whether the code is a failure.
+    /// PUBACK with any Reason Code. The exchange has ended. `failure_code` gives a code that is a failure.
     Acknowledged(NonZeroU16),
     /// A successful PUBREC, possibly repeated. Respond with `release` or `release_unknown`.
     Received(NonZeroU16),

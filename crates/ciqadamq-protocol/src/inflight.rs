@@ -10,7 +10,7 @@ use crate::{Event, Publish, QoS, Violation, code};
 
 /// Exchanges that the client started.
 #[derive(Default)]
-pub struct Inbound {
+pub(crate) struct Inbound {
     /// QoS 1 messages without a PUBACK.
     unacknowledged: usize,
     /// QoS 2 messages without a PUBREL.
@@ -18,7 +18,12 @@ pub struct Inbound {
 }
 
 impl Inbound {
-    pub fn admit(&mut self, message: Box<Publish>, version: Version, max: NonZeroU16) -> Result<Event, Violation> {
+    pub(crate) fn admit(
+        &mut self,
+        message: Box<Publish>,
+        version: Version,
+        max: NonZeroU16,
+    ) -> Result<Event, Violation> {
         let Some(packet_id) = message.packet_id else { return Ok(Event::Publish(message)) };
         let exactly_once = message.qos == QoS::ExactlyOnce;
         if exactly_once && self.unreleased.contains(&packet_id) {
@@ -59,7 +64,7 @@ impl Inbound {
 
 /// The next packet of an outbound exchange.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Awaiting {
+pub(crate) enum Awaiting {
     Puback,
     Pubrec,
     Pubrel,
@@ -95,7 +100,7 @@ impl Outbound {
     }
 
     /// Records a PUBREL for an exchange that awaits one.
-    pub fn released(&mut self, packet_id: NonZeroU16) {
+    pub(crate) fn released(&mut self, packet_id: NonZeroU16) {
         if let Some(next @ Awaiting::Pubrel) = self.get_mut(packet_id) {
             *next = Awaiting::Pubcomp;
         }

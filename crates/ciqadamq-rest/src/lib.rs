@@ -54,4 +54,4 @@ pub use plugin::{PLUGIN_NAME, RestHandle, register};
 pub use server::{RestError, Server};
 pub use state::{NodeView, PluginView};
 pub use token_file::{TokenFileError, load_or_create_token_file};
-pub use tokens::{Credential, TOKEN_BYTES_MAX, TokenError, Tokens};
+pub use tokens::{Credential, TokenError, Tokens};

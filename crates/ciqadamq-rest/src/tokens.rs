@@ -12,7 +12,7 @@ use thiserror::Error;
 use crate::bearer::{Bearer, NamedToken};
 
 /// Longest token in bytes.
-pub const TOKEN_BYTES_MAX: usize = 4096;
+pub(crate) const TOKEN_BYTES_MAX: usize = 4096;
 /// The shortest token in a file, in bytes. The configuration checks its own tokens.
 pub(crate) const TOKEN_BYTES_MIN: usize = 16;
 
@@ -225,7 +225,7 @@ impl Tokens {
     }
 
     /// Whether `/internal/*` takes the management token.
-    pub fn management_opens_internal(&self) -> bool {
+    pub(crate) fn management_opens_internal(&self) -> bool {
         matches!(*self.replication.read(), Replication::Management)
     }
 

@@ -26,7 +26,7 @@ const PAUSE_RATE_LIMITED: Duration = Duration::from_secs(5);
 
 /// The origin of a secret's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
+pub(crate) enum Origin {
     /// The source.
     Source {
         /// The value's version, if the source has versions.
@@ -40,7 +40,7 @@ pub enum Origin {
 
 /// A secret's state at start-up.
 #[derive(Debug, Clone)]
-pub enum Resolved {
+pub(crate) enum Resolved {
     /// A value and its origin.
     Value(Secret, Origin),
     /// The secret does not exist.

@@ -131,7 +131,7 @@ pub(crate) fn webhook_keys(secret: &Secret) -> Option<Vec<Secret>> {
 }
 
 /// The key in one value of a secret of Standard Webhooks: 24 to 64 bytes in base64, after the optional prefix `whsec_`.
-pub fn webhook_key(secret: &Secret) -> Option<Secret> {
+pub(crate) fn webhook_key(secret: &Secret) -> Option<Secret> {
     let text = secret.expose();
     let key = Secret::new(BASE64_STANDARD.decode(text.strip_prefix(b"whsec_").unwrap_or(text)).ok()?);
     (24..=64).contains(&key.len()).then_some(key)

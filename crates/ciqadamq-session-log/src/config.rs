@@ -24,7 +24,7 @@ pub enum Durability {
 }
 
 /// Reads Unix time in milliseconds.
-pub type WallClock = Arc<dyn Fn() -> Millis + Send + Sync>;
+pub(crate) type WallClock = Arc<dyn Fn() -> Millis + Send + Sync>;
 
 /// Settings of a [`crate::SessionLog`].
 #[derive(Clone)]

@@ -30,7 +30,7 @@ pub use backup::{CapturedPayloads, Commits};
 pub use bookmark::Bookmark;
 #[cfg(feature = "simulation")]
 pub use ciqadamq_consensus::simulation;
-pub use config::{ClusterDeps, DiskHook, Durability, LogConfig, WallClock};
+pub use config::{ClusterDeps, DiskHook, Durability, LogConfig};
 pub use driver::{Changes, Driver};
 pub use error::{Fault, OpenError};
 pub use lease::Availability;

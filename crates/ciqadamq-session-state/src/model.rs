@@ -13,7 +13,6 @@ use ciqadamq_core::{AllowedEvents, ConsumerRank, DeathReason, PolicyName, QueueP
 
 pub use self::class::{Class, SyncNeed};
 pub use self::settings::ClusterSettings;
-pub(crate) use self::settings::has_prefix;
 use crate::sessions::Role;
 use crate::wire::SettingsPart;
 use crate::{

@@ -124,7 +124,7 @@ impl Connections {
     ///
     /// It stops once they free `excess_bytes`, or the others hold at most `kept_bytes`. Stored messages stay. Output
     /// counts only if its connection makes no progress, or if it is an unstored payload.
-    pub fn shed_queues(&self, excess_bytes: usize, kept_bytes: usize) -> usize {
+    pub(crate) fn shed_queues(&self, excess_bytes: usize, kept_bytes: usize) -> usize {
         shedding::shed(&self.env, self.sessions.table().all(), Scope::All, excess_bytes, kept_bytes)
     }
 
@@ -146,7 +146,7 @@ impl Connections {
     /// deliveries continue.
     ///
     /// After the first call, repeat it at least once a second, because only this call resumes the paused clients.
-    pub fn set_memory_alarm(&self, has_alarm: bool) {
+    pub(crate) fn set_memory_alarm(&self, has_alarm: bool) {
         self.env.memory().set_alarm(has_alarm);
     }
 

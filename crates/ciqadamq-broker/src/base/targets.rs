@@ -31,6 +31,6 @@ impl Targets {
 
 impl From<Target> for HttpTarget {
     fn from(target: Target) -> Self {
-        Self { origin: target.origin, timeout: target.timeout, latency: target.latency, ..Self::default() }
+        Self { origin: target.origin, timeout: target.timeout, latency: target.latency }
     }
 }

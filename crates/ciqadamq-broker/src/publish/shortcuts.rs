@@ -4,7 +4,7 @@ use ciqadamq_core::Principal;
 use rmqtt::types::Publish;
 
 /// Allows a message in place of MessagePublishCheckAcl, and counts it against the publish rate.
-pub type PublishCheck = Box<dyn Fn(&Principal, &Publish) -> bool + Send + Sync>;
+pub(crate) type PublishCheck = Box<dyn Fn(&Principal, &Publish) -> bool + Send + Sync>;
 
 /// By default, every hook fires.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 const OTHER_BROKERS: &str = "Mosquitto and EMQX";
 
 #[derive(Debug, Args)]
-pub struct UsersImportArgs {
+pub(crate) struct UsersImportArgs {
     /// CSV, JSON or JSON Lines with username, userid, and password or password_hash; optionally superuser, admin, disabled.
     /// Or a password file of Mosquitto or EMQX. - is standard input
     pub file: PathBuf,
@@ -36,7 +36,7 @@ pub struct UsersImportArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct UsersExportArgs {
+pub(crate) struct UsersExportArgs {
     /// The file to write, with mode 0600 [default: standard output]
     pub file: Option<PathBuf>,
     /// The format [default: by the file's extension, else json with --json, else csv]
@@ -48,7 +48,7 @@ pub struct UsersExportArgs {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub enum UserFormat {
+pub(crate) enum UserFormat {
     Csv,
     Json,
     Jsonl,

@@ -10,7 +10,7 @@ use clap::Args;
 use super::host::Host;
 
 #[derive(Debug, Args)]
-pub struct InitArgs {
+pub(crate) struct InitArgs {
     /// The directory, which is created if necessary
     pub dir: PathBuf,
     /// Recommended: let the configuration name this preset in place of its settings. The backend then gets batches, and a cluster's nodes share one file

@@ -9,17 +9,17 @@ use ciqadamq_gate::{Chain, TlsError, Validity, tls_config};
 use super::files::absolute;
 use super::host::Host;
 
-pub const NAME_THE_AUTHORITY: &str = "use the whole chain, such as Let's Encrypt's fullchain.pem, or name a private \
+pub(crate) const NAME_THE_AUTHORITY: &str = "use the whole chain, such as Let's Encrypt's fullchain.pem, or name a private \
     authority with --tls-ca, such as rootCA.pem in the directory that `mkcert -CAROOT` prints";
 
-pub struct Certificate {
+pub(crate) struct Certificate {
     pub path: PathBuf,
     pub key: PathBuf,
     pub authority: Authority,
     chain: Chain,
 }
 
-pub enum Authority {
+pub(crate) enum Authority {
     /// The system's bundle of roots. Unlike the chain's intermediate, it outlasts a renewal.
     System(PathBuf),
     /// The file of `--tls-ca`.
@@ -46,12 +46,12 @@ impl Certificate {
     }
 
     /// The first name that other machines can use, or else the first one.
-    pub fn default_host(&self) -> anyhow::Result<Host> {
+    pub(crate) fn default_host(&self) -> anyhow::Result<Host> {
         let hosts = self.chain.hosts().into_iter().filter_map(|name| name.parse().ok());
         hosts.min_by_key(Host::is_loopback).context("the certificate has only wildcards; name the host with --node")
     }
 
-    pub fn check_host(&self, host: &Host) -> anyhow::Result<()> {
+    pub(crate) fn check_host(&self, host: &Host) -> anyhow::Result<()> {
         ensure!(
             self.chain.covers(&host.to_string()),
             "`{}` is not valid for {host}, but only for {}; change --node, or reissue the certificate",
@@ -62,7 +62,7 @@ impl Certificate {
     }
 
     /// The file by which the nodes of a cluster trust each other.
-    pub fn peer_ca(&self) -> anyhow::Result<&Path> {
+    pub(crate) fn peer_ca(&self) -> anyhow::Result<&Path> {
         match &self.authority {
             Authority::System(file) | Authority::Private(file) => Ok(file),
             Authority::Unknown => match self.chain.check_issuer(&self.path) {
@@ -74,7 +74,7 @@ impl Certificate {
     }
 
     /// The file that the backend must trust beside the system's roots.
-    pub fn backend_ca(&self) -> Option<&Path> {
+    pub(crate) fn backend_ca(&self) -> Option<&Path> {
         match &self.authority {
             Authority::System(_) => None,
             Authority::Private(file) => Some(file),

@@ -19,7 +19,7 @@ const PRESET_HEADER: &str = "# Written by `ciqadamq init`. The manual's configur
     # After an edit, run `ciqadamq check-config --production` on each node.\n\n";
 
 /// Returns all settings of the node.
-pub fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<DocumentMut> {
+pub(crate) fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<DocumentMut> {
     let mut document = match &site.size.limits {
         Limits::Preset { disk } => preset(site, *disk),
         Limits::Listed(limits) => chat_settings(site, limits)?,
@@ -188,7 +188,7 @@ fn cluster(root: &mut Section<'_>, site: &Site<'_>, node: &Node) -> anyhow::Resu
     Ok(())
 }
 
-pub struct Section<'a>(pub &'a mut Table);
+pub(crate) struct Section<'a>(pub &'a mut Table);
 
 impl Section<'_> {
     /// Finds or adds the section with this dotted name. A section without keys gets no header.
@@ -208,7 +208,7 @@ impl Section<'_> {
     }
 
     /// Sets a key and its comment.
-    pub fn explain(&mut self, key: &str, value: impl Into<Value>, comment: &str) {
+    pub(crate) fn explain(&mut self, key: &str, value: impl Into<Value>, comment: &str) {
         self.set(key, value);
         if let Some(mut key) = self.0.key_mut(key) {
             key.leaf_decor_mut().set_prefix(format!("# {comment}\n"));

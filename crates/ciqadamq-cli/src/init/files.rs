@@ -73,7 +73,7 @@ fn check_unused(site: &Site<'_>, contents: &[(PathBuf, String)]) -> anyhow::Resu
     Ok(())
 }
 
-pub fn private_dir(path: &Path) -> io::Result<()> {
+pub(crate) fn private_dir(path: &Path) -> io::Result<()> {
     #[cfg_attr(not(unix), allow(unused_mut))]
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
@@ -88,7 +88,7 @@ fn private_file(path: &Path) -> io::Result<File> {
     options.write(true).create_new(true).open(path)
 }
 
-pub fn cannot_create(path: &Path, error: io::Error) -> anyhow::Error {
+pub(crate) fn cannot_create(path: &Path, error: io::Error) -> anyhow::Error {
     let error = explain_create(path.parent().unwrap_or(path), error);
     anyhow::anyhow!("cannot create `{}`: {error}", path.display())
 }

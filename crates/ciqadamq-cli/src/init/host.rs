@@ -13,7 +13,7 @@ pub enum Host {
 }
 
 impl Host {
-    pub const LOOPBACK: Self = Self::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    pub(crate) const LOOPBACK: Self = Self::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
 
     /// The address, if only this machine can reach the host.
     pub fn loopback(&self) -> Option<IpAddr> {
@@ -26,7 +26,7 @@ impl Host {
         }
     }
 
-    pub fn is_loopback(&self) -> bool {
+    pub(crate) fn is_loopback(&self) -> bool {
         self.loopback().is_some()
     }
 }

@@ -12,7 +12,7 @@ use ciqadamq_secrets::SecretId;
 use super::site::Site;
 
 /// The contents of `backend.env`.
-pub struct BackendSettings<'a> {
+pub(crate) struct BackendSettings<'a> {
     pub api_urls: Vec<String>,
     pub token: &'a str,
     pub websocket_urls: Vec<String>,
@@ -44,7 +44,7 @@ impl BackendSettings<'_> {
 }
 
 /// Returns each file's path and text.
-pub fn generate(site: &Site<'_>) -> Vec<(PathBuf, String)> {
+pub(crate) fn generate(site: &Site<'_>) -> Vec<(PathBuf, String)> {
     let file = |id: SecretId, value: &str| (site.secrets_dir().join(id.short()), format!("{value}\n"));
     let mut files = Vec::from(SecretName::ALL.map(|name| file(name.into(), &random_token())));
 
@@ -63,11 +63,11 @@ pub fn generate(site: &Site<'_>) -> Vec<(PathBuf, String)> {
     files
 }
 
-pub fn random_token() -> String {
+pub(crate) fn random_token() -> String {
     hex::encode(rand::random::<[u8; 32]>())
 }
 
-pub fn random_webhook_secret() -> String {
+pub(crate) fn random_webhook_secret() -> String {
     format!("whsec_{}", STANDARD.encode(rand::random::<[u8; 32]>()))
 }
 

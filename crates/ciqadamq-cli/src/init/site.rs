@@ -11,13 +11,13 @@ use super::files::absolute;
 use super::host::Host;
 use super::size::Size;
 
-pub const MQTT_PORT: u16 = 1883;
-pub const WS_PORT: u16 = 8083;
-pub const MQTT_TLS_PORT: u16 = 8883;
-pub const WSS_PORT: u16 = 8084;
-pub const API_PORT: u16 = 8090;
-pub const INTERNAL_PORT: u16 = 8091;
-pub const LINK_PORT: u16 = 5363;
+pub(crate) const MQTT_PORT: u16 = 1883;
+pub(crate) const WS_PORT: u16 = 8083;
+pub(crate) const MQTT_TLS_PORT: u16 = 8883;
+pub(crate) const WSS_PORT: u16 = 8084;
+pub(crate) const API_PORT: u16 = 8090;
+pub(crate) const INTERNAL_PORT: u16 = 8091;
+pub(crate) const LINK_PORT: u16 = 5363;
 
 pub struct Site<'a> {
     pub args: &'a InitArgs,
@@ -56,52 +56,52 @@ impl<'a> Site<'a> {
         Ok(Self { args, dir, certificate, nodes, size, warnings })
     }
 
-    pub fn is_cluster(&self) -> bool {
+    pub(crate) fn is_cluster(&self) -> bool {
         self.nodes.len() > 1
     }
 
     /// Whether all nodes run on this machine, and no other can reach them.
-    pub fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.nodes.iter().all(|node| node.host.is_loopback())
     }
 
     /// Whether a proxy ends TLS, so that the nodes have plain ports.
-    pub fn has_tls_at_proxy(&self) -> bool {
+    pub(crate) fn has_tls_at_proxy(&self) -> bool {
         !self.args.proxy.is_empty() && self.certificate.is_none()
     }
 
     /// The file that the nodes' own files include, if they have one.
-    pub fn shared_file(&self) -> Option<PathBuf> {
+    pub(crate) fn shared_file(&self) -> Option<PathBuf> {
         (self.is_cluster() && self.args.preset.is_some()).then(|| self.dir.join("site.toml"))
     }
 
-    pub fn secrets_dir(&self) -> PathBuf {
+    pub(crate) fn secrets_dir(&self) -> PathBuf {
         self.dir.join("secrets")
     }
 
-    pub fn backend_file(&self) -> PathBuf {
+    pub(crate) fn backend_file(&self) -> PathBuf {
         self.dir.join("backend.env")
     }
 
     /// The address of a node's listeners. A public address may belong to a NAT, so TLS listens on all of them.
-    pub fn listen_ip(&self, node: &Node) -> IpAddr {
+    pub(crate) fn listen_ip(&self, node: &Node) -> IpAddr {
         match node.host {
             Host::Ip(ip) if self.certificate.is_none() => ip,
             _ => node.host.loopback().unwrap_or(Ipv6Addr::UNSPECIFIED.into()),
         }
     }
 
-    pub fn api_url(&self, node: &Node) -> String {
+    pub(crate) fn api_url(&self, node: &Node) -> String {
         let scheme = if self.certificate.is_some() { "https" } else { "http" };
         format!("{scheme}://{}:{API_PORT}", node.host)
     }
 
-    pub fn mqtt_url(&self, node: &Node) -> String {
+    pub(crate) fn mqtt_url(&self, node: &Node) -> String {
         let (scheme, port) = if self.certificate.is_some() { ("mqtts", MQTT_TLS_PORT) } else { ("mqtt", MQTT_PORT) };
         format!("{scheme}://{}:{port}", node.host)
     }
 
-    pub fn websocket_url(&self, node: &Node) -> String {
+    pub(crate) fn websocket_url(&self, node: &Node) -> String {
         let (scheme, port) = if self.certificate.is_some() { ("wss", WSS_PORT) } else { ("ws", WS_PORT) };
         format!("{scheme}://{}:{port}", node.host)
     }

@@ -22,7 +22,7 @@ use super::secrets::{BackendSettings, random_token, random_webhook_secret, varia
 use crate::args::{Global, reachable};
 use crate::listeners::Listeners;
 
-pub const TEST_SECRETS: &str = "The variables CIQADAMQ_API_TOKEN and CIQADAMQ_WEBHOOK_SECRET choose the backend's secrets, \
+pub(crate) const TEST_SECRETS: &str = "The variables CIQADAMQ_API_TOKEN and CIQADAMQ_WEBHOOK_SECRET choose the backend's secrets, \
     which are otherwise random";
 
 /// Marks the directory as a test broker's, and is locked while that broker runs.

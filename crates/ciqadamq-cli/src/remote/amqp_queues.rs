@@ -23,7 +23,7 @@ const FIRST_MESSAGES: usize = 5;
 type Row = (&'static str, String);
 
 #[derive(Debug, Subcommand)]
-pub enum QueuesCommand {
+pub(crate) enum QueuesCommand {
     /// List the queues with their counts, sorted by name
     List {
         /// Start after this name

@@ -80,13 +80,13 @@ impl Api {
     }
 
     /// The API at `--api`, for requests that need no token.
-    pub fn open_without_token(url: &str) -> Result<Self, Failure> {
+    pub(crate) fn open_without_token(url: &str) -> Result<Self, Failure> {
         Self::new(ClientBuilder::new(), url, None)
     }
 
     /// Like [`Self::open_without_token`], for a node on this machine. The certificate is not verified: a probe sends no
     /// secret, and must not fail while the certificate file is being renewed.
-    pub fn open_local_probe(url: &str) -> Result<Self, Failure> {
+    pub(crate) fn open_local_probe(url: &str) -> Result<Self, Failure> {
         Self::new(ClientBuilder::new().danger_accept_invalid_certs(true), url, None)
     }
 
@@ -120,7 +120,7 @@ impl Api {
         self.call(Method::GET, path, None::<&()>).await
     }
 
-    pub async fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
+    pub(crate) async fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
         self.call(Method::POST, path, Some(body)).await
     }
 
@@ -128,7 +128,7 @@ impl Api {
         self.call(Method::PUT, path, Some(body)).await
     }
 
-    pub async fn patch(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
+    pub(crate) async fn patch(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
         self.call(Method::PATCH, path, Some(body)).await
     }
 
@@ -168,7 +168,7 @@ pub fn read<T: DeserializeOwned>(json: &Value) -> Result<T, Failure> {
 }
 
 /// Like [`read`], with an error of the form "the response `fault`".
-pub fn read_or<T: DeserializeOwned>(json: &Value, fault: &str) -> Result<T, Failure> {
+pub(crate) fn read_or<T: DeserializeOwned>(json: &Value, fault: &str) -> Result<T, Failure> {
     T::deserialize(json).map_err(|_| Failure::Refused(format!("the response {fault}; check --api")))
 }
 
@@ -185,7 +185,7 @@ pub fn local_url(local: &Config, addr: SocketAddr) -> String {
 }
 
 /// Like [`local_url`], but replaces the port 0 by the one that the running node has for `key`.
-pub fn bound_url(local: &Config, key: &str, addr: SocketAddr) -> Result<String, Failure> {
+pub(crate) fn bound_url(local: &Config, key: &str, addr: SocketAddr) -> Result<String, Failure> {
     if addr.port() != 0 {
         return Ok(local_url(local, addr));
     }
@@ -257,7 +257,7 @@ fn token_from(file: &Path) -> Result<String, Failure> {
 }
 
 /// A file's content, or an error if it is longer than `max`.
-pub fn read_bounded(file: &Path, max: u64) -> std::io::Result<Vec<u8>> {
+pub(crate) fn read_bounded(file: &Path, max: u64) -> std::io::Result<Vec<u8>> {
     let opened = std::fs::File::open(file).map_err(|error| ciqadamq_os::permissions::explain_read(file, error))?;
     super::input::read_at_most(opened, max)
 }

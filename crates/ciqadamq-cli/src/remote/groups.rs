@@ -19,7 +19,7 @@ use super::work::{self, FailedArgs, WorkArgs};
 use super::{Done, Failure};
 
 #[derive(Debug, Subcommand)]
-pub enum GroupsCommand {
+pub(crate) enum GroupsCommand {
     /// List the groups with their members, queues and declarations
     List,
     /// Make a group keep its messages until it is deleted, also without members; an existing group keeps what fits the limits

@@ -35,7 +35,7 @@ const REMOVAL_MAX: Duration = Duration::from_secs(30);
 const REFUSAL_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Subcommand)]
-pub enum KubernetesCommand {
+pub(crate) enum KubernetesCommand {
     /// Exit with 1 if the configuration is invalid, its store is too small for the stored messages, or a member might be
     /// left without a pod; runs in a pod
     Check {

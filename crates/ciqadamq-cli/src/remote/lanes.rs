@@ -14,7 +14,7 @@ use super::table::align;
 use super::text::{cell, messages, optional, time};
 
 #[derive(Debug, Args)]
-pub struct LanesArgs {
+pub(crate) struct LanesArgs {
     /// NAME/FILTER
     group: String,
     /// Only the lane of this user id, also if it has no failure [default: all lanes that a failure delays]

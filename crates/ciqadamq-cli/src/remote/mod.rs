@@ -45,13 +45,13 @@ use self::presence::PresenceArgs;
 use self::publish::PublishArgs;
 use self::sessions::SessionsCommand;
 use self::store::DelayedCommand;
-pub use self::store::StoreArgs;
+pub(crate) use self::store::StoreArgs;
 use self::trace::TraceArgs;
 use self::userids::UseridsCommand;
 use crate::args::{AclCommand, ApiArgs, ClusterCommand, EXIT_CODES, Global, ImportCommand, UsersCommand};
 
 #[derive(Debug, Subcommand)]
-pub enum RemoteCommand {
+pub(crate) enum RemoteCommand {
     /// List the cluster's current problems with their remedies; exits with 1 if there are any
     #[command(after_help = EXIT_CODES)]
     Status {
@@ -233,7 +233,7 @@ impl RemoteCommand {
 
 /// Why a command failed. The variant decides the exit code.
 #[derive(Debug)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// The node refused the request, or did not find its subject. The exit code is 1.
     Refused(String),
     /// The command line, a file or the local configuration is wrong. The exit code is 2.

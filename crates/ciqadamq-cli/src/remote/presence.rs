@@ -15,7 +15,7 @@ use super::{Done, Failure};
 const BATCH: usize = 1000;
 
 #[derive(Debug, Args)]
-pub struct PresenceArgs {
+pub(crate) struct PresenceArgs {
     /// User ids, not login names. An unknown one is offline
     #[arg(required = true, value_name = "USERID", value_delimiter = ',')]
     userids: Vec<String>,

@@ -16,7 +16,7 @@ use super::{Done, Failure, input};
 const PAYLOAD_BYTES_MAX: u64 = 3_000_000;
 
 #[derive(Debug, Args)]
-pub struct PublishArgs {
+pub(crate) struct PublishArgs {
     /// Topic Name
     topic: String,
     /// The payload. With --retain, an empty one deletes the topic's retained message

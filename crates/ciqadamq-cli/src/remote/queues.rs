@@ -15,7 +15,7 @@ use super::table::align;
 use super::text::{cell, messages, optional, time};
 
 #[derive(Debug, Args)]
-pub struct MessagesArgs {
+pub(crate) struct MessagesArgs {
     /// Client id, or with --group the group's NAME/FILTER
     clientid: String,
     /// List the queue of a shared group

@@ -19,7 +19,7 @@ use super::text::{ABSENT, cell, counted, messages, optional, time};
 use super::{Done, Failure, groups};
 
 #[derive(Debug, Subcommand)]
-pub enum SessionsCommand {
+pub(crate) enum SessionsCommand {
     /// List sessions, sorted by client id
     List(ListArgs),
     /// Show a client's filters, queue, dropped messages, recent denials and last disconnect
@@ -58,7 +58,7 @@ pub enum SessionsCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct ListArgs {
+pub(crate) struct ListArgs {
     /// Only sessions with this login name
     #[arg(long, value_name = "USERNAME")]
     user: Option<String>,

@@ -14,7 +14,7 @@ use super::text::{cell, messages, optional, time};
 use super::{Done, Failure};
 
 #[derive(Debug, Args)]
-pub struct StoreArgs {
+pub(crate) struct StoreArgs {
     /// Entries in each list, at most 100
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=100))]
     limit: u8,
@@ -24,7 +24,7 @@ pub struct StoreArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum DelayedCommand {
+pub(crate) enum DelayedCommand {
     /// List the delayed messages in the order in which they are due
     List {
         /// Only the messages that count against this user

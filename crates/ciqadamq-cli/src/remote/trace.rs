@@ -13,7 +13,7 @@ use super::{Done, Failure};
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("target").args(["client", "user"]).required(true).multiple(true))]
-pub struct TraceArgs {
+pub(crate) struct TraceArgs {
     /// Trace this client id
     #[arg(long, value_name = "CLIENTID")]
     client: Option<String>,

@@ -13,7 +13,7 @@ use super::text::{cell, time};
 use super::{Done, Failure, groups};
 
 #[derive(Debug, Subcommand)]
-pub enum UseridsCommand {
+pub(crate) enum UseridsCommand {
     /// Show whether a user id is banned, and when it was last logged out
     Show {
         /// The application's user id, not a login name
@@ -40,7 +40,7 @@ pub enum UseridsCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct EndArgs {
+pub(crate) struct EndArgs {
     /// The application's user id, not a login name
     userid: String,
     /// Do not ask on a terminal before the change ends an undeclared group

@@ -15,7 +15,7 @@ use super::table::align;
 use super::text::{cell, messages, optional, time};
 
 #[derive(Debug, Args)]
-pub struct WorkArgs {
+pub(crate) struct WorkArgs {
     /// Make it a work queue, which keeps each sender's order and retries failed messages [default: leave it as it is]
     #[arg(long)]
     work: bool,
@@ -34,7 +34,7 @@ pub struct WorkArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct FailedArgs {
+pub(crate) struct FailedArgs {
     /// NAME/FILTER
     group: String,
     /// Try the messages again now

@@ -75,7 +75,7 @@ impl Links {
     }
 
     /// Whether the links to and from a node have both been up.
-    pub fn has_connected(&self, node: NodeId) -> bool {
+    pub(crate) fn has_connected(&self, node: NodeId) -> bool {
         self.queues[&node].has_connected() && self.receivers[&node].has_connected()
     }
 
@@ -85,7 +85,7 @@ impl Links {
     }
 
     /// How long a link has made no progress. Zero before the links are started.
-    pub fn silent_for(&self, node: NodeId) -> Duration {
+    pub(crate) fn silent_for(&self, node: NodeId) -> Duration {
         self.started.get().map_or(Duration::ZERO, |_| self.queues[&node].progress().elapsed())
     }
 }

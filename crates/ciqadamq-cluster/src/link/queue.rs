@@ -75,7 +75,7 @@ impl Queue {
     }
 
     /// Makes the queue end with a ping, and returns its sequence number.
-    pub fn ping(&self) -> u64 {
+    pub(crate) fn ping(&self) -> u64 {
         let mut state = self.state.lock();
         if state.entries.back().is_none_or(|entry| entry.frame.is_some()) {
             self.append(&mut state, None);
@@ -93,7 +93,7 @@ impl Queue {
     }
 
     /// Waits for unsent frames, and encodes a batch of them into an empty buffer.
-    pub async fn next_batch(&self, buffer: &mut Vec<u8>) {
+    pub(crate) async fn next_batch(&self, buffer: &mut Vec<u8>) {
         loop {
             self.state.lock().encode(buffer);
             if !buffer.is_empty() {
@@ -115,11 +115,11 @@ impl Queue {
     }
 
     /// Drops the frames queued before `time`, and returns their count.
-    pub fn discard_before(&self, time: Instant) -> u64 {
+    pub(crate) fn discard_before(&self, time: Instant) -> u64 {
         self.release(|entry| entry.queued < time)
     }
 
-    pub fn note_progress(&self) {
+    pub(crate) fn note_progress(&self) {
         self.state.lock().progress = Instant::now();
     }
 
@@ -128,7 +128,7 @@ impl Queue {
         self.state.lock().progress
     }
 
-    pub fn has_connected(&self) -> bool {
+    pub(crate) fn has_connected(&self) -> bool {
         self.state.lock().sent.is_some()
     }
 

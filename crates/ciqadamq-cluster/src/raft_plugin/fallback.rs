@@ -19,13 +19,13 @@ const DETACHED: &str = "this node has left the routing raft, and rejoins it at i
 
 /// Revises the verdicts of [`super::watch`].
 #[derive(Debug, Default)]
-pub struct Fallback {
+pub(crate) struct Fallback {
     first_look: Option<Instant>,
 }
 
 impl Fallback {
     /// Turns a verdict that makes the node unready into [`RoutingHealth::Degraded`] while a majority of the members responds.
-    pub fn revise(
+    pub(crate) fn revise(
         &mut self,
         verdict: RoutingHealth,
         own: &NodeState,
@@ -57,7 +57,7 @@ impl Fallback {
 }
 
 /// The verdict of a node that does not run the plugin.
-pub fn without_plugin(own: &NodeState, members: &[NodeId], views: &BTreeMap<NodeId, View>) -> RoutingHealth {
+pub(crate) fn without_plugin(own: &NodeState, members: &[NodeId], views: &BTreeMap<NodeId, View>) -> RoutingHealth {
     lack_of_quorum(own, members, views).map_or(RoutingHealth::Direct, RoutingHealth::Waits)
 }
 

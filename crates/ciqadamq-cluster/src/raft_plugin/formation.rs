@@ -121,7 +121,7 @@ pub fn decide(
 
 /// The starter that this node has promised to follow: its id, its boot and the time of the promise.
 #[derive(Debug, Default)]
-pub struct Promise(Mutex<Option<(NodeId, u64, Instant)>>);
+pub(crate) struct Promise(Mutex<Option<(NodeId, u64, Instant)>>);
 
 impl Promise {
     /// Gives the promise, unless another process holds one that is still binding.

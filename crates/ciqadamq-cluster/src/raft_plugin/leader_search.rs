@@ -42,7 +42,7 @@ impl LeaderSearch {
     }
 
     /// Responds that no node leads, until [`Self::close`].
-    pub fn report_no_leader(&self) -> anyhow::Result<()> {
+    pub(crate) fn report_no_leader(&self) -> anyhow::Result<()> {
         let Some(socket) = self.reserved.lock().take() else { return Ok(()) };
         let listener = socket.listen(port::BACKLOG).context("cannot listen for the routing plugin's leader search")?;
         *self.server.lock() = Some(tokio::spawn(async {

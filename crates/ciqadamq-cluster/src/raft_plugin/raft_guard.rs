@@ -90,12 +90,12 @@ impl RaftGuard {
     }
 
     /// Allows the address from which a node has just authenticated.
-    pub fn trust(&self, node: NodeId, boot: u64, ip: IpAddr) {
+    pub(crate) fn trust(&self, node: NodeId, boot: u64, ip: IpAddr) {
         self.sources.send_modify(|sources| sources.note(node, boot, ip));
     }
 
     /// Changes when an unknown address calls.
-    pub fn unknown_callers(&self) -> watch::Receiver<()> {
+    pub(crate) fn unknown_callers(&self) -> watch::Receiver<()> {
         self.unknown_callers.subscribe()
     }
 
@@ -109,7 +109,7 @@ impl RaftGuard {
     }
 
     /// What the nodes' raft addresses resolve to.
-    pub async fn raft_addrs(&self) -> Vec<SocketAddr> {
+    pub(crate) async fn raft_addrs(&self) -> Vec<SocketAddr> {
         // The lock is held during the lookups, so that concurrent connections share them.
         let mut resolved = self.resolved.lock().await;
         if resolved.expires <= Instant::now() {

@@ -19,7 +19,7 @@ const RECHECK_EVERY: Duration = Duration::from_millis(100);
 
 impl Member {
     /// Checks the routing cluster for as long as the process runs.
-    pub async fn supervise(self: Arc<Self>) {
+    pub(crate) async fn supervise(self: Arc<Self>) {
         let mut watch = Watch::default();
         let mut fallback = Fallback::default();
         loop {
@@ -40,7 +40,7 @@ impl Member {
     }
 
     /// Replaces [`Self::supervise`] on a node that does not run the plugin.
-    pub async fn watch_quorum(self: Arc<Self>) {
+    pub(crate) async fn watch_quorum(self: Arc<Self>) {
         loop {
             self.note(fallback::without_plugin(&self.liveness.own(), &self.members(), &self.liveness.views()));
             self.pause().await;
@@ -108,7 +108,7 @@ impl Member {
         }
     }
 
-    pub fn request_restart(&self, reason: String) {
+    pub(crate) fn request_restart(&self, reason: String) {
         warn!(reason, "the routing cluster requires a restart of this process");
         self.restart.send_replace(Some(reason));
     }

@@ -45,7 +45,7 @@ impl Table {
     }
 
     /// Keeps the nodes that have a route for a Topic Name.
-    pub async fn retain_matching(&self, nodes: &mut Vec<NodeId>, topic: &str) {
+    pub(crate) async fn retain_matching(&self, nodes: &mut Vec<NodeId>, topic: &str) {
         // Only an invalid Topic Name fails, and it matches nothing.
         let found = self.router.matches(self.publisher.clone(), &(&*escape(topic)).into()).await;
         nodes.retain(|node| found.as_ref().is_ok_and(|found| found.contains_key(node)));

@@ -24,7 +24,7 @@ const HOPELESS_LASTING: Duration = Duration::from_secs(1);
 
 /// The state of the routing cluster, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RoutingHealth {
+pub(crate) enum RoutingHealth {
     /// There is a leader, and a majority follows it.
     Works {
         /// The leader's id.

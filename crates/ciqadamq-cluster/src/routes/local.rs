@@ -90,7 +90,7 @@ impl LocalFilters {
 
     /// Waits until each node has confirmed the filters added so far, or its present lease is over. Any later lease
     /// comes with those filters.
-    pub async fn announced(&self) {
+    pub(crate) async fn announced(&self) {
         let (generation, behind) = {
             let state = self.state.lock();
             let (generation, now) = (Some(state.generation), Instant::now());
@@ -104,12 +104,12 @@ impl LocalFilters {
     }
 
     /// Ends the connection and the lease of a node that has given them up. Nothing waits for its confirmation any more.
-    pub fn end_lease(&self, node: NodeId) {
+    pub(crate) fn end_lease(&self, node: NodeId) {
         self.state.lock().followers.remove(&node);
     }
 
     /// Whether a node has ever confirmed a complete list.
-    pub fn is_known_to(&self, node: NodeId) -> bool {
+    pub(crate) fn is_known_to(&self, node: NodeId) -> bool {
         self.state.lock().followers.get(&node).is_some_and(|follower| follower.confirmed.borrow().is_some())
     }
 
@@ -128,12 +128,12 @@ impl LocalFilters {
     }
 
     /// The generation of a filter that has subscribers.
-    pub fn in_use(&self, filter: &str) -> Option<u64> {
+    pub(crate) fn in_use(&self, filter: &str) -> Option<u64> {
         self.state.lock().filters.get(filter).filter(|entry| entry.subscribers > 0).map(|entry| entry.generation)
     }
 
     /// Announces a filter under a new generation, after its route was lost.
-    pub fn renew(&self, filter: &Arc<str>) {
+    pub(crate) fn renew(&self, filter: &Arc<str>) {
         let mut state = self.state.lock();
         if let Some(subscribers) = state.filters.get(filter).map(|entry| entry.subscribers) {
             state.announce(filter.clone(), subscribers);
@@ -192,7 +192,7 @@ pub(super) struct Cursor<'a> {
 
 impl Cursor<'_> {
     /// Takes the next changes, and grants a lease if they are the last. `None` means that the connection must end.
-    pub fn next_update(&self) -> Option<Update> {
+    pub(crate) fn next_update(&self) -> Option<Update> {
         let mut state = self.filters.state.lock();
         let latest = state.generation;
         let follower = self.follower(&mut state)?;
@@ -213,7 +213,7 @@ impl Cursor<'_> {
         Some(Update { boot: self.filters.boot, changes, complete })
     }
 
-    pub fn confirm(&self, generation: u64) {
+    pub(crate) fn confirm(&self, generation: u64) {
         if let Some(follower) = self.follower(&mut self.filters.state.lock()) {
             follower.confirmed.send_replace(Some(generation));
         }

@@ -55,12 +55,12 @@ impl RemoteFilters {
         Self { node, state: RwLock::default(), reload: Notify::new() }
     }
 
-    pub fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         self.state.read().lease > Some(Instant::now())
     }
 
     /// Whether the announcements are all of the node's filters.
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         let state = self.state.read();
         state.lease.is_some() && !state.is_pruned
     }
@@ -89,7 +89,7 @@ impl RemoteFilters {
     }
 
     /// Drops the announcements whose routes are in the table.
-    pub async fn prune(&self, table: &Table, now: Instant) {
+    pub(crate) async fn prune(&self, table: &Table, now: Instant) {
         let candidates: Vec<_> = {
             let state = self.state.read();
             let released = state.generations.iter().filter(|(_, generation)| !state.holds(**generation, now));
@@ -111,7 +111,7 @@ impl RemoteFilters {
     }
 
     /// Restarts the [`HOLD`]. A replica without a leader may still have removals to apply.
-    pub fn extend_hold(&self) {
+    pub(crate) fn extend_hold(&self) {
         if let Some((_, end)) = &mut self.state.write().hold {
             *end = Instant::now() + HOLD;
         }

@@ -37,7 +37,7 @@ pub fn check(config: &Config) -> Vec<(&'static str, String)> {
 }
 
 /// Settings that a plugin accepts, but that probably do not do what was meant.
-pub fn warnings(config: &Config) -> Vec<String> {
+pub(crate) fn warnings(config: &Config) -> Vec<String> {
     let starting = PLUGINS.iter().filter(|plugin| plugin.starts(config));
     starting.flat_map(|plugin| inspect(config, plugin).warnings).chain(external::warning(config)).collect()
 }

@@ -11,7 +11,7 @@ use super::{ACL, AUTH_HTTP, AUTH_JWT};
 use crate::values::Config;
 
 /// `None` if external users get no userid.
-pub fn external_userid(config: &Config) -> Option<ExternalUserid> {
+pub(crate) fn external_userid(config: &Config) -> Option<ExternalUserid> {
     let source = config.auth.jwt_userid_claim.clone().map_or(ExternalUserid::Username, ExternalUserid::Claim);
     obstacle(config).is_none().then_some(source)
 }

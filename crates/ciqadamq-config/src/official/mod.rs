@@ -28,8 +28,9 @@ use crate::values::Config;
 
 #[cfg(feature = "bridge-kafka")]
 pub(crate) use check::kafka_properties;
-pub use check::{check, misspelt_keys, warnings};
-pub use external::external_userid;
+pub(crate) use check::warnings;
+pub use check::{check, misspelt_keys};
+pub(crate) use external::external_userid;
 pub(crate) use external::trust_problem;
 pub(crate) use settings::http_api_addr;
 pub use settings::prepare;
@@ -42,7 +43,7 @@ const HTTP_API: &str = "rmqtt-http-api";
 type Registered<'a> = Pin<Box<dyn Future<Output = rmqtt::Result<()>> + Send + 'a>>;
 
 /// One official plugin.
-pub struct Official {
+pub(crate) struct Official {
     /// The name of the plugin's package.
     pub name: &'static str,
     /// Whether the plugin starts unless it is disabled.
@@ -68,7 +69,7 @@ impl Official {
 macro_rules! official {
     ($($(#[$meta:meta])* $name:literal $krate:ident $on:ident $needs:ident;)*) => {
         /// The official plugins, in the order in which they start.
-        pub const PLUGINS: &[Official] = &[$($(#[$meta])* Official {
+        pub(crate) const PLUGINS: &[Official] = &[$($(#[$meta])* Official {
             name: $name,
             default_on: official!(@ $on),
             needs_file: official!(@ $needs),

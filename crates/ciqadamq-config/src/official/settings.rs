@@ -17,7 +17,7 @@ use crate::values::Config;
 const STORES: &[(&str, &str)] = &[("rmqtt-retainer", "retain"), ("rmqtt-session-storage", "session")];
 
 /// The file with the bearer token of rmqtt-http-api, next to the database.
-pub const HTTP_API_TOKEN_FILE: &str = "http-api-token";
+pub(crate) const HTTP_API_TOKEN_FILE: &str = "http-api-token";
 
 /// The settings of every plugin that has no file of its own, by plugin name, for `plugins_config_map`.
 ///

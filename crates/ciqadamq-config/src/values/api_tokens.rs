@@ -45,7 +45,7 @@ pub struct UseridPattern {
 }
 
 /// A table with one table for each token.
-pub struct ApiTokens;
+pub(crate) struct ApiTokens;
 
 impl Kind for ApiTokens {
     type Out = BTreeMap<String, ApiToken>;

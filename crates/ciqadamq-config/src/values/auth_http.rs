@@ -12,7 +12,7 @@ use super::problem::Place;
 use super::read::Reading;
 
 /// The only plugin of ours that is off by default.
-pub const AUTH_HTTP_PLUGIN: &str = "ciqadamq-auth-http";
+pub(crate) const AUTH_HTTP_PLUGIN: &str = "ciqadamq-auth-http";
 
 /// `[auth_http]`
 #[derive(Debug, Clone)]

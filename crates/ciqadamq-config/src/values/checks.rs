@@ -13,7 +13,7 @@ use super::problem::Place;
 use super::read::Reading;
 
 /// Our plugins, each with the plugins that it requires.
-pub const OWN_PLUGINS: &[(&str, &[&str])] = &[
+pub(crate) const OWN_PLUGINS: &[(&str, &[&str])] = &[
     ("ciqadamq-connection", &[]),
     ("ciqadamq-user-store", &[]),
     ("ciqadamq-auth", &["ciqadamq-user-store"]),
@@ -30,7 +30,7 @@ pub const OWN_PLUGINS: &[(&str, &[&str])] = &[
 ];
 
 /// Plugins that decide who may connect instead of ours.
-pub const OTHER_AUTHENTICATION: &[&str] = &["rmqtt-auth-http", "rmqtt-auth-jwt"];
+pub(crate) const OTHER_AUTHENTICATION: &[&str] = &["rmqtt-auth-http", "rmqtt-auth-jwt"];
 
 /// All checks; `official` are the names of the official plugins that are compiled in.
 pub fn run(reading: &mut Reading, official: &[&str]) {

@@ -7,7 +7,7 @@ use super::model::{Api, Cluster, Config, SecretsProvider};
 use super::read::Reading;
 
 /// The plugin that replicates the routing table. A cluster runs it unless `plugins.disable` names it.
-pub const ROUTING_PLUGIN: &str = "rmqtt-cluster-raft";
+pub(crate) const ROUTING_PLUGIN: &str = "rmqtt-cluster-raft";
 
 /// The shortest election timeout. A busy machine often pauses for this long.
 const ELECTION_MIN_MS: u64 = 100;
@@ -24,13 +24,13 @@ fn ids(entries: &[String]) -> BTreeSet<u16> {
 
 impl Cluster {
     /// Ids of all nodes, this one included.
-    pub fn node_ids(&self) -> BTreeSet<u16> {
+    pub(crate) fn node_ids(&self) -> BTreeSet<u16> {
         ids(&self.node_grpc_addrs)
     }
 
     /// The base URL of each node's internal API, including this one's. If none is configured, it combines the host of
     /// the node's gRPC address with this node's port.
-    pub fn api_urls(&self, api: &Api) -> Vec<(u64, String)> {
+    pub(crate) fn api_urls(&self, api: &Api) -> Vec<(u64, String)> {
         let scheme = if self.peer_tls { "https" } else { "http" };
         if !self.node_api_addrs.is_empty() {
             return self

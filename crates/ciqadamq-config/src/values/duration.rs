@@ -9,10 +9,10 @@ use super::error::{DurationFault, ValueError};
 use super::kinds::{Input, Kind, excerpt, wrong_type};
 
 /// Seconds within limits, both included.
-pub struct Secs<T>(pub T, pub T);
+pub(crate) struct Secs<T>(pub T, pub T);
 
 /// Milliseconds within limits, both included.
-pub struct Millis<T>(pub T, pub T);
+pub(crate) struct Millis<T>(pub T, pub T);
 
 struct Unit {
     length: Duration,

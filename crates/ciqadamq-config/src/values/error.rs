@@ -15,7 +15,7 @@ const LOG_LEVELS: &str = "error, warn, info, debug, trace, off";
 ///
 /// Only the keys that are no secrets use a variant that quotes the value.
 #[derive(Debug, Error)]
-pub enum ValueError {
+pub(crate) enum ValueError {
     #[error("is not UTF-8; set it again")]
     NotUtf8,
     #[error("expects {expected}, found {found}")]
@@ -94,7 +94,7 @@ pub enum ValueError {
 
 /// What is wrong with a duration. The text follows the quoted value.
 #[derive(Debug, Error)]
-pub enum DurationFault {
+pub(crate) enum DurationFault {
     /// The examples in the message say more than the parser's error.
     #[error("")]
     Syntax(#[source] humantime::DurationError),

@@ -46,7 +46,7 @@ impl fmt::Display for Source {
 }
 
 /// Chooses the file: the option, else the variable, else the first of the usual places that exists.
-pub fn locate(option: Option<&Path>, variable: Option<&Path>, exists: impl Fn(&Path) -> bool) -> Source {
+pub(crate) fn locate(option: Option<&Path>, variable: Option<&Path>, exists: impl Fn(&Path) -> bool) -> Source {
     if let Some(path) = option {
         return Source::Option(path.into());
     }

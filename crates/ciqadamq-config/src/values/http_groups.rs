@@ -20,7 +20,7 @@ use super::kinds::{Bool, FilePath, Input, Int, Kind, List, Opt, invalid, wrong_t
 use super::model::Config;
 
 /// The key of the whole table.
-pub const HTTP_GROUPS: &str = "http_groups";
+pub(crate) const HTTP_GROUPS: &str = "http_groups";
 /// Each filter of each group has a queue, a task and its metrics.
 const GROUPS_MAX: usize = 16;
 const FILTERS_MAX: usize = 16;
@@ -95,7 +95,7 @@ group_keys! {
 }
 
 /// A table with one table for each group.
-pub struct HttpGroups;
+pub(crate) struct HttpGroups;
 
 impl Kind for HttpGroups {
     type Out = BTreeMap<String, HttpGroup>;

@@ -24,7 +24,7 @@ use super::preset;
 use super::size::{LargeSize, NodeSize, Size};
 
 /// One key.
-pub struct Key {
+pub(crate) struct Key {
     /// The name with its sections, such as `mqtt.tcp_addr`.
     pub path: &'static str,
     /// The environment variable that overrides the key.
@@ -336,7 +336,7 @@ keys! {
 }
 
 /// The keys whose value is a table, which may be written as a section.
-pub const TABLES: &[&str] = &["api.tokens", "auth.oidc.require", HTTP_GROUPS];
+pub(crate) const TABLES: &[&str] = &["api.tokens", "auth.oidc.require", HTTP_GROUPS];
 
 /// The keys whose values differ, secrets included.
 pub fn changed_keys(old: &Config, new: &Config) -> Vec<&'static str> {
@@ -363,12 +363,12 @@ pub fn find(path: &str) -> Option<&'static Key> {
 }
 
 /// Whether `path` is a section: some key is below it.
-pub fn is_section(path: &str) -> bool {
+pub(crate) fn is_section(path: &str) -> bool {
     KEYS.iter().any(|key| key.path.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
 }
 
 /// The key that the operator may have meant by `path`.
-pub fn nearest(path: &str) -> Option<&'static str> {
+pub(crate) fn nearest(path: &str) -> Option<&'static str> {
     // A key in the wrong section is as likely as a typing error.
     let last = path.rsplit('.').next().unwrap_or(path);
     let same_name = || KEYS.iter().map(|key| key.path).find(|known| known.rsplit('.').next() == Some(last));

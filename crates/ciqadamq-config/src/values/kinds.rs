@@ -16,7 +16,7 @@ use super::model::{DbUrl, LogFilter};
 
 /// A value as it was given.
 #[derive(Debug, Clone, Copy)]
-pub enum Input<'a> {
+pub(crate) enum Input<'a> {
     /// From a file.
     Toml(&'a Value),
     /// From an environment variable.
@@ -34,7 +34,7 @@ impl<'a> Input<'a> {
 }
 
 /// The error for a value of another TOML type.
-pub fn wrong_type(expected: impl Into<String>, found: &Value) -> ValueError {
+pub(crate) fn wrong_type(expected: impl Into<String>, found: &Value) -> ValueError {
     ValueError::WrongType { expected: expected.into(), found: a_type(found) }
 }
 
@@ -85,7 +85,7 @@ impl Kind for Bool {
 }
 
 /// An integer within limits, both included.
-pub struct Int<T>(pub T, pub T);
+pub(crate) struct Int<T>(pub T, pub T);
 
 impl<T: Copy + Display + PartialOrd + TryFrom<i64>> Kind for Int<T> {
     type Out = T;
@@ -109,7 +109,7 @@ impl<T: Copy + Display + PartialOrd + TryFrom<i64>> Kind for Int<T> {
 }
 
 /// An IP address and a port.
-pub struct Addr;
+pub(crate) struct Addr;
 
 impl Kind for Addr {
     type Out = SocketAddr;
@@ -124,7 +124,7 @@ impl Kind for Addr {
 }
 
 /// A value that may be left out or switched off with an empty string.
-pub struct Opt<K>(pub K);
+pub(crate) struct Opt<K>(pub K);
 
 impl<K: Kind> Kind for Opt<K> {
     type Out = Option<K::Out>;
@@ -141,7 +141,7 @@ impl<K: Kind> Kind for Opt<K> {
 }
 
 /// A path, relative to the working directory.
-pub struct FilePath;
+pub(crate) struct FilePath;
 
 impl Kind for FilePath {
     type Out = PathBuf;
@@ -158,7 +158,7 @@ impl Kind for FilePath {
 }
 
 /// Address of a vault or a service: a URL without anything secret in it.
-pub struct HttpServer;
+pub(crate) struct HttpServer;
 
 impl Kind for HttpServer {
     type Out = String;
@@ -174,7 +174,7 @@ impl Kind for HttpServer {
 }
 
 /// The name of a claim in a JSON Web Token.
-pub struct ClaimName;
+pub(crate) struct ClaimName;
 
 impl Kind for ClaimName {
     type Out = String;
@@ -187,7 +187,7 @@ impl Kind for ClaimName {
 }
 
 /// A string that a function checks.
-pub struct Checked(pub fn(&str) -> Result<(), ValueError>);
+pub(crate) struct Checked(pub fn(&str) -> Result<(), ValueError>);
 
 impl Kind for Checked {
     type Out = String;
@@ -201,7 +201,7 @@ impl Kind for Checked {
 }
 
 /// A URL that a function checks. Spaces and line ends around it come from pasting, and are dropped.
-pub struct Url(pub fn(&str) -> Result<(), ValueError>);
+pub(crate) struct Url(pub fn(&str) -> Result<(), ValueError>);
 
 impl Kind for Url {
     type Out = String;
@@ -214,7 +214,7 @@ impl Kind for Url {
 }
 
 /// A path or a name in a vault; may hold `{name}`.
-pub struct VaultPath;
+pub(crate) struct VaultPath;
 
 impl Kind for VaultPath {
     type Out = String;
@@ -234,7 +234,7 @@ impl Kind for VaultPath {
 const SECRET_BYTES_MAX: usize = ciqadamq_secrets::value::VALUE_BYTES_MAX;
 
 /// A secret value. It has a minimum length, and must not be a placeholder from an example.
-pub struct Hidden {
+pub(crate) struct Hidden {
     /// The minimum length in bytes.
     pub min: usize,
     /// Allow only printable ASCII without spaces.
@@ -271,7 +271,7 @@ impl Kind for Hidden {
 }
 
 /// One of a few words.
-pub struct Choice<T: 'static>(pub &'static [(&'static str, T)]);
+pub(crate) struct Choice<T: 'static>(pub &'static [(&'static str, T)]);
 
 impl<T: Copy + PartialEq> Kind for Choice<T> {
     type Out = T;
@@ -314,7 +314,7 @@ impl Kind for List {
 const NETWORKS_MAX: usize = 64;
 
 /// A list of IP addresses and networks.
-pub struct Networks;
+pub(crate) struct Networks;
 
 impl Kind for Networks {
     type Out = Vec<IpNet>;
@@ -337,7 +337,7 @@ impl Kind for Networks {
 }
 
 /// A list of node addresses, each as `id@host:port` with an optional scheme.
-pub struct NodeList {
+pub(crate) struct NodeList {
     /// The scheme before the host: `http://` or empty.
     pub scheme: &'static str,
 }
@@ -373,7 +373,7 @@ impl Kind for NodeList {
 }
 
 /// `sled://PATH`.
-pub struct Database;
+pub(crate) struct Database;
 
 impl Kind for Database {
     type Out = DbUrl;
@@ -393,7 +393,7 @@ impl Kind for Database {
 }
 
 /// A filter of `tracing`.
-pub struct Filter;
+pub(crate) struct Filter;
 
 impl Kind for Filter {
     type Out = LogFilter;
@@ -425,7 +425,7 @@ fn quote(text: &str) -> String {
 }
 
 /// Escapes and shortens a value, so that an error can quote it on one line.
-pub fn excerpt(text: &str) -> String {
+pub(crate) fn excerpt(text: &str) -> String {
     let mut shown = String::new();
     for c in text.chars().take(60) {
         match c {

@@ -11,7 +11,7 @@ use super::model::{Db, DbUrl};
 /// Switches to the other layout if only that one holds data. Returns a warning if the other layout holds data.
 ///
 /// Any other value of `db.url` is the operator's own choice, and stays.
-pub fn follow_stored_data(db: &mut Db) -> Option<String> {
+pub(crate) fn follow_stored_data(db: &mut Db) -> Option<String> {
     let working_dir = std::env::current_dir().ok()?;
     let nested = DbUrl::default();
     let flat = DbUrl { path: working_dir.join("users") };

@@ -35,13 +35,15 @@ mod tests;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-pub use auth_http::{AUTH_HTTP_PLUGIN, HttpMethod};
+pub(crate) use auth_http::AUTH_HTTP_PLUGIN;
+pub use auth_http::HttpMethod;
 pub use certificates::CertificateFile;
-pub use checks::{OTHER_AUTHENTICATION, OWN_PLUGINS};
-pub use cluster::ROUTING_PLUGIN;
+pub(crate) use checks::{OTHER_AUTHENTICATION, OWN_PLUGINS};
+pub(crate) use cluster::ROUTING_PLUGIN;
 pub use duration::show_secs;
 pub use files::Source;
-pub use http_groups::{HTTP_GROUPS, HttpGroup};
+pub(crate) use http_groups::HTTP_GROUPS;
+pub use http_groups::HttpGroup;
 pub use keys::{changed_keys, variables};
 #[cfg(feature = "vault")]
 pub use model::VaultAuth;
@@ -80,7 +82,7 @@ pub struct Loaded {
 }
 
 /// Further checks, which may read files. They return each problem with its key.
-pub type Inspect = fn(&Config) -> Vec<(&'static str, String)>;
+pub(crate) type Inspect = fn(&Config) -> Vec<(&'static str, String)>;
 
 /// Reads and checks everything. `official` are the names of the official plugins that are compiled in; `inspect` looks
 /// at their settings.
@@ -97,7 +99,7 @@ pub fn load(overrides: &Overrides, official: &[&str], inspect: Inspect) -> Resul
 }
 
 /// Reads and checks only the values. A command that talks to a running node may be unable to read the node's files.
-pub fn load_values(overrides: &Overrides, official: &[&str]) -> Result<Loaded, Problems> {
+pub(crate) fn load_values(overrides: &Overrides, official: &[&str]) -> Result<Loaded, Problems> {
     let (mut reading, source) = read_all(overrides, official, |name| std::env::var_os(name));
     layout::follow_stored_data(&mut reading.config.db);
     finish(reading, source, Vec::new())

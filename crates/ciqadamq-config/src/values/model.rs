@@ -263,7 +263,7 @@ pub struct Api {
 
 impl Api {
     /// The address on which the API listens for other nodes.
-    pub fn for_nodes(&self) -> SocketAddr {
+    pub(crate) fn for_nodes(&self) -> SocketAddr {
         self.internal_addr.unwrap_or(self.addr)
     }
 }
@@ -684,7 +684,7 @@ impl Default for Secrets {
 
 impl Secrets {
     /// The polling interval. hyperion-vault stores an audit row for every read and never removes one.
-    pub fn poll_secs(&self) -> u64 {
+    pub(crate) fn poll_secs(&self) -> u64 {
         self.refresh_secs.unwrap_or(if self.provider() == SecretsProvider::HyperionVault { 3600 } else { 30 })
     }
 
@@ -918,7 +918,7 @@ impl Plugins {
     }
 
     /// Whether one of our plugins starts.
-    pub fn starts_own(&self, name: &str) -> bool {
+    pub(crate) fn starts_own(&self, name: &str) -> bool {
         self.starts(name, name != AUTH_HTTP_PLUGIN)
     }
 }

@@ -43,10 +43,10 @@ pub struct Oidc {
 }
 
 /// One audience, or a list of them. A string is never split, because an audience may contain a comma.
-pub struct Audiences;
+pub(crate) struct Audiences;
 
 /// A table of claims, each with a value or a list of values.
-pub struct RequiredClaims;
+pub(crate) struct RequiredClaims;
 
 impl Default for Oidc {
     fn default() -> Self {

@@ -47,7 +47,7 @@ pub struct Preset {
 
 impl Preset {
     /// The limits that the preset gives, if there is one and it has both sizes.
-    pub fn sizing(&self) -> Option<Sizing> {
+    pub(crate) fn sizing(&self) -> Option<Sizing> {
         self.name?;
         let sizing = Sizing::new(self.memory?, self.disk?);
         Some(Sizing { connections: sizing.connections.min(CONNECTIONS_MAX), ..sizing })

@@ -20,7 +20,7 @@ pub struct Production {
 
 impl Production {
     /// Whether requests to this URL leave the machine without TLS, and the proxy's private network if there is one.
-    pub fn exposes(&self, url: &str) -> bool {
+    pub(crate) fn exposes(&self, url: &str) -> bool {
         let stays_private = || parse_address(url).is_ok_and(|url| url.host_str().is_some_and(is_private));
         is_unencrypted(url) && !(self.tls_at_proxy && stays_private())
     }

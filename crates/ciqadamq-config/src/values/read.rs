@@ -16,7 +16,7 @@ use super::preset;
 use super::problem::{Place, Problem};
 
 /// For each key that was set, the places that gave its value, lowest layer first. Only a merged value has several.
-pub type Places = HashMap<&'static str, Vec<Place>>;
+pub(crate) type Places = HashMap<&'static str, Vec<Place>>;
 
 /// The result of reading: the values, their origins, and the problems.
 #[derive(Debug, Default)]
@@ -60,12 +60,12 @@ impl Reading {
     }
 
     /// Notes a lower layer that has contributed to a value.
-    pub fn add_place_below(&mut self, key: &'static str, place: Place) {
+    pub(crate) fn add_place_below(&mut self, key: &'static str, place: Place) {
         self.places.entry(key).or_default().insert(0, place);
     }
 
     /// Notes a problem with a key, at the place of its value.
-    pub fn complain(&mut self, key: &str, text: impl Into<String>) {
+    pub(crate) fn complain(&mut self, key: &str, text: impl Into<String>) {
         self.problems.push(Problem { place: self.place(key), key: key.into(), text: text.into() });
     }
 

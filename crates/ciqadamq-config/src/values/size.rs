@@ -28,7 +28,7 @@ impl Kind for Size {
 }
 
 /// A [`Size`] that may exceed 4 GiB. It is shown as an integer, which programs that read the output expect.
-pub struct LargeSize(pub u64, pub u64);
+pub(crate) struct LargeSize(pub u64, pub u64);
 
 impl Kind for LargeSize {
     type Out = u64;
@@ -44,7 +44,7 @@ impl Kind for LargeSize {
 }
 
 /// The memory or the disk space of a node, with its least value.
-pub struct NodeSize(pub u64);
+pub(crate) struct NodeSize(pub u64);
 
 impl Kind for NodeSize {
     type Out = u64;

@@ -74,7 +74,12 @@ impl<D> Contact<D> {
 impl<D> Leadership<D> {
     /// Those of `nodes` to probe at this time. A probe that gets no response does not delay the next one for long, so
     /// that a link that works again is noticed at once.
-    pub fn due_probes(&mut self, nodes: impl IntoIterator<Item = NodeId>, is_urgent: bool, at: Instant) -> Vec<NodeId> {
+    pub(crate) fn due_probes(
+        &mut self,
+        nodes: impl IntoIterator<Item = NodeId>,
+        is_urgent: bool,
+        at: Instant,
+    ) -> Vec<NodeId> {
         let idle_pause = match is_urgent {
             _ if self.is_failing_over() => FAILOVER_TICK,
             true => SEARCH_AFTER,

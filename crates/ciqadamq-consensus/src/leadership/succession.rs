@@ -43,7 +43,7 @@ impl StepDown {
 
 /// A decision to step down.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Handover {
+pub(crate) struct Handover {
     /// The reason.
     pub reason: StepDown,
     /// The nodes that would do better.

@@ -9,7 +9,7 @@ use super::ExchangeName;
 use crate::{QUEUE_NAME_BYTES_MAX, QueueError};
 
 /// The most bytes of a binding's arguments: their names, and their values as JSON.
-pub const BINDING_ARGUMENTS_BYTES_MAX: usize = 1024;
+pub(crate) const BINDING_ARGUMENTS_BYTES_MAX: usize = 1024;
 const ARGUMENTS_MAX: usize = 32;
 const MATCH_ARGUMENT: &str = "x-match";
 const VOID: &str = "null";

@@ -12,13 +12,8 @@ use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, Signature
 use super::chain::Chain;
 use super::{TlsError, invalid, read_certs};
 
-/// Client settings that accept only a server that has the first certificate in this PEM file, and its key.
-pub fn pinned_tls_config(cert: &Path) -> Result<ClientConfig, TlsError> {
-    pinned_tls_config_or(cert, |_| false)
-}
-
-/// Like [`pinned_tls_config`], but also accepts a chain that passes `is_trusted`. A node that has refused the file still
-/// has its previous certificate.
+/// Client settings that accept a server that has the first certificate in this PEM file, or a chain that passes
+/// `is_trusted`. A node that has refused the file still has its previous certificate.
 pub fn pinned_tls_config_or(
     cert: &Path,
     is_trusted: impl Fn(&Chain) -> bool + Send + Sync + 'static,

@@ -14,14 +14,14 @@ const NAME_31: &[u8] = b"\x00\x06MQIsdp";
 /// A Mosquitto bridge sets this bit in an MQTT 3 protocol level.
 const BRIDGE: u8 = 0x80;
 
-pub struct FirstPacket {
+pub(crate) struct FirstPacket {
     pub connect: Connect,
     pub version: Version,
     pub bridge: bool,
     pub len: usize,
 }
 
-pub struct Refusal {
+pub(crate) struct Refusal {
     pub violation: Violation,
     /// The version to respond in, or `None` if the client does not speak MQTT.
     pub version: Option<Version>,
@@ -34,7 +34,11 @@ impl From<Violation> for Refusal {
 }
 
 /// Decodes the first packet of a connection. Returns `None` while it is incomplete.
-pub fn first_packet(input: &[u8], config: &Config, is_v311_lenient: bool) -> Result<Option<FirstPacket>, Refusal> {
+pub(crate) fn first_packet(
+    input: &[u8],
+    config: &Config,
+    is_v311_lenient: bool,
+) -> Result<Option<FirstPacket>, Refusal> {
     if input.first().is_some_and(|&byte| byte & first_byte::TYPE_MASK != first_byte::CONNECT) {
         return Err(Violation::protocol("first packet is not CONNECT").into());
     }

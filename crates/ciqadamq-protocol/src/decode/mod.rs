@@ -11,9 +11,10 @@ mod reader;
 
 use bytes::Bytes;
 
-pub use connect::{FirstPacket, first_packet, peek_client_id};
+pub use connect::peek_client_id;
+pub(crate) use connect::{FirstPacket, first_packet};
 pub use filters::{Filters, UnsubscribeFilters};
-pub use reader::Header;
+pub(crate) use reader::Header;
 
 use self::properties::{IN_ACK, IN_DISCONNECT, IN_PUBLISH, IN_SUBSCRIBE, IN_UNSUBSCRIBE, Properties};
 use self::reader::Reader;

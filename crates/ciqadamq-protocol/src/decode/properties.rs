@@ -8,7 +8,7 @@ use crate::wire::property::*;
 use crate::{Config, Violation, code, v5};
 
 // The properties that a client may send in each place. User Properties are allowed everywhere.
-pub const IN_CONNECT: &[u8] = &[
+pub(crate) const IN_CONNECT: &[u8] = &[
     SESSION_EXPIRY,
     RECEIVE_MAX,
     MAX_PACKET_SIZE,
@@ -18,21 +18,21 @@ pub const IN_CONNECT: &[u8] = &[
     AUTH_METHOD,
     AUTH_DATA,
 ];
-pub const IN_WILL: &[u8] =
+pub(crate) const IN_WILL: &[u8] =
     &[PAYLOAD_FORMAT, MESSAGE_EXPIRY, CONTENT_TYPE, RESPONSE_TOPIC, CORRELATION_DATA, WILL_DELAY];
-pub const IN_PUBLISH: &[u8] =
+pub(crate) const IN_PUBLISH: &[u8] =
     &[PAYLOAD_FORMAT, MESSAGE_EXPIRY, CONTENT_TYPE, RESPONSE_TOPIC, CORRELATION_DATA, TOPIC_ALIAS];
-pub const IN_ACK: &[u8] = &[REASON_STRING];
-pub const IN_SUBSCRIBE: &[u8] = &[SUBSCRIPTION_ID];
-pub const IN_UNSUBSCRIBE: &[u8] = &[];
-pub const IN_DISCONNECT: &[u8] = &[SESSION_EXPIRY, REASON_STRING, SERVER_REFERENCE];
+pub(crate) const IN_ACK: &[u8] = &[REASON_STRING];
+pub(crate) const IN_SUBSCRIBE: &[u8] = &[SUBSCRIPTION_ID];
+pub(crate) const IN_UNSUBSCRIBE: &[u8] = &[];
+pub(crate) const IN_DISCONNECT: &[u8] = &[SESSION_EXPIRY, REASON_STRING, SERVER_REFERENCE];
 
 const NOT_ALLOWED: Violation = Violation::malformed("property is not allowed in this packet");
 const ZERO: Violation = Violation::protocol("property must not be 0");
 const ALIAS_ZERO: Violation = Violation::new(code::TOPIC_ALIAS_INVALID, "topic alias is 0");
 
 #[derive(Default)]
-pub struct Properties<'a> {
+pub(crate) struct Properties<'a> {
     pub payload_format: Option<bool>,
     pub message_expiry: Option<NonZeroU32>,
     pub content_type: Option<&'a str>,

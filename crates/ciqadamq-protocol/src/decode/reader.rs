@@ -5,11 +5,11 @@ use std::num::NonZeroU16;
 use crate::wire::{Version, varint_len};
 use crate::{Config, QoS, Violation, code};
 
-pub const TRUNCATED: Violation = Violation::malformed("packet ends inside a field");
+pub(crate) const TRUNCATED: Violation = Violation::malformed("packet ends inside a field");
 const OVERLONG: Violation = Violation::malformed("variable byte integer is not in its shortest form");
 
 #[derive(Clone, Copy)]
-pub struct Header {
+pub(crate) struct Header {
     pub first_byte: u8,
     pub len: usize,
     body_len: usize,
@@ -22,7 +22,7 @@ impl Header {
         Ok(varint(rest)?.map(|(body_len, len)| Self { first_byte, len: 1 + len, body_len }))
     }
 
-    pub fn packet_len(self) -> usize {
+    pub(crate) fn packet_len(self) -> usize {
         self.len + self.body_len
     }
 
@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
         self.array().map(u32::from_be_bytes)
     }
 
-    pub fn varint(&mut self) -> Result<usize, Violation> {
+    pub(crate) fn varint(&mut self) -> Result<usize, Violation> {
         let (value, len) = varint(self.0)?.ok_or(TRUNCATED)?;
         self.take(len)?;
         if len == varint_len(value) { Ok(value) } else { Err(OVERLONG) }
@@ -86,7 +86,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads well-formed UTF-8, which may contain U+0000.
-    pub fn utf8(&mut self) -> Result<&'a str, Violation> {
+    pub(crate) fn utf8(&mut self) -> Result<&'a str, Violation> {
         str::from_utf8(self.binary()?).map_err(|_| Violation::malformed("string is not valid UTF-8"))
     }
 

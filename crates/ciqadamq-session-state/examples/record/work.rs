@@ -85,7 +85,6 @@ impl History {
             ack_wait_secs: self.pick(&[2, 10, 60]),
             park_after_secs: self.pick(&[1, 1, 3600]),
             fixed_window: self.maybe(0.3, &[2, 8]).and_then(NonZeroU16::new),
-            ..WorkSettings::default()
         };
         let change = GroupChange::DeclareWork(self.group_declaration(), self.maybe(0.85, &[settings]));
         self.operate(Operation::ChangeGroup(key, Box::new(change)));

@@ -206,7 +206,7 @@ impl State {
     }
 
     /// Whether a binding matches this routing key.
-    pub fn has_bound_queue(&self, key: &str) -> bool {
+    pub(crate) fn has_bound_queue(&self, key: &str) -> bool {
         !self.index.bindings.matching(key.split('.')).is_empty()
     }
 

@@ -210,7 +210,7 @@ pub struct Message {
 impl Message {
     /// Whether [`crate::Effects::wills`] carries the message, from version 3 on. All subscribers then see the Retained
     /// Messages of a topic in the same order.
-    pub fn reaches_clean_sessions_through_log(&self) -> bool {
+    pub(crate) fn reaches_clean_sessions_through_log(&self) -> bool {
         matches!(self.retain, Retain::Set { .. } | Retain::Clear) && self.audience == Audience::All
     }
 }

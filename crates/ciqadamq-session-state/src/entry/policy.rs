@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::has_prefix;
-use crate::{ClusterSettings, Limits, Usage};
+#[cfg(doc)]
+use crate::ClusterSettings;
 
 /// The settings of cluster version 3. The order of the fields is part of the format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,14 +60,6 @@ pub struct AccountPolicy {
     pub quorum_delivery_limit: Option<u64>,
 }
 
-impl AccountPolicy {
-    /// The quota of one user in the backend's queues. 0 means no limit.
-    pub fn input_quota(&self, limits: &Limits) -> Usage {
-        let Self { input_messages, input_bytes, .. } = *self;
-        ClusterSettings { input_messages, input_bytes, ..ClusterSettings::default() }.input_quota(limits)
-    }
-}
-
 /// The settings of cluster version 6. The order of the fields is part of the format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackendPolicy {
@@ -102,12 +94,5 @@ impl Default for Policy {
             message_expiry_secs: u32::MAX,
             fanout_prefixes: Vec::new(),
         }
-    }
-}
-
-impl Policy {
-    /// Whether a topic has one of the fan-out prefixes.
-    pub fn is_fanout(&self, topic: &str) -> bool {
-        has_prefix(&self.fanout_prefixes, topic)
     }
 }

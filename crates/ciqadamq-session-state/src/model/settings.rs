@@ -50,7 +50,8 @@ pub struct ClusterSettings {
 impl ClusterSettings {
     /// Whether a topic has one of the fan-out prefixes.
     pub fn is_fanout(&self, topic: &str) -> bool {
-        has_prefix(&self.fanout_prefixes, topic)
+        let mut rests = self.fanout_prefixes.iter().filter_map(|prefix| topic.strip_prefix(&**prefix));
+        rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
     /// The quota of one user in the backend's queues. 0 means no limit.
@@ -63,9 +64,4 @@ impl ClusterSettings {
             bytes: quota(self.input_bytes, limits.store_bytes, DEFAULT_INPUT_MIN.bytes),
         }
     }
-}
-
-pub(crate) fn has_prefix(prefixes: &[Box<str>], topic: &str) -> bool {
-    let mut rests = prefixes.iter().filter_map(|prefix| topic.strip_prefix(&**prefix));
-    rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
 }

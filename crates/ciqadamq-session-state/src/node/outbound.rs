@@ -4,9 +4,7 @@ use std::num::NonZeroU16;
 use std::sync::PoisonError;
 
 use super::outbox::Unproposed;
-use crate::{
-    ConnectionId, Decline, Delivery, Nack, Node, Outbound, Outbox, OutboxGuard, PayloadId, QoS, Request, State, Urgency,
-};
+use crate::{ConnectionId, Decline, Delivery, Nack, Node, Outbound, Outbox, OutboxGuard, QoS, Request, State, Urgency};
 
 impl Node {
     /// The outbox of a connection that has its session.
@@ -17,11 +15,6 @@ impl Node {
     /// See [`OutboxGuard::poll_send`].
     pub fn poll_send(&mut self, state: &State, id: ConnectionId, has_quota: bool) -> Option<Outbound> {
         self.with_outbox(state, id, |outbox| outbox.poll_send(has_quota))?
-    }
-
-    /// See [`OutboxGuard::next_payload`].
-    pub fn next_payload(&self, state: &State, id: ConnectionId) -> Option<PayloadId> {
-        self.connections.get(&id)?.outbox.lock_at_any_stage(state)?.next_payload()
     }
 
     /// See [`OutboxGuard::widen`].

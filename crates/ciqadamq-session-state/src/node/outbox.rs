@@ -145,7 +145,11 @@ impl OutboxGuard<'_> {
     }
 
     /// Like [`Self::poll_send`], but a PUBLISH that has quota also waits unless `may_send` accepts its message.
-    pub fn poll_send_if(&mut self, has_quota: bool, may_send: impl FnOnce(&Delivery) -> bool) -> Option<Outbound> {
+    pub(crate) fn poll_send_if(
+        &mut self,
+        has_quota: bool,
+        may_send: impl FnOnce(&Delivery) -> bool,
+    ) -> Option<Outbound> {
         let window = &self.session.window;
         let link = self.session.link.as_ref()?;
         let progress = &mut *self.progress;
@@ -220,7 +224,7 @@ impl OutboxGuard<'_> {
     }
 
     /// [`Self::nacked`] without a failure.
-    pub fn declined(&mut self, packet_id: NonZeroU16, qos: QoS, decline: Decline) -> Option<Delivery> {
+    pub(crate) fn declined(&mut self, packet_id: NonZeroU16, qos: QoS, decline: Decline) -> Option<Delivery> {
         self.nacked(packet_id, qos, decline.into())
     }
 

@@ -16,13 +16,8 @@ pub struct Unacknowledged<'a> {
 }
 
 impl State {
-    /// The unacknowledged messages of the backend's queues that have some. This visits all groups and queues, and all
-    /// messages of their consumers.
-    pub fn unacknowledged_by_queue(&self) -> BTreeMap<ShareId, Unacknowledged<'_>> {
-        self.unacknowledged_in(self.backend_queues().map(|queue| queue.id))
-    }
-
-    /// Like [`Self::unacknowledged_by_queue`], for the consumers of these groups and named queues.
+    /// The unacknowledged messages of those of these groups and named queues that have some. This visits all messages
+    /// of their consumers.
     pub fn unacknowledged_in(&self, queues: impl Iterator<Item = ShareId>) -> BTreeMap<ShareId, Unacknowledged<'_>> {
         let mut consumers = BTreeSet::new();
         for share in queues.filter_map(|id| self.data.shares.get(&id)) {

@@ -115,7 +115,6 @@ fn describe_delayed(state: &State, delayed: Delayed, topic: &str) -> DelayedMess
         topic: topic.into(),
         bytes: state.delayed_size(delayed).unwrap_or_default().into(),
         owner: state.delayed_owner(delayed).map(|owner| redact(&owner.username).into()),
-        ..DelayedMessage::default()
     }
 }
 

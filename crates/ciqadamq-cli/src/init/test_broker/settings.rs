@@ -17,7 +17,7 @@ const HEADER: &str = "# For tests only. `ciqadamq test-broker` replaces this fil
     # `ciqadamq init` writes a site for production.\n\n";
 
 /// Returns the checked text of the file.
-pub fn render(args: &TestBrokerArgs, data_dir: &Path, secrets_dir: &Path) -> anyhow::Result<String> {
+pub(crate) fn render(args: &TestBrokerArgs, data_dir: &Path, secrets_dir: &Path) -> anyhow::Result<String> {
     let mut document = DocumentMut::new();
     let mut root = Section(document.as_table_mut());
 

@@ -11,12 +11,12 @@ use crate::args::{ApiArgs, Global};
 
 impl Api {
     /// Like [`Self::open`], with `api.internal_addr` and the replication token if they are set.
-    pub fn open_internal(global: &Global, args: &ApiArgs) -> Result<Self, Failure> {
+    pub(crate) fn open_internal(global: &Global, args: &ApiArgs) -> Result<Self, Failure> {
         Self::open_for(global, args, SecretName::ReplToken)
     }
 
     /// Calls the backup service. `call` is a `Call`, or a pair of `Call::Restore` and its options.
-    pub async fn call_backup<T: DeserializeOwned>(&self, call: &impl Serialize) -> Result<T, Failure> {
+    pub(crate) async fn call_backup<T: DeserializeOwned>(&self, call: &impl Serialize) -> Result<T, Failure> {
         let body = postcard::to_stdvec(call).map_err(|error| Failure::Usage(error.to_string()))?;
         let request = self.client.post(format!("{}/internal/v1/{SERVICE}", self.base));
         let request = request.bearer_auth(self.token.as_deref().unwrap_or_default()).body(body);

@@ -28,13 +28,13 @@ pub(super) struct ApiServer {
 }
 
 impl ApiServer {
-    pub fn of_this_pod() -> Result<Self, Failure> {
+    pub(crate) fn of_this_pod() -> Result<Self, Failure> {
         Self::open()
             .map_err(|error| Failure::Usage(format!("{error:#}; run this command in a pod with a service account")))
     }
 
     /// The StatefulSet and its pods.
-    pub async fn stateful_set(&self, name: &str) -> anyhow::Result<StatefulSet> {
+    pub(crate) async fn stateful_set(&self, name: &str) -> anyhow::Result<StatefulSet> {
         let set = self.get_stateful_set(name).await?.with_context(|| format!("there is no StatefulSet `{name}`"))?;
         let status = &set["status"];
         if set["metadata"]["generation"] != status["observedGeneration"] {
@@ -59,13 +59,13 @@ impl ApiServer {
     }
 
     /// The limits in messages and bytes that the chart has noted on the StatefulSet, if that exists.
-    pub async fn store_limits(&self, name: &str) -> anyhow::Result<Option<[u64; 2]>> {
+    pub(crate) async fn store_limits(&self, name: &str) -> anyhow::Result<Option<[u64; 2]>> {
         let set = self.get_stateful_set(name).await?.unwrap_or_default();
         Ok(noted_limits(&set["metadata"]["annotations"]))
     }
 
     /// Whether any of these pods has a volume claim. The claims outlive the StatefulSet.
-    pub async fn has_volume(&self, name: &str, replicas: u64) -> anyhow::Result<bool> {
+    pub(crate) async fn has_volume(&self, name: &str, replicas: u64) -> anyhow::Result<bool> {
         for id in 1..=replicas {
             let path =
                 format!("api/v1/namespaces/{}/persistentvolumeclaims/data-{}-{id}", self.namespace, encode(name));
@@ -76,7 +76,7 @@ impl ApiServer {
         Ok(false)
     }
 
-    pub async fn evict(&self, pod: &Pod) -> anyhow::Result<()> {
+    pub(crate) async fn evict(&self, pod: &Pod) -> anyhow::Result<()> {
         let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod.name},
             "deleteOptions": not_its_successor(pod)});
         self.call(Method::POST, &format!("{}/eviction", self.pod_path(&pod.name)), Some(eviction)).await.map(drop)

@@ -50,7 +50,7 @@ impl Members {
     }
 
     /// The problem and its remedy, if this number of pods leaves a member without one.
-    pub fn beyond(&self, replicas: u64) -> Option<String> {
+    pub(crate) fn beyond(&self, replicas: u64) -> Option<String> {
         let surplus = self.all.iter().rev().filter(|id| **id > replicas);
         let commands: Vec<_> = surplus.map(|id| format!("`ciqadamq cluster remove {id}`")).collect();
         (!commands.is_empty()).then(|| {

@@ -23,7 +23,7 @@ pub(super) struct StatefulSet {
 
 impl StatefulSet {
     /// Whether every pod exists and is up to date, but none is ready.
-    pub fn is_current_and_unready(&self) -> bool {
+    pub(crate) fn is_current_and_unready(&self) -> bool {
         let waiting = self.pods.values().filter(|pod| !pod.is_outdated && pod.unready.is_some());
         waiting.count() as u64 == self.replicas
     }

@@ -14,7 +14,7 @@ pub(super) struct Scale {
 
 impl Scale {
     /// Why the change to this number of pods is safe, or why it may not be.
-    pub fn check_change(&self, replicas: u64) -> anyhow::Result<&'static str> {
+    pub(crate) fn check_change(&self, replicas: u64) -> anyhow::Result<&'static str> {
         if replicas >= self.replicas {
             Ok("the change removes no pod")
         } else if self.ready == 0 {

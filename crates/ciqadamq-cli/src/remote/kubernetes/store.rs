@@ -31,7 +31,7 @@ impl NewStore {
     }
 
     /// Refuses a change that leaves too little room for the messages of the running store.
-    pub fn check_usage(&self, store: &Store) -> anyhow::Result<()> {
+    pub(crate) fn check_usage(&self, store: &Store) -> anyhow::Result<()> {
         let starts_dropping = self.drops_oldest && store.overflow != "drop_oldest";
         let running = [(store.messages, store.messages_max), (store.bytes, store.bytes_max)];
         for ((key, new), (used, old)) in KEYS.into_iter().zip(self.limits).zip(running) {
@@ -53,7 +53,7 @@ impl NewStore {
     }
 
     /// Judges the change for a store whose usage is unknown, by its previous limits if those are known.
-    pub fn check_limits(&self, previous: Option<[u64; 2]>) -> anyhow::Result<()> {
+    pub(crate) fn check_limits(&self, previous: Option<[u64; 2]>) -> anyhow::Result<()> {
         let may_fall = previous.unwrap_or_default().into_iter().zip(self.limits).any(|(old, new)| falls(old, new));
         // A store that refuses messages loses none, and the change may be the repair.
         if may_fall && self.drops_oldest {

@@ -17,7 +17,7 @@ use crate::remote::text::{cell, counted, messages};
 const BATCH: Option<NonZeroUsize> = NonZeroUsize::new(20);
 
 #[derive(Debug, Args)]
-pub struct PruneArgs {
+pub(crate) struct PruneArgs {
     /// The login name
     #[arg(long, value_name = "USERNAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     user: String,

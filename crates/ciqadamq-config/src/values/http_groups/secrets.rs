@@ -27,7 +27,7 @@ pub struct Target {
 
 impl Target {
     /// The whole URL.
-    pub fn expose(&self) -> String {
+    pub(crate) fn expose(&self) -> String {
         match &self.query {
             Some(query) => format!("{}?{}", self.address, String::from_utf8_lossy(query.expose())),
             None => self.address.clone(),
@@ -36,7 +36,7 @@ impl Target {
 }
 
 /// A URL whose query is not shown.
-pub struct TargetUrl;
+pub(crate) struct TargetUrl;
 
 impl Kind for TargetUrl {
     type Out = Target;
