@@ -81,7 +81,7 @@ fn a_purge_discards_private_messages_and_broadcasts_of_one_session() {
     rig.publish(message("chat/0", Q1, "private")).unwrap();
     rig.publish(message("fanout/all", Q1, "broadcast")).unwrap();
     let handle = rig.state().session("0").unwrap().handle();
-    assert_eq!(rig.operate(Operation::Purge(handle)), Ok(Reply::Published(3)));
+    assert_eq!(rig.operate(Operation::Purge(handle)), Ok(Reply::Discarded(3)));
     for (name, expected) in [("0", &[][..]), ("1", &["broadcast"])] {
         rig.connect(persistent(name), 100);
         assert_eq!(rig.texts(name), expected);

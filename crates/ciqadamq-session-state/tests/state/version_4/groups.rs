@@ -80,7 +80,7 @@ fn a_users_group_keeps_its_length_limit_and_can_be_purged() {
     rig.publish_numbers("in/1", Q1, 0..8);
     let key = subscription(GROUP_FILTER, Q1).key;
     assert_eq!(rig.state().group_backlog(&key).unwrap().len(), 5);
-    assert_eq!(rig.operate(Operation::PurgeGroup(key)), Ok(Reply::Published(5)));
-    assert_eq!(rig.operate(Operation::PurgeGroup(subscription("$share/h/x", Q1).key)), Ok(Reply::Existed(false)));
+    assert_eq!(rig.operate(Operation::PurgeGroup(key)), Ok(Reply::Discarded(5)));
+    assert_eq!(rig.operate(Operation::PurgeGroup(subscription("$share/h/x", Q1).key)), Ok(Reply::NotFound));
     assert_eq!(rig.state().usage().messages, 0);
 }

@@ -94,5 +94,5 @@ fn at_the_limit_a_policy_can_only_be_replaced() {
         rig.operate(operation)
     };
     (0..POLICIES_MAX).for_each(|number| _ = store(number).unwrap());
-    assert_eq!([store(POLICIES_MAX), store(0)], [Err(Refusal::TooManySubscribers), Ok(Reply::Existed(true))]);
+    assert_eq!([store(POLICIES_MAX), store(0)], [Err(Refusal::TooManyPolicies), Ok(Reply::Existed(true))]);
 }

@@ -40,7 +40,7 @@ fn exchange_operation(name: &str, request: ExchangeRequest) -> Operation {
 /// The operations up to `max` succeed, and the next one is refused.
 fn assert_limit(rig: &mut Rig, max: usize, operation: impl Fn(String) -> Operation) {
     assert_eq!(rig.operate_all((0..max).map(|number| operation(number.to_string()))), Ok(Reply::Done));
-    assert_eq!(rig.operate(operation(max.to_string())), Err(Refusal::TooManySubscribers));
+    assert_eq!(rig.operate(operation(max.to_string())), Err(Refusal::TooManyObjects));
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_purge_frees_its_messages_and_their_quota_over_many_entries() {
     rig.step();
     assert_eq!((rig.ready("input"), rig.state().usage().messages), (0, 8400));
     rig.check();
-    assert_eq!(rig.reply(), Ok(Reply::Published(10_000)));
+    assert_eq!(rig.reply(), Ok(Reply::Discarded(10_000)));
     assert_eq!((rig.state().usage().messages, rig.state().account("ann").input.messages), (0, 0));
     assert_eq!(rig.releases_max, 1600);
 }

@@ -16,8 +16,8 @@ fn deleting_a_group_discards_its_messages_and_ends_its_members_subscriptions() {
             rig.declare_group(|_| {}).unwrap();
         }
         rig.send_input(0..10);
-        assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Ok(Reply::Published(10)));
-        assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Ok(Reply::Existed(false)));
+        assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Ok(Reply::Discarded(10)));
+        assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Ok(Reply::NotFound));
         assert_eq!(rig.publish(lasting("in", "late")), Ok(Reply::Published(0)));
         assert!(!rig.connections.contains_key("connected"));
         assert!(rig.state().sessions().all(|session| session.subscriptions.is_empty()));

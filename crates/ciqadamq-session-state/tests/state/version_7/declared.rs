@@ -86,16 +86,16 @@ fn a_group_that_is_about_to_end_can_be_adopted() {
 fn a_login_that_is_not_trusted_can_neither_join_nor_be_a_member_at_the_declaration() {
     let mut rig = expiring_rig();
     rig.subscriber(device("phone", "ann"), &[SHARED]);
-    assert_eq!(rig.declare_group(|_| {}), Err(Refusal::Conflict));
+    assert_eq!(rig.declare_group(|_| {}), Err(Refusal::UntrustedMember));
     rig.disconnect("phone");
-    assert_eq!(rig.declare_group(|_| {}), Err(Refusal::Conflict));
+    assert_eq!(rig.declare_group(|_| {}), Err(Refusal::UntrustedMember));
     assert_eq!(rig.state().group_declaration(&key(SHARED)), None);
 
     rig.connect(device("phone", "ann"), 100);
     rig.request("phone", Request::Unsubscribe(key(SHARED))).unwrap();
     rig.declare_group(|_| {}).unwrap();
     rig.send_input(0..5);
-    assert_eq!(rig.request("phone", Request::Subscribe(subscription(SHARED, Q1))), Err(Refusal::NotOwner));
+    assert_eq!(rig.request("phone", Request::Subscribe(subscription(SHARED, Q1))), Err(Refusal::MayNotJoin));
     assert_eq!((rig.texts("phone"), rig.waiting()), (Vec::new(), Some(5)));
 }
 
@@ -227,6 +227,6 @@ fn the_deletion_of_any_group_counts_the_unconfirmed_messages_of_a_clean_worker()
         }
         rig.publish_numbers("in", Q2, 0..3);
         assert_eq!(rig.take_without_acknowledging("backend"), 3);
-        assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Ok(Reply::Published(3)));
+        assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Ok(Reply::Discarded(3)));
     }
 }

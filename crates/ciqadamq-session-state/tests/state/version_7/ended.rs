@@ -24,8 +24,8 @@ fn only_the_backends_undeclared_group_is_remembered_and_only_from_version_7_on()
 fn an_ended_group_is_forgotten_when_it_is_deleted_or_the_backend_has_its_filter_again() {
     let mut rig = expiring_rig();
     rig.end_group(SUPERUSER, SHARED);
-    assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Ok(Reply::Published(0)));
-    assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Ok(Reply::Existed(false)));
+    assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Ok(Reply::Discarded(0)));
+    assert_eq!(rig.change_group(SHARED, GroupChange::Delete), Ok(Reply::NotFound));
 
     rig.end_group(SUPERUSER, SHARED);
     rig.declare_group(|_| {}).unwrap();

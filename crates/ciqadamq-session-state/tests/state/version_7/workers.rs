@@ -112,7 +112,7 @@ impl World {
         let sent = self.rig.state().session(name).into_iter().flat_map(Session::in_flight);
         let begun: Vec<_> = sent.map(|(_, delivery)| self.rig.store.text(delivery)).collect();
         self.rig.connect(device(name, "ann"), 100);
-        assert_eq!(self.rig.request(name, Request::Subscribe(subscription(SHARED, Q2))), Err(Refusal::NotOwner));
+        assert_eq!(self.rig.request(name, Request::Subscribe(subscription(SHARED, Q2))), Err(Refusal::MayNotJoin));
         for (text, qos, ..) in self.rig.receive(name) {
             assert!(qos == Q2 && begun.contains(&text), "{text} went to a user");
             self.unprocessed.remove(&text);
