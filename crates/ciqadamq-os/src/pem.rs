@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-use ciqadamq_core::{decode_text, with_causes};
+use ciqadamq_core::decode_text;
 use reqwest::Certificate;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::{self, PemObject as _};
@@ -41,7 +41,11 @@ pub fn read_authorities(path: &Path) -> Result<Vec<Certificate>, String> {
     if found.is_empty() {
         return Err("it has no certificate".into());
     }
-    found.iter().map(|der| Certificate::from_der(der).map_err(|error| with_causes(&error))).collect()
+    // OpenSSL's own reason names only a place in its parser.
+    let parse = |(der, number): (&CertificateDer, usize)| {
+        Certificate::from_der(der).map_err(|_| format!("its certificate number {number} is damaged"))
+    };
+    found.iter().zip(1..).map(parse).collect()
 }
 
 #[cfg(test)]

@@ -50,6 +50,17 @@ fn each_mistake_is_named_without_quoting_a_secret() {
 }
 
 #[test]
+fn a_damaged_authority_is_named_by_its_position() {
+    let good = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap().cert.pem();
+    let damaged = "-----BEGIN CERTIFICATE-----\nbm8gY2VydGlmaWNhdGU=\n-----END CERTIFICATE-----\n";
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), good + damaged).unwrap();
+
+    let said = check(&format!("{VALID}ca_file = '{}'", file.path().display())).unwrap_err();
+    assert!(said.contains("its certificate number 2 is damaged"), "{said}");
+}
+
+#[test]
 fn the_printed_section_has_the_defaults_hides_the_secret_and_can_be_read_again() {
     assert!(check(VALID).unwrap().contains("set WEBHOOK_SECRET_APP"));
     let print =
