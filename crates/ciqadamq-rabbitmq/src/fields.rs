@@ -16,12 +16,20 @@ pub(crate) type Input<T> = Result<T, InputError>;
 
 /// Parses one JSON object. Windows tools add a byte order mark, and PowerShell redirects output as UTF-16.
 pub(crate) fn parse(bytes: &[u8]) -> Input<Value> {
-    let text = decode_text(bytes).map_err(|_| InputError("not valid JSON in UTF-8; save the file as UTF-8".into()))?;
+    let text = decode_text(bytes).map_err(|lossy| encoding_error(&lossy))?;
     match serde_json::from_str(&text) {
         Ok(object @ Value::Object(_)) => Ok(object),
         Ok(_) => Err(InputError("the top level must be a JSON object".into())),
         Err(error) => Err(InputError(format!("not valid JSON in UTF-8: {error}"))),
     }
+}
+
+/// Names the place of the first replacement character.
+fn encoding_error(lossy: &str) -> InputError {
+    let before = lossy.split_once(char::REPLACEMENT_CHARACTER).map_or(lossy, |(before, _)| before);
+    let line = before.split('\n').count();
+    let column = before.chars().rev().take_while(|&character| character != '\n').count() + 1;
+    InputError(format!("not valid JSON in UTF-8: invalid byte at line {line} column {column}; save the file as UTF-8"))
 }
 
 /// The entries of a map, which Erlang writes as an object or as a list of pairs. A missing map is empty.
@@ -144,5 +152,17 @@ impl<'a> Fields<'a> {
         let regex = self.text(key)?;
         ciqadamq_core::Pattern::new(regex).map_err(|problem| self.error(key, format!("invalid regex: {problem}")))?;
         Ok(regex.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_byte_of_another_encoding_is_refused_with_its_place() {
+        let error = parse(b"{\r\n  \"name\": \"M\xfcller\"\r\n}").unwrap_err();
+        assert_eq!(error.0, "not valid JSON in UTF-8: invalid byte at line 2 column 13; save the file as UTF-8");
     }
 }
