@@ -119,7 +119,7 @@ impl Connection {
 }
 
 impl Node {
-    /// A process without connections. It registers itself through [`Node::poll_records`].
+    /// A process without connections. It registers itself through [`Node::poll_changes`].
     pub fn new(process: Process, config: NodeConfig) -> Self {
         let (note_unflushed, unflushed) = mpsc::channel();
         Self {

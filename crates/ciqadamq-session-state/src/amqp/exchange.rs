@@ -56,8 +56,6 @@ impl Exchanges {
 }
 
 /// The result of an [`ExchangeCommand`]. `existing` are the exchange's settings after it.
-///
-/// [`Reply`] and [`Refusal`] cannot gain variants, so the request decides what a refusal means.
 pub fn exchange_result(
     name: &ExchangeName,
     request: &ExchangeRequest,

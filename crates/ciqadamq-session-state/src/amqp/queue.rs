@@ -148,8 +148,6 @@ impl NamedQueue {
 }
 
 /// The result of a [`QueueCommand`]: the number of discarded messages after a purge or a deletion, and otherwise 0.
-///
-/// [`Reply`] and [`Refusal`] cannot gain variants, so the request decides what a refusal means.
 pub fn queue_result(
     request: &QueueRequest,
     existing: Option<&QueueSettings>,
