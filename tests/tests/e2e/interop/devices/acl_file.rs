@@ -71,7 +71,7 @@ fn check_rush(addr: SocketAddr, login: Logins<'_>) {
 fn mosquitto_keeps_topics_private_and_serves_a_rush() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, ACL_FILE).unwrap();
-    let server = Server::start(&format!("user root\nacl_file {}\n", file.path().display()));
+    let server = Server::start(&format!("acl_file {}\n", file.path().display()));
     let login = |name: &str| Connect::new(Version::V5, Link::Tcp, name).login(name, "any");
     check_privacy(server.addr(), &login);
     check_rush(server.addr(), &login);
