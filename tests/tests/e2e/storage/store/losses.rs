@@ -47,7 +47,8 @@ fn abandoned_devices_give_way_to_the_backend_and_an_operator_sees_it() {
 fn a_full_queue_drops_typing_indicators_first_and_reports_its_first_lost_text() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 3));
     let ua = broker.user("ua");
-    let mut watcher = broker.client(&broker.superuser("root"), Version::V5, "watcher");
+    // Only a persistent session gets an event with the log entry that causes it, and therefore before "end".
+    let mut watcher = resume(&broker, &broker.superuser("root"), "watcher");
     watcher.subscribe(&["$events/dropped/+", "end"]);
     let mut backend = backend(&broker);
     let mut send = |messages: &[(&str, u8)]| {
