@@ -15,14 +15,15 @@ const NAMES: &str = "Command::Attach Command::Publish Request::Publish Request::
     Change::Configure DeliveryPolicy AccountPolicy BackendPolicy \
     Change::ConfigureDelivery Change::ConfigureAccounts Change::ConfigureBackend Change::ConfigureKeys";
 
-/// The formats and their conversions. Each is the start of a path.
-const EDGE: [&str; 6] = [
+/// The formats and their conversions, and a test that writes log entries itself. Each is the start of a path.
+const EDGE: [&str; 7] = [
     "crates/ciqadamq-session-state/src/entry",
     "crates/ciqadamq-session-state/src/wire",
     "crates/ciqadamq-session-state/src/lib.rs",
     "crates/ciqadamq-session-state/src/rules/features.rs",
     "crates/ciqadamq-session-state/src/transfer/snapshot.rs",
     "crates/ciqadamq-session-store/src/migration",
+    "crates/ciqadamq-session-store/src/tests/replica.rs",
 ];
 
 /// Checks the source of every crate and of the launcher.
