@@ -16,7 +16,7 @@ pub fn check() -> anyhow::Result<()> {
     // Cargo itself must not see `RUSTC_BOOTSTRAP`: build scripts watch it, and every dependency would be compiled again.
     let script = target.join("xtask/unstable-rustdoc");
     write_script(&script, &format!("RUSTC_BOOTSTRAP=1 exec {} \"$@\"", shlex::try_quote(&rustdoc)?))?;
-    let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--locked", KAFKA])?;
+    let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--keep-going", "--locked", KAFKA])?;
     reuse_clippy_build(doc.env("RUSTDOC", script).env("RUSTDOCFLAGS", FLAGS))?;
     execute(doc.arg("--target-dir").arg(target.join("xtask/rustdoc")).env("CARGO_BUILD_BUILD_DIR", target))
 }
