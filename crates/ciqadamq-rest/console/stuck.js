@@ -15,9 +15,7 @@ export const stuckDevices = (params, signal) => [
       signal,
       () => call("GET stuck-devices", { query: params }),
       ({ devices, has_more, unreachable_nodes }) => [
-        ...unreachable_nodes.map((id) =>
-          notice(`Node ${id} did not report its devices. It may be down.`, "warning"),
-        ),
+        ...unreachable_nodes.map((id) => notice(`Node ${id} did not report its devices. It may be down.`, "warning")),
         table(devices, "No stuck devices found.", {
           "Client id": ({ clientid }) => link(clientid, "sessions/show", { clientid }),
           User: ({ username, userid }) => (userid ? link(userid, "userids/show", { userid }) : username),

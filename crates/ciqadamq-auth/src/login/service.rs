@@ -1,4 +1,4 @@
-//! Logins whose password or rights a [`LoginService`] checks.
+//! Logins whose password or rights a [`LoginService`](ciqadamq_core::LoginService) checks.
 
 use std::sync::Arc;
 
