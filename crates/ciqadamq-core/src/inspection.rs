@@ -55,7 +55,7 @@ impl From<SessionInfo> for SessionDetails {
     }
 }
 
-/// A [`Diagnosis`] with further details.
+/// What the nodes know about one Client Identifier.
 #[derive(Debug, Default)]
 pub struct Inspection {
     /// `None` if the session has ended or never began.
