@@ -1,8 +1,8 @@
 //! Nodes, and the network between them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -31,7 +31,8 @@ const STATUS: u32 = 13;
 /// The simulated network and its faults.
 #[derive(Default)]
 pub struct Net {
-    services: Mutex<BTreeMap<NodeId, Arc<InternalServices>>>,
+    /// The services refer to the network, so strong references would keep their files open after the test.
+    services: Mutex<BTreeMap<NodeId, Weak<InternalServices>>>,
     /// Ordered pairs: nothing from the first node reaches the second.
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     /// Long calls from the first node to the second arrive, but their responses are lost.
@@ -116,7 +117,7 @@ impl TestPeers {
             self.net.lost.fetch_add(1, Ordering::Relaxed);
             return Err(PeerError::NoAnswer("lost".into()));
         }
-        let service = self.net.services.lock().get(&node).and_then(|services| services.get(service));
+        let service = self.net.services.lock().get(&node).and_then(|services| services.upgrade()?.get(service));
         let service = service.ok_or_else(|| PeerError::Unreachable("nobody there".into()))?;
         let is_lost = is_long && *self.net.deaf.lock() == Some((self.this, node));
         if is_lost {
@@ -192,6 +193,7 @@ pub fn url(node: NodeId) -> String {
 pub struct TestNode {
     pub users: Arc<ReplicatedUsers>,
     pub health: Arc<Health>,
+    _services: Arc<InternalServices>,
 }
 
 impl TestNode {
@@ -308,8 +310,8 @@ impl Cluster {
         let peers = Arc::new(TestPeers { net: self.net.clone(), this: node, reach: Mutex::default() });
         let (services, health) = (Arc::new(InternalServices::new()), Arc::new(Health::new()));
         let users = ReplicatedUsers::start(store, config, peers, &services, health.clone()).await?;
-        self.net.services.lock().insert(node, services);
-        self.nodes.insert(node, TestNode { users, health });
+        self.net.services.lock().insert(node, Arc::downgrade(&services));
+        self.nodes.insert(node, TestNode { users, health, _services: services });
         Ok(())
     }
 
