@@ -36,6 +36,10 @@ if [ "$isolation" = mounts ]; then
   fi
 fi
 
+# A login has a soft limit of 1,024 open files, which is too low for tests with a thousand clients. macOS refuses to set
+# its hard limit, which is infinite, so the tests keep the soft one there.
+ulimit -S -n "$(ulimit -H -n)" 2>/dev/null || true
+
 set -- "$binary" "$@"
 if [ "$isolation" != programs ]; then
   [ -n "$needs_root" ] || capabilities=-all

@@ -46,6 +46,17 @@ fn only_a_test_that_declares_a_tool_gets_its_path() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_test_may_open_more_files_than_the_soft_limit_of_the_login() {
+    let dir = TempDir::new().unwrap();
+    let runner = create(&dir, &[], Vec::new());
+    let mut login = Command::new("sh");
+    login.args(["-c", r#"ulimit -S -n 100 && exec "$@""#, "login"]).args(runner.words(runner.isolation));
+    login.args(["sh", "-c", r#"test "$(ulimit -S -n)" = "$(ulimit -H -n)""#]);
+    assert!(login.status().unwrap().success());
+}
+
+#[test]
 fn root_has_only_the_privileges_that_a_test_declares() {
     const SETPRIV: Requirement = Requirement::Programs(&["setpriv"]);
     let dir = TempDir::new().unwrap();
