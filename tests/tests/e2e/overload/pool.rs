@@ -1,0 +1,1 @@
+//! One pool limits the memory of all messages on their way in.
