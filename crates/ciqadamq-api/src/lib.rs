@@ -20,6 +20,7 @@ mod events;
 mod groups;
 mod http_groups;
 pub mod import;
+pub mod json;
 mod messages;
 mod node;
 mod presence;

@@ -10,10 +10,10 @@ use salvo::http::{HeaderMap, Mime, ReqBody, Request, StatusCode};
 use zeroize::Zeroizing;
 
 use crate::error::ApiError;
-use crate::json::{Object, parse_object};
+use crate::json::JsonBody;
 
 /// Reads the body as one JSON object of at most `bytes_max` bytes that arrives within `patience`.
-pub(crate) async fn read_object(req: &mut Request, bytes_max: usize, patience: Duration) -> Result<Object, ApiError> {
+pub(crate) async fn read_object(req: &mut Request, bytes_max: usize, patience: Duration) -> Result<JsonBody, ApiError> {
     check_content_type(req.headers())?;
     let declared = req.headers().get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<u64>().ok());
     if declared.is_some_and(|length| length > bytes_max as u64) {
@@ -24,7 +24,7 @@ pub(crate) async fn read_object(req: &mut Request, bytes_max: usize, patience: D
     let capacity = declared.map_or(0, |length| length as usize);
     match tokio::time::timeout(patience, collect(body, capacity, bytes_max)).await {
         // Passwords pass through here, so the buffer is wiped when it is dropped.
-        Ok(bytes) => parse_object(&bytes?),
+        Ok(bytes) => bytes.map(JsonBody),
         Err(_) => Err(late(patience)),
     }
 }
@@ -34,13 +34,13 @@ pub(crate) async fn read_optional_object(
     req: &mut Request,
     bytes_max: usize,
     patience: Duration,
-) -> Result<Option<Object>, ApiError> {
+) -> Result<Option<JsonBody>, ApiError> {
     let bytes = read_bytes(req, bytes_max, patience).await?;
     if bytes.is_empty() {
         return Ok(None);
     }
     check_content_type(req.headers())?;
-    parse_object(&bytes).map(Some)
+    Ok(Some(JsonBody(bytes.into())))
 }
 
 /// Reads the body as bytes, whatever it is declared as, within the same bounds.

@@ -4,31 +4,42 @@
 //! serde's derive would take an array for a struct, and its messages quote the value they complain about, which may be a
 //! password.
 
-use std::cell::RefCell;
-use std::fmt;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Value};
+use ciqadamq_api::json::{Json, Kind};
+use zeroize::Zeroizing;
 
 use crate::error::ApiError;
 
 /// How much of an unknown key is quoted back.
 const QUOTED_CHARS_MAX: usize = 64;
+/// The most fields in one object. No route knows more than a dozen, but any further ones may be `null`.
+const FIELDS_MAX: usize = 1000;
 
-/// The fields of an object that were not taken yet.
-#[derive(Debug)]
-pub(crate) struct Object {
-    fields: Map<String, Value>,
+/// A string of an array, and its position there.
+pub(crate) type Placed<'a> = (Cow<'a, str>, usize);
+
+/// A body that has arrived. Passwords pass through it, so it is wiped when it is dropped.
+pub(crate) struct JsonBody(pub(crate) Zeroizing<Vec<u8>>);
+
+/// The fields of an object that were not taken yet. They stay in the body until a handler takes them.
+pub(crate) struct Object<'a> {
+    fields: BTreeMap<Cow<'a, str>, Json<'a>>,
     /// The prefix of field names in errors, such as `user.` for a nested object.
     path: String,
     /// The keys that the handler has requested.
-    known: Vec<String>,
-    /// The keys whose value was `null`.
-    nulls: Vec<String>,
+    known: Vec<&'static str>,
 }
 
-/// Reads a whole body as one object.
-pub(crate) fn parse_object(bytes: &[u8]) -> Result<Object, ApiError> {
+impl JsonBody {
+    /// Reads the whole body as one object.
+    pub(crate) fn object(&self) -> Result<Object<'_>, ApiError> {
+        parse_object(&self.0)
+    }
+}
+
+pub(crate) fn parse_object(bytes: &[u8]) -> Result<Object<'_>, ApiError> {
     if bytes.starts_with(b"\xef\xbb\xbf") {
         return Err(ApiError::bad_request("the body begins with a byte order mark; send UTF-8 without one"));
     }
@@ -37,149 +48,155 @@ pub(crate) fn parse_object(bytes: &[u8]) -> Result<Object, ApiError> {
     if text.trim_ascii().is_empty() {
         return Err(ApiError::bad_request("the body is empty; send a JSON object"));
     }
-    let duplicate = RefCell::new(None);
-    let mut reader = serde_json::Deserializer::from_str(text);
-    let value = Strict(&duplicate).deserialize(&mut reader).and_then(|value| reader.end().map(|()| value));
-    if let Some(key) = duplicate.into_inner() {
-        return Err(ApiError::field(quoted(&key), format!("`{}` appears twice", quoted(&key))));
-    }
-    match value {
-        Ok(Value::Object(fields)) => Ok(Object::new(fields, String::new())),
-        Ok(other) => Err(ApiError::bad_request(format!("a JSON object is expected, not {}", kind(&other)))),
-        Err(e) => Err(ApiError::bad_request(format!("the body is not valid JSON: {e}"))),
-    }
+    let body = Json::parse(text).map_err(|e| ApiError::bad_request(format!("the body is not valid JSON: {e}")))?;
+    let no_object = || ApiError::bad_request(format!("a JSON object is expected, not {}", body.kind()));
+    Object::new(body.fields().ok_or_else(no_object)?, String::new())
 }
 
-impl Object {
-    fn new(mut fields: Map<String, Value>, path: String) -> Self {
-        let nulls = fields.iter().filter(|(_, value)| value.is_null()).map(|(key, _)| key.clone()).collect();
-        fields.retain(|_, value| !value.is_null());
-        Self { fields, path, known: Vec::new(), nulls }
+impl<'a> Object<'a> {
+    fn new(given: impl Iterator<Item = (Cow<'a, str>, Json<'a>)>, path: String) -> Result<Self, ApiError> {
+        let mut fields = BTreeMap::new();
+        for (key, value) in given {
+            if fields.contains_key(&key) {
+                return Err(ApiError::field(quoted(&key), format!("`{}` appears twice", quoted(&key))));
+            }
+            if fields.len() == FIELDS_MAX {
+                let path = format!("{path}{}", quoted(&key));
+                return Err(ApiError::invalid(
+                    path,
+                    &format!("is beyond the {FIELDS_MAX} fields that an object may have"),
+                ));
+            }
+            fields.insert(key, value);
+        }
+        Ok(Self { fields, path, known: Vec::new() })
+    }
+
+    fn nested(path: String, value: Json<'a>) -> Result<Self, ApiError> {
+        match value.fields() {
+            Some(fields) => Self::new(fields, path + "."),
+            None => Err(wrong_type(path, "an object", value)),
+        }
     }
 
     /// Whether the field was written as `null`, and not left out.
     pub(crate) fn is_null(&self, key: &str) -> bool {
-        self.nulls.iter().any(|null| null == key)
-    }
-
-    fn take(&mut self, key: &str) -> (String, Option<Value>) {
-        self.known.push(key.into());
-        (format!("{}{key}", self.path), self.fields.remove(key))
-    }
-
-    /// A string, if the key is there.
-    pub(crate) fn string(&mut self, key: &str) -> Result<Option<String>, ApiError> {
-        match self.take(key) {
-            (_, None) => Ok(None),
-            (_, Some(Value::String(s))) => Ok(Some(s)),
-            (path, Some(other)) => Err(wrong_type(path, "a string", &other)),
-        }
-    }
-
-    /// A string that must be there.
-    pub(crate) fn required_string(&mut self, key: &str) -> Result<String, ApiError> {
-        self.string(key)?.ok_or_else(|| self.missing(key))
-    }
-
-    /// A boolean, if the key is there.
-    pub(crate) fn boolean(&mut self, key: &str) -> Result<Option<bool>, ApiError> {
-        match self.take(key) {
-            (_, None) => Ok(None),
-            (_, Some(Value::Bool(b))) => Ok(Some(b)),
-            (path, Some(other)) => Err(wrong_type(path, "true or false", &other)),
-        }
-    }
-
-    /// A whole number within bounds that must be there.
-    pub(crate) fn required_number(&mut self, key: &str, min: u64, max: u64) -> Result<u64, ApiError> {
-        match self.take(key) {
-            (_, None) => Err(self.missing(key)),
-            (path, Some(Value::Number(n))) => n.as_u64().filter(|n| (min..=max).contains(n)).ok_or_else(|| {
-                ApiError::field(path.clone(), format!("`{path}` must be a whole number from {min} to {max}"))
-            }),
-            (path, Some(other)) => Err(wrong_type(path, "a number", &other)),
-        }
-    }
-
-    /// A whole number within limits, if the key is there.
-    pub(crate) fn number(&mut self, key: &str, min: u64, max: u64) -> Result<Option<u64>, ApiError> {
-        if !self.fields.contains_key(key) {
-            self.known.push(key.into());
-            return Ok(None);
-        }
-        self.required_number(key, min, max).map(Some)
-    }
-
-    /// An array of 1 to `max` objects, if the key is there.
-    pub(crate) fn objects(&mut self, key: &str, max: usize) -> Result<Option<Vec<Self>>, ApiError> {
-        let (path, items) = match self.take(key) {
-            (_, None) => return Ok(None),
-            (path, Some(Value::Array(items))) if (1..=max).contains(&items.len()) => (path, items),
-            (path, Some(_)) => return Err(ApiError::invalid(path, &format!("must be an array of 1 to {max} objects"))),
-        };
-        let objects = items.into_iter().enumerate().map(|(index, item)| match item {
-            Value::Object(fields) => Ok(Self::new(fields, format!("{path}[{index}]."))),
-            other => Err(wrong_type(format!("{path}[{index}]"), "an object", &other)),
-        });
-        objects.collect::<Result<_, _>>().map(Some)
-    }
-
-    /// An array of at most `max` strings that must be there.
-    pub(crate) fn required_strings(&mut self, key: &str, max: usize) -> Result<Vec<String>, ApiError> {
-        let (path, items) = match self.take(key) {
-            (_, None) => return Err(self.missing(key)),
-            (path, Some(Value::Array(items))) if items.len() <= max => (path, items),
-            (path, Some(_)) => {
-                return Err(ApiError::invalid(path, &format!("must be an array of at most {max} strings")));
-            }
-        };
-        let strings = items.into_iter().enumerate().map(|(index, item)| match item {
-            Value::String(text) => Ok(text),
-            other => Err(wrong_type(format!("{path}[{index}]"), "a string", &other)),
-        });
-        strings.collect()
-    }
-
-    /// An array of strings, if the key is there.
-    pub(crate) fn strings(&mut self, key: &str) -> Result<Option<Vec<String>>, ApiError> {
-        match self.fields.get(key) {
-            None => {
-                self.known.push(key.into());
-                Ok(None)
-            }
-            Some(Value::Array(_)) => self.required_strings(key, usize::MAX).map(Some),
-            Some(other) => Err(wrong_type(self.path_of(key), "an array of strings", other)),
-        }
-    }
-
-    /// An array of at most `max` arrays of two strings. It is empty if the key is not there.
-    pub(crate) fn string_pairs(&mut self, key: &str, max: usize) -> Result<Vec<(String, String)>, ApiError> {
-        let (path, Some(value)) = self.take(key) else { return Ok(Vec::new()) };
-        let pairs = serde_json::from_value::<Vec<(String, String)>>(value).ok().filter(|pairs| pairs.len() <= max);
-        pairs
-            .ok_or_else(|| ApiError::invalid(path, &format!("must be an array of at most {max} arrays of two strings")))
-    }
-
-    /// An object, if the key is there.
-    pub(crate) fn object(&mut self, key: &str) -> Result<Option<Self>, ApiError> {
-        if !self.fields.contains_key(key) {
-            self.known.push(key.into());
-            return Ok(None);
-        }
-        self.required_object(key).map(Some)
+        self.fields.get(key).is_some_and(|value| value.is_null())
     }
 
     pub(crate) fn is_boolean(&self, key: &str) -> bool {
-        self.fields.get(key).is_some_and(Value::is_boolean)
+        self.fields.get(key).is_some_and(|value| value.kind() == Kind::Boolean)
+    }
+
+    /// A `null` stays among the fields, for [`Self::is_null`].
+    fn take(&mut self, key: &'static str) -> Option<Json<'a>> {
+        self.known.push(key);
+        if self.is_null(key) { None } else { self.fields.remove(key) }
+    }
+
+    fn take_as<T>(
+        &mut self,
+        key: &'static str,
+        expected: &str,
+        read: impl FnOnce(Json<'a>) -> Option<T>,
+    ) -> Result<Option<T>, ApiError> {
+        let Some(value) = self.take(key) else { return Ok(None) };
+        read(value).map(Some).ok_or_else(|| wrong_type(self.path_of(key), expected, value))
+    }
+
+    /// A string, if the key is there.
+    pub(crate) fn string(&mut self, key: &'static str) -> Result<Option<String>, ApiError> {
+        Ok(self.take_as(key, "a string", Json::as_str)?.map(Cow::into_owned))
+    }
+
+    /// A string that must be there.
+    pub(crate) fn required_string(&mut self, key: &'static str) -> Result<String, ApiError> {
+        self.required_text(key).map(Cow::into_owned)
+    }
+
+    /// Like [`Self::required_string`], without a copy.
+    pub(crate) fn required_text(&mut self, key: &'static str) -> Result<Cow<'a, str>, ApiError> {
+        self.take_as(key, "a string", Json::as_str)?.ok_or_else(|| self.missing(key))
+    }
+
+    /// A boolean, if the key is there.
+    pub(crate) fn boolean(&mut self, key: &'static str) -> Result<Option<bool>, ApiError> {
+        self.take_as(key, "true or false", Json::as_bool)
+    }
+
+    /// A whole number within bounds that must be there.
+    pub(crate) fn required_number(&mut self, key: &'static str, min: u64, max: u64) -> Result<u64, ApiError> {
+        self.number(key, min, max)?.ok_or_else(|| self.missing(key))
+    }
+
+    /// A whole number within limits, if the key is there.
+    pub(crate) fn number(&mut self, key: &'static str, min: u64, max: u64) -> Result<Option<u64>, ApiError> {
+        let Some(number) = self.take_as(key, "a number", Json::as_number)? else { return Ok(None) };
+        let refuse = || ApiError::invalid(self.path_of(key), &format!("must be a whole number from {min} to {max}"));
+        number.as_u64().filter(|number| (min..=max).contains(number)).map(Some).ok_or_else(refuse)
+    }
+
+    /// An array of 1 to `max` objects, if the key is there. Each is read when the iterator reaches it.
+    pub(crate) fn objects(
+        &mut self,
+        key: &'static str,
+        max: usize,
+    ) -> Result<Option<impl Iterator<Item = Result<Self, ApiError>> + use<'a>>, ApiError> {
+        let Some(value) = self.take(key) else { return Ok(None) };
+        let path = self.path_of(key);
+        let Some(items) = short_array(value, max).filter(|items| !items.is_empty()) else {
+            return Err(ApiError::invalid(path, &format!("must be an array of 1 to {max} objects")));
+        };
+        Ok(Some(items.into_iter().enumerate().map(move |(index, item)| Self::nested(format!("{path}[{index}]"), item))))
+    }
+
+    /// An array of at most `max` strings that must be there.
+    pub(crate) fn required_strings(&mut self, key: &'static str, max: usize) -> Result<Vec<String>, ApiError> {
+        let value = self.take(key).ok_or_else(|| self.missing(key))?;
+        let refuse = || ApiError::invalid(self.path_of(key), &format!("must be an array of at most {max} strings"));
+        let items = short_array(value, max).ok_or_else(refuse)?.into_iter().enumerate();
+        items.map(|(index, item)| self.item_text(key, index, item).map(Cow::into_owned)).collect()
+    }
+
+    /// The distinct strings of an array, each with its first position, if the key is there.
+    ///
+    /// The array may repeat its strings any number of times. The list ends after `max + 1` distinct ones, which is enough
+    /// for the caller to refuse it.
+    pub(crate) fn distinct_strings(
+        &mut self,
+        key: &'static str,
+        max: usize,
+    ) -> Result<Option<Vec<Placed<'a>>>, ApiError> {
+        let Some(items) = self.take_as(key, "an array of strings", Json::items)? else { return Ok(None) };
+        let mut positions = BTreeMap::new();
+        for (index, item) in items.enumerate() {
+            positions.entry(self.item_text(key, index, item)?).or_insert(index);
+            if positions.len() > max {
+                break;
+            }
+        }
+        let mut strings = Vec::from_iter(positions);
+        strings.sort_unstable_by_key(|(_, position)| *position);
+        Ok(Some(strings))
+    }
+
+    /// An array of at most `max` arrays of two strings. It is empty if the key is not there.
+    pub(crate) fn string_pairs(&mut self, key: &'static str, max: usize) -> Result<Vec<(String, String)>, ApiError> {
+        let Some(value) = self.take(key) else { return Ok(Vec::new()) };
+        let pair = |item: Json<'_>| serde_json::from_str::<(String, String)>(item.source()).ok();
+        let pairs = short_array(value, max).and_then(|items| items.into_iter().map(pair).collect());
+        let reason = || format!("must be an array of at most {max} arrays of two strings");
+        pairs.ok_or_else(|| ApiError::invalid(self.path_of(key), &reason()))
+    }
+
+    /// An object, if the key is there.
+    pub(crate) fn object(&mut self, key: &'static str) -> Result<Option<Self>, ApiError> {
+        self.take(key).map(|value| Self::nested(self.path_of(key), value)).transpose()
     }
 
     /// An object that must be there.
-    pub(crate) fn required_object(&mut self, key: &str) -> Result<Self, ApiError> {
-        match self.take(key) {
-            (_, None) => Err(self.missing(key)),
-            (path, Some(Value::Object(fields))) => Ok(Self::new(fields, format!("{path}."))),
-            (path, Some(other)) => Err(wrong_type(path, "an object", &other)),
-        }
+    pub(crate) fn required_object(&mut self, key: &'static str) -> Result<Self, ApiError> {
+        self.object(key)?.ok_or_else(|| self.missing(key))
     }
 
     /// The full name of a field of this object, for errors.
@@ -189,14 +206,18 @@ impl Object {
 
     /// Fails if the object has a field that the handler did not request.
     pub(crate) fn finish(self) -> Result<(), ApiError> {
-        match self.fields.keys().next() {
+        match self.fields.iter().find(|(_, value)| !value.is_null()) {
             None => Ok(()),
-            Some(key) => {
+            Some((key, _)) => {
                 let path = quoted(&self.path_of(key));
                 let known = self.known.join(", ");
                 Err(ApiError::field(path.clone(), format!("`{path}` is not a known field; valid fields are {known}")))
             }
         }
+    }
+
+    fn item_text(&self, key: &str, index: usize, item: Json<'a>) -> Result<Cow<'a, str>, ApiError> {
+        item.as_str().ok_or_else(|| wrong_type(format!("{}[{index}]", self.path_of(key)), "a string", item))
     }
 
     fn missing(&self, key: &str) -> ApiError {
@@ -205,179 +226,20 @@ impl Object {
     }
 }
 
-fn wrong_type(path: String, expected: &str, actual: &Value) -> ApiError {
-    let error = format!("`{path}` must be {expected}, not {}", kind(actual));
-    ApiError::field(path, error)
+/// The items of an array that has at most `max`.
+fn short_array(value: Json<'_>, max: usize) -> Option<Vec<Json<'_>>> {
+    let items = Vec::from_iter(value.items()?.take(max + 1));
+    (items.len() <= max).then_some(items)
 }
 
-fn kind(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "a boolean",
-        Value::Number(_) => "a number",
-        Value::String(_) => "a string",
-        Value::Array(_) => "an array",
-        Value::Object(_) => "an object",
-    }
+fn wrong_type(path: String, expected: &str, actual: Json<'_>) -> ApiError {
+    let error = format!("`{path}` must be {expected}, not {}", actual.kind());
+    ApiError::field(path, error)
 }
 
 fn quoted(key: &str) -> String {
     key.chars().take(QUOTED_CHARS_MAX).flat_map(char::escape_debug).collect()
 }
 
-/// Builds a [`Value`] and remembers a key that came twice, at any depth.
-#[derive(Clone, Copy)]
-struct Strict<'a>(&'a RefCell<Option<String>>);
-
-impl<'de> DeserializeSeed<'de> for Strict<'_> {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Strict<'_> {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_string<E>(self, value: String) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        let mut array = Vec::new();
-        while let Some(item) = items.next_element_seed(self)? {
-            array.push(item);
-        }
-        Ok(Value::Array(array))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let mut object = Map::new();
-        while let Some(key) = entries.next_key::<String>()? {
-            let value = entries.next_value_seed(self)?;
-            if object.insert(key.clone(), value).is_some() {
-                self.0.borrow_mut().get_or_insert(key);
-            }
-        }
-        Ok(Value::Object(object))
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-
-    use super::*;
-
-    fn refusal(body: &[u8]) -> String {
-        format!("{:?}", parse_object(body).unwrap_err())
-    }
-
-    #[test]
-    fn only_one_plain_object_is_taken() {
-        for body in [
-            &b""[..],
-            b" \n",
-            b"{",
-            b"}",
-            b"[]",
-            b"null",
-            b"true",
-            b"1",
-            b"\"x\"",
-            b"{} {}",
-            b"{}x",
-            b"{\"a\":1,}",
-            b"{'a':1}",
-            b"{\"a\":NaN}",
-            b"\xef\xbb\xbf{}",
-            b"{\"a\":\"\xff\"}",
-            b"\xff",
-            br#"{"a":"\ud800"}"#,
-            br#"{"a":"\udc00\ud800"}"#,
-            br#"{"a":"\q"}"#,
-            b"{\"a\":\"\n\"}",
-            b"{\"a\":1e999}",
-        ] {
-            let refusal = parse_object(body).expect_err(&String::from_utf8_lossy(body));
-            assert_eq!(refusal.status, 400);
-        }
-    }
-
-    #[test]
-    fn deep_nesting_is_refused_without_a_deep_stack() {
-        let deep = format!("{{\"a\":{}{}}}", "[".repeat(30_000), "]".repeat(30_000));
-        assert!(refusal(deep.as_bytes()).contains("recursion limit"));
-        let deep = "{\"a\":".repeat(10_000);
-        assert!(refusal(deep.as_bytes()).contains("recursion limit"));
-    }
-
-    #[test]
-    fn a_key_may_come_once_at_any_depth() {
-        assert!(refusal(br#"{"a":1,"a":1}"#).contains("twice"));
-        assert!(refusal(br#"{"a":1,"\u0061":2}"#).contains("twice"));
-        assert!(refusal(br#"{"u":{"b":1,"b":2}}"#).contains("twice"));
-        assert!(refusal(br#"{"u":[{"b":1,"b":2}]}"#).contains("twice"));
-    }
-
-    #[test]
-    fn null_counts_as_left_out_and_an_unknown_field_is_named() {
-        let mut object = parse_object(br#"{"a":null,"c":null,"user":{"a":null,"b":1}}"#).unwrap();
-        assert_eq!(object.string("a").unwrap(), None);
-        assert!(format!("{:?}", object.required_string("c").unwrap_err()).contains("is missing"));
-        let inner = object.required_object("user").unwrap();
-        assert!(format!("{:?}", inner.finish().unwrap_err()).contains("user.b"));
-        object.finish().unwrap();
-    }
-
-    #[test]
-    fn a_refusal_never_quotes_a_value() {
-        for body in [
-            br#"{"password":"hunter2""#.as_slice(),
-            br#"{"password":"hunter2","password":"hunter2"}"#,
-            br#"{"password":"hunter2\ud800"}"#,
-        ] {
-            assert!(!refusal(body).contains("hunter2"));
-        }
-        let mut object = parse_object(br#"{"superuser":"hunter2"}"#).unwrap();
-        assert!(!format!("{:?}", object.boolean("superuser").unwrap_err()).contains("hunter2"));
-    }
-
-    proptest::proptest! {
-        #[test]
-        fn any_bytes_are_an_object_or_a_400(bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..200)) {
-            if let Err(refusal) = parse_object(&bytes) {
-                assert_eq!(refusal.status, 400);
-            }
-        }
-    }
-}
+mod tests;

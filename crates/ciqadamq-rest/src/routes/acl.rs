@@ -125,7 +125,7 @@ async fn names_declared_group(call: &Call, question: &AccessQuestion) -> bool {
 pub(crate) async fn check_access(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
     let config = &call.app.config;
-    let question = read_question(read_object(req, config.body_bytes_max, config.request_timeout).await?)?;
+    let question = read_question(read_object(req, config.body_bytes_max, config.request_timeout).await?.object()?)?;
     let actor = Actor::find(call, &question.username, &question.clientid)?.ok_or_else(ApiError::no_such_user)?;
     let subject = actor.subject(&question.clientid);
     let mut verdict = if actor.is_banned {

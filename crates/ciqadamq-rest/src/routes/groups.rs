@@ -81,7 +81,7 @@ pub(crate) async fn list_groups_of_user(req: &mut Request, depot: &mut Depot) ->
 pub(crate) async fn declare_group(req: &mut Request, depot: &mut Depot) -> Answer {
     let config = &Call::of(depot)?.app.config;
     let body = read_optional_object(req, config.body_bytes_max, config.request_timeout).await?;
-    let limits = body.map(read_limits).transpose()?.unwrap_or_default();
+    let limits = body.map(|body| read_limits(body.object()?)).transpose()?.unwrap_or_default();
     let change = audited_change(depot, move |call| async move {
         let malformed = |_| ApiError::invalid("group".into(), "must be NAME/FILTER");
         let (name, filter) = split_group(&call.parameter).map_err(malformed)?;
@@ -242,7 +242,7 @@ fn read_work(declaration: &mut Object) -> Result<Option<api::DeclareWork>, ApiEr
     Ok(Some(api::DeclareWork::Settings(settings)))
 }
 
-fn read_positive(object: &mut Object, key: &str) -> Result<Option<NonZeroU32>, ApiError> {
+fn read_positive(object: &mut Object, key: &'static str) -> Result<Option<NonZeroU32>, ApiError> {
     let number = object.number(key, 1, u32::MAX.into())?;
     Ok(number.and_then(|number| NonZeroU32::new(u32::try_from(number).ok()?)))
 }

@@ -112,7 +112,8 @@ pub(crate) async fn export_users(req: &mut Request, depot: &mut Depot) -> Answer
 pub(crate) async fn replicate(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
     let config = &call.app.config;
-    match Replication::read(read_object(req, config.body_bytes_max, config.request_timeout).await?)? {
+    let order = Replication::read(read_object(req, config.body_bytes_max, config.request_timeout).await?.object()?)?;
+    match order {
         Replication::Upsert(user) => {
             call.app.deps.passwords.check_phc(&user.password_hash.0).map_err(|reason| {
                 ApiError::field("user.password_hash", format!("`user.password_hash` cannot be used: {reason}"))

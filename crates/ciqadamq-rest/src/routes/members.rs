@@ -25,7 +25,8 @@ use crate::state::USERS;
 pub(crate) async fn add_member(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
     let config = &call.app.config;
-    let mut object = read_object(req, config.body_bytes_max, config.request_timeout).await?;
+    let body = read_object(req, config.body_bytes_max, config.request_timeout).await?;
+    let mut object = body.object()?;
     let id = object.required_number("id", 1, 65_535)?;
     let url = object.required_string("url")?;
     object.finish()?;

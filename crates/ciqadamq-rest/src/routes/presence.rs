@@ -26,7 +26,7 @@ const BODY_BYTES_MAX: usize = 256 << 10;
 )]
 pub(crate) async fn query_presence(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
-    let query = read_query(read_object(req, BODY_BYTES_MAX, call.app.config.request_timeout).await?)?;
+    let query = read_query(read_object(req, BODY_BYTES_MAX, call.app.config.request_timeout).await?.object()?)?;
     let found = call.operations()?.presence(&query.userids).await?;
     let view = |UserPresence { online, devices, last_seen, .. }| api::Presence { online, devices, last_seen };
     Reply::json(&api::PresenceList { presence: query.userids.into_iter().zip(found.into_iter().map(view)).collect() })

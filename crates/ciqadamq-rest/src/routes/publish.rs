@@ -2,12 +2,14 @@
 
 mod properties;
 
+use std::borrow::Cow;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ciqadamq_api::{self as api, Encoding};
 use ciqadamq_core::{
-    AllowedEvents, ApiScope, ApplicationMessage, ListFault, OperationError, PublishRequest, RESERVED_TOPIC,
-    USERIDS_PROPERTY, UserList, topic_of_user,
+    AllowedEvents, ApiScope, ApplicationMessage, LISTED_USERS_MAX, ListFault, OperationError, PublishRequest,
+    RESERVED_TOPIC, USERIDS_PROPERTY, UserList, topic_of_user,
 };
 use salvo::Depot;
 use salvo::http::Request;
@@ -17,11 +19,13 @@ use self::properties::read_properties;
 use crate::app::Call;
 use crate::body::read_object;
 use crate::error::ApiError;
-use crate::json::Object;
+use crate::json::{Object, Placed};
 use crate::reply::{Answer, Reply};
 
 const BODY_BYTES_MAX: usize = 4 << 20;
 const BATCH_MAX: usize = 1000;
+/// A message can allow `offline` and `delivered`.
+const EVENT_NAMES_MAX: usize = 2;
 
 /// Publish messages
 ///
@@ -37,7 +41,10 @@ const BATCH_MAX: usize = 1000;
 )]
 pub(crate) async fn publish_messages(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?.clone();
-    let (mut messages, is_batch) = read_body(read_object(req, BODY_BYTES_MAX, call.app.config.request_timeout).await?)?;
+    let body = read_object(req, BODY_BYTES_MAX, call.app.config.request_timeout).await?;
+    let (mut messages, is_batch) = read_body(body.object()?)?;
+    // The messages have their own copies, and may wait long for their commit.
+    drop(body);
     let has_list = messages.iter().any(has_list);
     for message in &mut messages {
         message.excludes_reserved_topics = !call.bearer.has(ApiScope::Admin);
@@ -68,27 +75,27 @@ fn read_body(mut object: Object) -> Result<(Vec<PublishRequest>, bool), ApiError
         return Ok((vec![read_message(object)?], false));
     };
     object.finish()?;
-    Ok((messages.into_iter().map(read_message).collect::<Result<_, _>>()?, true))
+    Ok((messages.map(|message| read_message(message?)).collect::<Result<_, _>>()?, true))
 }
 
 fn read_message(mut object: Object) -> Result<PublishRequest, ApiError> {
     let topic = object.required_string("topic")?;
-    let payload = object.required_string("payload")?;
+    let payload = object.required_text("payload")?;
     let mut request = PublishRequest::from(ApplicationMessage {
         topic,
-        payload: decode(&read_encoding(&mut object, "encoding")?, payload, object.path_of("payload"))?,
+        payload: decode(&read_encoding(&mut object, "encoding")?, payload, || object.path_of("payload"))?,
         qos: object.number("qos", 0, 2)?.unwrap_or(0) as u8,
         retain: object.boolean("retain")?.unwrap_or(false),
     });
     request.idempotency_key = object.string("idempotency_key")?;
     request.online_only = object.boolean("online_only")?;
-    if let Some(names) = object.strings("events")? {
+    if let Some(names) = object.distinct_strings("events", EVENT_NAMES_MAX)? {
         let refuse = |fault| ApiError::invalid(object.path_of("events"), &format!("is refused: {fault}"));
-        request.events = Some(AllowedEvents::new(names.iter().map(String::as_str)).map_err(refuse)?);
+        request.events = Some(AllowedEvents::new(names.iter().map(|(name, _)| &**name)).map_err(refuse)?);
     }
-    if let Some(userids) = object.strings("userids")? {
-        let list = UserList::new(userids.iter().map(String::as_str));
-        request.list = Some(list.map_err(|fault| refuse_list(object.path_of("userids"), fault))?);
+    if let Some(userids) = object.distinct_strings("userids", LISTED_USERS_MAX)? {
+        let list = UserList::new(userids.iter().map(|(userid, _)| &**userid));
+        request.list = Some(list.map_err(|fault| refuse_list(object.path_of("userids"), &userids, fault))?);
     }
     if let Some(properties) = object.object("properties")? {
         request.properties = read_properties(properties)?;
@@ -102,7 +109,7 @@ fn read_message(mut object: Object) -> Result<PublishRequest, ApiError> {
     object.finish().map(|()| request)
 }
 
-fn read_encoding(object: &mut Object, key: &str) -> Result<Encoding, ApiError> {
+fn read_encoding(object: &mut Object, key: &'static str) -> Result<Encoding, ApiError> {
     match object.string(key)?.as_deref() {
         None | Some("utf8") => Ok(Encoding::Utf8),
         Some("base64") => Ok(Encoding::Base64),
@@ -111,12 +118,16 @@ fn read_encoding(object: &mut Object, key: &str) -> Result<Encoding, ApiError> {
 }
 
 /// `path` names the field that holds `text`.
-fn decode(encoding: &Encoding, text: String, path: String) -> Result<Vec<u8>, ApiError> {
+fn decode(encoding: &Encoding, text: Cow<'_, str>, path: impl FnOnce() -> String) -> Result<Vec<u8>, ApiError> {
     match encoding {
-        Encoding::Utf8 => Ok(text.into_bytes()),
-        // The `base64` command wraps its lines.
+        Encoding::Utf8 => Ok(text.into_owned().into_bytes()),
         Encoding::Base64 => {
-            STANDARD.decode(text.replace(['\r', '\n'], "")).map_err(|_| ApiError::invalid(path, "is not valid base64"))
+            // The `base64` command wraps its lines. JSON escapes a line break, so only an owned text can have one.
+            let mut text = text;
+            if let Cow::Owned(text) = &mut text {
+                text.retain(|character| !matches!(character, '\r' | '\n'));
+            }
+            STANDARD.decode(&*text).map_err(|_| ApiError::invalid(path(), "is not valid base64"))
         }
     }
 }
@@ -126,8 +137,9 @@ fn has_list(request: &PublishRequest) -> bool {
     request.list.is_some() || request.properties.user_properties.iter().any(|(name, _)| name == USERIDS_PROPERTY)
 }
 
-fn refuse_list(path: String, fault: ListFault) -> ApiError {
-    let path = if let ListFault::InvalidUserid(position) = fault { format!("{path}[{position}]") } else { path };
+/// `userids` holds the distinct userids, each with its position in the request.
+fn refuse_list(path: String, userids: &[Placed<'_>], fault: ListFault) -> ApiError {
+    let path = if let ListFault::InvalidUserid(at) = fault { format!("{path}[{}]", userids[at].1) } else { path };
     ApiError::invalid(path, &format!("is refused: {fault}"))
 }
 

@@ -117,7 +117,8 @@ pub(crate) async fn clear_logout(depot: &mut Depot) -> Answer {
 )]
 pub(crate) async fn change_userid(req: &mut Request, depot: &mut Depot) -> Answer {
     let config = &Call::of(depot)?.app.config;
-    let mut object = read_object(req, config.body_bytes_max, config.request_timeout).await?;
+    let body = read_object(req, config.body_bytes_max, config.request_timeout).await?;
+    let mut object = body.object()?;
     let disabled = object.boolean("disabled")?;
     object.finish()?;
     let disabled = disabled.ok_or_else(|| ApiError::invalid("disabled".into(), "is missing"))?;

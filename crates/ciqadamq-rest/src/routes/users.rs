@@ -199,7 +199,7 @@ fn remember(call: &Call, username: &str, hash: &PasswordHash, password: &Secret)
 pub(crate) async fn create_user(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
     let config = &call.app.config;
-    let new = read_new_user(read_object(req, config.body_bytes_max, config.request_timeout).await?)?;
+    let new = read_new_user(read_object(req, config.body_bytes_max, config.request_timeout).await?.object()?)?;
     let exists = || ApiError::from(ciqadamq_core::ExecuteError::Rejected(ciqadamq_core::Rejection::Exists));
     // Check early, so that a repeated creation costs no hash. The directory checks again when it executes the command.
     if call.user(&new.username)?.is_some() && call.latest(&new.username).await?.is_some() {
@@ -277,7 +277,7 @@ pub(crate) async fn read_user(depot: &mut Depot) -> Answer {
 pub(crate) async fn change_user(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
     let config = &call.app.config;
-    let change = read_change(read_object(req, config.body_bytes_max, config.request_timeout).await?)?;
+    let change = read_change(read_object(req, config.body_bytes_max, config.request_timeout).await?.object()?)?;
     let user = match call.user(&call.parameter)? {
         None => call.latest(&call.parameter).await?,
         known => known,

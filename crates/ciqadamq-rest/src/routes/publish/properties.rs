@@ -19,7 +19,7 @@ pub(super) fn read_properties(mut object: Object) -> Result<MessageProperties, A
     properties.response_topic = object.string("response_topic")?;
     let data = object.string("correlation_data")?;
     let encoding = read_encoding(&mut object, "correlation_data_encoding")?;
-    let data = data.map(|text| decode(&encoding, text, object.path_of("correlation_data")));
+    let data = data.map(|text| decode(&encoding, text.into(), || object.path_of("correlation_data")));
     properties.correlation_data = data.transpose()?;
     properties.user_properties = object.string_pairs("user_properties", USER_PROPERTIES_MAX)?;
     object.finish().map(|()| properties)
