@@ -5,10 +5,15 @@ mod layout;
 
 use ciqadamq_core::Profile;
 use salvo::oapi::ToSchema;
+use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use self::layout::{BindingEntry, ExchangeEntry, PolicyEntry, QueueEntry};
+use crate::json::Json;
+
+/// The most JSON values in one request. A full batch of users with one topic row each has a fifth of that.
+pub const STEP_VALUES_MAX: usize = 50_000;
 
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -129,11 +134,13 @@ pub enum Keep {
 }
 
 impl Step {
-    /// Reads a request, in which `null` stands for a field that is left out.
-    pub fn from_json(bytes: &[u8]) -> serde_json::Result<Self> {
-        let mut request = serde_json::from_slice(bytes)?;
+    /// Reads a request, in which `null` stands for a field that is left out. `None` if it has more than
+    /// [`STEP_VALUES_MAX`] values.
+    pub fn from_json(bytes: &[u8]) -> serde_json::Result<Option<Self>> {
+        let text = std::str::from_utf8(bytes).map_err(serde_json::Error::custom)?;
+        let Some(mut request) = Json::parse(text)?.to_value(STEP_VALUES_MAX) else { return Ok(None) };
         remove_nulls(&mut request);
-        serde_json::from_value(request)
+        serde_json::from_value(request).map(Some)
     }
 }
 

@@ -1,68 +1,75 @@
-//! Groups the rows of a definitions document by user.
+//! A definitions document. Its rows stay in its text, and are read one at a time.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod users;
 
-use serde_json::Value;
+use std::collections::BTreeMap;
 
-use crate::fields::{Fields, Input};
-use crate::password::{MD5, Password, SHA256, read_password};
+use ciqadamq_api::json::{Json, Kind};
 
-/// All that a document says about one user.
-#[derive(Default)]
-pub(crate) struct Rows<'a> {
-    /// `None` if only permissions name the user.
-    pub(crate) user: Option<(Fields<'a>, Password)>,
-    pub(crate) resources: Option<Fields<'a>>,
-    pub(crate) topics: Vec<Fields<'a>>,
-    /// The other virtual hosts in which the user has permissions.
-    pub(crate) other_vhosts: BTreeSet<&'a str>,
+pub(crate) use self::users::{Rows, Users};
+use crate::fields::{Fields, Input, InputError};
+
+/// The lists whose rows may omit their virtual host, as the export of a single virtual host does.
+const VHOST_LISTS: [&str; 5] = ["policies", "parameters", "exchanges", "queues", "bindings"];
+const OTHER_LISTS: [&str; 5] = ["users", "vhosts", "permissions", "topic_permissions", "global_parameters"];
+
+/// A document whose lists hold only objects.
+pub(crate) struct Document<'a> {
+    lists: BTreeMap<&'static str, Json<'a>>,
+    /// The version of RabbitMQ that has exported it, or an empty string.
+    version: String,
+    /// The number of rows in all lists.
+    pub(crate) row_count: usize,
 }
 
-/// The users by name, with their rows in `vhost`. Contradicting rows are an error, because a guess might grant too much.
-pub(crate) fn by_user<'a>(document: &'a Value, vhost: &str) -> Input<BTreeMap<&'a str, Rows<'a>>> {
-    let (top, mut users) = (Fields::new(document), BTreeMap::<_, Rows>::new());
-    let algorithm = default_algorithm(document);
-    let agrees = |row: Fields, earlier: Option<Fields>, key: &str| match earlier {
-        Some(earlier) if earlier.value != row.value => {
-            Err(row.error(key, "an earlier row for this user differs; remove one"))
+impl<'a> Document<'a> {
+    pub(crate) fn parse(text: &'a str) -> Input<Self> {
+        let top = Fields::parse(text)?;
+        let mut document = Self { lists: BTreeMap::new(), version: String::new(), row_count: 0 };
+        for (key, value) in top.json.fields().into_iter().flatten() {
+            if let Some(list) = VHOST_LISTS.into_iter().chain(OTHER_LISTS).find(|list| *list == key) {
+                document.lists.insert(list, value);
+            } else if key == "rabbit_version" {
+                document.version = value.as_str().unwrap_or_default().into();
+            }
         }
-        _ => Ok(()),
-    };
-    for row in top.rows("users")? {
-        let earlier = users.entry(row.text("name")?).or_default().user.replace((row, read_password(row, algorithm)?));
-        agrees(row, earlier.map(|(row, _)| row), "name")?;
-    }
-    for row in top.rows("permissions")? {
-        let rows = users.entry(row.text("user")?).or_default();
-        if row.text("vhost")? == vhost {
-            agrees(row, rows.resources.replace(row), "user")?;
-        } else {
-            rows.other_vhosts.insert(row.text("vhost")?);
+        for (list, value) in &document.lists {
+            if !matches!(value.kind(), Kind::Array | Kind::Null) {
+                return Err(top.error(list, "must be a list"));
+            }
+            document.row_count += document.check_rows(list)?;
         }
+        Ok(document)
     }
-    for row in top.rows("topic_permissions")? {
-        if row.text("vhost")? == vhost {
-            let topics = &mut users.entry(row.text("user")?).or_default().topics;
-            agrees(row, topics.iter().copied().find(|known| known.value["exchange"] == row.value["exchange"]), "user")?;
-            topics.push(row);
+
+    /// The rows of a list. A missing list is empty.
+    pub(crate) fn rows(&self, list: &'static str) -> impl Iterator<Item = Fields<'a>> + use<'a> {
+        let items = self.lists.get(list).and_then(|value| value.items()).into_iter().flatten();
+        items.enumerate().map(move |(index, json)| Fields::row(json, list, index))
+    }
+
+    /// The rows of `vhost`, and those that name no virtual host.
+    pub(crate) fn rows_of(&self, list: &'static str, vhost: &str) -> impl Iterator<Item = Fields<'a>> {
+        self.rows(list).filter(move |row| row.get("vhost").as_str().is_none_or(|own| own == vhost))
+    }
+
+    /// Whether RabbitMQ 3 has exported the document.
+    pub(crate) fn is_version_3(&self) -> bool {
+        self.version.starts_with("3.")
+    }
+
+    /// Returns their number.
+    fn check_rows(&self, list: &'static str) -> Input<usize> {
+        let mut count = 0;
+        for row in self.rows(list) {
+            if row.json.kind() != Kind::Object {
+                return Err(InputError(format!("{list}[{count}]: must be an object")));
+            }
+            if VHOST_LISTS.contains(&list) {
+                row.optional_text("vhost")?;
+            }
+            count += 1;
         }
+        Ok(count)
     }
-    Ok(users)
-}
-
-impl<'a> Rows<'a> {
-    /// One of the user's permission rows.
-    pub(crate) fn any_permission(&self) -> Option<Fields<'a>> {
-        self.resources.or(self.topics.first().copied())
-    }
-}
-
-/// Whether RabbitMQ 3 has exported the document.
-pub(crate) fn is_version_3(document: &Value) -> bool {
-    document["rabbit_version"].as_str().is_some_and(|version| version.starts_with("3."))
-}
-
-fn default_algorithm(document: &Value) -> &'static str {
-    let mut version = document["rabbit_version"].as_str().unwrap_or_default().split('.').map(str::parse::<u32>);
-    if matches!((version.next(), version.next()), (Some(Ok(3)), Some(Ok(0..=5)))) { MD5 } else { SHA256 }
 }

@@ -1,11 +1,17 @@
 //! Reads RabbitMQ's JSON. Errors name the place, and never quote a value, which might be a password.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use ciqadamq_api::json::{Json, Kind};
 use ciqadamq_core::{QUEUE_NAME_BYTES_MAX, ResourcePermissions, TopicPermissions, decode_text, swap_mqtt_exchange};
 use serde_json::Value;
 use thiserror::Error;
+
+/// The most JSON values in a part without a fixed shape, such as a queue's arguments or a policy. It also limits a
+/// user's tags.
+const VALUES_MAX: usize = 4096;
 
 /// What is wrong with a definitions file or a request body, and where.
 #[derive(Debug, Error)]
@@ -14,14 +20,9 @@ pub struct InputError(pub(crate) String);
 
 pub(crate) type Input<T> = Result<T, InputError>;
 
-/// Parses one JSON object. Windows tools add a byte order mark, and PowerShell redirects output as UTF-16.
-pub(crate) fn parse(bytes: &[u8]) -> Input<Value> {
-    let text = decode_text(bytes).map_err(|lossy| encoding_error(&lossy))?;
-    match serde_json::from_str(&text) {
-        Ok(object @ Value::Object(_)) => Ok(object),
-        Ok(_) => Err(InputError("the top level must be a JSON object".into())),
-        Err(error) => Err(InputError(format!("not valid JSON in UTF-8: {error}"))),
-    }
+/// Windows tools add a byte order mark, and PowerShell redirects output as UTF-16. UTF-8 is not copied.
+pub(crate) fn decode(bytes: &[u8]) -> Input<Cow<'_, str>> {
+    decode_text(bytes).map_err(|lossy| encoding_error(&lossy))
 }
 
 /// Names the place of the first replacement character.
@@ -45,14 +46,37 @@ pub(crate) fn entries(map: &Value) -> Option<Vec<(&str, &Value)>> {
 /// A JSON object and its position in the document. Unknown fields are ignored, as RabbitMQ ignores them.
 #[derive(Clone, Copy)]
 pub(crate) struct Fields<'a> {
-    pub(crate) value: &'a Value,
+    pub(crate) json: Json<'a>,
     /// The name of the list that holds the object, and its index there. `None` at the top level.
     place: Option<(&'static str, usize)>,
 }
 
 impl<'a> Fields<'a> {
-    pub(crate) fn new(value: &'a Value) -> Self {
-        Self { value, place: None }
+    /// Checks that the text is one JSON object.
+    pub(crate) fn parse(text: &'a str) -> Input<Self> {
+        match Json::parse(text) {
+            Ok(json) if json.kind() == Kind::Object => Ok(Self::new(json)),
+            Ok(_) => Err(InputError("the top level must be a JSON object".into())),
+            Err(error) => Err(InputError(format!("not valid JSON in UTF-8: {error}"))),
+        }
+    }
+
+    pub(crate) fn new(json: Json<'a>) -> Self {
+        Self { json, place: None }
+    }
+
+    pub(crate) fn row(json: Json<'a>, list: &'static str, index: usize) -> Self {
+        Self { json, place: Some((list, index)) }
+    }
+
+    /// The name of the list that holds the object.
+    pub(crate) fn list(self) -> Option<&'static str> {
+        self.place.map(|(list, _)| list)
+    }
+
+    /// A missing field is `null`.
+    pub(crate) fn get(self, key: &str) -> Json<'a> {
+        self.json.get(key)
     }
 
     pub(crate) fn error(self, key: &str, problem: impl Display) -> InputError {
@@ -62,71 +86,68 @@ impl<'a> Fields<'a> {
         })
     }
 
-    pub(crate) fn optional_text(self, key: &str) -> Input<Option<&'a str>> {
-        match &self.value[key] {
-            Value::Null => Ok(None),
-            Value::String(text) => Ok(Some(text)),
-            _ => Err(self.error(key, "must be a string")),
+    /// Whether both objects have the same fields, in any order.
+    pub(crate) fn equals(self, other: Self) -> bool {
+        let trees = || self.json.to_value(VALUES_MAX).zip(other.json.to_value(VALUES_MAX));
+        self.json.source() == other.json.source() || trees().is_some_and(|(own, other)| own == other)
+    }
+
+    /// A field without a fixed shape.
+    pub(crate) fn tree(self, key: &str) -> Input<Value> {
+        self.get(key).to_value(VALUES_MAX).ok_or_else(|| self.too_large(key))
+    }
+
+    pub(crate) fn optional_text(self, key: &str) -> Input<Option<Cow<'a, str>>> {
+        match self.get(key) {
+            value if value.is_null() => Ok(None),
+            value => value.as_str().map(Some).ok_or_else(|| self.error(key, "must be a string")),
         }
     }
 
-    pub(crate) fn text(self, key: &str) -> Input<&'a str> {
+    pub(crate) fn text(self, key: &str) -> Input<Cow<'a, str>> {
         self.optional_text(key)?.ok_or_else(|| self.error(key, "is missing"))
     }
 
     /// A queue name or a binding key.
-    pub(crate) fn short_text(self, key: &str) -> Input<&'a str> {
+    pub(crate) fn short_text(self, key: &str) -> Input<Cow<'a, str>> {
         let text = Some(self.text(key)?).filter(|text| text.len() <= QUEUE_NAME_BYTES_MAX);
         text.ok_or_else(|| self.error(key, format!("is longer than {QUEUE_NAME_BYTES_MAX} bytes")))
     }
 
     /// A boolean. rabbitmqadmin v1 sends it as a string.
     pub(crate) fn flag(self, key: &str) -> Input<Option<bool>> {
-        let flag = match &self.value[key] {
-            Value::Null => return Ok(None),
-            Value::String(text) => text.parse().ok(),
-            other => other.as_bool(),
-        };
+        let value = self.get(key);
+        if value.is_null() {
+            return Ok(None);
+        }
+        let flag = value.as_bool().or_else(|| value.as_str()?.parse().ok());
         flag.map(Some).ok_or_else(|| self.error(key, "must be true or false"))
     }
 
-    pub(crate) fn texts(self, key: &str) -> Input<Vec<&'a str>> {
-        let texts = self.value[key].as_array().and_then(|list| list.iter().map(Value::as_str).collect());
-        texts.ok_or_else(|| self.error(key, "must be a list of strings"))
-    }
-
-    /// A list of objects. A missing list is empty.
-    pub(crate) fn rows(self, key: &'static str) -> Input<Vec<Self>> {
-        let row = |(index, value): (usize, &'a Value)| match value {
-            Value::Object(_) => Ok(Self { value, place: Some((key, index)) }),
-            _ => Err(InputError(format!("{key}[{index}]: must be an object"))),
-        };
-        match &self.value[key] {
-            Value::Null => Ok(Vec::new()),
-            Value::Array(rows) => rows.iter().enumerate().map(row).collect(),
-            _ => Err(self.error(key, "must be a list")),
-        }
+    pub(crate) fn texts(self, key: &str) -> Input<impl Iterator<Item = Cow<'a, str>> + use<'a>> {
+        let items = self.get(key).items().filter(|items| items.clone().all(|item| item.kind() == Kind::String));
+        Ok(items.ok_or_else(|| self.error(key, "must be a list of strings"))?.filter_map(Json::as_str))
     }
 
     /// A user's tags: a list, or one string with commas.
     pub(crate) fn tags(self) -> Input<Option<Vec<String>>> {
-        let tags = match &self.value["tags"] {
-            Value::Null => return Ok(None),
-            Value::String(text) => text.split(',').collect(),
-            _ => self.texts("tags")?,
+        let value = self.get("tags");
+        let tags: Vec<String> = match value.as_str() {
+            None if value.is_null() => return Ok(None),
+            Some(text) => text.split(',').filter_map(tag).take(VALUES_MAX + 1).collect(),
+            None => self.texts("tags")?.filter_map(|text| tag(&text)).take(VALUES_MAX + 1).collect(),
         };
-        Ok(Some(tags.into_iter().map(str::trim).filter(|tag| !tag.is_empty()).map(String::from).collect()))
+        if tags.len() > VALUES_MAX { Err(self.too_large("tags")) } else { Ok(Some(tags)) }
     }
 
-    /// A user's limits. Erlang writes a map as an object or as a list of pairs.
+    /// A user's limits.
     pub(crate) fn limits(self) -> Input<Option<BTreeMap<String, i64>>> {
-        let limit = |name: Option<&str>, value: &Value| Some((name?.to_owned(), value.as_i64()?));
-        let limits = match &self.value["limits"] {
-            Value::Null => return Ok(None),
-            Value::Object(map) => map.iter().map(|(name, value)| limit(Some(name), value)).collect(),
-            Value::Array(pairs) => pairs.iter().map(|pair| limit(pair[0].as_str(), &pair[1])).collect(),
-            _ => None,
-        };
+        let given = self.tree("limits")?;
+        if given.is_null() {
+            return Ok(None);
+        }
+        let limit = |(name, value): (&str, &Value)| Some((name.to_owned(), value.as_i64()?));
+        let limits = entries(&given).and_then(|all| all.into_iter().map(limit).collect());
         limits.map(Some).ok_or_else(|| self.error("limits", "must be an object with whole numbers"))
     }
 
@@ -142,7 +163,7 @@ impl<'a> Fields<'a> {
     /// A `topic_permissions` row.
     pub(crate) fn topics(self, mut regex: impl FnMut(Self, &str) -> Input<String>) -> Input<TopicPermissions> {
         Ok(TopicPermissions {
-            exchange: swap_mqtt_exchange(self.text("exchange")?).into(),
+            exchange: swap_mqtt_exchange(&self.text("exchange")?).into(),
             write: regex(self, "write")?,
             read: regex(self, "read")?,
         })
@@ -150,9 +171,17 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn regex(self, key: &str) -> Input<String> {
         let regex = self.text(key)?;
-        ciqadamq_core::Pattern::new(regex).map_err(|problem| self.error(key, format!("invalid regex: {problem}")))?;
+        ciqadamq_core::Pattern::new(&regex).map_err(|problem| self.error(key, format!("invalid regex: {problem}")))?;
         Ok(regex.into())
     }
+
+    fn too_large(self, key: &str) -> InputError {
+        self.error(key, format!("may have at most {VALUES_MAX} values"))
+    }
+}
+
+fn tag(text: &str) -> Option<String> {
+    Some(text.trim()).filter(|tag| !tag.is_empty()).map(String::from)
 }
 
 #[cfg(test)]
@@ -162,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_byte_of_another_encoding_is_refused_with_its_place() {
-        let error = parse(b"{\r\n  \"name\": \"M\xfcller\"\r\n}").unwrap_err();
+        let error = decode(b"{\r\n  \"name\": \"M\xfcller\"\r\n}").unwrap_err();
         assert_eq!(error.0, "not valid JSON in UTF-8: invalid byte at line 2 column 13; save the file as UTF-8");
     }
 }

@@ -27,8 +27,8 @@ use crate::accounts::{CONCURRENT_CHANGES, Effect};
 use crate::password::Password;
 use crate::queues::{CONCURRENT_BINDINGS, Merged, QueueEntry};
 
-/// A batch ends at this size, well below the API's limit.
-const BATCH_BYTES: usize = 2 * 1024 * 1024;
+/// A batch ends at this size, which keeps it below [`ciqadamq_api::import::STEP_VALUES_MAX`].
+const BATCH_BYTES: usize = 192 * 1024;
 /// A plain password must be hashed, so it counts as this many bytes.
 const PLAIN_PASSWORD_WEIGHT: usize = BATCH_BYTES / 32;
 

@@ -16,6 +16,7 @@ mod reply;
 mod server;
 mod users;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,14 +24,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ciqadamq_core::{Account, Destination, ExchangeName, Profile, User};
 use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::permissions::Table;
 pub(crate) use self::rates::{Rates, measure_rates};
 use self::reply::{Reply, Response};
 pub(crate) use self::server::{bind, serve};
 use crate::accounts::Order;
-use crate::fields::{self, Input};
+use crate::fields::{self, Fields, Input, InputError};
 use crate::plugin::App;
 
 /// What a user's tags allow. Each role includes those before it.
@@ -195,9 +196,14 @@ impl Call {
         self.app.deps.directory.get(name)?.ok_or_else(Reply::not_found)
     }
 
-    /// Parses the body as JSON, whatever its Content-Type says. An empty body is an empty object.
-    fn json(&self) -> Input<Value> {
-        if self.body.is_empty() { Ok(json!({})) } else { fields::parse(&self.body) }
+    /// The body's text, whatever its Content-Type says. An empty body is an empty object.
+    fn text(&self) -> Input<Cow<'_, str>> {
+        if self.body.is_empty() { Ok("{}".into()) } else { fields::decode(&self.body) }
+    }
+
+    /// Parses the body as one JSON object, and returns what `read` takes from it.
+    fn read<T, E: From<InputError>>(&self, read: impl FnOnce(Fields<'_>) -> Result<T, E>) -> Result<T, E> {
+        read(Fields::parse(&self.text()?)?)
     }
 
     fn order(&self) -> Order<'_> {

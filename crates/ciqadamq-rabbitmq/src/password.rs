@@ -3,7 +3,6 @@
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 pub(crate) use ciqadamq_api::import::Password;
 use ciqadamq_core::PasswordHash;
-use serde_json::Value;
 
 use crate::fields::{Fields, Input};
 
@@ -22,8 +21,11 @@ const SHA512: &str = "rabbit_password_hashing_sha512";
 
 /// Reads `password`, or `password_hash` and `hashing_algorithm`.
 pub(crate) fn read_password(user: Fields<'_>, default_algorithm: &str) -> Input<Password> {
-    let algorithm = user.value.get("hashing_algorithm").map_or(Some(default_algorithm), Value::as_str);
-    let hash = match (user.optional_text("password")?, user.optional_text("password_hash")?) {
+    let stated = user.json.find("hashing_algorithm").map(|value| value.as_str());
+    let algorithm = stated.as_ref().map_or(Some(default_algorithm), Option::as_deref);
+    let password = user.optional_text("password")?;
+    let hash = user.optional_text("password_hash")?;
+    let hash = match (password.as_deref(), hash.as_deref()) {
         // A tool has read the user and set a new password.
         (Some(password), Some(WITHHELD_HASH)) if !password.is_empty() => {
             return Ok(Password::Plain { plain: password.into() });
@@ -39,7 +41,7 @@ pub(crate) fn read_password(user: Fields<'_>, default_algorithm: &str) -> Input<
     let hash: String = hash.split_ascii_whitespace().collect();
     let bytes = BASE64_STANDARD.decode(&hash).map_err(|_| user.error("password_hash", "is not base64"))?;
     // A tool may send a new hash with the algorithm that it has read, or with none.
-    let is_unstated = user.value.get("hashing_algorithm").is_none_or(|stated| stated == WITHHELD);
+    let is_unstated = stated.is_none() || algorithm == Some(WITHHELD);
     let name = match (algorithm, bytes.len()) {
         (Some(WITHHELD), 36) => "sha256",
         (_, 68) if is_unstated => "sha512",

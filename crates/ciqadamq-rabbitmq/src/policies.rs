@@ -4,10 +4,13 @@ mod adaptation;
 mod entries;
 mod keys;
 
+use ciqadamq_api::json::Json;
 use ciqadamq_core::{AUDIT, ExchangeName, PolicyName, QueueError, QueuePolicies, QueuePolicy, SessionControl};
 use tracing::info;
 
-pub(crate) use self::entries::{OPERATOR_COMPONENT, PolicyEntry, Reading, policy_body, read_policies, read_policy};
+pub(crate) use self::entries::{
+    OPERATOR_COMPONENT, PolicyEntry, Reading, policy_body, policy_fields, read_policies, read_policy,
+};
 pub(crate) use self::keys::definition_json;
 use crate::accounts::{Effect, Order};
 use crate::fields::Fields;
@@ -35,7 +38,7 @@ impl App {
     /// Stores an imported policy. As in RabbitMQ, it replaces an existing policy of the same name.
     pub(crate) async fn merge_policy(&self, order: Order<'_>, entry: &PolicyEntry) -> Result<Effect, QueueError> {
         let id = PolicyName { is_operator: entry.is_operator, name: entry.name.as_str().into() };
-        let reading = read_policy(&id, Fields::new(&entry.body), &entry.body);
+        let reading = read_policy(&id, Fields::new(Json::NULL), &entry.body);
         let policy = reading.map_err(|error| QueueError::Invalid(error.to_string()))?.policy;
         let effect = match self.policy(&id) {
             Some(existing) if existing == policy => return Ok(Effect::Unchanged),

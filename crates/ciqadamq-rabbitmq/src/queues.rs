@@ -11,7 +11,7 @@ use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-pub(crate) use self::layout::{Gap, Layout, SESSION_QUEUE, reserved_name, rows_of};
+pub(crate) use self::layout::{Gap, Layout, SESSION_QUEUE, reserved_name};
 pub(crate) use self::settings::{argument, arguments, read_declaration};
 use crate::accounts::Order;
 use crate::plugin::App;

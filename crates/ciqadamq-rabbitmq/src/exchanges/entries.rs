@@ -26,7 +26,8 @@ pub(crate) fn read_exchange(name: &str, row: Fields<'_>) -> Input<ExchangeEntry>
 }
 
 pub(crate) fn read_arguments(row: Fields<'_>) -> Input<BTreeMap<String, Value>> {
-    let given = entries(&row.value["arguments"]).ok_or_else(|| row.error("arguments", "must be an object"))?;
+    let arguments = row.tree("arguments")?;
+    let given = entries(&arguments).ok_or_else(|| row.error("arguments", "must be an object"))?;
     Ok(given.into_iter().map(|(name, value)| (name.to_owned(), value.clone())).collect())
 }
 

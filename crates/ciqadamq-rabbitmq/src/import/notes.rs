@@ -1,15 +1,17 @@
 //! The parts of a RabbitMQ installation that an import leaves behind.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use ciqadamq_core::{AuthBackends, mqtt_exchange};
 use serde_json::Value;
 
 use super::Status;
+use crate::definitions::Document;
 use crate::fields::{Fields, Input};
 use crate::plugin::NodeFacts;
 use crate::policies::OPERATOR_COMPONENT;
-use crate::queues::{SESSION_QUEUE, rows_of};
+use crate::queues::SESSION_QUEUE;
 
 pub(super) const REPLACE_EXCHANGE: &str = "Declare an exchange of that name with a supported type, and bind it.";
 
@@ -22,24 +24,28 @@ pub(super) fn narrow_devices() -> String {
 }
 
 /// The virtual hosts that the file declares or uses.
-pub(super) fn vhosts(top: Fields<'_>) -> Input<BTreeSet<&str>> {
-    let declared = top.rows("vhosts")?.into_iter().map(|row| row.text("name"));
-    declared.chain(top.rows("permissions")?.into_iter().map(|row| row.text("vhost"))).collect()
+pub(super) fn vhosts<'a>(document: &Document<'a>) -> Input<BTreeSet<Cow<'a, str>>> {
+    let declared = document.rows("vhosts").map(|row| row.text("name"));
+    let mut names = BTreeSet::new();
+    for name in declared.chain(document.rows("permissions").map(|row| row.text("vhost"))) {
+        names.insert(name?);
+    }
+    Ok(names)
 }
 
 /// Returns a note for each part of the file that is not imported. Names are printed with `Debug`, which escapes
 /// terminal codes.
-pub(crate) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
-    let rows = |list| rows_of(top, list, vhost).map(Vec::into_iter);
+pub(crate) fn on_file(document: &Document<'_>, vhost: &str) -> Input<Vec<String>> {
+    let rows = |list| document.rows_of(list, vhost);
     let mut notes = Vec::new();
-    for other in vhosts(top)?.into_iter().filter(|other| *other != vhost) {
+    for other in vhosts(document)?.into_iter().filter(|other| *other != vhost) {
         notes.push(format!("Vhost {other:?} is not imported. Import it into another broker with --vhost."));
     }
 
-    let has_quorum_default = |row: &Fields<'_>| {
-        [&row.value["metadata"], row.value].iter().any(|place| place["default_queue_type"] == "quorum")
+    let has_quorum_default = |row: Fields<'_>| {
+        [row.get("metadata"), row.json].iter().any(|place| place.get("default_queue_type").is("quorum"))
     };
-    if top.rows("vhosts")?.iter().any(|row| row.value["name"] == vhost && has_quorum_default(row)) {
+    if document.rows("vhosts").any(|row| row.get("name").is(vhost) && has_quorum_default(row)) {
         notes.push(format!(
             "The default queue type of vhost {vhost:?} is not imported. Set rabbitmq.default_queue_type = \"quorum\" on all \
              nodes, or a backend that declares a quorum queue without x-queue-type fails."
@@ -47,10 +53,10 @@ pub(crate) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
     }
 
     let mut session_sources = BTreeSet::new();
-    for binding in rows("bindings")? {
+    for binding in rows("bindings") {
         let source = binding.text("source")?;
         let is_of_session = binding.text("destination")?.starts_with(SESSION_QUEUE);
-        if is_of_session && source != mqtt_exchange() && session_sources.insert(source) {
+        if is_of_session && source != mqtt_exchange() && session_sources.insert(source.clone()) {
             notes.push(format!(
                 "MQTT sessions are bound to exchange {source:?}. If mqtt.exchange names it, set rabbitmq.mqtt_exchange on all nodes, \
                  and import with --mqtt-exchange."
@@ -58,10 +64,10 @@ pub(crate) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
         }
     }
     let mut sessions = BTreeSet::new();
-    for queue in rows("queues")? {
+    for queue in rows("queues") {
         let name = queue.text("name")?;
         if name.starts_with(SESSION_QUEUE) {
-            sessions.insert(name.trim_end_matches(['0', '1']));
+            sessions.insert(name.trim_end_matches(['0', '1']).to_owned());
         }
     }
     if !sessions.is_empty() {
@@ -72,17 +78,18 @@ pub(crate) fn on_file(top: Fields<'_>, vhost: &str) -> Input<Vec<String>> {
     }
 
     // Never print a parameter's whole value, because it may hold the credentials of another broker.
-    for parameter in rows("parameters")?.filter(|row| row.value["component"] != OPERATOR_COMPONENT) {
+    for parameter in rows("parameters").filter(|row| !row.get("component").is(OPERATOR_COMPONENT)) {
         let (name, component) = (parameter.text("name")?, parameter.text("component")?);
         let mut note = format!("Parameter {name:?} of {component:?} is not imported.");
-        match connections_max(&parameter.value["value"]).filter(|_| component == "vhost-limits") {
+        let limits = if component == "vhost-limits" { parameter.tree("value")? } else { Value::Null };
+        match connections_max(&limits) {
             Some(0) => note += " It closes the vhost to all clients, but here they can connect.",
             Some(max) => note += &format!(" It allows {max} connections; set mqtt.max_connections on each node."),
             None => {}
         }
         notes.push(note);
     }
-    for parameter in top.rows("global_parameters")? {
+    for parameter in document.rows("global_parameters") {
         let name = parameter.text("name")?;
         if name.starts_with("mqtt_") {
             notes.push(format!("Global parameter {name:?} is not imported. All listeners serve one vhost."));

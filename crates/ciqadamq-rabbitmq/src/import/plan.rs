@@ -1,12 +1,13 @@
 //! Turns a definitions file into the users and queues to import, and reports those that cannot keep all their rights.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashSet};
 
 use ciqadamq_core::{Pattern, Profile, Username, mqtt_exchange};
 
 use super::report::{Kind, Report};
 use super::{Entry, notes};
-use crate::definitions::{Rows, by_user, is_version_3};
+use crate::definitions::{Document, Rows, Users};
 use crate::exchanges::{BindingEntry, ExchangeEntry};
 use crate::fields::{self, Fields, Input, InputError};
 use crate::password::Password;
@@ -43,40 +44,42 @@ pub struct Plan {
 impl Plan {
     /// Checks the whole file and the options. It does not contact a node.
     pub fn read(file: &[u8], options: Options) -> Result<Self, InputError> {
-        let document = fields::parse(file)?;
-        let top = Fields::new(&document);
-        if top.rows("users")?.is_empty() {
-            return Err(top.error("users", "there are none; export the whole broker, not a single vhost"));
+        let text = fields::decode(file)?;
+        let document = Document::parse(&text)?;
+        if document.rows("users").next().is_none() {
+            return Err(InputError("users: there are none; export the whole broker, not a single vhost".into()));
         }
-        let vhosts = notes::vhosts(top)?;
+        let vhosts = notes::vhosts(&document)?;
         if !vhosts.is_empty() && !vhosts.contains(options.vhost.as_str()) {
             return Err(InputError(format!(
                 "there is no vhost {:?}; choose one of {vhosts:?} with --vhost",
                 options.vhost
             )));
         }
-        let users = by_user(&document, &options.vhost)?;
-        if let Some(name) = options.unrestricted.iter().find(|name| !users.contains_key(name.as_str())) {
+        let vhost = options.vhost.clone();
+        let users = Users::read(&document, &vhost)?;
+        if let Some(name) = options.unrestricted.iter().find(|name| !users.contains(name)) {
             return Err(InputError(format!("there is no user {name:?}; check --unrestricted")));
         }
-        let mut report = Report::new(&options, notes::on_file(top, &options.vhost)?);
-        let mut layout = Layout::read(top, &options.vhost, false)?;
+        let mut report = Report::new(&options, notes::on_file(&document, &options.vhost)?);
+        let mut layout = Layout::read(&document, &options.vhost, false)?;
         let queues = report.queues.plan(&mut layout);
         report.notes.append(&mut layout.policy_notes);
         report.exchanges.review(&layout);
         let exchanges = layout.exchanges.into_values().collect();
         let mut plan = Self {
             options,
-            entries: Vec::with_capacity(users.len()),
+            entries: Vec::new(),
             exchanges,
             queues,
             bindings: layout.bindings,
             policies: layout.policies,
             report,
-            is_version_3: is_version_3(&document),
+            is_version_3: document.is_version_3(),
         };
         let mut valid_regexes = HashSet::new();
-        for (name, rows) in users {
+        for user in users.iter() {
+            let (name, rows) = user?;
             plan.add(name, &rows, &mut valid_regexes)?;
         }
         let warning = plan.report.queues.find_readers(&plan.entries, &plan.queues);
@@ -86,7 +89,7 @@ impl Plan {
         Ok(plan)
     }
 
-    fn add<'a>(&mut self, name: &str, rows: &Rows<'a>, valid_regexes: &mut HashSet<&'a str>) -> Input<()> {
+    fn add<'a>(&mut self, name: &str, rows: &Rows<'a>, valid_regexes: &mut HashSet<Cow<'a, str>>) -> Input<()> {
         let Some((user, password)) = rows.user.clone() else {
             return rows
                 .any_permission()
@@ -95,15 +98,15 @@ impl Plan {
         // RabbitMQ accepted these regexes, so one that fails here must not stop the other users.
         let mut regex = |row: Fields<'a>, key: &str| {
             let text = row.text(key)?;
-            if !valid_regexes.contains(text)
+            if !valid_regexes.contains(&text)
                 && let Err(problem) = row.regex(key)
             {
                 let reason = format!("has a regex that allows nothing here ({problem})");
                 self.report.add(Kind::Narrowed, name, &reason, "Rewrite the regex and import again.");
                 return Ok(String::new());
             }
-            valid_regexes.insert(text);
-            Ok(text.to_owned())
+            valid_regexes.insert(text.clone());
+            Ok(text.into_owned())
         };
         let mut profile = Profile {
             tags: user.tags()?.unwrap_or_default(),

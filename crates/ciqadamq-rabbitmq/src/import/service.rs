@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use async_trait::async_trait;
-use ciqadamq_api::import::{BindingsStep, ExchangeStep, PolicyStep, QueueStep, StatusStep, UsersStep};
+use ciqadamq_api::import::{BindingsStep, ExchangeStep, PolicyStep, QueueStep, STEP_VALUES_MAX, StatusStep, UsersStep};
 use ciqadamq_core::{InternalService, NAMED_TOKEN_PREFIX, Pattern, Profile, QueueError, ServiceError, mqtt_exchange};
 use futures::future::try_join_all;
 
@@ -36,7 +36,8 @@ impl App {
         // Discard serde's error message, because it might quote a password.
         let invalid =
             |_| ServiceError::BadRequest("not a request of `ciqadamq import rabbitmq` in this version".into());
-        let step = Step::from_json(&body).map_err(invalid)?;
+        let too_large = || ServiceError::BadRequest(format!("a request may have {STEP_VALUES_MAX} JSON values"));
+        let step = Step::from_json(&body).map_err(invalid)?.ok_or_else(too_large)?;
         self.deps.directory.up_to_date().await.map_err(unavailable)?;
         let response = match step {
             Step::Status(StatusStep { mqtt_exchange: Some(name), .. }) if name != mqtt_exchange() => {

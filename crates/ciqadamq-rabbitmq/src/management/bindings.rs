@@ -8,7 +8,6 @@ use sha2::{Digest as _, Sha256};
 use super::Call;
 use super::reply::{Reply, Response};
 use crate::exchanges::{binding_row, read_arguments};
-use crate::fields::Fields;
 
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 /// The bytes of the arguments' hash in a `properties_key`. They distinguish bindings that differ only in their
@@ -62,11 +61,12 @@ impl Call {
     }
 
     async fn bind(&self, source: ExchangeName, destination: &Destination) -> Response {
-        let body = self.json()?;
-        let fields = Fields::new(&body);
-        let key = if body["routing_key"].is_null() { "" } else { fields.short_text("routing_key")? };
-        let given = read_arguments(fields)?;
-        let arguments = given.iter().map(|(name, value)| (name.as_str().into(), HeaderValue::new(value))).collect();
+        let key = self.read(|body| match body.get("routing_key").is_null() {
+            true => Ok(String::new()),
+            false => body.short_text("routing_key").map(String::from),
+        })?;
+        let given = self.read(read_arguments)?;
+        let arguments = given.into_iter().map(|(name, value)| (name.into(), HeaderValue::new(&value))).collect();
         let binding = Binding { source, key: key.into(), arguments };
         // Terraform reads the binding's identity from the last segment.
         let location = format!("{}/{}", encode(destination.name()), encode(&properties_key(&binding)));

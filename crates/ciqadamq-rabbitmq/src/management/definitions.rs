@@ -6,7 +6,7 @@ use ciqadamq_core::{Destination, Profile, QueueError, ResourcePermissions, Topic
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::task::coop::consume_budget;
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::{block_in_place, yield_now};
 use tracing::warn;
 
 use super::node::{API_VERSION, PRODUCT};
@@ -14,13 +14,16 @@ use super::permissions::Table;
 use super::reply::{Reply, Response};
 use super::{Call, users};
 use crate::accounts::{CONCURRENT_CHANGES, Order};
-use crate::definitions::by_user;
+use crate::definitions::{Document, Rows, Users};
 use crate::exchanges::{BindingEntry, binding_row, exchange_row};
 use crate::fields::{self, Fields};
 use crate::import::notes_on_file;
 use crate::password::Password;
 use crate::policies::{OPERATOR_COMPONENT, policy_body};
 use crate::queues::{CONCURRENT_BINDINGS, Layout, arguments, reserved_name};
+
+/// The most rows in one request. The largest body has room for fewer rows of an export, but for millions of bare names.
+const ROWS_MAX: usize = 500_000;
 
 /// What a document adds to one user or overwrites.
 struct Update {
@@ -111,21 +114,22 @@ impl Call {
 
     /// A dry run comes first, so an invalid document changes nothing. The response has a body only if a part is left out.
     async fn merge_document(&self, with_users: bool) -> Response {
-        let body = self.body.clone();
-        let vhost = self.profile.vhost.clone();
-        let is_superuser = self.user.superuser;
-        let read = move || -> Result<(Vec<Update>, Layout, Vec<String>), Reply> {
-            let document = fields::parse(&body)?;
-            let updates = if with_users { read_users(&document, &vhost)? } else { Vec::new() };
-            let top = Fields::new(&document);
-            Ok((updates, Layout::read(top, &vhost, is_superuser)?, notes_on_file(top, &vhost)?))
-        };
-        let (updates, layout, mut left_out) = spawn_blocking(read).await.map_err(Reply::unavailable)??;
+        let vhost = &self.profile.vhost;
+        // Reading a large document takes seconds, and MQTT connections share the thread.
+        let text = block_in_place(|| fields::decode(&self.body))?;
+        let (users, layout, mut left_out) = block_in_place(|| -> Result<_, Reply> {
+            let document = Document::parse(&text)?;
+            if document.row_count > ROWS_MAX {
+                let reason = format!("the definitions may have {ROWS_MAX} rows; use `ciqadamq import rabbitmq`");
+                return Err(Reply::bad_request(reason));
+            }
+            let users = with_users.then(|| Users::read(&document, vhost)).transpose()?;
+            Ok((users, Layout::read(&document, vhost, self.user.superuser)?, notes_on_file(&document, vhost)?))
+        })?;
         for dry_run in [true, false] {
             let order = Order { dry_run, ..self.order() };
-            for batch in updates.chunks(CONCURRENT_CHANGES) {
-                try_join_all(batch.iter().map(|update| self.merge(order, update))).await?;
-                yield_now().await;
+            if let Some(users) = &users {
+                self.merge_users(order, users).await?;
             }
             let of_exchanges = self.merge_exchanges(order, &layout).await?;
             let of_queues = self.merge_queues(order, &layout).await?;
@@ -140,6 +144,27 @@ impl Call {
             warn!(note, by = self.by, "a part of the definitions is left out");
         }
         if left_out.is_empty() { Reply::done() } else { Reply::ok(&json!({"left_out": left_out})) }
+    }
+
+    /// Reads one batch of users at a time, because a copy of all of them would be larger than the document.
+    async fn merge_users(&self, order: Order<'_>, users: &Users<'_>) -> Result<(), Reply> {
+        let mut all = users.iter();
+        loop {
+            let mut batch = Vec::new();
+            block_in_place(|| -> Result<(), Reply> {
+                while batch.len() < CONCURRENT_CHANGES
+                    && let Some((name, rows)) = all.next().transpose()?
+                {
+                    batch.extend(read_update(name, rows, order.dry_run)?);
+                }
+                Ok(())
+            })?;
+            if batch.is_empty() {
+                return Ok(());
+            }
+            try_join_all(batch.iter().map(|update| self.merge(order, update))).await?;
+            yield_now().await;
+        }
     }
 
     /// Returns a note for each part that is left out, as `merge_exchanges` and `merge_policies` do.
@@ -217,21 +242,19 @@ fn refusal(kind: &str, name: &str, error: QueueError) -> Reply {
     }
 }
 
-fn read_users(document: &Value, vhost: &str) -> Result<Vec<Update>, Reply> {
-    let mut updates = Vec::new();
-    for (name, rows) in by_user(document, vhost)? {
-        if rows.user.is_none() && rows.any_permission().is_none() {
-            continue;
-        }
-        let (user, password) = rows.user.unzip();
-        updates.push(Update {
-            name: name.into(),
-            password,
-            tags: user.map(users::required_tags).transpose()?,
-            limits: user.map(Fields::limits).transpose()?.flatten().unwrap_or_default(),
-            resources: rows.resources.map(|row| row.resources(Fields::regex)).transpose()?,
-            topics: rows.topics.iter().map(|row| row.topics(Fields::regex)).collect::<Result<_, _>>()?,
-        });
+/// `None` if the user has only permissions in other virtual hosts. Only the dry run compiles the regexes to check them.
+fn read_update(name: &str, rows: Rows<'_>, dry_run: bool) -> Result<Option<Update>, Reply> {
+    if rows.user.is_none() && rows.any_permission().is_none() {
+        return Ok(None);
     }
-    Ok(updates)
+    let regex = |row: Fields<'_>, key: &str| if dry_run { row.regex(key) } else { row.text(key).map(String::from) };
+    let (user, password) = rows.user.unzip();
+    Ok(Some(Update {
+        name: name.into(),
+        password,
+        tags: user.map(users::required_tags).transpose()?,
+        limits: user.map(Fields::limits).transpose()?.flatten().unwrap_or_default(),
+        resources: rows.resources.map(|row| row.resources(regex)).transpose()?,
+        topics: rows.topics.iter().map(|row| row.topics(regex)).collect::<Result<_, _>>()?,
+    }))
 }

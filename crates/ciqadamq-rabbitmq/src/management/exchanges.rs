@@ -7,7 +7,6 @@ use super::Call;
 use super::publish::UNFILLED_CLIENT_ID;
 use super::reply::{Reply, Response};
 use crate::exchanges::{exchange_row, read_exchange};
-use crate::fields::Fields;
 
 impl Call {
     pub(super) fn find_exchange(&self, name: &ExchangeName) -> Result<ExchangeSettings, Reply> {
@@ -25,7 +24,7 @@ impl Call {
     }
 
     pub(super) async fn put_exchange(&self, name: &ExchangeName) -> Response {
-        let settings = read_exchange(name.as_str(), Fields::new(&self.json()?))?.settings()?;
+        let settings = self.read(|body| read_exchange(name.as_str(), body))?.settings()?;
         let is_new = self.app.exchange(name).is_none();
         self.change_exchange(name, ExchangeRequest::Declare(settings)).await?;
         Reply::stored(is_new)

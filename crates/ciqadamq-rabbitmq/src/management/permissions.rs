@@ -72,12 +72,12 @@ impl Call {
     }
 
     pub(super) async fn put_resources(&self, vhost: &str, name: &str) -> Response {
-        let row = Fields::new(&self.json()?).resources(Fields::regex)?;
+        let row = self.read(|body| body.resources(Fields::regex))?;
         self.put_row(vhost, name, |profile| profile.resources.replace(row.clone()).is_none()).await
     }
 
     pub(super) async fn put_topics(&self, vhost: &str, name: &str) -> Response {
-        let row = Fields::new(&self.json()?).topics(Fields::regex)?;
+        let row = self.read(|body| body.topics(Fields::regex))?;
         let edit = |profile: &mut Profile| {
             let is_first = profile.topics.is_empty();
             profile.set_topics(row.clone());

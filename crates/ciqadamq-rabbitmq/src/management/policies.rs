@@ -9,8 +9,7 @@ use tracing::warn;
 
 use super::reply::{Reply, Response};
 use super::{Call, Role};
-use crate::fields::Fields;
-use crate::policies::{Reading, policy_body, read_policy};
+use crate::policies::{Reading, policy_body, policy_fields, read_policy};
 
 impl Call {
     /// `path` holds the segments after the kind of policy.
@@ -39,8 +38,7 @@ impl Call {
     }
 
     async fn put_policy(&self, id: PolicyName) -> Response {
-        let body = self.json()?;
-        let reading: Reading = read_policy(&id, Fields::new(&body), &body)?;
+        let reading: Reading = self.read(|body| read_policy(&id, body, &policy_fields(body)?))?;
         let unsupported = reading.unsupported_keys();
         if !unsupported.is_empty() {
             return Err(Reply::bad_request(format!(

@@ -1,16 +1,19 @@
 //! `POST /api/exchanges/{vhost}/{name}/publish` for the MQTT exchange, under the caller's own permissions.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
+use ciqadamq_api::json::Kind;
 use ciqadamq_core::{ExchangeName, Subject, USER_PROPERTIES_MAX, excerpt, mqtt_exchange};
 use ciqadamq_protocol::has_control_characters;
 use hyper::StatusCode;
 use rmqtt::codec::v5::PublishProperties;
 use rmqtt::types::{CodecPublish, From, Id, Publish, QoS};
 use rmqtt::utils::timestamp_millis;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Call;
 use super::reply::{Reply, Response};
@@ -34,15 +37,15 @@ impl Call {
             let reason = "Access refused: the user has reached max-connections or max-channels";
             return Err(Reply::error(StatusCode::UNAUTHORIZED, "not_authorised", reason));
         }
-        let (body, config, scx) = (self.json()?, &self.app.config, &self.app.scx);
-        let (key, packet) = (Fields::new(&body).text("routing_key")?, message(Fields::new(&body))?);
+        let (config, scx) = (&self.app.config, &self.app.scx);
+        let (key, packet) = self.read(message)?;
         if packet.payload.len() > config.payload_bytes_max {
             return Err(Reply::bad_request("payload: is larger than mqtt.max_packet_size"));
         }
         if !config.allow_control_characters && has_control_characters(&packet) {
             return Err(Reply::bad_request("control character in a string; see mqtt.allow_control_characters"));
         }
-        self.authorize(key, &packet.topic)?;
+        self.authorize(&key, &packet.topic)?;
         // RabbitMQ treats the key `a/b` as one word, so subscribers of the MQTT topic `a/b` do not receive the message.
         if key.contains('/') && !key.contains('.') {
             return Reply::ok(&json!({"routed": false}));
@@ -87,34 +90,42 @@ impl Call {
     }
 }
 
-fn message(body: Fields<'_>) -> Input<CodecPublish> {
-    let (amqp, payload) = (&body.value["properties"], body.text("payload")?);
+/// Returns the routing key and the message.
+fn message(body: Fields<'_>) -> Input<(String, CodecPublish)> {
+    let key = body.text("routing_key")?;
+    let mut payload = body.text("payload")?;
+    let amqp = Fields::new(body.get("properties"));
     // PHP and Erlang write an empty object as `[]`.
-    if !amqp.is_object() && *amqp != json!([]) {
+    if amqp.json.kind() != Kind::Object && amqp.json.items().is_none_or(|mut items| items.next().is_some()) {
         return Err(body.error("properties", "must be an object"));
     }
-    let payload = match body.text("payload_encoding")? {
-        "string" => payload.as_bytes().to_vec(),
-        "base64" => BASE64_STANDARD
-            .decode(payload.split_ascii_whitespace().collect::<String>())
-            .map_err(|_| body.error("payload", "is not base64"))?,
+    let payload = match &*body.text("payload_encoding")? {
+        "string" => payload.into_owned().into_bytes(),
+        "base64" => {
+            if payload.bytes().any(|byte| byte.is_ascii_whitespace()) {
+                payload.to_mut().retain(|character| !character.is_ascii_whitespace());
+            }
+            BASE64_STANDARD.decode(&*payload).map_err(|_| body.error("payload", "is not base64"))?
+        }
         _ => return Err(body.error("payload_encoding", "must be string or base64")),
     };
-    Ok(CodecPublish {
+    let is_persistent = amqp.get("delivery_mode").as_number().is_some_and(|mode| mode.as_u64() == Some(2));
+    let packet = CodecPublish {
         dup: false,
         retain: false,
-        qos: if amqp["delivery_mode"] == 2 { QoS::AtLeastOnce } else { QoS::AtMostOnce },
-        topic: body.text("routing_key")?.replace('.', "/").into(),
+        qos: if is_persistent { QoS::AtLeastOnce } else { QoS::AtMostOnce },
+        topic: key.replace('.', "/").into(),
         packet_id: None,
         payload: payload.into(),
-        properties: Some(properties(Fields::new(amqp))?),
-    })
+        properties: Some(properties(amqp)?),
+    };
+    Ok((key.into(), packet))
 }
 
 fn properties(amqp: Fields<'_>) -> Input<PublishProperties> {
-    let checked = |key: &str, text: &str| match text.len() > usize::from(u16::MAX) || text.contains('\0') {
+    let checked = |key: &str, text: Cow<'_, str>| match text.len() > usize::from(u16::MAX) || text.contains('\0') {
         true => Err(amqp.error(key, "an MQTT string has at most 65,535 bytes and no U+0000")),
-        false => Ok(text.to_owned()),
+        false => Ok(text.into_owned()),
     };
     let text = |key: &str| amqp.optional_text(key)?.map(|text| checked(key, text)).transpose();
     let mut properties = PublishProperties {
@@ -127,17 +138,17 @@ fn properties(amqp: Fields<'_>) -> Input<PublishProperties> {
         properties.message_expiry_interval =
             NonZeroU32::new(millis.div_ceil(1000).max(1).try_into().unwrap_or(u32::MAX));
     }
-    for (name, value) in amqp.value["headers"].as_object().into_iter().flatten() {
-        let value = match value {
-            Value::String(text) => checked("headers", text)?,
-            Value::Number(_) | Value::Bool(_) => value.to_string(),
-            // Skip these values, because a User Property can only hold a string.
-            Value::Null | Value::Array(_) | Value::Object(_) => continue,
-        };
-        properties.user_properties.push((checked("headers", name)?.into(), value.into()));
+    let mut headers = BTreeMap::new();
+    for (name, value) in amqp.get("headers").fields().into_iter().flatten() {
+        let number = || value.as_number().map(|number| number.to_string().into());
+        let flag = || value.as_bool().map(|flag| flag.to_string().into());
+        // Skip all other values, because a User Property can only hold a string.
+        let Some(text) = value.as_str().or_else(number).or_else(flag) else { continue };
+        headers.insert(checked("headers", name)?, checked("headers", text)?);
+        if headers.len() > USER_PROPERTIES_MAX {
+            return Err(amqp.error("headers", format!("at most {USER_PROPERTIES_MAX} are allowed")));
+        }
     }
-    if properties.user_properties.len() > USER_PROPERTIES_MAX {
-        return Err(amqp.error("headers", format!("at most {USER_PROPERTIES_MAX} are allowed")));
-    }
+    properties.user_properties = headers.into_iter().map(|(name, text)| (name.into(), text.into())).collect();
     Ok(properties)
 }

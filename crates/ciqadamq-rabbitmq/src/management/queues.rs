@@ -75,13 +75,14 @@ impl Call {
         if let Some(prefix) = reserved_name(name) {
             return Err(Reply::bad_request(format!("queue names that start with '{prefix}' are reserved")));
         }
-        let body = self.json()?;
-        let mut declaration = read_declaration(Fields::new(&body))?.map_err(QueueError::Unsupported)?;
+        let text = self.text()?;
+        let body = Fields::parse(&text)?;
+        let mut declaration = read_declaration(body)?.map_err(QueueError::Unsupported)?;
         if declaration.event_key().is_some() && !self.user.superuser {
             return Err(Reply::refused("Access refused: only superusers may use the keys of events"));
         }
         let existing = self.app.queue(name).map(|queue| queue.settings);
-        let has_type = !body["type"].is_null() || !body["arguments"]["x-queue-type"].is_null();
+        let has_type = !body.get("type").is_null() || !body.get("arguments").get("x-queue-type").is_null();
         if self.app.listener.node.has_quorum_default && !has_type {
             declaration.settings.default_to_quorum(existing.as_ref());
         }

@@ -1,5 +1,6 @@
 //! `/api/users` and `/api/user-limits`.
 
+use ciqadamq_api::json::Json;
 use ciqadamq_core::{PasswordHash, Profile, ResourcePermissions, User};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
@@ -32,11 +33,11 @@ impl Call {
 
     /// As in RabbitMQ, a body without a password erases the password.
     pub(super) async fn put_user(&self, name: &str) -> Response {
-        let body = self.json()?;
-        let user = Fields::new(&body);
+        let text = self.text()?;
+        let user = Fields::parse(&text)?;
         let (tags, limits, password) = (required_tags(user)?, user.limits()?, read_password(user, SHA256)?);
         let is_new = self.app.deps.directory.get(name)?.is_none();
-        let resources = if is_new { self.inline_permissions(&body["permissions"])? } else { None };
+        let resources = if is_new { self.inline_permissions(user.get("permissions"))? } else { None };
         let edit = |profile: &mut Profile| {
             profile.resources = profile.resources.take().or_else(|| resources.clone());
             profile.tags.clone_from(&tags);
@@ -47,16 +48,15 @@ impl Call {
     }
 
     /// Reads `{"VHOST": {"configure": ...}}`. RabbitMQ applies it only to a new user.
-    fn inline_permissions(&self, permissions: &Value) -> Result<Option<ResourcePermissions>, Reply> {
-        let by_vhost = match permissions {
-            Value::Null => return Ok(None),
-            Value::Object(by_vhost) => by_vhost,
-            _ => return Err(Reply::bad_request("permissions: must be an object with one entry for each vhost")),
-        };
-        if by_vhost.keys().any(|vhost| *vhost != self.profile.vhost) {
+    fn inline_permissions(&self, permissions: Json<'_>) -> Result<Option<ResourcePermissions>, Reply> {
+        if permissions.is_null() {
+            return Ok(None);
+        }
+        let no_object = || Reply::bad_request("permissions: must be an object with one entry for each vhost");
+        if permissions.fields().ok_or_else(no_object)?.any(|(vhost, _)| vhost != self.profile.vhost) {
             return Err(Reply::bad_request("vhost_or_user_not_found"));
         }
-        Ok(by_vhost.values().next().map(|row| Fields::new(row).resources(Fields::regex)).transpose()?)
+        Ok(permissions.find(&self.profile.vhost).map(|row| Fields::new(row).resources(Fields::regex)).transpose()?)
     }
 
     pub(super) async fn delete_user(&self, name: &str) -> Response {
@@ -64,8 +64,11 @@ impl Call {
     }
 
     pub(super) async fn delete_users(&self) -> Response {
-        let body = self.json()?;
-        for names in Fields::new(&body).texts("users")?.chunks(CONCURRENT_CHANGES) {
+        let text = self.text()?;
+        let mut all = Fields::parse(&text)?.texts("users")?;
+        while let names = Vec::from_iter(all.by_ref().take(CONCURRENT_CHANGES))
+            && !names.is_empty()
+        {
             try_join_all(names.iter().map(|name| self.app.accounts.delete(self.order(), name))).await?;
         }
         Reply::done()
@@ -75,8 +78,10 @@ impl Call {
         if !matches!(limit, "max-connections" | "max-channels") {
             return Err(Reply::bad_request("the limit must be max-connections or max-channels"));
         }
-        let value =
-            self.json()?["value"].as_i64().ok_or_else(|| Reply::bad_request("value: must be a whole number"))?;
+        let value = self.read(|body| {
+            let number = body.get("value").as_number().and_then(|number| number.as_i64());
+            number.ok_or_else(|| body.error("value", "must be a whole number"))
+        })?;
         self.app
             .accounts
             .change(self.order(), name, None, |profile| profile.limits.insert(limit.into(), value))

@@ -1,5 +1,6 @@
 //! Policies in RabbitMQ's JSON, and in the requests of an import.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +13,9 @@ use serde_json::{Value, json};
 
 use super::adaptation::{adapt, adapt_to_version_3};
 use super::keys::{KeyError, definition_json, read_value};
-use crate::definitions::is_version_3;
+use crate::definitions::Document;
 use crate::fields::{Fields, Input, entries};
-use crate::queues::{SESSION_QUEUE, argument, rows_of};
+use crate::queues::{SESSION_QUEUE, argument};
 
 /// An operator policy is a row of `parameters` with this component.
 pub(crate) const OPERATOR_COMPONENT: &str = "operator_policy";
@@ -48,20 +49,21 @@ pub(crate) struct Reading {
 ///
 /// The highest priority comes first. Otherwise a lower policy would briefly apply to a queue, until the higher one is
 /// stored.
-pub(crate) fn read_policies(top: Fields<'_>, vhost: &str) -> Input<(Vec<PolicyEntry>, Vec<String>)> {
-    let names = rows_of(top, "queues", vhost)?.into_iter().filter_map(|row| row.value["name"].as_str());
-    let sessions: BTreeSet<&str> = names.filter(|name| name.starts_with(SESSION_QUEUE)).collect();
-    let ordinary = rows_of(top, "policies", vhost)?.into_iter().map(|row| (row, false));
-    let parameters = rows_of(top, "parameters", vhost)?.into_iter();
-    let of_operator = parameters.filter(|row| row.value["component"] == OPERATOR_COMPONENT).map(|row| (row, true));
+pub(crate) fn read_policies(document: &Document<'_>, vhost: &str) -> Input<(Vec<PolicyEntry>, Vec<String>)> {
+    let names = document.rows_of("queues", vhost).filter_map(|row| row.get("name").as_str());
+    let sessions: BTreeSet<Cow<'_, str>> = names.filter(|name| name.starts_with(SESSION_QUEUE)).collect();
+    let ordinary = document.rows_of("policies", vhost).map(|row| (row, false));
+    let parameters = document.rows_of("parameters", vhost);
+    let of_operator = parameters.filter(|row| row.get("component").is(OPERATOR_COMPONENT)).map(|row| (row, true));
 
     let mut policies: BTreeMap<PolicyName, QueuePolicy> = BTreeMap::new();
     let mut notes: Vec<String> = Vec::new();
     for (row, is_operator) in ordinary.chain(of_operator) {
         let id = PolicyName { is_operator, name: row.text("name")?.into() };
-        let mut reading = read_policy(&id, row, if is_operator { &row.value["value"] } else { row.value })?;
+        let body = if is_operator { row.tree("value")? } else { policy_fields(row)? };
+        let mut reading = read_policy(&id, row, &body)?;
         let mut changes = adapt(&mut reading.policy.definition, &reading.unsupported);
-        if is_version_3(top.value) {
+        if document.is_version_3() {
             changes.extend(adapt_to_version_3(&mut reading.policy.definition));
         }
         notes.extend(changes.iter().map(|change| format!("Policy {:?} {change}", id.name)));
@@ -78,6 +80,11 @@ pub(crate) fn read_policies(top: Fields<'_>, vhost: &str) -> Input<(Vec<PolicyEn
         body: policy_body(&policy),
     });
     Ok((entries.collect(), notes))
+}
+
+/// The fields of a row or a request that make up its policy.
+pub(crate) fn policy_fields(row: Fields<'_>) -> Input<Value> {
+    ["pattern", "apply-to", "priority", "definition"].into_iter().map(|key| Ok((key, row.tree(key)?))).collect()
 }
 
 /// Reads and checks the policy in `body`. Errors name the position of `row`.
@@ -130,7 +137,7 @@ impl Reading {
 
     /// Returns a note for each effect that the policy has in RabbitMQ but not here. `sessions` holds the names of
     /// RabbitMQ's queues for MQTT sessions.
-    pub(crate) fn notes(&self, name: &str, sessions: &BTreeSet<&str>) -> Vec<String> {
+    pub(crate) fn notes(&self, name: &str, sessions: &BTreeSet<Cow<'_, str>>) -> Vec<String> {
         let QueuePolicy { scope, definition, .. } = &self.policy;
         let mut notes: Vec<String> = Vec::new();
         let is_for_exchanges = matches!(scope, PolicyScope::All | PolicyScope::Exchanges);
@@ -140,7 +147,8 @@ impl Reading {
         }
         let any = format!("{SESSION_QUEUE}qos1");
         let is_for_queues = !matches!(scope, PolicyScope::Exchanges | PolicyScope::Streams);
-        if is_for_queues && sessions.iter().copied().chain([&*any]).any(|queue| self.pattern.is_match(queue)) {
+        if is_for_queues && sessions.iter().map(|name| &**name).chain([&*any]).any(|queue| self.pattern.is_match(queue))
+        {
             let mut note = format!("Policy {name:?} does not apply to MQTT sessions.");
             for (key, ours, unit) in SESSION_KEYS {
                 if let Some(PolicyValue::Number(value)) = definition.get(key) {

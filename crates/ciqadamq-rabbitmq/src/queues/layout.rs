@@ -1,10 +1,12 @@
 //! The exchanges, queues, bindings and policies of a definitions document, and the parts of them that this broker lacks.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ciqadamq_core::{ExchangeName, QueueDeclaration};
 
 use super::{QueueEntry, read_declaration};
+use crate::definitions::Document;
 use crate::exchanges::{BindingEntry, ExchangeEntry, read_arguments, read_exchange};
 use crate::fields::{Fields, Input};
 use crate::policies::{PolicyEntry, read_policies};
@@ -69,14 +71,14 @@ pub(crate) fn reserved_name(name: &str) -> Option<&'static str> {
 impl Layout {
     /// Reads the rows of `vhost`. Rows that name no virtual host count too, because the export of a single virtual host
     /// omits that field.
-    pub(crate) fn read(top: Fields<'_>, vhost: &str, is_superuser: bool) -> Input<Self> {
-        let (policies, policy_notes) = read_policies(top, vhost)?;
+    pub(crate) fn read(document: &Document<'_>, vhost: &str, is_superuser: bool) -> Input<Self> {
+        let (policies, policy_notes) = read_policies(document, vhost)?;
         let mut layout = Self { policies, policy_notes, ..Self::default() };
-        for row in rows_of(top, "exchanges", vhost)? {
+        for row in document.rows_of("exchanges", vhost) {
             layout.declare_exchange(row)?;
         }
         let mut declared = BTreeMap::new();
-        for row in rows_of(top, "queues", vhost)? {
+        for row in document.rows_of("queues", vhost) {
             let name = row.text("name")?;
             if name.starts_with(SESSION_QUEUE) || name.starts_with(WILL_QUEUE) {
                 continue;
@@ -85,11 +87,11 @@ impl Layout {
             if declared.insert(queue_name(row, "name")?, settings.clone()).is_some_and(|earlier| earlier != settings) {
                 return Err(row.error("name", "an earlier row for this queue differs; remove one"));
             }
-            layout.declare(name, settings, is_superuser);
+            layout.declare(&name, settings, is_superuser);
         }
-        for row in rows_of(top, "bindings", vhost)? {
-            let destination = row.text("destination")?;
-            let is_to_exchange = match row.optional_text("destination_type")? {
+        for row in document.rows_of("bindings", vhost) {
+            let destination = &*row.text("destination")?;
+            let is_to_exchange = match row.optional_text("destination_type")?.as_deref() {
                 None | Some("queue") => false,
                 Some("exchange") => true,
                 Some(_) => return Err(row.error("destination_type", "must be queue or exchange")),
@@ -108,7 +110,7 @@ impl Layout {
     }
 
     fn declare_exchange(&mut self, row: Fields<'_>) -> Input<()> {
-        let name = row.short_text("name")?;
+        let name = &*row.short_text("name")?;
         if ExchangeName::new(name).is_reserved() {
             return Ok(());
         }
@@ -132,8 +134,8 @@ impl Layout {
     }
 
     fn bind(&mut self, row: Fields<'_>, is_to_exchange: bool, is_superuser: bool) -> Input<()> {
-        let destination = queue_name(row, "destination")?;
-        let source = row.short_text("source")?;
+        let destination = &*queue_name(row, "destination")?;
+        let source = &*row.short_text("source")?;
         let is_declared_queue = self.queues.get(destination).is_some_and(|queue| queue.settings.is_some());
         let entry = BindingEntry {
             source: source.into(),
@@ -173,16 +175,6 @@ impl Layout {
     }
 }
 
-pub(crate) fn rows_of<'a>(top: Fields<'a>, list: &'static str, vhost: &str) -> Input<Vec<Fields<'a>>> {
-    let mut rows = Vec::new();
-    for row in top.rows(list)? {
-        if row.optional_text("vhost")?.is_none_or(|own| own == vhost) {
-            rows.push(row);
-        }
-    }
-    Ok(rows)
-}
-
-fn queue_name<'a>(row: Fields<'a>, key: &str) -> Input<&'a str> {
+fn queue_name<'a>(row: Fields<'a>, key: &str) -> Input<Cow<'a, str>> {
     Some(row.short_text(key)?).filter(|name| !name.is_empty()).ok_or_else(|| row.error(key, "is empty"))
 }

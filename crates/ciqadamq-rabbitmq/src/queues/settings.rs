@@ -7,11 +7,14 @@ use crate::fields::{Fields, Input, entries};
 
 /// Reads a row of `queues`, or the body of a PUT. The inner error names a feature that is not supported.
 pub(crate) fn read_declaration(row: Fields<'_>) -> Input<Result<QueueDeclaration, &'static str>> {
-    let given = entries(&row.value["arguments"]).ok_or_else(|| row.error("arguments", "must be an object"))?;
+    let arguments = row.tree("arguments")?;
+    let given = entries(&arguments).ok_or_else(|| row.error("arguments", "must be an object"))?;
     // `rabbitmqctl` also exports the type, which is then known for a queue that was declared without one.
-    let kind = Some(&row.value["type"]).filter(|kind| matches!(kind.as_str(), Some("quorum" | "stream")));
-    let all = kind.map(|kind| ("x-queue-type", kind)).into_iter().chain(given);
-    let mut declaration = match QueueDeclaration::from_arguments(all.map(|(name, value)| (name, argument(value)))) {
+    let kind = row.get("type").as_str();
+    let kind = kind.as_deref().filter(|kind| matches!(*kind, "quorum" | "stream"));
+    let given = given.into_iter().map(|(name, value)| (name, argument(value)));
+    let all = kind.map(|kind| ("x-queue-type", QueueArgument::Text(kind))).into_iter().chain(given);
+    let mut declaration = match QueueDeclaration::from_arguments(all) {
         Ok(declaration) => declaration,
         Err(QueueError::Unsupported(feature)) => return Ok(Err(feature)),
         Err(error) => return Err(row.error("arguments", error)),
