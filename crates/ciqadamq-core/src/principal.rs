@@ -32,6 +32,8 @@ pub struct Principal {
     pub meter: Meter,
     /// Limits the rate of repeated subscriptions.
     pub renewals: Meter,
+    /// The number and the total length of the session's Topic Filters, as the ACL expects them at its next check.
+    pub filter_totals: Mutex<(usize, usize)>,
     since: Instant,
     /// Never set for a native user, which therefore takes no lock.
     permissions: OnceLock<Mutex<Arc<Permissions>>>,
@@ -66,6 +68,7 @@ impl Principal {
             login,
             meter: Meter::default(),
             renewals: Meter::default(),
+            filter_totals: Mutex::default(),
             since: Instant::now(),
             permissions: OnceLock::new(),
             service: None,

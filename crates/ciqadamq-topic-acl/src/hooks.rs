@@ -244,8 +244,19 @@ impl Acl {
             let rate = Rate { messages: (max / 2).max(RENEWED_MIN) as u32, bytes: 0 };
             return max != 0 && principal.is_some_and(|principal| principal.renewals.charge(rate, 0));
         }
-        let bytes = || subscriptions.keys().map(|filter| filter.len()).sum::<usize>() + name.len();
-        max != 0 && subscriptions.len() >= max || bytes_max != 0 && bytes() > bytes_max
+        let Some(principal) = principal else { return true };
+        let mut totals = principal.filter_totals.lock();
+        // Each new filter passes this check, so any other change to the subscriptions shows in their number. Adding up
+        // the lengths each time would make the cost of many subscriptions grow with the square.
+        if totals.0 != subscriptions.len() {
+            *totals = (subscriptions.len(), subscriptions.keys().map(|filter| filter.len()).sum());
+        }
+        let (count, bytes) = (totals.0 + 1, totals.1 + name.len());
+        let is_too_many = max != 0 && count > max || bytes_max != 0 && bytes > bytes_max;
+        if !is_too_many {
+            *totals = (count, bytes);
+        }
+        is_too_many
     }
 
     fn judge_subscribe(
