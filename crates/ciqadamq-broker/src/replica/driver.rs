@@ -162,7 +162,7 @@ impl Replica {
                 Event::Notice(notice) => notices.push(notice),
             }
         }
-        self.reports.extend(notices::digest(notices, state, &self.log, self.env.metrics()));
+        self.reports.extend(notices::digest(notices, self.reports.len(), state, &self.log, self.env.metrics()));
         self.ended_groups.follow(state);
         // Wake the publishers last, so that a publisher's next direct message is queued behind this entry's messages.
         self.has_work.store(state.has_work(), Ordering::Release);

@@ -21,6 +21,8 @@ use crate::replica::view::View;
 pub(crate) const BUSY: u64 = 2_000;
 /// Above this many unhandled events, publishers wait.
 pub(crate) const BEHIND: u64 = 20_000;
+/// At this many unhandled events, further dropped messages are only counted. Each would take about 300 bytes.
+const DROPS_MAX: u64 = 100_000;
 /// At this many unhandled events, further ones are dropped.
 const EVENTS_MAX: u64 = 1_000_000;
 
@@ -95,11 +97,26 @@ impl<T> Inbox<T> {
 }
 
 /// Counts an entry's notices, and collects what the hooks need while the state and the payloads still have it.
-pub(crate) fn digest(notices: Vec<Notice>, state: &State, log: &SessionLog, metrics: &Metrics) -> Vec<Report> {
+///
+/// `unhandled` is the number of earlier reports that still wait for the hooks.
+pub(crate) fn digest(
+    notices: Vec<Notice>,
+    unhandled: u64,
+    state: &State,
+    log: &SessionLog,
+    metrics: &Metrics,
+) -> Vec<Report> {
     let (mut reports, mut ended) = (Vec::new(), None);
+    // The notices of one session follow each other, and share a view.
+    let mut last_view = None::<Arc<View>>;
+    let mut view = |client_id: &str| {
+        if last_view.as_ref().is_none_or(|last| *last.client_id != *client_id) {
+            last_view = state.session(client_id).map(|session| Arc::new(View::brief(session)));
+        }
+        last_view.clone()
+    };
     // Go backwards, because the notice of a session's end comes after the notices of the messages that it drops.
     for notice in notices.into_iter().rev() {
-        let view = |client_id: &str| state.session(client_id).map(|session| Arc::new(View::brief(session)));
         match notice {
             Notice::Returned(count) => metrics.redelivered.inc_by(count as u64),
             Notice::QueuedOffline(client_id, delivery) => {
@@ -113,7 +130,7 @@ pub(crate) fn digest(notices: Vec<Notice>, state: &State, log: &SessionLog, metr
             }
             Notice::Dropped(client_id, delivery, reason) => {
                 let (to, reason) = match (reason, client_id.as_deref(), &ended) {
-                    (DropReason::QueueFull, to, _) => (to.and_then(view), Reason::MessageQueueFull),
+                    (DropReason::QueueFull, to, _) => (to.and_then(&mut view), Reason::MessageQueueFull),
                     (DropReason::Ended, Some(_), Some((view, reason))) => (Some(view.clone()), end_reason(*reason)),
                     (DropReason::Ended, ..) => {
                         metrics.undeliverable.inc();
@@ -125,19 +142,33 @@ pub(crate) fn digest(notices: Vec<Notice>, state: &State, log: &SessionLog, metr
                             metrics.expired.inc();
                             match reports.last_mut() {
                                 Some(Report::Expired(last, count)) if Some(&*last.client_id) == to => *count += 1,
-                                _ => reports.extend(to.and_then(view).map(|view| Report::Expired(view, 1))),
+                                _ => reports.extend(to.and_then(&mut view).map(|view| Report::Expired(view, 1))),
                             }
                             continue;
                         }
-                        (to.and_then(view), Reason::MessageExpiration)
+                        (to.and_then(&mut view), Reason::MessageExpiration)
                     }
                 };
-                reports.push(Report::Dropped(to, Stored::new(log, delivery), reason));
+                if unhandled + (reports.len() as u64) < DROPS_MAX {
+                    reports.push(Report::Dropped(to, Stored::new(log, delivery), reason));
+                } else {
+                    metrics.count_dropped(label_of(&reason), 1);
+                }
             }
         }
     }
     reports.reverse();
     reports
+}
+
+/// The label under which the hook of `ciqadamq-metrics` would count a dropped message.
+fn label_of(reason: &Reason) -> &'static str {
+    match reason {
+        Reason::MessageQueueFull => "queue_full",
+        Reason::MessageExpiration => "expired",
+        Reason::SessionExpiration => "session_expired",
+        _ => "session_ended",
+    }
 }
 
 pub(crate) fn end_reason(reason: EndReason) -> Reason {
