@@ -8,6 +8,7 @@ mod upgrade;
 
 use std::collections::{BTreeSet, VecDeque};
 
+use self::output::{DROP_NOTICES_MAX, Unreported};
 pub(crate) use self::output::{Output, cause_of};
 use ciqadamq_core::EventKind;
 
@@ -113,6 +114,8 @@ impl State {
             rules: self.data.rules,
             dropped: Vec::new(),
             expired_shared: Vec::new(),
+            drop_notices_left: DROP_NOTICES_MAX,
+            unreported: Unreported::default(),
         };
         Apply {
             data: &mut self.data,
@@ -213,6 +216,9 @@ impl Apply<'_> {
         gaps::note_collected(self);
         sessions::trace_expired_shared(self);
         self.settle();
+        if self.out.drop_notices_left == 0 {
+            self.out.report_counts();
+        }
     }
 
     /// Brings the use of the store and the counts up to date.
@@ -272,6 +278,9 @@ impl Apply<'_> {
         self.continue_work(sessions::continue_departures);
         if !self.data.unfinished_work.is_empty() {
             self.continue_work(sessions::continue_work_queues);
+        }
+        if !self.data.replays.is_empty() {
+            self.continue_work(sessions::continue_replays);
         }
         self.continue_work(streams::serve_streams);
         self.continue_work(events::audit_streams);

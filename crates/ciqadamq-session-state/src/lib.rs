@@ -47,11 +47,12 @@ pub use idempotency::IdempotencyKey;
 pub use model::{Class, ClusterSettings, SyncNeed};
 pub use node::{Event, Node, NodeConfig, Outbound, Outbox, OutboxGuard, ProposeError, Submitter, Urgency};
 pub use queue::{Delivery, PACKET_IDS};
-pub use retained::Retained;
+pub use retained::{Retained, SHORT_SEARCH_VISITS, SearchStep};
 pub use routes::{Estimate, Estimator, Matches, Recipient, Route};
 pub use rules::Feature;
 pub use sessions::{
-    Adoption, DueWill, FailingMember, GroupSummary, LaneStatus, Origin, Service, Session, WorkLanes, lane_of_sender,
+    Adoption, DueWill, FailingMember, GroupSummary, LaneStatus, Origin, Service, Session, Subscriptions, WorkLanes,
+    lane_of_sender,
 };
 pub use state::{BEAT_SECS, Outstanding, SenderLoad, SharedQueue, State, Unacknowledged, Violation};
 pub use store::{Account, QueueHolder, QueueSummary, RoutingHeaders, SavedCreation, Thresholds, Totals, Usage};

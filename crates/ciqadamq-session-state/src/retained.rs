@@ -16,6 +16,11 @@ use crate::{Delivery, Message, Millis, Owner, Refusal, Retain, State, publish, s
 
 owner!(ByRetained);
 
+/// A search with fewer visits than this costs about as much as the subscription that causes it.
+pub const SHORT_SEARCH_VISITS: usize = 16;
+/// A visit counts once more for this many bytes of its topic and filter, which it compares and copies.
+const BYTES_PER_VISIT: usize = 256;
+
 /// The Retained Message of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retained {
@@ -25,6 +30,15 @@ pub struct Retained {
     pub queue_expiry_secs: u32,
     /// The login that it counts against.
     pub owner: Option<Box<Owner>>,
+}
+
+/// The result of one step of a search through the Retained Messages.
+#[derive(Debug, PartialEq, Eq)]
+pub struct SearchStep {
+    /// The topics that the step has looked at. A long one counts as several.
+    pub visits: usize,
+    /// The topic after which the next step continues. `None` if the search is complete.
+    pub resume_after: Option<Box<str>>,
 }
 
 impl State {
@@ -44,8 +58,26 @@ impl State {
     }
 
     /// The unexpired Retained Messages that match a valid filter, in topic order.
+    ///
+    /// One call of the iterator can visit every topic. [`Self::search_retained`] limits that work.
     pub fn retained<'a>(&'a self, filter: &str, now: Millis) -> impl Iterator<Item = (&'a str, &'a Retained)> {
-        self.retained_after(filter, "", now)
+        self.retained_visits(filter, "", now).filter_map(|(topic, retained)| Some((topic, retained?)))
+    }
+
+    /// Passes the unexpired matches after a topic to `found`, until the search has made `visits_max` visits.
+    pub fn search_retained(
+        &self,
+        filter: &str,
+        after: &str,
+        visits_max: usize,
+        now: Millis,
+        mut found: impl FnMut(&Retained),
+    ) -> SearchStep {
+        search(&self.data.retained, filter, after, visits_max, |retained| {
+            if retained.delivery.expires_at > now {
+                found(retained);
+            }
+        })
     }
 
     /// All Retained Messages, including those under `$` topics.
@@ -53,17 +85,8 @@ impl State {
         self.data.retained.iter().map(|(topic, retained)| (&**topic, retained))
     }
 
-    /// Continues [`Self::retained`] after a topic.
-    pub fn retained_after<'a>(
-        &'a self,
-        filter: &str,
-        after: &str,
-        now: Millis,
-    ) -> impl Iterator<Item = (&'a str, &'a Retained)> {
-        self.retained_visits(filter, after, now).filter_map(|(topic, retained)| Some((topic, retained?)))
-    }
-
-    /// Like [`Self::retained_after`], but also yields the topics that it rejects, so that a caller can limit the work.
+    /// Continues [`Self::retained`] after a topic. It also yields the topics that it rejects, so that a caller can limit
+    /// the work.
     pub fn retained_visits<'a>(
         &'a self,
         filter: &str,
@@ -73,6 +96,25 @@ impl State {
         let all = visits_after(&self.data.retained, filter, after);
         all.map(move |(topic, retained)| (topic, retained.filter(|retained| retained.delivery.expires_at > now)))
     }
+}
+
+/// Passes the matches after a topic to `found`, until the search has made `visits_max` visits.
+pub(crate) fn search(
+    all: &Table<Box<str>, Retained>,
+    filter: &str,
+    after: &str,
+    visits_max: usize,
+    mut found: impl FnMut(&Retained),
+) -> SearchStep {
+    let mut visits = 0;
+    for (topic, retained) in visits_after(all, filter, after) {
+        retained.into_iter().for_each(&mut found);
+        visits += 1 + (topic.len() + filter.len()) / BYTES_PER_VISIT;
+        if visits >= visits_max {
+            return SearchStep { visits, resume_after: Some(topic.into()) };
+        }
+    }
+    SearchStep { visits, resume_after: None }
 }
 
 /// Every topic after `after` that the search looks at, in order, with its message if it matches.

@@ -54,6 +54,8 @@ rules! {
         has_work_queues: 8..,
         /// A snapshot has the part that starts with the work queues' judgements.
         has_judgements: 9..,
+        /// A snapshot has the part that starts with the unfinished replays of Retained Messages.
+        has_replays: 10..,
     }
     proposals {
         /// A login names its Receive Maximum.
@@ -227,6 +229,12 @@ rules! {
         skips_held_ids: 9..,
         /// A restored delayed message has its sender.
         restores_delayed_senders: 9..,
+        /// A long search for a subscription's Retained Messages is continued within the work budget.
+        budgets_replays: 10..,
+        /// The long backlog of a session that has ended is freed within the work budget.
+        budgets_ended_backlogs: 10..,
+        /// A session with very many overlapping filters keeps only its newest unread broadcasts when they leave the streams.
+        limits_unstreaming: 10..,
     }
 }
 

@@ -14,10 +14,12 @@ mod marks;
 mod named;
 mod nodes;
 mod queries;
+mod replay;
 mod service;
 mod session;
 mod share;
 mod subscribe;
+mod subscriptions;
 mod wills;
 mod work;
 
@@ -46,6 +48,7 @@ pub(crate) use self::named::{
     add_named, offer_first, pop_shared, remove_named, renew_queue, restore_queued, set_consuming,
 };
 pub(crate) use self::nodes::{Departure, Member, continue_departures, join, node_down, rejoin, take_sequence};
+pub(crate) use self::replay::{Replays, continue_replays};
 pub use self::service::Service;
 pub(crate) use self::service::{note_poll, note_start, service_of};
 pub use self::session::Session;
@@ -53,6 +56,7 @@ pub(crate) use self::session::{Role, Standing};
 pub use self::share::GroupSummary;
 pub(crate) use self::share::Share;
 pub(crate) use self::subscribe::{expire_share, subscribe, unsubscribe};
+pub use self::subscriptions::Subscriptions;
 pub use self::wills::DueWill;
 pub(crate) use self::wills::{ask_for_will, clear_will, clear_wills_of, publish_will, store_will};
 pub use self::work::{Adoption, FailingMember, LaneStatus, Origin, WorkLanes, lane_of_sender};

@@ -24,7 +24,7 @@ use crate::queue::Backlog;
 use crate::retained::ByRetained;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
-use crate::sessions::{BySessions, Departure, Member, Share};
+use crate::sessions::{BySessions, Departure, Member, Replays, Share};
 use crate::store::{Accounts, ByStore, Counts, Creation, Input, Payer, Payloads, Resource};
 use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::Timers;
@@ -105,6 +105,8 @@ pub(crate) struct Data {
     pub(crate) unfinished_work: Owned<BTreeSet<ShareId>, BySessions>,
     pub(crate) keys: Owned<Keys, ByIdempotency>,
     pub(crate) gaps: Owned<Gaps, ByGaps>,
+    /// The Retained Messages that later entries give to new subscriptions.
+    pub(crate) replays: Owned<Replays, BySessions>,
 }
 
 /// Derived from [`Data`], and rebuilt when a snapshot is decoded.
@@ -173,14 +175,13 @@ impl State {
 
     /// Whether work is left that the next entry continues. The leader then writes one, which may be empty.
     pub fn has_work(&self) -> bool {
-        let Data { departures, streams, reports, .. } = &self.data;
+        let Data { streams, reports, .. } = &self.data;
         let has_losses = !reports.losses.is_empty() && !reports.are_losses_blocked;
         let has_releases = !self.data.purged.is_empty() || self.data.input.has_work() || self.data.has_excess_keys();
         let has_readers = !streams.rounds.is_empty() || !reports.audits.is_empty();
         let has_queue_work =
             self.data.has_dead_letters() || self.is_applying_policies() || self.has_unfinished_work_queue();
-        let has_session_work = !departures.is_empty() || !self.data.sweeps.is_empty();
-        has_session_work || has_readers || has_losses || has_releases || has_queue_work
+        self.data.has_session_work() || has_readers || has_losses || has_releases || has_queue_work
     }
 
     /// A digest that is equal on all replicas that have applied the same entries. `None` under version 1.
@@ -251,6 +252,11 @@ impl Data {
     pub(crate) fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
+    }
+
+    /// Whether later entries will change sessions without a further command.
+    pub(crate) fn has_session_work(&self) -> bool {
+        !self.departures.is_empty() || !self.sweeps.is_empty() || !self.replays.is_empty()
     }
 }
 

@@ -8,6 +8,7 @@ mod lane;
 mod reading;
 mod removal;
 mod stream;
+mod unread;
 
 pub use self::lane::Broadcast;
 pub(crate) use self::lane::{Lane, Reader};

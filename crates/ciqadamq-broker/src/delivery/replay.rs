@@ -1,7 +1,7 @@
 //! The earlier messages that a new subscription is sent: Retained Messages, and those of rmqtt-message-storage.
 //!
 //! The log itself replays its Retained Messages to persistent sessions. A clean session gets them at once if they are
-//! few, and otherwise through a cursor.
+//! few and quickly found, and otherwise through a cursor.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use tracing::warn;
 
 use crate::base::env::Env;
 use crate::base::mailbox::queue::Mark;
-use crate::base::mailbox::retained::Cursor;
+use crate::base::mailbox::retained::{Cursor, VISITS_PER_LOCK};
 use crate::base::message::{MESSAGE_OVERHEAD, Message};
 use crate::delivery::Dispatcher;
 use crate::delivery::cluster::Cluster;
@@ -88,14 +88,15 @@ impl Replay {
         if !self.retention.logs_retained() {
             return false;
         }
-        let mut bytes = session.mailbox.with(|state| state.queue.bytes());
+        let queued_bytes = session.mailbox.with(|state| state.queue.bytes());
         let now = self.dispatcher.now();
-        self.replica.read(|state| {
-            state.retained(&subscription.topic_filter, now).any(|(_, retained)| {
-                bytes += MESSAGE_OVERHEAD + retained.delivery.size as usize;
-                bytes > AT_ONCE_BYTES
+        let mut found_bytes = 0;
+        let step = self.replica.read(|state| {
+            state.search_retained(&subscription.topic_filter, "", VISITS_PER_LOCK, now, |retained| {
+                found_bytes += MESSAGE_OVERHEAD + retained.delivery.size as usize;
             })
-        })
+        });
+        step.resume_after.is_some() || found_bytes > 0 && queued_bytes + found_bytes > AT_ONCE_BYTES
     }
 
     async fn earlier_messages(

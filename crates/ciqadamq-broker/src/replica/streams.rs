@@ -21,7 +21,11 @@ pub(crate) fn digest(notices: Vec<StreamNotice>, state: &State, log: &SessionLog
                 metrics.expired_in_store.inc_by(count);
                 metrics.expired.inc_by(count);
             }
-            StreamNotice::Dropped(count, _) => metrics.count_dropped("queue_full", count),
+            StreamNotice::Dropped(count, DropReason::QueueFull) => metrics.count_dropped("queue_full", count),
+            StreamNotice::Dropped(count, DropReason::Ended) => {
+                metrics.undeliverable.inc_by(count);
+                metrics.count_dropped("session_ended", count);
+            }
             StreamNotice::Ended(count, EndReason::Expired | EndReason::Evicted) => {
                 metrics.count_dropped("session_expired", count);
             }

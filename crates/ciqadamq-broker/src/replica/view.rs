@@ -38,7 +38,7 @@ impl View {
     }
 
     pub(crate) fn of(session: &state::Session) -> Self {
-        Self { subscriptions: session.subscriptions.clone(), ..Self::brief(session) }
+        Self { subscriptions: session.subscriptions.to_vec(), ..Self::brief(session) }
     }
 
     /// Like [`Self::of`], but also counts the broadcasts that wait for the session.

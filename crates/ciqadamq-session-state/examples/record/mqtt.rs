@@ -39,7 +39,7 @@ impl History {
             22..29 => self.disconnect(session.handle()),
             29..44 => self.subscribe(&session),
             44..47 => {
-                let subscription = self.pick_any(session.subscriptions.clone());
+                let subscription = self.pick_any(session.subscriptions.to_vec());
                 subscription.into_iter().for_each(|old| self.request(&session, Request::Unsubscribe(old.key)));
             }
             47..62 => self.acknowledge(&session),

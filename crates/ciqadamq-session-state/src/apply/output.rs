@@ -10,6 +10,10 @@ use crate::{
     OfflineNotices, PayloadId, Process, Session, SessionId, ShareId, StreamNotice,
 };
 
+/// The most dropped messages that one entry reports one by one. A notice takes about a hundred bytes, and one command can
+/// drop any number of messages. The recorded logs hash their notices, so this must stay above what they reach.
+pub(super) const DROP_NOTICES_MAX: usize = 1 << 16;
+
 pub(crate) struct Output {
     /// The process that fires the hooks for the current record.
     pub(crate) origin: Process,
@@ -34,6 +38,20 @@ pub(crate) struct Output {
     pub(crate) dropped: Vec<PayloadId>,
     /// The source and the holder of each message from a group or a queue that has expired in a session.
     pub(crate) expired_shared: Vec<(ShareId, Box<str>)>,
+    /// The remainder of [`DROP_NOTICES_MAX`].
+    pub(crate) drop_notices_left: usize,
+    pub(crate) unreported: Unreported,
+}
+
+/// The dropped messages of the current change that have no notice of their own.
+#[derive(Default)]
+pub(crate) struct Unreported {
+    queue_full: u64,
+    expired: u64,
+    /// Those of a session, whose end reports them with its reason.
+    pub(crate) ended: u64,
+    /// Those that have ended in a group or a named queue.
+    ended_shared: u64,
 }
 
 impl Output {
@@ -88,7 +106,29 @@ impl Output {
                 (None, _) => {}
             }
         }
-        self.tell(Effect::Notice(Notice::Dropped(client_id.map(Box::from), delivery, reason)));
+        if self.drop_notices_left > 0 {
+            self.drop_notices_left -= 1;
+            return self.tell(Effect::Notice(Notice::Dropped(client_id.map(Box::from), delivery, reason)));
+        }
+        match reason {
+            DropReason::QueueFull => self.unreported.queue_full += 1,
+            DropReason::Expired => self.unreported.expired += 1,
+            DropReason::Ended if client_id.is_some() => self.unreported.ended += 1,
+            DropReason::Ended => self.unreported.ended_shared += 1,
+        }
+    }
+
+    /// Reports the numbers of the dropped messages that have no notice of their own.
+    pub(super) fn report_counts(&mut self) {
+        let Unreported { queue_full, expired, ended, ended_shared } = std::mem::take(&mut self.unreported);
+        let counts = [
+            (queue_full, DropReason::QueueFull),
+            (expired, DropReason::Expired),
+            (ended + ended_shared, DropReason::Ended),
+        ];
+        for (count, reason) in counts.into_iter().filter(|(count, _)| *count > 0) {
+            self.notify(StreamNotice::Dropped(count, reason));
+        }
     }
 
     pub(crate) fn trace(&mut self, holder: HolderKind, name: &str, cause: DiscardCause, count: u64) {

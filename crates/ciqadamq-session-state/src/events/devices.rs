@@ -80,7 +80,7 @@ fn subscriptions_of_readers(cx: &Apply<'_>, message: &Message, streams: &[Box<st
     for (filter, readers) in all_readers() {
         let key = crate::SubscriptionKey { filter: filter.clone(), share: None };
         for session in readers.online.iter().chain(&readers.offline).filter_map(|id| cx.data.sessions.get(id)) {
-            let options = session.find(&key).ok().map(|at| session.subscriptions[at].options);
+            let options = session.subscriptions.get(&key);
             let options = options.filter(|options| !options.no_local || publisher != Some(session.id));
             found.extend(options.map(|options| (session.id, options.qos)));
         }

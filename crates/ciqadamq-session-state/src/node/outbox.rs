@@ -196,7 +196,8 @@ impl OutboxGuard<'_> {
         }
         let lanes = self.state.data.streams.unread_lanes(session);
         let unread = next_in(&lanes, session.cursor).map(|broadcast| &broadcast.delivery);
-        session.backlog.items().front().into_iter().chain(unread).map(|delivery| delivery.payload).min()
+        let waiting = session.backlog.items().front().into_iter().chain(unread).map(|delivery| delivery.payload);
+        waiting.chain(self.state.data.replays.barrier(session.id)).min()
     }
 
     /// Quadruples a full window, up to `max`, if the connection has sent all of it.

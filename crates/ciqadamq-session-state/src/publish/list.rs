@@ -38,7 +38,7 @@ impl State {
         let devices =
             ids.filter_map(|id| self.data.sessions.get(id)).filter(|session| session.limited_user().is_some());
         let mut filters =
-            devices.flat_map(|session| &session.subscriptions).map(|subscription| &subscription.key.filter);
+            devices.flat_map(|session| session.subscriptions.iter()).map(|subscription| &subscription.key.filter);
         filters.any(|filter| filter_matches(filter, topic) && !filter_matches(filter, template))
     }
 }
@@ -154,6 +154,6 @@ fn includes_user(data: &Data, matches: &Matches, userid: &str) -> bool {
 }
 
 fn has_subscriber(data: &Data, index: &Index, userid: &str, topic: &str) -> bool {
-    let mut subscriptions = index.sessions_with_userid(data, userid).flat_map(|session| &session.subscriptions);
+    let mut subscriptions = index.sessions_with_userid(data, userid).flat_map(|session| session.subscriptions.iter());
     subscriptions.any(|subscription| filter_matches(&subscription.key.filter, topic))
 }

@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::delivery::Class;
+use super::delivery::{Class, Source};
 use super::packed::{Compact, Packed, Repeats};
 use crate::amqp::Order;
 use crate::collections::{Empty, Sparse, impl_empty};
 use crate::rules::Rules;
-use crate::{Delivery, Millis, Usage};
+use crate::{Delivery, Millis, PayloadId, Usage};
 
 /// The least time between two searches of one backlog for expired messages.
 pub(crate) const SWEEP_INTERVAL: Millis = 1000;
@@ -85,22 +85,24 @@ impl Backlog {
         if !is_too_much(load) {
             return Vec::new();
         }
-        let mut counts = [0_usize; 3];
-        for class in CLASSES {
-            for queued in self.items().iter().filter(|queued| queued.class() == class) {
-                if !is_too_much(load) {
-                    break;
-                }
-                load -= Usage::of(queued.size);
-                counts[class as usize] += 1;
+        let mut positions = Vec::new();
+        for (at, size) in CLASSES.into_iter().flat_map(|class| self.items().sizes_of(class)) {
+            load -= Usage::of(size);
+            positions.push(at);
+            if !is_too_much(load) {
+                break;
             }
         }
-        self.extract(|queued| {
-            let left = &mut counts[queued.class() as usize];
-            let is_dropped = *left > 0;
-            *left -= usize::from(is_dropped);
-            is_dropped
-        })
+        positions.sort_unstable();
+        if positions.len() > self.items().len() / MESSAGES_PER_REPACK {
+            let mut positions = positions.into_iter().peekable();
+            let mut all = 0..;
+            return self.extract(|_| all.next().is_some_and(|at| positions.next_if_eq(&at).is_some()));
+        }
+        // Each removal moves the later messages forward.
+        let dropped = (0..).zip(positions).filter_map(|(earlier, at)| self.remove(at - earlier)).collect();
+        self.renew_deadline();
+        dropped
     }
 
     /// Inserts a message regardless of the limit.
@@ -110,6 +112,16 @@ impl Backlog {
         waiting.bytes += u64::from(delivery.size);
         waiting.sweep_at = Some(sweep_at);
         waiting.items.insert(at, delivery);
+    }
+
+    /// Like [`Self::insert`], for messages that follow each other. The cost hardly depends on the position.
+    pub(crate) fn insert_all(&mut self, at: usize, deliveries: Vec<Delivery>) {
+        let Some(earliest_expiry) = deliveries.iter().map(|delivery| delivery.expires_at).min() else { return };
+        let sweep_at = self.deadline().min(earliest_expiry);
+        let waiting = &mut *self.0;
+        waiting.bytes += deliveries.iter().map(|delivery| u64::from(delivery.size)).sum::<u64>();
+        waiting.sweep_at = Some(sweep_at);
+        waiting.items.insert_all(at, deliveries);
     }
 
     /// Inserts a message at its place in the order, regardless of the limit.
@@ -174,6 +186,39 @@ impl Backlog {
             if condition(&delivery) { removed.push(delivery) } else { self.insert(self.items().len(), delivery) }
         }
         removed
+    }
+
+    /// Like [`Self::extract`], for the messages from some groups or queues. A backlog without any such is not unpacked.
+    pub(crate) fn extract_shared(&mut self, condition: impl Fn(Source) -> bool) -> Vec<Delivery> {
+        if self.items().sums().shared > 0 {
+            return self.extract(|delivery| delivery.source().is_some_and(&condition));
+        }
+        self.renew_deadline();
+        Vec::new()
+    }
+
+    /// Removes an end of the backlog that has all messages that are newer than `payload`.
+    pub(crate) fn split_off_newer(&mut self, payload: PayloadId) -> Vec<Delivery> {
+        // The order of a message from a group or a queue may differ from its age.
+        let is_ordered_by_age = self.items().sums().shared == 0;
+        let at = if is_ordered_by_age { self.position_behind(payload) } else { 0 };
+        let Some(waiting) = self.0.allocated().filter(|_| at > 0) else { return self.truncate(0) };
+        let newer = waiting.items.split_off(at);
+        waiting.bytes -= newer.iter().map(|delivery| u64::from(delivery.size)).sum::<u64>();
+        self.renew_deadline();
+        newer
+    }
+
+    /// The position of the first message that is newer than `payload`, or the end.
+    pub(crate) fn position_behind(&self, payload: PayloadId) -> usize {
+        self.items().position_behind(Order::new(0, (payload, u32::MAX)))
+    }
+
+    /// Sets the deadline as [`Self::extract`] does. It is part of the state, so a shortcut must not leave another one.
+    fn renew_deadline(&mut self) {
+        if let Some(waiting) = self.0.allocated() {
+            waiting.sweep_at = waiting.items.earliest_expiry();
+        }
     }
 
     /// Gives each message a new expiry for its present one.

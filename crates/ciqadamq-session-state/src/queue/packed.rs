@@ -100,6 +100,14 @@ impl Packed {
         self.find_class(class).map(|(at, _)| at)
     }
 
+    /// The positions and the sizes of the messages of a class. The search reads only the chunks that have had one.
+    pub(crate) fn sizes_of(&self, class: Class) -> impl Iterator<Item = (usize, u32)> + use<'_> {
+        let front = self.front.iter().map(|front| (0, Numbers::of(front)));
+        let rest = self.rest.numbers_in(move |chunk| chunk.may_have(class)).map(|(at, numbers)| (at + 1, numbers));
+        let all = front.chain(rest).filter(move |(_, numbers)| numbers.class() == class);
+        all.take(self.by_class[class as usize] as usize).map(|(at, numbers)| (at, numbers.size()))
+    }
+
     /// The payload of the first message of [`Class::Fanout`]. This needs no search.
     pub(crate) fn first_fanout(&self) -> Option<PayloadId> {
         (self.by_class[Class::Fanout as usize] > 0).then_some(self.first_fanout)
@@ -145,6 +153,29 @@ impl Packed {
         }
     }
 
+    /// Inserts messages that follow each other, and unpacks only one chunk for all of them.
+    pub(crate) fn insert_all(&mut self, at: usize, deliveries: Vec<Delivery>) {
+        if at >= self.len() {
+            return deliveries.into_iter().for_each(|delivery| self.insert(usize::MAX, delivery));
+        }
+        let [mut before, behind] = self.neighbours(at);
+        for delivery in &deliveries {
+            self.change_sums(Sums::of(delivery, [before, behind]), Sums::of_neighbours([before, behind]));
+            self.by_class[delivery.class() as usize] += 1;
+            self.newest = self.newest.max(delivery.order());
+            before = Some(Numbers::of(delivery));
+        }
+        match at.checked_sub(1) {
+            Some(at) => self.rest.insert_all(at, deliveries),
+            None => {
+                let mut all = deliveries.into_iter().chain(self.front.take());
+                self.front = all.next();
+                self.rest.insert_all(0, all);
+            }
+        }
+        self.find_first_fanout();
+    }
+
     pub(crate) fn remove(&mut self, at: usize) -> Option<Delivery> {
         let removed = match at.checked_sub(1) {
             None => std::mem::replace(&mut self.front, self.rest.pop())?,
@@ -155,6 +186,18 @@ impl Packed {
         }
         self.uncount(&removed);
         Some(removed)
+    }
+
+    /// Removes the messages from a position on, which must not be the first.
+    pub(crate) fn split_off(&mut self, at: usize) -> Vec<Delivery> {
+        let removed = self.rest.split_off(at - 1);
+        let mut before = self.last();
+        for delivery in &removed {
+            self.subtract(delivery, [before, None]);
+            self.by_class[delivery.class() as usize] -= 1;
+            before = Some(Numbers::of(delivery));
+        }
+        removed
     }
 
     /// The message with this order. Like [`Self::take`], it needs sorted messages, and does not pass those before it.

@@ -59,6 +59,8 @@ pub enum Feature {
     EpochRenewal,
     /// A [`crate::Publication`] can restrict its events, and a frame between nodes can be for connected subscribers only.
     Purposes,
+    /// An entry spends only its work budget on the Retained Messages of new subscriptions.
+    BudgetedReplays,
 }
 
 impl Feature {
@@ -79,6 +81,7 @@ impl Feature {
             Self::DeclaredGroups | Self::ExpiryBySource => 7,
             Self::WorkQueues | Self::IdempotencyKeys | Self::SessionEpochs => 8,
             Self::LaneChanges | Self::EpochRenewal | Self::Purposes => 9,
+            Self::BudgetedReplays => 10,
         }
     }
 

@@ -174,7 +174,8 @@ fn evict(cx: &mut Apply<'_>, counted: Vec<SessionId>, max: usize) -> Result<(), 
         let shared: usize =
             shares.filter(|share| share.members.len() <= excess).map(|share| share.backlog.items().len()).sum();
         let is_empty = session.queued() + session.in_flight().len() + session.inbound.len() + shared == 0
-            && cx.data.streams.unread_lanes(session).is_empty();
+            && cx.data.streams.unread_lanes(session).is_empty()
+            && cx.data.replays.barrier(id).is_none();
         let is_live = session.expires_at() > cx.now;
         (is_empty || !is_live).then_some((is_live, session.since, id))
     };

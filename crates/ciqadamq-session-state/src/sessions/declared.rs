@@ -73,7 +73,7 @@ pub(super) fn leave_declared(cx: &mut Apply<'_>, id: SessionId) {
 /// Returns the messages that wait in the queue of a member that leaves a declared group.
 pub(super) fn return_waiting(cx: &mut Apply<'_>, id: SessionId, group: ShareId) {
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
-    let waiting = session.backlog.extract(|delivery| delivery.source().is_some_and(|source| source.share == group));
+    let waiting = session.backlog.extract_shared(|source| source.share == group);
     if !waiting.is_empty() {
         // Messages that bypass the log may wait behind these.
         cx.out.wake(session);

@@ -1,13 +1,15 @@
 //! Moves messages between backlogs and windows.
 //!
 //! After every record, a session with room in its window has an empty backlog. So have all its groups, unless its
-//! Receive Maximum holds them back. The exception is a session that waits for its turn to read a stream.
+//! Receive Maximum holds them back. The exception is a session that waits for its turn to read a stream, or for Retained
+//! Messages that must go first.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::num::NonZeroU16;
 
 use super::groups::give_back;
+use super::replay::Replays;
 use super::share::Share;
 use super::work;
 use crate::apply::{Apply, Output};
@@ -24,7 +26,7 @@ pub(crate) fn enqueue(cx: &mut Apply<'_>, id: SessionId, delivery: Delivery, roo
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
     cx.index.payloads.hold(delivery.payload, delivery.size);
     let has_room = session.has_room();
-    if has_room && !is_behind(&cx.data.streams, session) {
+    if has_room && !is_behind(&cx.data.streams, &cx.data.replays, session) {
         return cx.out.offer(session, delivery, cx.now);
     }
     if session.link.is_none() {
@@ -145,6 +147,7 @@ pub(crate) fn refill(cx: &mut Apply<'_>, id: SessionId) {
     let groups = session.shares.iter().take_while(|_| session.has_room_for_shared());
     let mut fronts: BinaryHeap<_> = groups.filter_map(|id| front_of(*id, cx.data.shares.get(id)?)).collect();
     let reading_work = reading_work(cx.data.rules, session);
+    let barrier = cx.data.replays.barrier(id);
     while session.has_room() && !is_postponed {
         let shared = fronts.peek().filter(|_| session.has_room_for_shared());
         let shared = shared.map(|Reverse((payload, id))| (*payload, Next::Share(*id))).into_iter();
@@ -152,6 +155,7 @@ pub(crate) fn refill(cx: &mut Apply<'_>, id: SessionId) {
         let broadcast = next_in(&lanes, session.cursor);
         let unread = broadcast.map(|broadcast| (broadcast.delivery.payload, Next::Stream));
         match (shared.chain(own).chain(unread).min(), broadcast) {
+            (Some((payload, _)), _) if barrier.is_some_and(|barrier| payload > barrier) => break,
             (Some((_, Next::Own)), _) => {
                 let Some(delivery) = session.backlog.pop() else { break };
                 cx.out.offer(session, delivery, cx.now);
@@ -214,7 +218,8 @@ pub(crate) fn take_unread(cx: &mut Apply<'_>, id: SessionId, unread: Vec<Deliver
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
     let before = session.backlog.load();
     unread.iter().for_each(|copy| cx.index.payloads.hold(copy.payload, copy.size));
-    for delivery in interleave(session.backlog.truncate(0), unread) {
+    let oldest_unread = unread.first().map_or(PayloadId(u64::MAX), |first| first.payload);
+    for delivery in interleave(session.backlog.split_off_newer(oldest_unread), unread) {
         session.backlog.insert(session.queued(), delivery);
     }
     // Each lane has had a length limit of its own, so their sum gets the limit of an online queue.
@@ -251,8 +256,8 @@ pub(crate) fn reading_work(rules: Rules, session: &Session) -> usize {
 }
 
 /// Whether older messages must enter the session's window first.
-pub(super) fn is_behind(streams: &Streams, session: &Session) -> bool {
-    !streams.unread_lanes(session).is_empty()
+pub(super) fn is_behind(streams: &Streams, replays: &Replays, session: &Session) -> bool {
+    replays.barrier(session.id).is_some() || !streams.unread_lanes(session).is_empty()
 }
 
 impl Output {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::delivery::refill;
 use super::groups::holds_up_to;
 use super::lifecycle::{check_deadlines, close};
+use super::replay::cancel_replays;
 use super::share::Share;
 use super::work;
 use crate::apply::Apply;
@@ -86,6 +87,7 @@ pub(crate) fn purge_share(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause) 
 /// Discards a session's waiting messages, and returns their number. An offline session also loses its unacknowledged
 /// QoS 1 messages. A QoS 2 exchange stays, because it must be completed.
 pub(crate) fn purge(cx: &mut Apply<'_>, id: SessionId) -> usize {
+    let was_replaying = cancel_replays(cx, id);
     streams::unstream(cx, id, &Room::Unlimited);
     // A purged message causes no push event.
     events::leave_watches(cx, id);
@@ -102,6 +104,10 @@ pub(crate) fn purge(cx: &mut Apply<'_>, id: SessionId) -> usize {
         gaps::note(cx, id);
     }
     trace_session(cx, id, DiscardCause::Purged, purged.len() as u64);
+    if was_replaying {
+        // The session's groups may have messages that have waited for the replay.
+        refill(cx, id);
+    }
     purged.len()
 }
 

@@ -120,7 +120,7 @@ fn dispatch_in_turn(cx: &mut Apply<'_>, id: ShareId) -> bool {
     }
     let is_ready = |session: &Session| match &*share.queue {
         Some(queue) => queue.has_credit(session.id) && may_consume(cx, session),
-        None => session.has_room_for_shared() && !is_behind(&cx.data.streams, session),
+        None => session.has_room_for_shared() && !is_behind(&cx.data.streams, &cx.data.replays, session),
     };
     let last = share.last_served;
     let mut members = share.online.range((Excluded(last), Unbounded)).chain(share.online.range(..=last));
@@ -206,14 +206,13 @@ pub(super) fn take_back(cx: &mut Apply<'_>, id: SessionId, link: &Link, unsent: 
         slot.delivery.source().is_some_and(takes_back) && (slot.delivery.qos == QoS::AtLeastOnce || is_unsent(slot))
     });
     let mut shared: Vec<_> = shared.into_iter().map(|slot| (!is_unsent(&slot), slot.delivery)).collect();
-    let waiting = session.backlog.extract(|delivery| delivery.source().is_some_and(takes_back));
+    let waiting = session.backlog.extract_shared(takes_back);
     shared.extend(waiting.into_iter().map(|delivery| (false, delivery)));
     if !shared.is_empty() {
         cx.out.tell(Effect::Notice(Notice::Returned(shared.len())));
     }
-    for slot in session.window.extract(|slot| slot.position >= unsent).into_iter().rev() {
-        session.backlog.insert(0, slot.delivery);
-    }
+    let unsent_slots = session.window.extract(|slot| slot.position >= unsent);
+    session.backlog.insert_all(0, unsent_slots.into_iter().map(|slot| slot.delivery).collect());
     let sent_once = session.window.extract(|slot| slot.delivery.qos == QoS::AtMostOnce);
     cx.out.unused.extend(sent_once.iter().map(|slot| slot.delivery.payload));
     for (was_sent, delivery) in shared.into_iter().rev() {

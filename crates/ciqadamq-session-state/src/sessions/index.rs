@@ -79,7 +79,7 @@ fn index_session(index: &mut Index, session: &Session) {
     list_session(index, session);
     index.accounts.add_subscriptions(session.limited_user(), session.subscription_bytes());
     index.timers.set(Timer::Session(session.id), session.deadline());
-    for Subscription { key, options } in &session.subscriptions {
+    for Subscription { key, options } in session.subscriptions.iter() {
         if key.share.is_some() {
             index.routes.add_member(&key.filter, session.is_persistent);
         } else if !streams::index_reader(index, session, &key.filter) {

@@ -7,6 +7,7 @@ use super::discards::trace_session;
 use super::ended::report_session;
 use super::groups::take_back;
 use super::index::unlist_session;
+use super::replay::cancel_replays;
 use super::service::service_clock;
 use super::subscribe::unsubscribe;
 use super::wills::{clear_wills_of, make_will_due};
@@ -15,8 +16,8 @@ use crate::events::Visit;
 use crate::timers::Timer;
 use crate::types::after;
 use crate::{
-    CloseReason, Detach, DiscardCause, DropReason, Effect, EndReason, Epoch, Leave, LossReason, Millis, Notice, QoS,
-    Session, SessionId, StreamNotice, amqp, delayed, events, gaps, retained, streams,
+    CloseReason, Detach, DiscardCause, DropReason, Effect, EndReason, Epoch, HolderKind, Leave, LossReason, Millis,
+    Notice, QoS, Session, SessionId, StreamNotice, amqp, delayed, events, gaps, retained, store, streams,
 };
 
 /// How long a user stays online for a login that is taking over their last connection.
@@ -127,6 +128,7 @@ pub(crate) fn end(cx: &mut Apply<'_>, id: SessionId, reason: EndReason, publish_
         EndReason::Revoked | EndReason::Deleted => drop(events::leave_watches(cx, id)),
         _ => {}
     }
+    cancel_replays(cx, id);
     let unread = streams::skip_unread(cx, id);
     if unread > 0 {
         cx.out.notify(StreamNotice::Ended(unread, reason));
@@ -145,8 +147,19 @@ pub(crate) fn end(cx: &mut Apply<'_>, id: SessionId, reason: EndReason, publish_
     let Session { client_id, owner, details, will, mut window, mut backlog, .. } = session;
     cx.out.unused.extend(will.map(|will| will.payload));
     cx.out.unused.extend(window.extract(|slot| slot.is_received).iter().map(|slot| slot.delivery.payload));
-    let left = window.extract(|_| true).into_iter().map(|slot| slot.delivery).chain(backlog.truncate(0));
-    cx.out.discard(Some(&client_id), left, DropReason::Ended);
+    cx.out.discard(Some(&client_id), window.extract(|_| true).into_iter().map(|slot| slot.delivery), DropReason::Ended);
+    let waiting = backlog.items().len();
+    if cx.data.rules.budgets_ended_backlogs && waiting > cx.out.drop_notices_left {
+        cx.out.unreported.ended += waiting as u64;
+        cx.out.trace(HolderKind::Session, &client_id, DiscardCause::Ended, waiting as u64);
+        store::release_later(cx, backlog);
+    } else {
+        cx.out.discard(Some(&client_id), std::iter::from_fn(|| backlog.pop()), DropReason::Ended);
+    }
+    let unreported = std::mem::take(&mut cx.out.unreported.ended);
+    if unreported > 0 {
+        cx.out.notify(StreamNotice::Ended(unreported, reason));
+    }
     cx.out.tell(Effect::Notice(Notice::Ended { client_id, owner, details, reason }));
 }
 

@@ -14,7 +14,7 @@ use crate::streams::Reader;
 use crate::types::after;
 use crate::{
     Blob, Broadcast, ConnectionId, Delivery, Epoch, Handle, Millis, Owner, PayloadId, Process, QoS, Recipient,
-    SessionId, SessionIdentity, ShareId, Subscription, SubscriptionKey, Totals,
+    SessionId, SessionIdentity, ShareId, Subscription, Subscriptions, Totals,
 };
 
 /// The holder of a Client Identifier.
@@ -41,7 +41,7 @@ pub struct Session {
     /// When it last went online or offline.
     pub since: Millis,
     /// Sorted by key.
-    pub subscriptions: Vec<Subscription>,
+    pub subscriptions: Subscriptions,
     pub(crate) link: Option<Box<Link>>,
     pub(crate) will: Option<Box<StoredWill>>,
     pub(crate) backlog: Backlog,
@@ -163,8 +163,18 @@ impl Session {
 
     /// Its copies of a message, by its unshared subscriptions. The publisher is a Client Identifier.
     pub fn recipients(&self, topic: &str, publisher: &str) -> Vec<Recipient> {
+        self.recipients_among(self.subscriptions.iter(), topic, publisher)
+    }
+
+    /// Like [`Self::recipients`], by some of its subscriptions.
+    pub(crate) fn recipients_among<'a>(
+        &self,
+        subscriptions: impl Iterator<Item = &'a Subscription>,
+        topic: &str,
+        publisher: &str,
+    ) -> Vec<Recipient> {
         let is_own = *self.client_id == *publisher;
-        let matching = self.subscriptions.iter().filter(|Subscription { key, options }| {
+        let matching = subscriptions.filter(|Subscription { key, options }| {
             key.share.is_none() && !(options.no_local && is_own) && filter_matches(&key.filter, topic)
         });
         merge(matching.map(|subscription| (self.id, &subscription.options)).collect())
@@ -238,10 +248,6 @@ impl Session {
 
     pub(crate) fn subscriber(&self) -> Subscriber {
         if self.is_persistent { Subscriber::Persistent(self.id) } else { Subscriber::Clean(self.id) }
-    }
-
-    pub(crate) fn find(&self, key: &SubscriptionKey) -> Result<usize, usize> {
-        self.subscriptions.binary_search_by(|subscription| subscription.key.cmp(key))
     }
 
     fn offline_for(&self, secs: u32) -> Millis {

@@ -1,29 +1,33 @@
-//! Subscriptions: subscriber limits, group membership and the replay of Retained Messages.
+//! Subscriptions: subscriber limits and group membership.
 
 use ciqadamq_core::is_valid_filter;
 
 use super::declared::{may_join, return_waiting};
-use super::delivery::enqueue;
 use super::discards::{discard_shared, purge_share};
 use super::ended::{forget_filter, remember_group};
 use super::index::{list_group, unlist_group};
+use super::replay::replay;
 use super::service::service_clock;
 use super::session::Role;
 use super::share::Share;
 use super::work;
 use crate::apply::{Apply, Outcome};
-use crate::store::{Demand, Quota, Room};
+use crate::store::Quota;
 use crate::types::after;
 use crate::{
-    Delivery, DiscardCause, DropReason, LossReason, Millis, Recipient, Refusal, Reply, RetainHandling, Session,
-    SessionId, ShareId, State, Subscription, SubscriptionKey, retained, store, streams,
+    DiscardCause, Millis, Refusal, Reply, RetainHandling, Session, SessionId, ShareId, State, Subscription,
+    SubscriptionKey, store, streams,
 };
 
+/// The most Retained Messages that are visited to find out whether a subscription is redundant.
+const REDUNDANCY_VISITS_MAX: usize = 1024;
 /// How long an undeclared group without members keeps its messages. This covers a worker that reconnects with a clean session.
 pub(super) const MEMBER_WAIT_SECS: u32 = 2;
 
 impl State {
     /// Whether [`crate::Request::Subscribe`] would change nothing and queue no Retained Message at the log time `now`.
+    ///
+    /// The answer is `false` if only a long search could tell.
     pub fn is_redundant_subscription(&self, session: &Session, subscription: &Subscription, now: Millis) -> bool {
         let Subscription { key, options } = subscription;
         if !has_subscription(session, subscription) {
@@ -34,8 +38,12 @@ impl State {
             return self.ended_groups().iter().all(|ended| ended.filter != key.filter);
         }
         let wants_retained = session.is_persistent && options.retain_handling == RetainHandling::Always;
-        let is_retained_due = wants_retained && self.retained(&key.filter, now).next().is_some();
-        !is_retained_due && !streams::lacks_stream(&self.data, &self.index, &key.filter)
+        let may_have_retained = || {
+            let mut has_match = false;
+            let step = self.search_retained(&key.filter, "", REDUNDANCY_VISITS_MAX, now, |_| has_match = true);
+            has_match || step.resume_after.is_some()
+        };
+        !(wants_retained && may_have_retained() || streams::lacks_stream(&self.data, &self.index, &key.filter))
     }
 }
 
@@ -48,7 +56,7 @@ pub(crate) fn subscribe(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscr
     if !may_join(cx, id, key) {
         return Err(Refusal::MayNotJoin);
     }
-    let existed = cx.data.sessions.get(&id).is_some_and(|session| session.find(key).is_ok());
+    let existed = cx.data.sessions.get(&id).is_some_and(|session| session.subscriptions.get(key).is_some());
     if !existed && options.limit.is_some_and(|limit| cx.index.has_subscribers(cx.data, &key.filter, limit as usize)) {
         return Err(Refusal::TooManySubscribers);
     }
@@ -74,16 +82,8 @@ pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: 
     }
     let share_id = key.share.is_some().then(|| find_or_create_group(cx, key));
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
-    match session.find(key) {
-        Ok(at) => session.subscriptions[at].options = *options,
-        Err(at) => {
-            if session.subscriptions.len() < 8 {
-                // Most sessions have few subscriptions, and doubling would waste memory.
-                session.subscriptions.reserve_exact(1);
-            }
-            session.subscriptions.insert(at, subscription.clone());
-            cx.index.accounts.add_subscriptions(session.limited_user(), key.memory_bytes());
-        }
+    if session.subscriptions.insert(subscription) {
+        cx.index.accounts.add_subscriptions(session.limited_user(), key.memory_bytes());
     }
     let Some(share_id) = share_id else {
         let subscriber = session.subscriber();
@@ -107,7 +107,7 @@ pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: 
 
 /// Whether the session has this subscription with the same options.
 fn has_subscription(session: &Session, Subscription { key, options }: &Subscription) -> bool {
-    session.find(key).is_ok_and(|at| session.subscriptions[at].options == *options)
+    session.subscriptions.get(key) == Some(options)
 }
 
 pub(super) fn find_or_create_group(cx: &mut Apply<'_>, key: &SubscriptionKey) -> ShareId {
@@ -138,13 +138,15 @@ pub(super) fn remove_group(cx: &mut Apply<'_>, id: ShareId) -> usize {
 /// Returns whether the subscription existed. Messages that the session already has stay with it, except those of a
 /// declared group that it has not begun to send.
 pub(crate) fn unsubscribe(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionKey) -> bool {
-    if key.share.is_none() && cx.data.sessions.get(&id).is_some_and(|session| session.find(key).is_ok()) {
+    if key.share.is_none() && cx.data.sessions.get(&id).is_some_and(|session| session.subscriptions.get(key).is_some())
+    {
         streams::unstream(cx, id, &store::room(cx, Quota::Stored));
     }
     let clock = service_clock(cx);
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return false };
-    let Ok(at) = session.find(key) else { return false };
-    session.subscriptions.remove(at);
+    if !session.subscriptions.remove(key) {
+        return false;
+    }
     cx.index.accounts.remove_subscriptions(session.limited_user(), key.memory_bytes());
     if let Some(&share_id) = cx.index.shares.get(key)
         && let Some(share) = cx.data.shares.edit().get_mut(&share_id)
@@ -210,32 +212,4 @@ fn expire_long_group(cx: &mut Apply<'_>, id: ShareId) {
     let cause = if has_ended { share.end_cause() } else { share.expiry_cause() };
     cx.spend(removed.len());
     discard_shared(cx, id, removed, cause);
-}
-
-/// Queues all matching Retained Messages, or none if the queue is already full or the store has no room for them.
-fn replay(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscription) {
-    if cx.data.sessions.get(&id).is_none_or(|session| !session.is_persistent) {
-        return;
-    }
-    let recipient = Recipient { retain_as_published: true, ..Recipient::new(id, &subscription.options) };
-    let visited = retained::visits_after(&cx.data.retained, &subscription.key.filter, "");
-    let copies = visited.filter_map(|(_, retained)| retained).map(|retained| Delivery {
-        expires_at: retained.delivery.expires_at.min(after(cx.now, retained.queue_expiry_secs)),
-        ..retained.delivery.copy_for(&recipient)
-    });
-    let copies: Vec<_> = copies.filter(|copy| copy.expires_at > cx.now).collect();
-    if !copies.is_empty() {
-        // The copies have old identifiers, and would overtake the unread messages.
-        streams::unstream(cx, id, &store::room(cx, Quota::Stored));
-    }
-    let demand = Demand::of_copies(copies.len(), Quota::Stored);
-    let fits = !cx.data.rules.limits_retained_replay || store::fits(cx, &demand, demand.reserve_tenths());
-    let Some(session) = cx.data.sessions.get(&id) else { return };
-    if fits && !store::room(cx, Quota::Stored).is_full(session.backlog.load(), session.kind()) {
-        return copies.into_iter().for_each(|copy| enqueue(cx, id, copy, &Room::Unlimited));
-    }
-    let loss = if fits { LossReason::QueueFull } else { LossReason::StoreFull };
-    for copy in copies {
-        cx.out.report_dropped(Some(&session.client_id), copy, DropReason::QueueFull, Some(loss));
-    }
 }

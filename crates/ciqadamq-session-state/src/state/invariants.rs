@@ -54,6 +54,9 @@ impl State {
         self.check_accounts()?;
         self.check_policies()?;
         self.check_declared_groups()?;
+        if !self.data.replays.is_consistent(|id| self.data.sessions.contains_key(id)) {
+            return Err(Violation::Miscounted("the replays of Retained Messages".into()));
+        }
         self.data.shares.iter().try_for_each(|(id, group)| self.check_work_queue(*id, group))?;
         self.sessions().try_for_each(|session| check_session(session, limits))?;
         self.data.shares.values().try_for_each(|share| check_share(share, limits, self.data.rules))?;

@@ -165,7 +165,7 @@ impl Share {
 
 impl Index {
     pub(crate) fn charged(&self, data: &Data) -> Usage {
-        let copies = if data.rules.charges_copies { self.payloads.copies() } else { 0 };
+        let copies = if data.rules.charges_copies { self.payloads.copies() + data.replays.reserved() } else { 0 };
         Usage { bytes: self.payloads.usage().bytes + copies * COPY_BYTES, ..self.payloads.usage() }
     }
 }

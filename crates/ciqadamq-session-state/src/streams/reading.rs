@@ -142,12 +142,13 @@ pub(crate) fn unstream(cx: &mut Apply<'_>, id: SessionId, room: &Room) {
     let lanes = streams.unread_lanes(session);
     let has_unread = !lanes.is_empty();
     let beyond_limit = |lane: &&Lane| lane.after(session.cursor).len().saturating_sub(len_max);
-    let skipped: usize = lanes.iter().map(beyond_limit).sum();
+    let unread = streams.unread(session, len_max, cx.data.rules);
+    let skipped = lanes.iter().map(beyond_limit).sum::<usize>() + unread.skipped;
     let has_skipped =
         |filter: &str| streams.by_filter.get(filter).is_some_and(|stream| beyond_limit(&&stream.lanes[1]) > 0);
-    let has_lost = skipped > 0 && session.acknowledged_filters().any(has_skipped);
+    let has_lost = unread.has_skipped_acknowledged || skipped > 0 && session.acknowledged_filters().any(has_skipped);
     if has_unread {
-        sessions::take_unread(cx, id, streams.unread(session, len_max), room);
+        sessions::take_unread(cx, id, unread.copies, room);
     }
     if skipped > 0 {
         cx.out.notify(StreamNotice::Dropped(skipped as u64, DropReason::QueueFull));

@@ -1,6 +1,6 @@
 //! A stream, its readers, and the queries on them.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use serde::{Deserialize, Serialize};
@@ -13,16 +13,21 @@ use crate::store::Holding;
 use crate::timers::Timer;
 use crate::{
     Broadcast, Delivery, DropReason, EndReason, LossReason, Millis, Options, PayloadId, QoS, Session, SessionId, State,
+    SubscriptionKey,
 };
+
+/// Looking for a stream among a session's subscriptions takes as long as looking up this many of them among the streams.
+const SUBSCRIPTIONS_PER_STREAM: usize = 8;
 
 /// A report of something that has happened to many messages or sessions at once, for hooks, metrics and the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StreamNotice {
     /// A message has entered the streams of these filters.
     Queued(Vec<Box<str>>, Delivery),
-    /// This many unread copies were dropped.
+    /// This many copies were dropped without a [`crate::Notice::Dropped`]: unread messages of a stream, a long replay of
+    /// Retained Messages, or the surplus of an entry that drops very many.
     Dropped(u64, DropReason),
-    /// A session has ended with this many unread copies.
+    /// A session has ended with this many such copies.
     Ended(u64, EndReason),
     /// From version 5 on: a queue of any kind has discarded messages. The other notices report them too.
     Discarded(crate::Discard),
@@ -128,6 +133,11 @@ impl Streams {
         if self.by_filter.is_empty() || !session.is_persistent {
             return Vec::new();
         }
+        if self.by_filter.len() * SUBSCRIPTIONS_PER_STREAM < session.subscriptions.len() {
+            let key = |filter: &str| SubscriptionKey { filter: filter.into(), share: None };
+            let all = self.by_filter.iter().map(|(filter, stream)| (&**filter, stream));
+            return all.filter(|(filter, _)| session.subscriptions.get(&key(filter)).is_some()).collect();
+        }
         let unshared = session.subscriptions.iter().filter(|subscription| subscription.key.share.is_none());
         let streams = unshared.filter_map(|subscription| self.by_filter.get_entry(&*subscription.key.filter));
         streams.map(|(filter, stream)| (&**filter, stream)).collect()
@@ -140,14 +150,6 @@ impl Streams {
         }
         let lanes = self.of(session).into_iter().flat_map(|(_, stream)| &stream.lanes);
         lanes.filter(|lane| lane.after(session.cursor).len() > 0).collect()
-    }
-
-    /// A session's copies of the newest `len_max` unread messages of each lane, oldest first.
-    pub(crate) fn unread(&self, session: &Session, len_max: usize) -> Vec<Delivery> {
-        let newest =
-            self.unread_lanes(session).into_iter().flat_map(|lane| lane.after(session.cursor).rev().take(len_max));
-        let unique: BTreeMap<_, _> = newest.map(|broadcast| (broadcast.delivery.payload, broadcast)).collect();
-        unique.into_values().flat_map(|broadcast| session.copies_of(broadcast)).collect()
     }
 
     pub(super) fn request_round(&mut self, filter: &str) {
@@ -178,8 +180,8 @@ pub(crate) fn interleave(backlog: impl IntoIterator<Item = Delivery>, unread: Ve
 impl State {
     /// The messages that wait behind a session's window, in the order of delivery.
     pub fn waiting(&self, session: &Session) -> Vec<Delivery> {
-        let unread = self.data.streams.unread(session, session.stream_limit(self.data.queue_messages));
-        interleave(session.backlog.items().iter(), unread)
+        let unread = self.data.streams.unread(session, session.stream_limit(self.data.queue_messages), self.data.rules);
+        interleave(session.backlog.items().iter(), unread.copies)
     }
 
     /// The number of [`Self::waiting`] messages, at a cost that does not depend on it. A message counts once for each

@@ -265,8 +265,7 @@ impl State {
         // This state is a copy, so nobody acts on its effects.
         drop(self.apply(self.applied() + 1, &entry));
         entry.records.clear();
-        let has_session_work = |data: &Data| !data.departures.is_empty() || !data.sweeps.is_empty();
-        while has_session_work(&self.data) || !self.data.streams.rounds.is_empty() || self.data.has_dead_letters() {
+        while self.data.has_session_work() || !self.data.streams.rounds.is_empty() || self.data.has_dead_letters() {
             drop(self.apply(self.applied() + 1, &entry));
         }
     }
@@ -457,7 +456,7 @@ fn save(session: Session) -> SavedSession {
         expiry_secs: session.expiry_secs,
         created_at: session.created_at,
         since: session.since,
-        subscriptions: session.subscriptions,
+        subscriptions: session.subscriptions.to_vec(),
         in_flight: slots.map(|slot| (slot.packet_id(), slot.is_received, slot.delivery.clone())).collect(),
         queue: session.backlog.items().iter().collect(),
         inbound: session.inbound.into_inner(),

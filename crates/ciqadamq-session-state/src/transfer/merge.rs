@@ -41,7 +41,7 @@ fn addressed_copy<'a>(cx: &'a mut Apply<'_>, letter: &Letter, to: &Addressee) ->
     if !cx.data.migration.copies.contains_key(&key) {
         // The session has left the target, or has ended.
         let holder = sessions::holder(cx, &to.client_id).filter(|holder| holder.created_at <= letter.published_at)?;
-        let copy = SessionCopy::new(&holder.owner, holder.created_at, &holder.subscriptions);
+        let copy = SessionCopy::new(&holder.owner, holder.created_at, &holder.subscriptions.to_vec());
         cx.data.migration.edit().copies.insert(key.clone(), copy);
     }
     cx.data.migration.edit().copies.get_mut(&key).filter(|copy| {

@@ -51,7 +51,7 @@ impl Parts {
             session.derive_user_key();
             session.window.count_shared();
             let subscriptions = std::mem::take(&mut session.subscriptions);
-            for subscription in &subscriptions {
+            for subscription in subscriptions.iter() {
                 if subscription.key.share.is_some() {
                     match groups.get(&subscription.key).and_then(|id| Some((*id, shares.get_mut(id)?))) {
                         Some((id, share)) => share.add(id, session, subscription.options),

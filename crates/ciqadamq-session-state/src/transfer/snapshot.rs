@@ -69,6 +69,9 @@ impl Serialize for Body<'_> {
         if data.rules.has_judgements {
             parts.serialize_element(&version_9(data))?;
         }
+        if data.rules.has_replays {
+            parts.serialize_element(&version_10(data))?;
+        }
         parts.end()
     }
 }
@@ -110,6 +113,9 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
     }
     if data.rules.has_judgements {
         read_version_9(&mut reader, &mut data, &mut parts)?;
+    }
+    if data.rules.has_replays {
+        read_version_10(&mut reader, &mut data)?;
     }
     if reader.0.finalize()? {
         return Err(EncodingError::Damaged("trailing bytes"));
@@ -330,6 +336,15 @@ fn read_version_9(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
     let mut gaps = Gaps::clone(&data.gaps);
     gaps.renewal = reader.next()?;
     data.gaps = owned(gaps);
+    Ok(())
+}
+
+fn version_10(data: &Data) -> impl Serialize {
+    &data.replays
+}
+
+fn read_version_10(reader: &mut Decoder<'_>, data: &mut Data) -> Result<(), EncodingError> {
+    data.replays = reader.next()?;
     Ok(())
 }
 

@@ -14,6 +14,7 @@ mod simulation;
 mod stories;
 mod turns;
 mod values;
+mod version_10;
 mod version_3;
 mod version_4;
 mod version_5;

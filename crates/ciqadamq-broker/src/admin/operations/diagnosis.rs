@@ -25,7 +25,13 @@ pub(super) async fn inspect(connections: &Connections, client_id: &str) -> Inspe
     let info = session.as_ref().map(|session| session.info.clone());
 
     let mut filters = connections.sessions().replica().read(|state| {
-        named(state.session(client_id).into_iter().flat_map(|session| &session.subscriptions).map(from_subscription))
+        named(
+            state
+                .session(client_id)
+                .into_iter()
+                .flat_map(|session| session.subscriptions.iter())
+                .map(from_subscription),
+        )
     });
     let mut history = ClientHistory::default();
     let own = connections.responder.findings(client_id).await;

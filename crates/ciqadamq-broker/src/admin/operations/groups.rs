@@ -42,7 +42,7 @@ pub(super) fn ending_with_sessions<'a>(
 ) -> Vec<SharedGroup> {
     let has_only_ending_members =
         |key: &&SubscriptionKey| state.share(key).is_some_and(|id| state.consumers_of(id).all(&would_end));
-    let subscriptions = sessions.flat_map(|session| &session.subscriptions);
+    let subscriptions = sessions.flat_map(|session| session.subscriptions.iter());
     let keys: BTreeSet<_> = subscriptions.map(|subscription| &subscription.key).collect();
     let groups = keys.into_iter().filter(has_only_ending_members).filter_map(|key| state.group_summary(key));
     groups.filter(|group| group.declaration.is_none()).take(limit).map(describe).collect()

@@ -10,13 +10,11 @@ use rmqtt::utils::timestamp_millis;
 use tokio::task::yield_now;
 
 use crate::admin::operations::publish::publisher;
+use crate::base::mailbox::retained::VISITS_PER_LOCK;
 use crate::base::message::is_too_deep;
 use crate::engine::calls::Calls;
 use crate::front::broker::Broker;
 use crate::replica::Replica;
-
-/// Topics that a search looks at before it releases the replica's lock.
-const VISITS_PER_LOCK: usize = 1000;
 
 /// Returns a page of the Retained Messages that match `filter`. The page ends early when the search has looked at about
 /// `visits_max` topics.

@@ -66,8 +66,8 @@ impl Holder {
 
     /// The losses of a worker that has subscribed to nothing but one group are that group's.
     pub(crate) fn of_consumer(session: &Session) -> Self {
-        match session.subscriptions.as_slice() {
-            [Subscription { key, .. }] if key.share.is_some() => Self::of(QueueHolder::Group(key)),
+        match session.subscriptions.last().filter(|_| session.subscriptions.len() == 1) {
+            Some(Subscription { key, .. }) if key.share.is_some() => Self::of(QueueHolder::Group(key)),
             _ => Self::of(QueueHolder::Session(session)),
         }
     }

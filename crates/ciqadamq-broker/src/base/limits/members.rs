@@ -16,10 +16,8 @@ impl Limit {
 /// The connected ones come first. There are none unless the group is declared.
 pub(crate) fn members_at_qos_0<'a>(state: &'a State, group: &SubscriptionKey) -> Vec<&'a Session> {
     let Some(id) = state.share(group).filter(|_| is_declared_for_workers(state, group)) else { return Vec::new() };
-    let is_at_qos_0 = |member: &&Session| {
-        let position = member.subscriptions.binary_search_by(|subscription| subscription.key.cmp(group));
-        position.is_ok_and(|at| member.subscriptions[at].options.qos == QoS::AtMostOnce)
-    };
+    let is_at_qos_0 =
+        |member: &&Session| member.subscriptions.get(group).is_some_and(|options| options.qos == QoS::AtMostOnce);
     state.consumers_of(id).filter(is_at_qos_0).collect()
 }
 

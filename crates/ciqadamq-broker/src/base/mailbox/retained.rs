@@ -10,6 +10,8 @@ use ciqadamq_gate::transfer::SMALL_BYTES;
 use ciqadamq_session_state::{self as state, Millis, State};
 use rmqtt::types::{QoS, Subscribe};
 
+/// The most topics that a search visits while it holds the state's lock. No entry is applied meanwhile.
+pub(crate) const VISITS_PER_LOCK: usize = 1000;
 /// Approximate memory of a skipped topic, apart from its name.
 const TOPIC_OVERHEAD: usize = 32;
 
@@ -61,14 +63,23 @@ impl Cursor {
     }
 
     /// The next messages, in the order of their topics. A large message has a page of its own.
+    ///
+    /// A page ends after [`VISITS_PER_LOCK`] topics, so it can be empty although the cursor has more.
     pub(crate) fn next_page(&mut self, state: &State, now: Millis, limit: PageLimit) -> Vec<state::Delivery> {
         let mut page = Vec::<state::Delivery>::new();
         let mut bytes = 0;
         let mut last_topic = None;
         self.is_done = true;
-        for (topic, retained) in state.retained_after(&self.subscription.topic_filter, &self.after, now) {
-            let delivery = &retained.delivery;
-            if delivery.payload.0 <= self.last_id && !self.skipped.contains(topic) {
+        let visits = state.retained_visits(&self.subscription.topic_filter, &self.after, now);
+        for (earlier_visits, (topic, retained)) in visits.enumerate() {
+            if earlier_visits >= VISITS_PER_LOCK {
+                self.is_done = false;
+                break;
+            }
+            if let Some(delivery) = retained.map(|retained| &retained.delivery)
+                && delivery.payload.0 <= self.last_id
+                && !self.skipped.contains(topic)
+            {
                 let is_alone = page.first().is_some_and(|first| first.size.max(delivery.size) as usize > SMALL_BYTES);
                 if page.len() >= limit.messages || bytes >= limit.bytes || is_alone {
                     self.is_done = false;

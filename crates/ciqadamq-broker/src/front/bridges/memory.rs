@@ -107,7 +107,7 @@ impl BridgeMemory {
 
     /// The saved memories of the queue, and of the former queues whose groups it has joined.
     fn sources(&self, state: &State) -> Vec<(Epoch, Blob)> {
-        let subscriptions = self.queue.session(state).into_iter().flat_map(|session| &session.subscriptions);
+        let subscriptions = self.queue.session(state).into_iter().flat_map(|session| session.subscriptions.iter());
         let groups = subscriptions.map(|one| &one.key).chain([&self.queue.group]);
         let share_names: BTreeSet<_> = groups.filter_map(|key| key.share.as_deref()).collect();
         let sessions = share_names.into_iter().filter_map(|share_name| state.session(&client_id_of(share_name)));

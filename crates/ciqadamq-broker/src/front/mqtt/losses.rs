@@ -27,7 +27,7 @@ impl Client {
             return;
         }
         self.broker.replica().read(|state| {
-            let subscriptions = self.session.logged(state).into_iter().flat_map(|session| &session.subscriptions);
+            let subscriptions = self.session.logged(state).into_iter().flat_map(|session| session.subscriptions.iter());
             for subscription in subscriptions.filter(|subscription| is_membership_at_qos_0(state, subscription)) {
                 let group = Holder::of(QueueHolder::Group(&subscription.key));
                 self.broker.env().suspects().note_departure_at_qos_0(&group, &self.engine.id.client_id);

@@ -5,9 +5,9 @@ use ciqadamq_session_state::Millis;
 use rmqtt::types::{QoS, Subscribe};
 
 use super::large::{Large, Origin};
-use super::{Client, Flow};
+use super::{Client, FAN_OUT_DISCOUNT, Flow};
 use crate::base::mailbox::queue::Window;
-use crate::base::mailbox::retained::{Cursor, PageLimit};
+use crate::base::mailbox::retained::{Cursor, PageLimit, VISITS_PER_LOCK};
 use crate::base::message::{Delivery, Message};
 use crate::replica::content::{Bookmarked, Stored};
 
@@ -25,6 +25,8 @@ impl Client {
             }
             page.into_iter().map(|delivery| Stored::new(&replica.log, delivery)).collect()
         });
+        // The page may have cost a long search, however few messages it has.
+        self.work += VISITS_PER_LOCK / FAN_OUT_DISCOUNT;
         let loaded = self.load(&stored).await?;
         let page = loaded.iter().flatten().map(|one| self.as_retained(one, cursor.subscription(), now)).collect();
         let rest = (!cursor.is_done()).then_some(cursor);

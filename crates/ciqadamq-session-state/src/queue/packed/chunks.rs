@@ -67,6 +67,12 @@ impl Chunks {
         None
     }
 
+    /// The messages of the chunks that `may_have` accepts, with their positions.
+    pub(super) fn numbers_in(&self, may_have: impl Fn(&Chunk) -> bool) -> impl Iterator<Item = (usize, Numbers)> {
+        let starts = self.0.iter().scan(0, |end, chunk| Some((std::mem::replace(end, *end + chunk.len()), chunk)));
+        starts.filter(move |(_, chunk)| may_have(chunk)).flat_map(|(start, chunk)| (start..).zip(chunk.numbers()))
+    }
+
     /// `Millis::MAX` without messages.
     pub(super) fn earliest_expiry(&self) -> Millis {
         // The first chunk's own value may be that of a popped message.
@@ -90,6 +96,25 @@ impl Chunks {
             Some((number, at)) => self.repack(number, |rows| rows.insert(at, delivery.into())),
             None => self.push(delivery),
         }
+    }
+
+    /// Like [`Self::insert`], for messages that follow each other.
+    pub(super) fn insert_all(&mut self, at: usize, deliveries: impl IntoIterator<Item = Delivery>) {
+        let (number, at) = self.locate(at).unwrap_or((self.0.len(), 0));
+        let mut later = self.0.split_off(number);
+        let mut joined: Vec<_> = later.pop_front().iter().flat_map(Chunk::rows).map(|row| row.to_delivery()).collect();
+        joined.splice(at..at, deliveries);
+        joined.into_iter().for_each(|delivery| self.push(delivery));
+        self.0.append(&mut later);
+    }
+
+    /// Removes the messages from a position on.
+    pub(super) fn split_off(&mut self, at: usize) -> Vec<Delivery> {
+        let Some((number, at)) = self.locate(at) else { return Vec::new() };
+        let later = self.0.split_off(number);
+        let mut all = later.iter().flat_map(Chunk::rows).map(|row| row.to_delivery());
+        all.by_ref().take(at).for_each(|delivery| self.push(delivery));
+        all.collect()
     }
 
     pub(super) fn pop(&mut self) -> Option<Delivery> {

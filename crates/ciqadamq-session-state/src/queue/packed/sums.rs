@@ -13,6 +13,8 @@ pub(crate) struct Sums {
     /// The push events and receipts.
     pub(crate) events: Usage,
     pub(crate) repeats: Repeats,
+    /// The number of messages that a session has got from groups or named queues.
+    pub(crate) shared: u64,
 }
 
 /// The part of a queue's load that takes no room in the store.
@@ -38,6 +40,7 @@ impl Sums {
         sums.envelope_bytes = delivery.envelope_bytes();
         sums.history_bytes = delivery.history_bytes();
         sums.events = if delivery.event().is_some() { Usage::of(delivery.size) } else { Usage::default() };
+        sums.shared = delivery.is_shared().into();
         sums
     }
 
@@ -56,6 +59,7 @@ impl Sums {
         self.envelope_bytes += other.envelope_bytes;
         self.history_bytes += other.history_bytes;
         self.events += other.events;
+        self.shared += other.shared;
         self.repeats.all += other.repeats.all;
         self.repeats.events += other.repeats.events;
     }
@@ -64,6 +68,7 @@ impl Sums {
         self.envelope_bytes -= other.envelope_bytes;
         self.history_bytes -= other.history_bytes;
         self.events -= other.events;
+        self.shared -= other.shared;
         self.repeats.all -= other.repeats.all;
         self.repeats.events -= other.repeats.events;
     }

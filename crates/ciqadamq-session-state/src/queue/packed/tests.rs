@@ -58,7 +58,17 @@ fn a_packed_queue_behaves_as_a_plain_one_and_leaves_its_copies_unchanged() {
             assert_eq!(packed.position_for(delivery.order()), place.unwrap_or(plain.len()));
             let class = delivery.class();
             assert_eq!(packed.first_of(class), plain.iter().position(|queued| queued.class() == class));
-            if random.random_ratio(if step < 600 { 3 } else { 1 }, 4) {
+            let sizes = plain.iter().enumerate().filter(|(_, queued)| queued.class() == class);
+            assert!(packed.sizes_of(class).eq(sizes.map(|(at, queued)| (at, queued.size))));
+            if step % 50 == 7 {
+                let count = random.random_range(0..70);
+                let all: Vec<_> = std::iter::repeat_with(|| any_delivery(&mut random)).take(count).collect();
+                packed.insert_all(at, all.clone());
+                (at..).zip(all).for_each(|(at, delivery)| plain.insert(at, delivery));
+            } else if step % 50 == 32 && !plain.is_empty() {
+                let at = plain.len().saturating_sub(random.random_range(0..70)).max(1);
+                assert_eq!(plain.split_off(at), packed.split_off(at));
+            } else if random.random_ratio(if step < 600 { 3 } else { 1 }, 4) {
                 packed.insert(at, delivery.clone());
                 plain.insert(at, delivery);
             } else {

@@ -54,5 +54,5 @@ fn a_closed_group_ends_when_no_message_waits_or_can_return() {
     assert_eq!(rig.texts("bridge"), numbers(0..3));
     rig.disconnect("bridge");
     assert_eq!(rig.waiting(), None);
-    assert_eq!(rig.state().session("bridge").unwrap().subscriptions, []);
+    assert_eq!(rig.state().session("bridge").unwrap().subscriptions.to_vec(), []);
 }

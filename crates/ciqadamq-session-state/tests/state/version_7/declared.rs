@@ -107,7 +107,7 @@ fn a_member_that_returns_without_trust_leaves() {
     rig.send_input(0..5);
     rig.connect(device("backend", "demoted"), 100);
     assert_eq!(rig.texts("backend"), NONE);
-    assert_eq!(rig.state().session("backend").unwrap().subscriptions, []);
+    assert_eq!(rig.state().session("backend").unwrap().subscriptions.to_vec(), []);
     assert_eq!(rig.work_off(), numbers(0..5));
 }
 

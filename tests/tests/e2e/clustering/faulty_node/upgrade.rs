@@ -10,7 +10,7 @@ use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Random, Traffic, eventually
 use super::site::PATIENCE;
 use crate::clustering::replication::devices::Devices;
 
-const LATEST: i64 = 9;
+const LATEST: i64 = 10;
 
 /// Makes a stopped node the old or the new version.
 type Install<'a> = &'a dyn Fn(&mut Broker);

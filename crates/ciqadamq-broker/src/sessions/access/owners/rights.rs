@@ -21,7 +21,7 @@ impl Owners {
         let found = replica.read(|state| {
             let session = state.session(client_id).filter(|session| session.connection().is_none())?;
             let id = (session.handle(), session.identity());
-            Some((id, session.owner.clone(), session.subscriptions.clone(), session.is_suspended()))
+            Some((id, session.owner.clone(), session.subscriptions.to_vec(), session.is_suspended()))
         });
         let Some(((handle, identity), owner, subscriptions, is_suspended)) = found else { return Ok(()) };
         let (who, must_suspend) = match self.judge(client_id, &owner) {
