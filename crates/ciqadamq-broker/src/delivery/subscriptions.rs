@@ -9,6 +9,7 @@
 //! as `$share/group/filter`.
 
 mod epoch;
+mod parts;
 mod work;
 
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
+use self::parts::Part;
 use crate::base::close::Close;
 use crate::base::env::Env;
 use crate::base::failure::{COMMIT_WAIT, Failure};
@@ -37,7 +39,7 @@ use crate::delivery::cluster::Cluster;
 use crate::delivery::replay::Replay;
 use crate::delivery::routing::Routing;
 use crate::replica::view::name;
-use crate::replica::{Commit, Flush, Replica};
+use crate::replica::{Commit, Committed, Flush, Replica};
 use crate::sessions::access::owners::Owners;
 use crate::sessions::access::{event_topics, plugin_acl};
 use crate::sessions::retention::Retention;
@@ -89,13 +91,18 @@ impl Subscriptions {
     }
 }
 
-/// Changes to one session's subscriptions that share a commit. The session sends nothing until this is dropped.
+/// Changes to one session's subscriptions that share a commit, unless they are very many or costly. The session sends nothing until this is dropped.
 pub(crate) struct Changes<'a> {
     parent: &'a Subscriptions,
     session: &'a Session,
     hooks: Arc<dyn Hook>,
     /// The proposals, in order. The log refuses a subscription to a group that has been declared meanwhile.
     commits: Vec<Commit>,
+    /// The last of the proposals that have been taken out of `commits`.
+    last_committed: Option<Committed>,
+    part: Part,
+    /// Why a part has failed. The client has been granted its filters, so all changes fail with it.
+    failure: Option<Failure>,
     /// Whether an earlier `Changes` has failed or was cancelled, and its proposals may still be applied.
     follows_pending: bool,
     /// Whether a subscription was not proposed, because the log has it already.
@@ -126,6 +133,9 @@ impl<'a> Changes<'a> {
             session,
             hooks,
             commits: Vec::new(),
+            last_committed: None,
+            part: Part::default(),
+            failure: None,
             follows_pending: lock.may_be_pending,
             has_redundant: false,
             has_removals: false,
@@ -141,11 +151,9 @@ impl<'a> Changes<'a> {
     /// Waits until the changes are durable and in effect on every node.
     pub(crate) async fn commit(mut self) -> Result<(), Failure> {
         let (parent, replica) = (self.parent, &self.parent.replica);
-        let mut last = None;
-        for commit in std::mem::take(&mut self.commits) {
-            last = Some(commit.done().await?);
-        }
-        if let Some(committed) = last {
+        self.failure.take().map_or(Ok(()), Err)?;
+        self.await_commits().await?;
+        if let Some(committed) = self.last_committed {
             // A connection's proposals are applied in order.
             self.lock.may_be_pending = false;
             if self.has_removals && self.session.is_persistent {
@@ -168,7 +176,7 @@ impl<'a> Changes<'a> {
 
     /// Subscribes if the hooks allow it.
     pub(crate) async fn subscribe(&mut self, subscription: Subscribe) -> SubscribeReturn {
-        if self.is_service_unavailable {
+        if self.is_service_unavailable || self.failure.is_some() {
             return SubscribeReturn::new_failure(SubscribeAckReason::ImplementationSpecificError);
         }
         let outcome = self.try_subscribe(subscription).await.unwrap_or_else(|error| {
@@ -312,6 +320,7 @@ impl<'a> Changes<'a> {
         }
         let listed = session.engine.subscriptions().await?.read().await.get(&name).cloned();
         let is_new = listed.is_none();
+        self.wait_for_turn(&logged, is_new).await.inspect_err(|failure| self.failure = Some(failure.clone()))?;
         let bytes = if is_new { logged.key.memory_bytes() } else { 0 };
         if is_new && !self.reserve(bytes) {
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::QuotaExceeded));
@@ -434,6 +443,7 @@ impl<'a> Changes<'a> {
         let key = SubscriptionKey { filter: (**filter).into(), share: group.map(|group| (**group).into()) };
         let bytes = key.memory_bytes();
         if self.is_logged(&key) {
+            self.add_to_part(bytes, 0).await?;
             let commit = self.request(Request::Unsubscribe(key)).await?;
             self.commits.push(commit);
         }
@@ -447,7 +457,7 @@ impl<'a> Changes<'a> {
     }
 
     fn is_logged(&self, key: &SubscriptionKey) -> bool {
-        let has_place = |session: &state::Session| session.subscriptions.iter().any(|known| known.key == *key);
+        let has_place = |session: &state::Session| session.subscriptions.get(key).is_some();
         self.session.is_persistent
             || key.share.is_some()
             // The log publishes an event only if it knows of a subscriber.

@@ -64,6 +64,11 @@ pub(crate) struct SubscriptionChanges {
 }
 
 impl Session {
+    /// Why the connection must end, if its login is revoked or somebody has asked for that.
+    pub(crate) fn due_close(&self) -> Option<Box<Close>> {
+        if self.is_revoked() { Some(Close::revoked()) } else { self.mailbox.with(|state| state.close.clone()) }
+    }
+
     /// This session's counterpart in the replica. The identity is compared too, because after the replica has been
     /// replaced the number may name another session.
     pub(crate) fn logged<'a>(&self, state: &'a State) -> Option<&'a state::Session> {

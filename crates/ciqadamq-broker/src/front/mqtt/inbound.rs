@@ -204,7 +204,7 @@ impl Client {
             codes.push(code);
             self.spend(SUBSCRIPTION_WORK).await;
         }
-        changes.commit().await?;
+        changes.commit().await.map_err(|failure| session.due_close().unwrap_or_else(|| failure.into()))?;
         broker.recorder().sent_codes(&self.engine.id, "SUBACK", packet_id, &codes);
         self.socket.mqtt.suback(packet_id, &codes);
         if wants_epoch {

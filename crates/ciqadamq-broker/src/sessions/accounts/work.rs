@@ -1,4 +1,4 @@
-//! Slows down a user whose messages have many recipients.
+//! Slows down a user whose messages have many recipients, or whose filters pass many Retained Messages.
 //!
 //! Each such message costs time, which is added to a debt that all the user's connections to this node share. While the
 //! user has a debt, each further such message waits for its turn behind those of the user's other connections. Messages
@@ -22,12 +22,17 @@ const BURST: Duration = Duration::from_millis(100);
 /// The most that one message costs.
 const COST_MAX: Duration = Duration::from_secs(5);
 
+/// A search through this many Retained Messages counts as one message against the publish rate.
+const VISITS_PER_MESSAGE: u32 = 500;
+/// A user's searches may be this far ahead of its rate, so that an app's first subscriptions do not wait.
+const SEARCH_BURST: Duration = Duration::from_secs(2);
+
 const SHARDS: usize = 1024;
 
 /// The debts of all users. A publisher takes a lock only while a user in its shard has a debt.
 pub(super) struct DebtShards(Box<[Debts]>);
 
-/// The time at which each user's debt will be paid off. Entries in the past are removed by [`Self::is_behind`].
+/// The time at which each user's debt will be paid off. Entries in the past are removed by [`Self::forget_paid`].
 #[derive(Default)]
 struct Debts {
     paid_at: Mutex<HashMap<UserKey, Instant>>,
@@ -58,10 +63,10 @@ impl DebtShards {
 
 impl Debts {
     /// Adds `cost` to the user's debt. Returns when the user may begin this work, or `None` if it may begin now.
-    fn charge(&self, user: UserKey, cost: Duration, now: Instant) -> Option<Instant> {
+    fn charge(&self, user: UserKey, cost: Duration, now: Instant, burst: Duration) -> Option<Instant> {
         let mut all = self.paid_at.lock();
         let paid_at = all.entry(user).or_insert(now);
-        let turn = (*paid_at > now + BURST).then(|| *paid_at - BURST);
+        let turn = (*paid_at > now + burst).then(|| *paid_at - burst);
         *paid_at = now.max(*paid_at) + cost;
         self.has_any.store(true, Ordering::Relaxed);
         turn
@@ -74,10 +79,14 @@ impl Debts {
     }
 
     fn is_behind(&self, user: UserKey, now: Instant) -> bool {
+        self.forget_paid(now);
+        self.paid_at.lock().get(&user).is_some_and(|paid_at| *paid_at > now + BURST)
+    }
+
+    fn forget_paid(&self, now: Instant) {
         let mut all = self.paid_at.lock();
         all.retain(|_, paid_at| *paid_at > now);
         self.has_any.store(!all.is_empty(), Ordering::Relaxed);
-        all.get(&user).is_some_and(|paid_at| *paid_at > now + BURST)
     }
 }
 
@@ -101,7 +110,7 @@ impl Account {
             return None;
         }
         self.payments.prepaid_micros.store(cost.as_micros() as u32, Ordering::Relaxed);
-        debts.charge(self.user, cost, Instant::now())
+        debts.charge(self.user, cost, Instant::now(), BURST)
     }
 
     /// Charges for a message that reached `work` recipients, queues and exchanges, less what [`Self::take_turn`]
@@ -110,8 +119,22 @@ impl Account {
         let unpaid = self.cost_of(work).saturating_sub(self.take_prepaid());
         self.payments.owes_turn.store(!unpaid.is_zero(), Ordering::Relaxed);
         if !unpaid.is_zero() {
-            self.debts().charge(self.user, unpaid, Instant::now());
+            self.debts().charge(self.user, unpaid, Instant::now(), BURST);
         }
+    }
+
+    /// Charges for one step of a search through the Retained Messages. Returns when the search may go on, or `None` for
+    /// now.
+    pub(crate) fn charge_search(&self, visits: usize) -> Option<Instant> {
+        self.charge_search_at(visits, Instant::now())
+    }
+
+    fn charge_search_at(&self, visits: usize, now: Instant) -> Option<Instant> {
+        let cost = (Duration::from_secs(visits as u64) / VISITS_PER_MESSAGE).checked_div(self.messages_per_sec)?;
+        let debts = self.debts();
+        // Users who subscribe and never publish would otherwise stay in the table.
+        debts.forget_paid(now);
+        debts.charge(self.user, cost.min(COST_MAX), now, SEARCH_BURST)
     }
 
     /// Refunds the cost of a message that took a turn and was not published.
@@ -167,7 +190,7 @@ mod tests {
         let began = Instant::now();
         let mut now = began;
         for _ in 0..=100 {
-            now = debts.charge(UserKey(1), cost_of(FREE_WORK + 2500, 1000), now).unwrap_or(now);
+            now = debts.charge(UserKey(1), cost_of(FREE_WORK + 2500, 1000), now, BURST).unwrap_or(now);
             assert!(!debts.is_behind(UserKey(2), now));
         }
         assert_eq!(now - began, Duration::from_secs(5) - BURST);
@@ -189,6 +212,23 @@ mod tests {
         // The last message of `first` cost more than its estimate, so its next message takes a turn although it is
         // free.
         assert_eq!(first.take_turn(|| 0), Some(turn + COST_MAX));
+    }
+
+    #[test]
+    fn the_searches_of_a_users_connections_share_its_rate_after_a_burst() {
+        let [phone, tablet, other] = accounts(1000, ["eve", "eve", "ann"]);
+        let began = Instant::now();
+        let mut now = began;
+        for step in 0..=5000 {
+            let turn = [&phone, &tablet][step % 2].charge_search_at(1000, now);
+            assert_eq!(turn.is_some(), step > 1000, "step {step}");
+            now = turn.unwrap_or(now);
+        }
+        assert_eq!(now - began, Duration::from_secs(10) - SEARCH_BURST);
+        assert_eq!(other.charge_search_at(1000, now), None);
+
+        let [unlimited] = accounts(0, ["eve"]);
+        assert!((0..10).all(|_| unlimited.charge_search_at(1 << 30, now).is_none()));
     }
 
     #[test]
