@@ -93,6 +93,9 @@ pub struct PolicyStep {
     /// the policy's virtual host
     pub vhost: String,
     pub policy: PolicyEntry,
+    /// another policy follows, so the response does not wait until this one applies to all queues
+    #[serde(default)]
+    pub has_more: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize, ToSchema)]

@@ -2,6 +2,8 @@
 
 mod entries;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ciqadamq_core::{
     AUDIT, Binding, Destination, ExchangeName, ExchangeRequest, ExchangeSettings, ExchangeStatus, Exchanges,
     QueueError, QueueRequest, SessionControl,
@@ -12,6 +14,23 @@ pub(crate) use self::entries::{BindingEntry, ExchangeEntry, binding_row, exchang
 use crate::accounts::Order;
 use crate::plugin::App;
 use crate::queues::{Merged, reserved_name};
+
+/// The bindings that some destinations had before an import.
+///
+/// The broker lists all bindings of a destination at once. Reading them again for each new binding would make the time
+/// grow with the square of their number.
+#[derive(Default)]
+pub(crate) struct ExistingBindings(BTreeMap<Destination, BTreeSet<Binding>>);
+
+impl ExistingBindings {
+    /// Adds the destinations of these entries that are not known yet.
+    pub(crate) fn read(&mut self, app: &App, entries: &[BindingEntry]) {
+        for entry in entries {
+            let read = |destination: &Destination| app.bindings_to(destination).into_iter().collect();
+            self.0.entry(entry.destination()).or_insert_with_key(read);
+        }
+    }
+}
 
 fn exchanges_of(sessions: &dyn SessionControl) -> Option<&dyn Exchanges> {
     Some(sessions.operations()?.queues().exchanges())
@@ -42,8 +61,13 @@ impl App {
         Ok(Merged { is_created: true, ..Merged::default() })
     }
 
-    /// Adds the binding if it is missing, and returns whether it is new.
-    pub(crate) async fn merge_binding(&self, order: Order<'_>, entry: &BindingEntry) -> Result<bool, QueueError> {
+    /// Adds the binding if `existing` lacks it, and returns whether it is new.
+    pub(crate) async fn merge_binding(
+        &self,
+        order: Order<'_>,
+        entry: &BindingEntry,
+        existing: &ExistingBindings,
+    ) -> Result<bool, QueueError> {
         let destination = entry.destination();
         let binding = entry.binding();
         binding.validate()?;
@@ -59,7 +83,7 @@ impl App {
                 self.exchange(name).ok_or_else(|| QueueError::NoExchange(entry.destination.clone()))?;
             }
         }
-        if self.bindings_to(&destination).contains(&binding) {
+        if existing.0.get(&destination).is_some_and(|known| known.contains(&binding)) {
             return Ok(false);
         }
         match &destination {

@@ -114,9 +114,12 @@ impl Plan {
         }
         // Import the policies last. A policy can dead-letter messages at once, so their exchanges and bindings must
         // exist.
-        for policy in policies {
+        let mut policies = policies.into_iter();
+        while let Some(policy) = policies.next() {
+            let has_more = policies.len() > 0;
             let name = policy.name.clone();
-            let step = Step::Policy(PolicyStep { dry_run: options.dry_run, vhost: options.vhost.clone(), policy });
+            let step =
+                Step::Policy(PolicyStep { dry_run: options.dry_run, vhost: options.vhost.clone(), policy, has_more });
             report.count_policy(&name, call(&post, &step).await?);
         }
         Ok(report)

@@ -28,7 +28,7 @@ impl App {
     }
 
     pub(crate) fn policy(&self, id: &PolicyName) -> Option<QueuePolicy> {
-        self.policies(id.is_operator).into_iter().find(|(name, _)| *name == id.name).map(|(_, policy)| policy)
+        policies_of(&*self.deps.sessions)?.policy(id)
     }
 
     pub(crate) fn policy_of_exchange(&self, name: &ExchangeName) -> Option<Box<str>> {
@@ -51,7 +51,15 @@ impl App {
         Ok(effect)
     }
 
-    /// Sets or deletes a policy, and returns whether it existed.
+    /// Waits until the changed policies apply to all queues on all nodes.
+    pub(crate) async fn await_policies(&self, order: Order<'_>) -> Result<(), QueueError> {
+        match policies_of(&*self.deps.sessions) {
+            Some(policies) if !order.dry_run => policies.await_policies().await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Sets or deletes a policy, and returns whether it existed. [`Self::await_policies`] waits for its effect.
     ///
     /// Runs as a task, so that a caller who disconnects cannot separate a change from its audit event.
     pub(crate) async fn change_policy(

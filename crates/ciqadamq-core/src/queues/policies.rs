@@ -18,12 +18,21 @@ pub trait QueuePolicies: Send + Sync {
     /// All policies, in the order of their names.
     fn list_policies(&self) -> Vec<(PolicyName, QueuePolicy)>;
 
+    /// One policy.
+    fn policy(&self, name: &PolicyName) -> Option<QueuePolicy>;
+
     /// The name of the policy that applies to an exchange.
     fn policy_of_exchange(&self, name: &ExchangeName) -> Option<Box<str>>;
 
-    /// Sets or deletes a policy, and returns whether it existed. The change is then durable, and in effect on every node.
-    /// Needs cluster version 5.
+    /// Sets or deletes a policy, and returns whether it existed. The change is then durable, and the cluster begins to
+    /// apply it to the queues. Needs cluster version 5.
     async fn change_policy(&self, name: PolicyName, policy: Option<QueuePolicy>) -> Result<bool, QueueError>;
+
+    /// Waits until the changes so far are in effect on every node.
+    ///
+    /// Each change makes the cluster compare every queue with every policy again. A caller with many changes therefore
+    /// waits once, after the last.
+    async fn await_policies(&self) -> Result<(), QueueError>;
 }
 
 /// Identifies a policy.

@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 
 use super::{Entry, Outcome, PolicyOutcome, QueueOutcome, Status, Step};
 use crate::accounts::{CONCURRENT_CHANGES, ChangeError, Order};
-use crate::exchanges::BindingEntry;
+use crate::exchanges::{BindingEntry, ExistingBindings};
 use crate::plugin::App;
 use crate::queues::{CONCURRENT_BINDINGS, Merged, QueueEntry, reserved_name};
 use crate::userid;
@@ -64,20 +64,27 @@ impl App {
                 let order = Order { by, peer, vhost: &vhost, userid_pattern: None, dry_run };
                 serde_json::to_vec(&outcome(self.merge_exchange(order, &exchange).await)?)
             }
-            Step::Policy(PolicyStep { dry_run, vhost, policy }) => {
+            Step::Policy(PolicyStep { dry_run, vhost, policy, has_more }) => {
                 self.check_batch(&vhost, &[]).await?;
                 let order = Order { by, peer, vhost: &vhost, userid_pattern: None, dry_run };
-                serde_json::to_vec(&match self.merge_policy(order, &policy).await {
+                let outcome = match self.merge_policy(order, &policy).await {
                     Ok(effect) => PolicyOutcome::Done(effect),
                     Err(QueueError::Unavailable(reason)) => return Err(unavailable(reason)),
                     Err(error) => PolicyOutcome::Refused(error.to_string()),
-                })
+                };
+                if !has_more {
+                    self.await_policies(order).await.map_err(unavailable)?;
+                }
+                serde_json::to_vec(&outcome)
             }
             Step::Bindings(BindingsStep { dry_run, vhost, bindings }) => {
                 self.check_batch(&vhost, &[]).await?;
                 check_binding_count(bindings.len())?;
                 let order = Order { by, peer, vhost: &vhost, userid_pattern: None, dry_run };
-                serde_json::to_vec(&try_join_all(bindings.iter().map(|one| self.import_binding(order, one))).await?)
+                let mut existing = ExistingBindings::default();
+                existing.read(self, &bindings);
+                let outcomes = bindings.iter().map(|one| self.import_binding(order, one, &existing));
+                serde_json::to_vec(&try_join_all(outcomes).await?)
             }
         };
         response.map_err(unavailable)
@@ -135,8 +142,13 @@ impl App {
         outcome(self.merge_queue(order, entry).await)
     }
 
-    async fn import_binding(&self, order: Order<'_>, entry: &BindingEntry) -> Result<QueueOutcome, ServiceError> {
-        let is_new = self.merge_binding(order, entry).await;
+    async fn import_binding(
+        &self,
+        order: Order<'_>,
+        entry: &BindingEntry,
+        existing: &ExistingBindings,
+    ) -> Result<QueueOutcome, ServiceError> {
+        let is_new = self.merge_binding(order, entry, existing).await;
         outcome(is_new.map(|is_new| Merged { new_bindings: is_new.into(), ..Merged::default() }))
     }
 }

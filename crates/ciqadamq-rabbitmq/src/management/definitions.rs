@@ -15,7 +15,7 @@ use super::reply::{Reply, Response};
 use super::{Call, users};
 use crate::accounts::{CONCURRENT_CHANGES, Order};
 use crate::definitions::{Document, Rows, Users};
-use crate::exchanges::{BindingEntry, binding_row, exchange_row};
+use crate::exchanges::{BindingEntry, ExistingBindings, binding_row, exchange_row};
 use crate::fields::{self, Fields};
 use crate::import::notes_on_file;
 use crate::password::Password;
@@ -203,19 +203,30 @@ impl Call {
             }
             consume_budget().await;
         }
+        if !layout.policies.is_empty() {
+            self.app.await_policies(order).await?;
+        }
         Ok(notes)
     }
 
     async fn merge_bindings(&self, order: Order<'_>, layout: &Layout) -> Result<(), Reply> {
+        let mut existing = ExistingBindings::default();
         for batch in layout.bindings.chunks(CONCURRENT_BINDINGS) {
-            try_join_all(batch.iter().map(|entry| self.merge_binding(order, entry))).await?;
+            existing.read(&self.app, batch);
+            try_join_all(batch.iter().map(|entry| self.merge_binding(order, entry, &existing))).await?;
             yield_now().await;
         }
         Ok(())
     }
 
-    async fn merge_binding(&self, order: Order<'_>, entry: &BindingEntry) -> Result<bool, Reply> {
-        self.app.merge_binding(order, entry).await.map_err(|error| refusal("a binding of", &entry.destination, error))
+    async fn merge_binding(
+        &self,
+        order: Order<'_>,
+        entry: &BindingEntry,
+        existing: &ExistingBindings,
+    ) -> Result<bool, Reply> {
+        let merged = self.app.merge_binding(order, entry, existing).await;
+        merged.map_err(|error| refusal("a binding of", &entry.destination, error))
     }
 
     async fn merge(&self, order: Order<'_>, update: &Update) -> Result<(), Reply> {

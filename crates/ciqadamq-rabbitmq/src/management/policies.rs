@@ -25,7 +25,7 @@ impl Call {
             ("PUT", [vhost, name]) => self.making_policies(vhost, is_operator)?.put_policy(id(name)).await,
             ("DELETE", [vhost, name]) => {
                 self.making_policies(vhost, is_operator)?.app.policy(&id(name)).ok_or_else(Reply::not_found)?;
-                Reply::deleted(self.app.change_policy(self.order(), id(name), None).await?)
+                Reply::deleted(self.change_policy(id(name), None).await?)
             }
             _ => Err(Reply::empty(StatusCode::METHOD_NOT_ALLOWED)),
         }
@@ -55,7 +55,14 @@ impl Call {
         for note in reading.notes(&id.name, &BTreeSet::new()) {
             warn!(note, by = self.by, "a part of a policy has no effect");
         }
-        Reply::stored(!self.app.change_policy(self.order(), id, Some(reading.policy)).await?)
+        Reply::stored(!self.change_policy(id, Some(reading.policy)).await?)
+    }
+
+    /// Returns whether the policy existed, once the change is in effect.
+    async fn change_policy(&self, id: PolicyName, policy: Option<QueuePolicy>) -> Result<bool, Reply> {
+        let existed = self.app.change_policy(self.order(), id, policy).await?;
+        self.app.await_policies(self.order()).await?;
+        Ok(existed)
     }
 
     /// A policy that sends messages elsewhere needs the right to read them, and to write to their target.

@@ -16,6 +16,11 @@ impl QueuePolicies for Connections {
         replica.read(|state| state.queue_policies().map(|(name, policy)| (name.clone(), policy.clone())).collect())
     }
 
+    fn policy(&self, name: &PolicyName) -> Option<QueuePolicy> {
+        let replica = self.sessions().replica();
+        replica.read(|state| state.queue_policies().find(|(own, _)| *own == name).map(|(_, policy)| policy.clone()))
+    }
+
     fn policy_of_exchange(&self, name: &ExchangeName) -> Option<Box<str>> {
         self.sessions().replica().read(|state| state.policy_of_exchange(name).map(Into::into))
     }
@@ -31,6 +36,14 @@ impl QueuePolicies for Connections {
             _ => unavailable(failure),
         })
     }
+
+    async fn await_policies(&self) -> Result<(), QueueError> {
+        let replica = self.started().map_err(unavailable)?.replica();
+        if !replica.until(COMMIT_WAIT, || !replica.read(|state| state.is_applying_policies())).await {
+            return Err(unavailable(Failure::TimedOut));
+        }
+        replica.reach_everywhere(replica.read(|state| state.applied())).await.map_err(unavailable)
+    }
 }
 
 async fn change(replica: &Replica, operation: Operation) -> Result<bool, Failure> {
@@ -38,9 +51,5 @@ async fn change(replica: &Replica, operation: Operation) -> Result<bool, Failure
 
     let committed = replica.operate(operation).await?.done().await?;
     committed.durable()?;
-    if !replica.until(COMMIT_WAIT, || !replica.read(|state| state.is_applying_policies())).await {
-        return Err(Failure::TimedOut);
-    }
-    replica.reach_everywhere(replica.read(|state| state.applied())).await?;
     Ok(committed.reply == Reply::Existed(true))
 }
