@@ -5,6 +5,7 @@ mod certificates;
 mod connections;
 mod definitions;
 mod exchanges;
+mod export;
 mod listing;
 mod node;
 mod permissions;
@@ -64,7 +65,8 @@ impl Role {
     }
 }
 
-/// An authenticated and authorised request.
+/// An authenticated and authorised request. A long response keeps a clone until it is sent.
+#[derive(Clone)]
 struct Call {
     app: Arc<App>,
     user: Account,
@@ -138,7 +140,7 @@ impl Call {
             ("DELETE", ["connections", name]) => self.close_connection(name).await,
 
             ("GET", ["definitions"]) => self.export().await,
-            ("GET", ["definitions", vhost]) => Reply::ok(&self.in_vhost(vhost)?.definitions_head(None).await),
+            ("GET", ["definitions", vhost]) => self.in_vhost(vhost)?.export_vhost().await,
             ("POST", ["definitions"]) => self.merge_definitions().await,
             ("POST", ["definitions", vhost]) => self.in_vhost(vhost)?.merge_vhost_definitions().await,
             ("POST", ["exchanges", vhost, exchange, "publish"]) => self.in_vhost(vhost)?.publish(exchange).await,
@@ -164,7 +166,9 @@ impl Call {
             ("PUT", ["queues", vhost, name]) => self.viewing(vhost)?.put_queue(name).await,
             ("DELETE", ["queues", vhost, name]) => self.viewing(vhost)?.delete_queue(name).await,
             ("DELETE", ["queues", vhost, name, "contents"]) => self.viewing(vhost)?.purge_queue(name).await,
-            ("GET", ["queues", vhost, name, "bindings"]) => self.viewing(vhost)?.list_bindings_to(&queue(name), None),
+            ("GET", ["queues", vhost, name, "bindings"]) => {
+                self.viewing(vhost)?.list_bindings_to(&queue(name), None).await
+            }
 
             ("GET", ["exchanges"]) => self.list_exchanges().await,
             ("GET", ["exchanges", vhost]) => self.viewing(vhost)?.list_exchanges().await,
@@ -175,7 +179,7 @@ impl Call {
                 self.viewing(vhost)?.list_bindings(Some(&exchange(name))).await
             }
             ("GET", ["exchanges", vhost, name, "bindings", "destination"]) => {
-                self.viewing(vhost)?.list_bindings_to(&Destination::Exchange(exchange(name)), None)
+                self.viewing(vhost)?.list_bindings_to(&Destination::Exchange(exchange(name)), None).await
             }
 
             ("GET", ["bindings"]) => self.list_bindings(None).await,

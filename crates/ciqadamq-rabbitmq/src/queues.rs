@@ -39,14 +39,14 @@ fn unsupported() -> QueueError {
 }
 
 impl App {
-    /// All queues, sorted by name.
-    pub(crate) async fn queues(&self) -> Vec<QueueStatus> {
+    /// The results of `select` for all queues, sorted by name. Only one page of whole queues is in memory.
+    pub(crate) async fn select_queues<T>(&self, mut select: impl FnMut(QueueStatus) -> Option<T>) -> Vec<T> {
         let Some(queues) = queues_of(&*self.deps.sessions) else { return Vec::new() };
         let mut all = Vec::new();
         let mut after = Some(String::new());
         while let Some(name) = after {
             let page = queues.list_queues(&name, PAGE);
-            all.extend(page.items);
+            all.extend(page.items.into_iter().filter_map(&mut select));
             after = page.next;
             tokio::task::yield_now().await;
         }

@@ -6,8 +6,9 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::Call;
-use super::reply::{Reply, Response};
+use super::reply::{Pieces, Reply, Response};
 use crate::exchanges::{binding_row, read_arguments};
+use crate::plugin::App;
 
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 /// The bytes of the arguments' hash in a `properties_key`. They distinguish bindings that differ only in their
@@ -31,7 +32,7 @@ impl Call {
     ) -> Response {
         self.find_exchange(&source)?;
         match (method, rest) {
-            ("GET", []) => self.list_bindings_to(destination, Some(&source)),
+            ("GET", []) => self.list_bindings_to(destination, Some(&source)).await,
             ("POST", []) => self.bind(source, destination).await,
             ("GET", [properties]) => {
                 self.show(self.describe_binding(destination, &self.find_binding(&source, destination, properties)?))
@@ -48,16 +49,36 @@ impl Call {
     /// The bindings that lead from one exchange, or from all.
     pub(super) async fn list_bindings(&self, source: Option<&ExchangeName>) -> Response {
         source.map(|name| self.find_exchange(name)).transpose()?;
-        let queues = self.visible_queues().await.into_iter().map(|queue| Destination::Queue(queue.name.into()));
+        let mut destinations = self.visible_queues(|queue| Some(Destination::Queue(queue.name.into()))).await;
         let exchanges = self.app.exchanges().into_iter().filter(|_| self.sees_queues());
-        let destinations: Vec<_> =
-            queues.chain(exchanges.map(|exchange| Destination::Exchange(exchange.name))).collect();
-        Reply::rendered(self.render(&destinations, |destination| self.binding_rows(destination, source)).await)
+        destinations.extend(exchanges.map(|exchange| Destination::Exchange(exchange.name)));
+        self.send_bindings(destinations, source.cloned()).await
     }
 
-    pub(super) fn list_bindings_to(&self, destination: &Destination, source: Option<&ExchangeName>) -> Response {
+    pub(super) async fn list_bindings_to(&self, destination: &Destination, source: Option<&ExchangeName>) -> Response {
         self.find_destination(destination)?;
-        Reply::ok(&self.binding_rows(destination, source).into())
+        self.send_bindings(vec![destination.clone()], source.cloned()).await
+    }
+
+    /// A JSON list with the rows that `row` gives for the bindings to these destinations.
+    pub(super) fn render_bindings(
+        &self,
+        destinations: Vec<Destination>,
+        row: impl Fn(&Self, &Destination, &Binding) -> Option<Value> + Send + 'static,
+    ) -> Pieces {
+        let app = self.app.clone();
+        let bindings = destinations.into_iter().flat_map(move |destination| {
+            bindings_to(&app, &destination).into_iter().map(move |binding| (destination.clone(), binding))
+        });
+        self.render(bindings, move |call, (destination, binding)| row(call, &destination, &binding))
+    }
+
+    async fn send_bindings(&self, destinations: Vec<Destination>, source: Option<ExchangeName>) -> Response {
+        let rows = self.render_bindings(destinations, move |call, destination, binding| {
+            let is_wanted = source.as_ref().is_none_or(|source| binding.source == *source);
+            is_wanted.then(|| call.describe_binding(destination, binding))
+        });
+        Reply::streamed(rows).await
     }
 
     async fn bind(&self, source: ExchangeName, destination: &Destination) -> Response {
@@ -109,28 +130,11 @@ impl Call {
         properties: &str,
     ) -> Result<Binding, Reply> {
         self.find_destination(destination)?;
-        let all = self.bindings_to(destination, Some(source));
+        let mut all = bindings_to(&self.app, destination);
+        all.retain(|binding| binding.source == *source);
         let exact = all.iter().find(|binding| properties_key(binding) == properties);
         let has_key = |binding: &&Binding| *binding.key == *properties && binding.arguments.is_empty();
         exact.or_else(|| all.iter().find(has_key)).cloned().ok_or_else(Reply::not_found)
-    }
-
-    /// Lists the bindings to a destination. For a queue, the list starts with its implicit binding to the default
-    /// exchange.
-    fn bindings_to(&self, destination: &Destination, source: Option<&ExchangeName>) -> Vec<Binding> {
-        let mut all = self.app.bindings_to(destination);
-        if let Destination::Queue(name) = destination {
-            all.insert(0, Binding { source: ExchangeName::Default, key: name.clone(), arguments: Headers::new() });
-        }
-        all.retain(|binding| source.is_none_or(|source| binding.source == *source));
-        all
-    }
-
-    fn binding_rows(&self, destination: &Destination, source: Option<&ExchangeName>) -> Vec<Value> {
-        self.bindings_to(destination, source)
-            .iter()
-            .map(|binding| self.describe_binding(destination, binding))
-            .collect()
     }
 
     fn describe_binding(&self, destination: &Destination, binding: &Binding) -> Value {
@@ -139,6 +143,15 @@ impl Call {
         row["properties_key"] = properties_key(binding).into();
         row
     }
+}
+
+/// Lists the bindings to a destination. For a queue, the list starts with its implicit binding to the default exchange.
+fn bindings_to(app: &App, destination: &Destination) -> Vec<Binding> {
+    let mut all = app.bindings_to(destination);
+    if let Destination::Queue(name) = destination {
+        all.insert(0, Binding { source: ExchangeName::Default, key: name.clone(), arguments: Headers::new() });
+    }
+    all
 }
 
 /// Identifies a binding in a path.

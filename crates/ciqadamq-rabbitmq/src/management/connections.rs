@@ -13,24 +13,28 @@ use super::{Call, node};
 const PAGE: usize = 5000;
 
 impl Call {
-    /// Online and offline sessions.
-    pub(super) async fn sessions(&self, username: Option<&str>) -> Vec<SessionInfo> {
+    /// Visits the online and offline sessions. Only one page of them is in memory.
+    pub(super) async fn visit_sessions(&self, username: Option<&str>, mut visit: impl FnMut(SessionInfo)) {
         let mut query = SessionQuery { username: username.map(String::from), limit: PAGE, ..SessionQuery::default() };
-        let mut sessions = Vec::new();
         loop {
             let page = self.app.deps.sessions.list(&query).await;
             query.after = page.get(PAGE - 1).map(|last| last.clientid.clone());
-            sessions.extend(page);
+            page.into_iter().for_each(&mut visit);
             if query.after.is_none() {
-                return sessions;
+                return;
             }
         }
     }
 
+    pub(super) async fn online_sessions(&self, username: Option<&str>) -> Vec<SessionInfo> {
+        let mut online = Vec::new();
+        self.visit_sessions(username, |session| online.extend(session.online.then_some(session))).await;
+        online
+    }
+
     pub(super) async fn list_connections(&self, username: Option<&str>) -> Response {
-        let online = self.sessions(username).await.into_iter().filter(|session| session.online);
-        let named = online.map(|session| (name(&session), session)).collect();
-        self.list(named, |session| self.describe_connection(session)).await
+        let named = self.online_sessions(username).await.into_iter().map(|session| (name(&session), session)).collect();
+        self.list(named, |call, _, session| Some(call.describe_connection(session))).await
     }
 
     pub(super) async fn get_connection(&self, name: &str) -> Response {
@@ -42,10 +46,8 @@ impl Call {
     }
 
     pub(super) async fn close_connections_of(&self, username: &str) -> Response {
-        for session in self.sessions(Some(username)).await {
-            if session.online {
-                self.close(&session.clientid).await;
-            }
+        for session in self.online_sessions(Some(username)).await {
+            self.close(&session.clientid).await;
         }
         Reply::done()
     }
@@ -59,8 +61,8 @@ impl Call {
     }
 
     async fn find_connection(&self, wanted: &str) -> Result<SessionInfo, Reply> {
-        let mut sessions = self.sessions(None).await.into_iter();
-        sessions.find(|session| session.online && name(session) == wanted).ok_or_else(Reply::not_found)
+        let mut sessions = self.online_sessions(None).await.into_iter();
+        sessions.find(|session| name(session) == wanted).ok_or_else(Reply::not_found)
     }
 
     fn describe_connection(&self, session: &SessionInfo) -> Value {

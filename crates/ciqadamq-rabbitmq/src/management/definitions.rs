@@ -1,26 +1,23 @@
-//! `/api/definitions`: users, permissions, exchanges, queues, bindings and policies of the one virtual host.
+//! `POST /api/definitions`: imports the users, permissions, exchanges, queues, bindings and policies of the one virtual host.
 
 use std::collections::BTreeMap;
 
-use ciqadamq_core::{Destination, Profile, QueueError, ResourcePermissions, TopicPermissions};
+use ciqadamq_core::{Profile, QueueError, ResourcePermissions, TopicPermissions};
 use futures::future::try_join_all;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::task::coop::consume_budget;
 use tokio::task::{block_in_place, yield_now};
 use tracing::warn;
 
-use super::node::{API_VERSION, PRODUCT};
-use super::permissions::Table;
 use super::reply::{Reply, Response};
 use super::{Call, users};
 use crate::accounts::{CONCURRENT_CHANGES, Order};
 use crate::definitions::{Document, Rows, Users};
-use crate::exchanges::{BindingEntry, ExistingBindings, binding_row, exchange_row};
+use crate::exchanges::{BindingEntry, ExistingBindings};
 use crate::fields::{self, Fields};
 use crate::import::notes_on_file;
 use crate::password::Password;
-use crate::policies::{OPERATOR_COMPONENT, policy_body};
-use crate::queues::{CONCURRENT_BINDINGS, Layout, arguments, reserved_name};
+use crate::queues::{CONCURRENT_BINDINGS, Layout};
 
 /// The most rows in one request. The largest body has room for fewer rows of an export, but for millions of bare names.
 const ROWS_MAX: usize = 500_000;
@@ -37,71 +34,6 @@ struct Update {
 }
 
 impl Call {
-    /// The definitions without users. If the rows name no `vhost`, this is RabbitMQ's export of a single virtual host.
-    pub(super) async fn definitions_head(&self, vhost: Option<&str>) -> Value {
-        let placed = |mut row: Value| {
-            if let Some(vhost) = vhost {
-                row["vhost"] = vhost.into();
-            }
-            row
-        };
-        let mut queues = Vec::new();
-        let mut destinations = Vec::new();
-        for queue in self.app.queues().await {
-            let settings = &queue.settings;
-            if settings.is_exclusive || reserved_name(&queue.name).is_some() {
-                continue;
-            }
-            queues.push(placed(json!({
-                "name": queue.name, "durable": settings.is_durable, "auto_delete": settings.is_auto_delete,
-                "arguments": arguments(&queue.declaration()),
-            })));
-            destinations.push(Destination::Queue(queue.name.into()));
-            consume_budget().await;
-        }
-        let mut exchanges = Vec::new();
-        for exchange in self.app.exchanges() {
-            if !exchange.name.is_reserved() {
-                exchanges.push(placed(exchange_row(&exchange.name, &exchange.settings)));
-            }
-            destinations.push(Destination::Exchange(exchange.name));
-        }
-        let mut bindings = Vec::new();
-        for destination in &destinations {
-            bindings.extend(self.app.bindings_to(destination).iter().map(|one| placed(binding_row(destination, one))));
-            consume_budget().await;
-        }
-        let mut policies = Vec::new();
-        for (name, policy) in self.app.policies(false) {
-            let mut row = policy_body(&policy);
-            row["name"] = Value::from(&*name);
-            policies.push(placed(row));
-        }
-        let mut parameters = Vec::new();
-        for (name, policy) in self.app.policies(true) {
-            parameters
-                .push(placed(json!({"component": OPERATOR_COMPONENT, "name": name, "value": policy_body(&policy)})));
-        }
-        json!({
-            "rabbit_version": API_VERSION, "rabbitmq_version": API_VERSION,
-            "product_name": PRODUCT, "product_version": self.app.config.version,
-            "vhosts": [self.vhost()],
-            "parameters": parameters, "global_parameters": [], "policies": policies, "exchanges": exchanges,
-            "queues": queues, "bindings": bindings,
-        })
-    }
-
-    pub(super) async fn export(&self) -> Response {
-        let all = self.rabbitmq_users().await?;
-        let users = self.render(&all, |user| vec![users::describe(user)]).await;
-        let resources = self.render(&all, |user| Table::Resources.rows(user)).await;
-        let topics = self.render(&all, |user| Table::Topics.rows(user)).await;
-        let mut head = self.definitions_head(Some(&self.profile.vhost)).await.to_string();
-        // Remove the closing brace, so that the rendered lists can be appended.
-        head.pop();
-        Reply::rendered(format!(r#"{head},"users":{users},"permissions":{resources},"topic_permissions":{topics}}}"#))
-    }
-
     /// Imports a definitions document. This adds and overwrites, but deletes nothing.
     pub(super) async fn merge_definitions(&self) -> Response {
         self.merge_document(true).await

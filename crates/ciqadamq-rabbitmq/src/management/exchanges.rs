@@ -16,7 +16,7 @@ impl Call {
     pub(super) async fn list_exchanges(&self) -> Response {
         let visible = self.app.exchanges().into_iter().filter(|_| self.sees_queues());
         let named = visible.map(|exchange| (exchange.name.as_str().to_owned(), exchange)).collect();
-        self.list(named, |exchange| self.describe_exchange(&exchange.name, &exchange.settings)).await
+        self.list(named, |call, _, exchange| Some(call.describe_exchange(&exchange.name, &exchange.settings))).await
     }
 
     pub(super) fn get_exchange(&self, name: &ExchangeName) -> Response {

@@ -1,12 +1,16 @@
 //! The query parameters of lists: `columns`, `sort`, `sort_reverse`, and pages with their `name` filter.
 
+use std::iter::once;
+
+use bytes::Bytes;
 use ciqadamq_core::Pattern;
 use hyper::StatusCode;
 use serde_json::{Value, json};
+use tokio::task::block_in_place;
 use tokio::task::coop::consume_budget;
 
 use super::Call;
-use super::reply::{Reply, Response};
+use super::reply::{Pieces, Reply, Response};
 
 const PAGE_SIZE_DEFAULT: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;
@@ -17,11 +21,14 @@ impl Call {
         Reply::ok(&self.columns(object))
     }
 
-    /// Responds with a list, or with one page of it. Items are described one at a time, so a long list takes little memory.
-    pub(super) async fn list<T: Send + Sync>(
+    /// Responds with a list, or with one page of it.
+    ///
+    /// Each item has a name, and is described only when it is sent. `describe` returns `None` for one that has been
+    /// deleted meanwhile.
+    pub(super) async fn list<T: Send + Sync + 'static>(
         &self,
         mut items: Vec<(String, T)>,
-        describe: impl Fn(&T) -> Value,
+        describe: fn(&Self, &str, &T) -> Option<Value>,
     ) -> Response {
         let (total_count, paging) = (items.len(), self.paging()?);
         if let Some(wanted) = self.query.get("name").filter(|_| paging.is_some()) {
@@ -36,23 +43,27 @@ impl Call {
         }
         match self.query.get("sort").filter(|column| *column != "name") {
             None => items.sort_by(|a, b| a.0.cmp(&b.0)),
-            Some(column) => items.sort_by_cached_key(|(_, item)| {
-                field(&describe(item), column).map(|value| (value.as_i64(), value.to_string()))
+            Some(column) => block_in_place(|| {
+                items.sort_by_cached_key(|(name, item)| {
+                    field(&describe(self, name, item)?, column).map(|value| (value.as_i64(), value.to_string()))
+                });
             }),
         }
         if self.is_set("sort_reverse") {
             items.reverse();
         }
         let Some((page, page_size)) = paging else {
-            return Reply::rendered(self.render(&items, |(_, item)| vec![describe(item)]).await);
+            return Reply::streamed(self.render(items, move |call, (name, item)| describe(call, &name, &item))).await;
         };
         let count = items.len();
         let shown = items.chunks(page_size).nth(page - 1).or((page == 1).then_some(&[])).ok_or_else(|| {
             let reason = format!("Page out of range, page: {page} page size: {page_size}, len: {count}");
             Reply::error(StatusCode::BAD_REQUEST, "page_out_of_range", reason)
         })?;
+        let shown =
+            Vec::from_iter(shown.iter().filter_map(|(name, item)| Some(self.columns(describe(self, name, item)?))));
         Reply::ok(&json!({
-            "items": shown.iter().map(|(_, item)| self.columns(describe(item))).collect::<Vec<_>>(),
+            "items": shown,
             "item_count": shown.len(),
             "filtered_count": count,
             "total_count": total_count,
@@ -62,17 +73,23 @@ impl Call {
         }))
     }
 
-    /// The rows of all items as a JSON list. It yields, because MQTT connections share the thread.
-    pub(super) async fn render<T>(&self, items: &[T], rows: impl Fn(&T) -> Vec<Value>) -> String {
-        let mut text = String::from("[");
-        for item in items {
-            for row in rows(item) {
-                text += if text.len() > 1 { "," } else { "" };
-                text += &self.columns(row).to_string();
+    /// The rows of all items as a JSON list. It has one piece for each item.
+    pub(super) fn render<T, R: IntoIterator<Item = Value>>(
+        &self,
+        items: impl IntoIterator<Item = T, IntoIter: Send + 'static>,
+        rows: impl Fn(&Self, T) -> R + Send + 'static,
+    ) -> Pieces {
+        let call = Self { body: Bytes::new(), ..self.clone() };
+        let mut separator = "";
+        let texts = items.into_iter().map(move |item| {
+            let mut text = String::new();
+            for row in rows(&call, item) {
+                text += std::mem::replace(&mut separator, ",");
+                text += &call.columns(row).to_string();
             }
-            consume_budget().await;
-        }
-        text + "]"
+            text
+        });
+        Box::new(once("[".into()).chain(texts).chain(once("]".into())))
     }
 
     fn columns(&self, object: Value) -> Value {

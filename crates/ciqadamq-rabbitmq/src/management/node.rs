@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::num::NonZero;
 
-use ciqadamq_core::{AMQP_PROTOCOL, Condition};
+use ciqadamq_core::{AMQP_PROTOCOL, Condition, QueueStatus, SessionInfo};
 use ciqadamq_os::resources::Usage;
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ impl Call {
 
     /// Lists only the node that received the request.
     pub(super) async fn nodes(&self) -> Response {
-        self.list(vec![(name(self.app.scx.node.id()), self.node())], Value::clone).await
+        self.list(vec![(name(self.app.scx.node.id()), ())], |call, _, ()| Some(call.node())).await
     }
 
     /// Describes this node. Statically typed clients need every field, so the fields about Erlang are 0 or empty.
@@ -73,15 +73,21 @@ impl Call {
     pub(super) async fn overview(&self) -> Response {
         let sees_all = Role::of(&self.profile) >= Some(Role::Monitoring);
         let only_user = (!sees_all).then_some(self.user.username.as_str());
-        let (sessions, node) = (self.sessions(only_user).await, name(self.app.scx.node.id()));
-        let online = sessions.iter().filter(|session| session.online).count();
+        let node = name(self.app.scx.node.id());
+        let mut online = 0;
         let mut totals = Totals::default();
-        for session in sessions.iter().filter(|session| session.protocol != AMQP_PROTOCOL) {
-            totals.add(session.online.into(), session.queued as u64, session.inflight as u64);
-        }
-        for queue in self.visible_queues().await {
+        let count_session = |session: SessionInfo| {
+            online += usize::from(session.online);
+            if session.protocol != AMQP_PROTOCOL {
+                totals.add(session.online.into(), session.queued as u64, session.inflight as u64);
+            }
+        };
+        self.visit_sessions(only_user, count_session).await;
+        let count_queue = |queue: QueueStatus| {
             totals.add(queue.consumers.into(), queue.ready, queue.unacknowledged);
-        }
+            None::<()>
+        };
+        self.visible_queues(count_queue).await;
         let Totals { queues, consumers, ready, unacknowledged } = totals;
         let listener = |(protocol, addr): (&str, SocketAddr)| {
             json!({

@@ -60,7 +60,7 @@ impl Call {
     }
 
     pub(super) async fn list_rows(&self, table: Table) -> Response {
-        Reply::rendered(self.render(&self.rabbitmq_users().await?, |user| table.rows(user)).await)
+        Reply::streamed(self.render(self.rabbitmq_users().await?, move |_, user| table.rows(&user))).await
     }
 
     pub(super) fn get_rows(&self, table: Table, name: &str) -> Response {

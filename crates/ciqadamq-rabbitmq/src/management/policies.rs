@@ -33,8 +33,8 @@ impl Call {
 
     async fn list_policies(&self, is_operator: bool) -> Response {
         let visible = self.app.policies(is_operator).into_iter().filter(|_| self.sees_queues());
-        let named = visible.map(|(name, policy)| (name.to_string(), self.describe_policy(&name, &policy))).collect();
-        self.list(named, Value::clone).await
+        let named = visible.map(|(name, policy)| (name.into(), policy)).collect();
+        self.list(named, |call, name, policy| Some(call.describe_policy(name, policy))).await
     }
 
     async fn put_policy(&self, id: PolicyName) -> Response {

@@ -72,8 +72,7 @@ impl Call {
             return true;
         }
         let Some(max) = self.profile.connections_max() else { return false };
-        let sessions = self.sessions(Some(self.user.username.as_str())).await;
-        sessions.iter().filter(|session| session.online).count() >= max
+        self.online_sessions(Some(self.user.username.as_str())).await.len() >= max
     }
 
     /// A slash in the key becomes a level separator, so both the key and the topic must be allowed.

@@ -24,8 +24,9 @@ impl Call {
         if self.sees_queues() { Ok(self) } else { Err(Reply::refused("User not authorised to access virtual host")) }
     }
 
-    pub(super) async fn visible_queues(&self) -> Vec<QueueStatus> {
-        if self.sees_queues() { self.app.queues().await } else { Vec::new() }
+    /// The results of `select` for the queues that the caller may see.
+    pub(super) async fn visible_queues<T>(&self, select: impl FnMut(QueueStatus) -> Option<T>) -> Vec<T> {
+        if self.sees_queues() { self.app.select_queues(select).await } else { Vec::new() }
     }
 
     pub(super) fn find_queue(&self, name: &str) -> Result<QueueStatus, Reply> {
@@ -59,8 +60,8 @@ impl Call {
     }
 
     pub(super) async fn list_queues(&self) -> Response {
-        let named = self.visible_queues().await.into_iter().map(|queue| (queue.name.clone(), queue)).collect();
-        self.list(named, |queue| self.describe_queue(queue)).await
+        let names = self.visible_queues(|queue| Some((queue.name, ()))).await;
+        self.list(names, |call, name, ()| Some(call.describe_queue(&call.app.queue(name)?))).await
     }
 
     pub(super) fn get_queue(&self, name: &str) -> Response {

@@ -43,14 +43,13 @@ impl Rates {
     }
 
     /// A queue's first sample has no rates, because its counts may be older than this process.
-    fn record(&self, queues: &[QueueStatus], elapsed: Duration) {
-        let sample = |queue: &QueueStatus| {
-            let counts = counts(queue);
-            let before = self.0.borrow().get(&queue.id).map_or(counts, |sample| sample.counts);
+    fn record(&self, queues: Vec<(u64, Counts)>, elapsed: Duration) {
+        let sample = |(id, counts): (u64, Counts)| {
+            let before = self.0.borrow().get(&id).map_or(counts, |sample| sample.counts);
             let rate = |at: usize| (counts[at] as f64 - before[at] as f64) / elapsed.as_secs_f64();
-            (queue.id, Sample { counts, per_sec: std::array::from_fn(|at| (rate(at) * 10.0).round() / 10.0) })
+            (id, Sample { counts, per_sec: std::array::from_fn(|at| (rate(at) * 10.0).round() / 10.0) })
         };
-        self.0.send_replace(queues.iter().map(sample).collect());
+        self.0.send_replace(queues.into_iter().map(sample).collect());
     }
 }
 
@@ -61,7 +60,7 @@ pub(crate) async fn measure_rates(app: Arc<App>) {
         sleep(SAMPLE_PERIOD).await;
         let elapsed = last.elapsed();
         last += elapsed;
-        app.rates.record(&app.queues().await, elapsed);
+        app.rates.record(app.select_queues(|queue| Some((queue.id, counts(&queue)))).await, elapsed);
     }
 }
 
@@ -91,7 +90,7 @@ mod tests {
         for (published, ready, expected) in [(900, 10, [0.0, 0.0]), (951, 0, [10.2, -2.0]), (951, 0, [0.0, 0.0])] {
             queue.traffic.published = published;
             queue.ready = ready;
-            rates.record(std::slice::from_ref(&queue), SAMPLE_PERIOD);
+            rates.record(vec![(queue.id, counts(&queue))], SAMPLE_PERIOD);
             let mut row = json!({});
             rates.describe(&queue, &mut row);
             assert_eq!(row["message_stats"]["publish_details"]["rate"], expected[0]);

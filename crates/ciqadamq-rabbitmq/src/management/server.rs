@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ciqadamq_core::jwt::redact;
 use ciqadamq_core::{AUDIT, Account, Condition, Health, LogBudget, Secret, excerpt};
 use ciqadamq_http::{Caller, Listener, ListenerConfig, Peer, ProxyHeader};
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, ORIGIN};
 use hyper::service::service_fn;
@@ -73,7 +73,7 @@ impl Server {
         self: Arc<Self>,
         request: Request<Incoming>,
         peer: SocketAddr,
-    ) -> Result<hyper::Response<Full<Bytes>>, Infallible> {
+    ) -> Result<hyper::Response<super::reply::Body>, Infallible> {
         let late = |_| Err(Reply::unavailable("the request took too long and may be partly applied; repeat it"));
         let (Ok(reply) | Err(reply)) = timeout(REQUEST_TIMEOUT, self.handle(request, peer)).await.unwrap_or_else(late);
         let mut response = reply.into_http();

@@ -28,7 +28,7 @@ impl Call {
             .app
             .accounts
             .select(None, usize::MAX, |user| is_wanted(user).then(|| (user.username.to_string(), user.clone())));
-        self.list(users.await?, |user| describe(user)).await
+        self.list(users.await?, |_, _, user| Some(describe(user))).await
     }
 
     /// As in RabbitMQ, a body without a password erases the password.
