@@ -27,7 +27,6 @@ pub(crate) use self::push::{
     leave_watches, note_acknowledgement, push_discarded, push_overdue, push_unacknowledged, push_without_session,
     restore_receipts, restore_stub, wants_push,
 };
-pub(crate) use self::receipts::Receipts;
 pub(crate) use self::user_event::Absence;
 pub use self::user_event::{EVENT_PREFIX, Presence, UserEvent};
 use crate::collections::{Owned, owner};

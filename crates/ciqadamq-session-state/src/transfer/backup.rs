@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::num::{NonZeroU16, NonZeroU32};
+use std::sync::Arc;
 
 use ciqadamq_core::{
     Binding, Destination, ExchangeName, ExchangeSettings, PolicyName, QueueDeclaration, QueueOptions, QueuePolicy,
@@ -11,18 +12,13 @@ use ciqadamq_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::extras::{SavedExtras, Section};
-use crate::amqp::NamedQueue;
+use super::extras::SavedExtras;
 use crate::collections::{PagedMap, Table};
-use crate::idempotency::Keys;
-use crate::sessions::{Role, Share};
 use crate::state::Data;
-use crate::streams::next_in;
-use crate::userids::Restrictions;
 use crate::{
     Blob, Broadcast, Creator, Delivery, Entry, GroupDeclaration, IdempotencyKey, Limits, Millis, NodeId, Owner,
     PayloadId, Process, Record, Retained, RoutingHeaders, SavedCreation, SavedLetters, Session, State, Subscription,
-    SubscriptionKey, gaps,
+    SubscriptionKey,
 };
 
 /// The checksum of a backup file.
@@ -56,7 +52,7 @@ pub enum Saved {
 
 /// The sessions, groups and Retained Messages of a backup.
 #[derive(Debug)]
-pub struct SavedItems(Data);
+pub struct SavedItems(Arc<Data>);
 
 /// An item of a backup that needs cluster version 3 or later. These follow the [`Saved`] items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -176,7 +172,7 @@ impl State {
     pub fn into_saved(mut self, now: Millis) -> Vec<Saved> {
         self.fail_all_nodes(now);
         let queues = self.sessions().map(|session| self.waiting(session)).collect::<Vec<_>>();
-        let mut items: Vec<_> = SavedItems(self.data).iter().collect();
+        let mut items: Vec<_> = SavedItems(Arc::new(self.data)).iter().collect();
         for (item, queue) in items.iter_mut().zip(queues) {
             if let Saved::Session(session) = item {
                 session.queue = queue;
@@ -191,63 +187,11 @@ impl State {
         (items, extras.iter().collect())
     }
 
-    /// Like [`Self::into_backup`], but the long queues stay packed until they are read.
+    /// Like [`Self::into_backup`], but each extra item is copied only when it is read.
     pub fn into_packed_backup(mut self, now: Millis) -> (SavedItems, SavedExtras) {
         self.fail_all_nodes(now);
-        let data = &self.data;
-        let mut extras = Vec::new();
-        for (filter, stream) in data.streams.by_filter.iter() {
-            let item = |part| SavedExtra::Stream(filter.clone(), part);
-            extras.extend(in_parts(stream.broadcasts().cloned(), EXTRA_LEN_MAX).map(item));
-        }
-        let cursors = self.sessions().filter_map(|session| {
-            let next = next_in(&data.streams.unread_lanes(session), session.cursor)?;
-            Some((session.client_id.clone(), next.delivery.payload, session.keeps_backlog))
-        });
-        extras.extend(in_parts(cursors, EXTRA_LEN_MAX).map(SavedExtra::Cursors));
-        extras.extend(data.delayed.iter().map(|(delayed, message)| {
-            let delivery = Delivery {
-                payload: delayed.payload,
-                size: message.size,
-                expires_at: delayed.due_at,
-                ..Delivery::default()
-            };
-            match &message.owner {
-                Some(owner) => SavedExtra::OwnedDelayed(message.topic.clone(), delivery, Owner::clone(owner)),
-                None => SavedExtra::Delayed(message.topic.clone(), delivery),
-            }
-        }));
-        extras.extend(self.queue_policies().map(|(name, policy)| SavedExtra::Policy(name.clone(), policy.clone())));
-        extras.extend(save_topology(data));
-        let headers = data.routing_headers.iter();
-        extras.extend(headers.map(|(payload, routing)| SavedExtra::RoutingHeaders(*payload, routing.clone())));
-        let mut letters = data.save_letters(LARGE_EXTRA_LEN_MAX).into_iter().map(SavedExtra::DeadLetters);
-        if data.rules.holds_letters_during_restore {
-            // The queues' messages may expire during the restore, and must then follow these dead letters.
-            extras.extend(&mut letters);
-        }
-        let mut sections: Vec<_> = extras.drain(..).map(Section::Item).collect();
-        let queues = data.shares.values().filter(|share| share.queue.is_some());
-        sections.extend(queues.map(|queue| Section::Queue(Box::new(queue.clone()))));
-        sections.extend(save_traffic(data).map(Section::Item));
-        sections.extend(declared_groups(data).map(|group| Section::DeclaredGroup(Box::new(group))));
-        let members =
-            self.sessions().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
-        let members = members.map(|session| session.client_id.clone());
-        sections.extend(in_parts(members, EXTRA_LEN_MAX).map(SavedExtra::OrdinaryMembers).map(Section::Item));
-        sections.extend(save_trust(data).map(Section::Item));
-        sections.push(Section::Restrictions(Restrictions::clone(&data.restrictions)));
-        sections.push(Section::Receipts(data.reports.receipts.clone()));
-        sections.push(Section::Keys(Keys::clone(&data.keys)));
-        extras.extend(in_parts(gaps::subscriptions(data), EXTRA_LEN_MAX).map(SavedExtra::EpochSubscriptions));
-        let stubs =
-            data.stubs.iter().map(|(id, &(payload, size))| (*id, Delivery { payload, size, ..Delivery::default() }));
-        extras.extend(in_parts(stubs, EXTRA_LEN_MAX).map(SavedExtra::Stubs));
-        let creations = data.creations.iter().map(|(resource, by)| SavedCreation(resource.clone(), by.clone()));
-        extras.extend(in_parts(creations, LARGE_EXTRA_LEN_MAX).map(SavedExtra::Creations));
-        extras.extend(letters);
-        sections.extend(extras.into_iter().map(Section::Item));
-        (SavedItems(self.data), SavedExtras(sections.into()))
+        let data = Arc::new(self.data);
+        (SavedItems(data.clone()), SavedExtras(data))
     }
 
     fn fail_all_nodes(&mut self, now: Millis) {
@@ -274,7 +218,7 @@ impl State {
 impl SavedItems {
     /// Copies one item at a time. The sessions come first, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = Saved> + Send + use<> {
-        let Data { sessions, shares, retained, .. } = &self.0;
+        let Data { sessions, shares, retained, .. } = &*self.0;
         let sessions = Table::clone(sessions).into_entries();
         let sessions = sessions.map(|(_, session)| Saved::Session(Box::new(save(session))));
         let shares = Table::clone(shares);
@@ -376,69 +320,6 @@ impl SavedExtra {
 /// These topics describe the running cluster.
 fn is_system(topic: &str) -> bool {
     topic.starts_with("$SYS/")
-}
-
-/// The exchanges, declarations and bindings. They precede the queues' messages, which may expire during the restore and
-/// must then find their route.
-fn save_topology(data: &Data) -> Vec<SavedExtra> {
-    // Options need version 5, which knows the creator of every queue that it has declared.
-    let needs_full_declaration = |queue: &NamedQueue| queue.extension.creator != Creator::Unknown;
-    let is_plain = |queue: &NamedQueue| queue.dead_lettering.is_none() && !needs_full_declaration(queue);
-    if data.exchanges.is_empty()
-        && data.queue_policies.all.is_empty()
-        && data.queues().all(|(_, queue)| is_plain(queue))
-    {
-        return Vec::new();
-    }
-    let mut items = Vec::new();
-    for (name, settings) in data.exchanges.declared.iter() {
-        items.push(SavedExtra::Exchange(ExchangeName::Named(name.clone()), settings.clone()));
-    }
-    for share in data.shares.values() {
-        let Some(queue) = &*share.queue else { continue };
-        let name = share.key.filter.clone();
-        let declaration = queue.declaration();
-        let options = declaration.options;
-        items.push(match needs_full_declaration(queue) {
-            true => SavedExtra::FullDeclaration(name, declaration, options, queue.extension.creator.clone()),
-            false => SavedExtra::Declaration(name, declaration),
-        });
-    }
-    for (destination, bindings) in data.exchanges.bindings.iter() {
-        let item = |part| SavedExtra::Bindings(destination.clone(), part);
-        items.extend(in_parts(bindings.iter().cloned(), LARGE_EXTRA_LEN_MAX).map(item));
-    }
-    items
-}
-
-fn save_traffic(data: &Data) -> impl Iterator<Item = SavedExtra> {
-    data.shares.values().filter_map(|share| {
-        let queue = share.queue.as_deref().filter(|queue| data.rules.saves_workers && queue.has_had_worker())?;
-        Some(SavedExtra::Traffic(share.key.filter.clone(), queue.extension.traffic))
-    })
-}
-
-fn save_trust(data: &Data) -> impl Iterator<Item = SavedExtra> {
-    let trusted = data.sessions.values().filter(|session| data.rules.saves_workers && session.is_trusted());
-    let receivers = trusted.filter(|session| session.is_persistent && !session.subscriptions.is_empty());
-    in_parts(receivers.map(|session| session.client_id.clone()), EXTRA_LEN_MAX).map(SavedExtra::TrustedSessions)
-}
-
-/// The declared groups, with copies of the QoS 2 messages that their members have not confirmed.
-///
-/// A restored session does not know which group a message came from, so it could not return it when it ends.
-fn declared_groups(data: &Data) -> impl Iterator<Item = Share> + use<> {
-    let declared = data.shares.iter().filter(|(_, share)| share.declaration.is_some());
-    let mut groups: BTreeMap<_, _> = declared.map(|(id, group)| (*id, group.clone())).collect();
-    let slots = data.sessions.values().flat_map(|session| session.window.slots().iter());
-    for slot in slots.filter(|slot| !slot.is_received) {
-        if let Some(source) = slot.delivery.source()
-            && let Some(group) = groups.get_mut(&source.share)
-        {
-            group.backlog.append_in_order(slot.delivery.with(source.qos, source.retain, &[]), data.rules);
-        }
-    }
-    groups.into_values()
 }
 
 /// Divides items into lists of at most `len_max`.
