@@ -13,6 +13,7 @@ use anyhow::{Context as _, bail};
 use ciqadamq_config::{CertificateFile, Config, PeerRefusal, reload};
 use ciqadamq_core::{Condition, Health, watched_thread};
 use ciqadamq_gate::{Chain, ClientTls, Gate, ServerTls, tls_config};
+use ciqadamq_os::pem;
 use ciqadamq_peers::HttpPeers;
 use parking_lot::Mutex;
 use prometheus::Registry;
@@ -234,7 +235,7 @@ impl Certificates {
 
     fn load_peer_ca(&self, path: &Path) -> anyhow::Result<()> {
         self.links.iter().try_for_each(|links| links.reload(path))?;
-        Ok(self.peers.set_authorities(&fs::read(path)?)?)
+        Ok(self.peers.set_authorities(&pem::read(path)?)?)
     }
 }
 
@@ -307,7 +308,7 @@ fn fingerprint(paths: &[PathBuf], acceptance: Option<&Acceptance>) -> u64 {
     let mut hasher = DefaultHasher::new();
     for path in paths.iter().chain(acceptance.map(|acceptance| &acceptance.trust.authorities)) {
         let permissions = fs::metadata(path).map(|metadata| format!("{:?}", metadata.permissions()));
-        (fs::read(path).ok(), permissions.ok()).hash(&mut hasher);
+        (pem::read(path).ok(), permissions.ok()).hash(&mut hasher);
     }
     hasher.finish()
 }

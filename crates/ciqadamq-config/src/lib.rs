@@ -22,8 +22,8 @@ mod values;
 pub use agreement::SharedSettings;
 pub use system_limits::{connection_limit, lowered_alarm, memory_limit};
 pub use values::{
-    CertificateFile, Config, Durability, Loaded, LogFilter, Mqtt, Overrides, PeerRefusal, PeerTrust, Problems,
-    SecretsProvider, Source, changed_keys, effective, effective_with_sources, parse_size, preset, salvage,
+    CertificateFile, Config, Durability, FILE_BYTES_MAX, Loaded, LogFilter, Mqtt, Overrides, PeerRefusal, PeerTrust,
+    Problems, SecretsProvider, Source, changed_keys, effective, effective_with_sources, parse_size, preset, salvage,
     show_large_size, show_secs, variables,
 };
 

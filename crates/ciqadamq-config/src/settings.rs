@@ -295,7 +295,9 @@ pub fn credentials(secrets: &Arc<Secrets>) -> Arc<dyn Fn() -> Vec<Secret> + Send
 pub fn peers(config: &Config, secrets: &Arc<Secrets>) -> anyhow::Result<PeersConfig> {
     let cluster = &config.cluster;
     let authorities = match &cluster.peer_ca {
-        Some(path) => Some(std::fs::read(path).with_context(|| format!("cluster.peer_ca: {}", path.display()))?),
+        Some(path) => {
+            Some(ciqadamq_os::pem::read(path).with_context(|| format!("cluster.peer_ca: {}", path.display()))?)
+        }
         None => None,
     };
     let addresses = if cluster.enabled { cluster.api_urls(&config.api) } else { Vec::new() };

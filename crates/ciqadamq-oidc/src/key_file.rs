@@ -3,13 +3,13 @@
 //! Keys have no time limit in memory. The file therefore has no time either, and no clock can make it look old or new.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{Condition, Health};
-use ciqadamq_os::permissions::{explain_create, explain_read};
+use ciqadamq_os::permissions::explain_create;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -114,9 +114,7 @@ async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send 
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path).map_err(|error| explain_read(path, error))?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    ciqadamq_os::files::read(path, FILE_BYTES_MAX)
 }
 
 /// Gives the file this content, or else deletes it, because it may have a key that the provider has withdrawn.

@@ -1,7 +1,6 @@
 //! Reads PEM files as people save them.
 
-use std::fs::File;
-use std::io::Read as _;
+use std::io;
 use std::path::Path;
 
 use ciqadamq_core::decode_text;
@@ -9,10 +8,15 @@ use reqwest::Certificate;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::{self, PemObject as _};
 
-use crate::permissions::explain_read;
+use crate::files;
 
 /// A larger file is the wrong one. The list of all public authorities has about 220 kB.
 pub const BYTES_MAX: u64 = 4 << 20;
+
+/// The bytes of a PEM file of at most [`BYTES_MAX`].
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    files::read(path, BYTES_MAX)
+}
 
 /// The text of a PEM file. Concatenated files can have a byte order mark before each section, and the parser would skip
 /// such a section.
@@ -32,11 +36,7 @@ pub fn certificates(raw: &[u8]) -> Result<Vec<CertificateDer<'static>>, pem::Err
 /// # Errors
 /// The reason why the file is unusable, without its path. A file without a certificate is unusable too.
 pub fn read_authorities(path: &Path) -> Result<Vec<Certificate>, String> {
-    let mut raw = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut raw));
-    if read.map_err(|error| explain_read(path, error).to_string())? as u64 > BYTES_MAX {
-        return Err("it is larger than 4 MiB".into());
-    }
+    let raw = read(path).map_err(|error| error.to_string())?;
     let found = certificates(&raw).map_err(|_| "it is not a PEM file")?;
     if found.is_empty() {
         return Err("it has no certificate".into());

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ciqadamq_config::{Config, settings};
 use ciqadamq_core::{Secret, SecretName, file_text};
+use ciqadamq_os::files;
 use ciqadamq_secrets::Found;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{ClientBuilder, Method, StatusCode};
@@ -245,7 +246,7 @@ pub fn query(parameters: &[(&str, &Option<String>)]) -> String {
 fn token_from(file: &Path) -> Result<String, Failure> {
     let shown: PathBuf = file.into();
     let wrong = |text: String| Failure::Usage(format!("token file `{}`: {text}", shown.display()));
-    let bytes = read_bounded(file, TOKEN_BYTES_MAX)
+    let bytes = files::read(file, TOKEN_BYTES_MAX)
         .map_err(|error| wrong(format!("{error}; use --token-file, or --config with the node's configuration")))?;
     let text = String::from_utf8(file_text(&bytes).expose().to_vec())
         .map_err(|_| wrong("is not UTF-8; save the token as plain text".into()))?;
@@ -254,10 +255,4 @@ fn token_from(file: &Path) -> Result<String, Failure> {
         token if !token.contains(char::is_control) => Ok(token.to_owned()),
         _ => Err(wrong("has several lines or control characters; it must contain only the token".into())),
     }
-}
-
-/// A file's content, or an error if it is longer than `max`.
-pub(crate) fn read_bounded(file: &Path, max: u64) -> std::io::Result<Vec<u8>> {
-    let opened = std::fs::File::open(file).map_err(|error| ciqadamq_os::permissions::explain_read(file, error))?;
-    super::input::read_at_most(opened, max)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ciqadamq_api::Readiness;
 use ciqadamq_config::{Config, Problems};
 
-use super::api::{bound_url, read, read_bounded};
+use super::api::{bound_url, read};
 use super::{Api, Done, Failure, local_url};
 use crate::args::Global;
 
@@ -52,7 +52,7 @@ pub async fn run(candidates: &[Api], ready: bool) -> Result<Done, Failure> {
 }
 
 fn recorded_url(config: &Config) -> Option<String> {
-    let bytes = read_bounded(&config.db.api_url_file(), URL_BYTES_MAX).ok()?;
+    let bytes = ciqadamq_os::files::read(&config.db.api_url_file(), URL_BYTES_MAX).ok()?;
     // A node that could not finish the file has not written the line's end.
     Some(String::from_utf8(bytes).ok()?.strip_suffix('\n')?.to_owned())
 }

@@ -1,10 +1,11 @@
 //! Reads the file that a command is given. The name `-` stands for standard input.
 
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read};
+use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
-use ciqadamq_core::file_text;
+use ciqadamq_core::decode_text;
+use ciqadamq_os::files;
 use ciqadamq_os::permissions::explain_read;
 
 /// Whether the name stands for standard input or output.
@@ -34,7 +35,7 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
 pub(super) fn read_text(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     let file = open(path)?;
     let may_break = is_standard_stream(path) && !file.metadata()?.is_file();
-    let bytes = read_at_most(file, max)?;
+    let bytes = files::read_rest(&file, max)?;
     if may_break && bytes.is_empty() {
         return Err(io::Error::other(
             "standard input is empty; `docker exec` and `kubectl exec` need -i to pass it on",
@@ -48,19 +49,13 @@ pub(super) fn read_text(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The whole content, or an error if it is longer than `max`.
-pub(super) fn read_at_most(source: impl Read, max: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    source.take(max + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > max {
-        return Err(io::Error::other(format!("is longer than {max} bytes")));
-    }
-    Ok(bytes)
-}
-
 fn ends_between_records(bytes: &[u8]) -> bool {
     // Little-endian UTF-16 has a zero after the character.
     let has_line_end = matches!(bytes, [.., b'\n' | b'\r'] | [.., b'\n' | b'\r', 0]);
     // The parser notices truncated JSON by itself.
-    has_line_end || matches!(file_text(bytes).expose().trim_ascii_start(), [b'{' | b'[', ..])
+    let is_json = || {
+        let (Ok(text) | Err(text)) = decode_text(bytes);
+        text.trim_ascii_start().starts_with(['{', '['])
+    };
+    has_line_end || is_json()
 }

@@ -5,7 +5,6 @@ use std::io::{IsTerminal, Read};
 use ciqadamq_core::{PASSWORD_BYTES_MAX, file_text};
 
 use super::Failure;
-use super::api::read_bounded;
 use crate::args::PasswordArgs;
 
 /// The longest password, with room for UTF-16 and blank lines.
@@ -16,7 +15,7 @@ pub fn read(args: &PasswordArgs) -> Result<String, Failure> {
     let too_long =
         || Failure::Usage(format!("the password is longer than {PASSWORD_BYTES_MAX} bytes; choose a shorter one"));
     let bytes = if let Some(file) = &args.password_file {
-        read_bounded(file, BYTES_MAX)
+        ciqadamq_os::files::read(file, BYTES_MAX)
             .map_err(|error| Failure::Usage(format!("password file `{}`: {error}", file.display())))?
     } else if args.password_stdin {
         let mut bytes = Vec::new();

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use ciqadamq_core::Secret;
-use ciqadamq_os::permissions::explain_read;
 use toml_edit::{DocumentMut, Value};
 use tracing::info;
 
@@ -75,7 +74,7 @@ pub(super) fn file_of(config: &Config, name: &str) -> Option<PathBuf> {
 
 /// A plugin's settings as rmqtt reads them: its file, overridden by `RMQTT_PLUGIN_*` variables.
 pub(super) fn read(name: &str, path: &Path) -> anyhow::Result<serde_json::Value> {
-    let text = std::fs::read_to_string(path).map_err(|error| explain_read(path, error));
+    let text = ciqadamq_os::files::read_text(path, crate::FILE_BYTES_MAX);
     let text = text.with_context(|| format!("`{}` cannot be read", path.display()))?;
     // The parser's own text shows the line, which may hold a secret.
     text.parse::<DocumentMut>().map_err(|error| {

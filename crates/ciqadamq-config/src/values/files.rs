@@ -11,6 +11,9 @@ use super::certificates::CertificateFile;
 use super::read::Reading;
 use super::{Config, HTTP_GROUPS, SecretsProvider};
 
+/// The limit of a configuration file, an included file or a plugin's file. It has room for 50,000 ACL rules.
+pub const FILE_BYTES_MAX: u64 = 8 << 20;
+
 /// Where the configuration came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {

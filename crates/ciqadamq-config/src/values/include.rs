@@ -3,8 +3,6 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use ciqadamq_os::permissions::explain_read;
-
 use super::problem::Problem;
 use super::read::{File, Reading};
 
@@ -51,7 +49,9 @@ pub(super) fn follow(path: &Path, read: impl Fn(&Path) -> io::Result<String>) ->
 /// The problem and the remedy for a configuration file that cannot be read.
 pub(super) fn cannot_read(path: &Path, error: io::Error) -> String {
     match error.kind() {
-        ErrorKind::PermissionDenied => format!("cannot read `{}`: {}", path.display(), explain_read(path, error)),
+        // The error has its remedy already.
+        ErrorKind::PermissionDenied => format!("cannot read `{}`: {error}", path.display()),
+        ErrorKind::FileTooLarge => format!("cannot read `{}`: {error}; specify the configuration file", path.display()),
         _ => format!("cannot read `{}`: {error}; specify a readable UTF-8 file", path.display()),
     }
 }

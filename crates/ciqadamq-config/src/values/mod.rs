@@ -41,7 +41,7 @@ pub use certificates::CertificateFile;
 pub(crate) use checks::{OTHER_AUTHENTICATION, OWN_PLUGINS};
 pub(crate) use cluster::ROUTING_PLUGIN;
 pub use duration::show_secs;
-pub use files::Source;
+pub use files::{FILE_BYTES_MAX, Source};
 pub(crate) use http_groups::HTTP_GROUPS;
 pub use http_groups::HttpGroup;
 pub use keys::{changed_keys, variables};
@@ -123,7 +123,7 @@ fn read_all(
     let from_variable = variable("CIQADAMQ_CONFIG").map(PathBuf::from);
     let source = files::locate(overrides.file.as_deref(), from_variable.as_deref(), Path::is_file);
     let found = source.path().map(|path| {
-        include::follow(path, |path| std::fs::read_to_string(path)).unwrap_or_else(|error| {
+        include::follow(path, |path| ciqadamq_os::files::read_text(path, FILE_BYTES_MAX)).unwrap_or_else(|error| {
             let (place, key) = match &source {
                 Source::Variable(_) => (Place::Env("CIQADAMQ_CONFIG"), ""),
                 _ => (Place::CommandLine, "--config"),

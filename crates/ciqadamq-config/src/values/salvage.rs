@@ -25,7 +25,7 @@ pub fn salvage(overrides: &Overrides) -> Config {
 }
 
 fn usable_text(path: &Path) -> std::io::Result<String> {
-    let bytes = std::fs::read(path)?;
+    let bytes = ciqadamq_os::files::read(path, files::FILE_BYTES_MAX)?;
     Ok(without_broken_lines(String::from_utf8_lossy(file_text(&bytes).expose()).into_owned()))
 }
 

@@ -50,7 +50,7 @@ impl Call {
 /// When the first certificate of a chain expires, in Unix seconds.
 fn expiry(path: &Path) -> anyhow::Result<u64> {
     let mut earliest = None;
-    for certificate in pem::certificates(&std::fs::read(path)?)? {
+    for certificate in pem::certificates(&pem::read(path)?)? {
         let at = not_after(&certificate)?;
         earliest = Some(earliest.map_or(at, |other: u64| other.min(at)));
     }

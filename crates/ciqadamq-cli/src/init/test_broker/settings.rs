@@ -1,6 +1,5 @@
 //! The configuration of a test broker.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -44,7 +43,8 @@ pub(crate) fn render(args: &TestBrokerArgs, data_dir: &Path, secrets_dir: &Path)
     parse(&document.to_string())?;
     if let Some(file) = &args.include {
         // The start reports an included file that is missing or invalid, and names its lines.
-        if let Some(included) = fs::read_to_string(file).ok().and_then(|text| text.parse::<DocumentMut>().ok()) {
+        let text = ciqadamq_os::files::read_text(file, ciqadamq_config::FILE_BYTES_MAX);
+        if let Some(included) = text.ok().and_then(|text| text.parse::<DocumentMut>().ok()) {
             give_way(document.as_table_mut(), included.as_table());
         }
         document["include"] = toml_edit::value(absolute(file)?.display().to_string());
