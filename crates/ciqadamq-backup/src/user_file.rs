@@ -21,7 +21,7 @@ pub use self::error::{EmqxError, FileError, MosquittoError, RowError};
 pub use self::foreign::{Origin, Source};
 use self::heading::{Heading, column};
 pub use self::scheme::{SaltPosition, Scheme};
-pub use self::table::write_csv;
+pub use self::table::{csv_head, csv_rows};
 
 const COLUMNS: [&str; 7] = ["username", "userid", "password", "password_hash", "superuser", "admin", "disabled"];
 const HASH_PREFIXES: [&str; 3] = ["$argon2", PasswordHash::RABBITMQ_PREFIX, PasswordHash::IMPORTED_PREFIX];

@@ -1,7 +1,6 @@
 //! Users as CSV, as spreadsheets save and open it.
 
 use std::collections::BTreeSet;
-use std::io;
 
 use ciqadamq_core::excerpt;
 use csv::{QuoteStyle, ReaderBuilder, StringRecord, WriterBuilder};
@@ -15,20 +14,35 @@ const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header must be among this many rows. Those above it are titles.
 const HEADER_WITHIN: usize = 20;
 
-/// Writes users in the API's JSON form. A cell that a spreadsheet would evaluate gets an apostrophe in front.
-pub fn write_csv(users: &[Value], with_hashes: bool) -> io::Result<Vec<u8>> {
-    let columns = COLUMNS.into_iter().filter(|name| *name != "password" && (with_hashes || *name != "password_hash"));
-    // Without quotes, a spreadsheet that expects semicolons would start a new cell inside a name such as `a;=1`.
-    let mut writer = WriterBuilder::new().quote_style(QuoteStyle::Always).from_writer(Vec::new());
-    writer.write_record(columns.clone())?;
-    for user in users {
-        writer.write_record(columns.clone().map(|name| match &user[name] {
+/// The first line of an exported file, without its line break.
+pub fn csv_head(with_hashes: bool) -> String {
+    write_lines([exported_columns(with_hashes).map(String::from)])
+}
+
+/// The lines of users in the API's JSON form, without the last line break. A cell that a spreadsheet would evaluate gets
+/// an apostrophe in front.
+pub fn csv_rows(users: &[Value], with_hashes: bool) -> String {
+    write_lines(users.iter().map(|user| {
+        exported_columns(with_hashes).map(|name| match &user[name] {
             Value::String(text) if needs_apostrophe(text) => format!("'{text}"),
             Value::String(text) => text.clone(),
             other => other.to_string(),
-        }))?;
-    }
-    writer.into_inner().map_err(|error| error.into_error())
+        })
+    }))
+}
+
+fn exported_columns(with_hashes: bool) -> impl Iterator<Item = &'static str> {
+    COLUMNS.into_iter().filter(move |name| *name != "password" && (with_hashes || *name != "password_hash"))
+}
+
+fn write_lines(rows: impl IntoIterator<Item = impl Iterator<Item = String>>) -> String {
+    let mut bytes = Vec::new();
+    // Without quotes, a spreadsheet that expects semicolons would start a new cell inside a name such as `a;=1`.
+    let mut writer = WriterBuilder::new().quote_style(QuoteStyle::Always).from_writer(&mut bytes);
+    // Writing rows of one length to a vector cannot fail.
+    let _ = rows.into_iter().try_for_each(|row| writer.write_record(row));
+    drop(writer);
+    String::from_utf8_lossy(&bytes).trim_end().into()
 }
 
 /// `None` if the text has no header that we know.

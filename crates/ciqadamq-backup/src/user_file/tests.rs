@@ -101,7 +101,7 @@ fn a_caller_can_tell_which_option_a_file_needs() {
 fn exported_cells_are_no_formulas_and_are_read_back_unchanged() {
     let users = ["=1+1", "+1", "-1", "@a", "'=a", "'", "007", "1E+5", "123456789012345678"]
         .map(|name| json!({"username": name, "userid": "-u", "superuser": false, "admin": true, "disabled": false}));
-    let text = String::from_utf8(write_csv(&users, false).unwrap()).unwrap();
+    let text = format!("{}\n{}\n", csv_head(false), csv_rows(&users, false));
     assert!(text.lines().skip(1).all(|line| line.starts_with("\"'") && line.contains("\"'-u\"")), "{text}");
     assert!(rows(text) == rows(json!(users).to_string()));
 }

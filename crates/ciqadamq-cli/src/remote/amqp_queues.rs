@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::api::{Api, encode, read};
 use super::groups::group_path;
-use super::pages::{Listing, sent_items};
+use super::listing::Table;
+use super::pages::{Pages, sent_items};
 use super::queues::message_table;
 use super::table::align;
 use super::text::{ABSENT, cell, messages, optional};
@@ -57,8 +58,8 @@ pub async fn run(api: &Api, command: &QueuesCommand, as_json: bool) -> Result<Do
     let discarded = |body: &Value| read(body).map(|Purged { purged }| messages(purged as u64));
     let (text, body) = match command {
         QueuesCommand::List { after, limit } => {
-            let listing = Listing::read(api, "/api/v1/queues", &[], after.clone(), *limit).await?;
-            (list_text(&listing), listing.into_json())
+            let pages = Pages::<QueueList>::new(api, "/api/v1/queues").range(after.clone(), *limit);
+            return list(pages, as_json).await;
         }
         QueuesCommand::Show { name, group } => show(api, name, *group).await?,
         QueuesCommand::Purge { name } => {
@@ -70,7 +71,7 @@ pub async fn run(api: &Api, command: &QueuesCommand, as_json: bool) -> Result<Do
             (format!("deleted {name}, and discarded {}", discarded(&body)?), body)
         }
     };
-    Ok(if as_json { format!("{body:#}") } else { text }.into())
+    Ok(Done::of(text, &body, as_json))
 }
 
 async fn show(api: &Api, name: &str, is_group: bool) -> Result<(String, Value), Failure> {
@@ -80,8 +81,8 @@ async fn show(api: &Api, name: &str, is_group: bool) -> Result<(String, Value), 
     let QueuedMessageList { messages, total, .. } = read(&page)?;
     let facts = if is_group { group_text(name, &read(&body)?, total) } else { queue_text(&read(&body)?) };
     body["first_messages"] = sent_items::<QueuedMessageList>(&page).into();
-    let lines = if messages.is_empty() { Vec::new() } else { message_table(&messages, false) };
-    Ok((format!("{facts}\n\n{}", lines.join("\n")).trim_end().to_owned(), body))
+    let table = if messages.is_empty() { String::new() } else { message_table(false).text(&messages) };
+    Ok((format!("{facts}\n\n{table}").trim_end().to_owned(), body))
 }
 
 fn queue_path(name: &str) -> Result<String, Failure> {
@@ -91,14 +92,15 @@ fn queue_path(name: &str) -> Result<String, Failure> {
     Ok(format!("/api/v1/queues/{}", encode(name)))
 }
 
-fn list_text(listing: &Listing<QueueList>) -> String {
-    if listing.items.is_empty() {
-        return "no queues".into();
-    }
-    let mut lines = align([COLUMNS.map(str::to_uppercase)].into_iter().chain(listing.items.iter().map(counts)));
-    let more = |next| format!("more queues follow; use --after with the name {}", cell(next));
-    lines.extend(listing.next.as_ref().map(more));
-    lines.join("\n")
+async fn list(pages: Pages<'_, QueueList>, as_json: bool) -> Result<Done, Failure> {
+    let head = COLUMNS.map(str::to_uppercase);
+    let table = Table {
+        head: head.each_ref().map(String::as_str),
+        row: counts,
+        empty: Some("no queues"),
+        more: |next| format!("more queues follow; use --after with the name {}", cell(next)),
+    };
+    pages.print(table, as_json).await
 }
 
 fn counts(queue: &Queue) -> [String; 6] {

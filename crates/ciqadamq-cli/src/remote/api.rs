@@ -2,6 +2,7 @@
 
 mod errors;
 mod internal;
+mod stream;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

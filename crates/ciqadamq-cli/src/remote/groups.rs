@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use super::api::{Api, encode, read};
 use super::lanes::{self, LanesArgs};
-use super::pages::Listing;
-use super::table::align;
+use super::listing::{Table, raise_limit};
+use super::pages::Pages;
 use super::text::{cell, messages};
 use super::work::{self, FailedArgs, WorkArgs};
 use super::{Done, Failure};
@@ -53,22 +53,22 @@ pub(crate) enum GroupsCommand {
 
 pub(super) async fn run(api: &Api, command: &GroupsCommand, as_json: bool) -> Result<Done, Failure> {
     let (text, body) = match command {
-        GroupsCommand::List => list(api).await?,
+        GroupsCommand::List => return list(api, as_json).await,
         GroupsCommand::Declare { group, max_messages, max_age_secs, yes, work } => {
             let limits =
                 DeclareGroup { messages_max: *max_messages, age_max_secs: *max_age_secs, work: work.declaration() };
             declare(api, group, limits, *yes).await?
         }
-        GroupsCommand::Failing(args) => work::run(api, FailedState::Failing, args).await?,
-        GroupsCommand::Parked(args) => work::run(api, FailedState::Parked, args).await?,
-        GroupsCommand::Lanes(args) => lanes::run(api, args).await?,
+        GroupsCommand::Failing(args) => return work::run(api, FailedState::Failing, args, as_json).await,
+        GroupsCommand::Parked(args) => return work::run(api, FailedState::Parked, args, as_json).await,
+        GroupsCommand::Lanes(args) => return lanes::run(api, args, as_json).await,
         GroupsCommand::Delete { group } => {
             let body = api.delete(&group_path(group)?).await?;
             let Purged { purged } = read(&body)?;
             (format!("deleted {}, and discarded {}", cell(group), messages(purged as u64)), body)
         }
     };
-    Ok(if as_json { format!("{body:#}") } else { text }.into())
+    Ok(Done::of(text, &body, as_json))
 }
 
 async fn declare(api: &Api, group: &str, limits: DeclareGroup, is_agreed: bool) -> Result<(String, Value), Failure> {
@@ -110,21 +110,18 @@ fn confirm_limits(planned: &DeclaredGroup, is_agreed: bool) -> Result<(), Failur
     confirm(is_agreed || discarded + expiring == 0)
 }
 
-pub(super) async fn list(api: &Api) -> Result<(String, Value), Failure> {
-    let listing = read_groups(api).await?;
-    if listing.items.is_empty() {
-        return Ok(("no shared groups".into(), listing.into_json()));
-    }
-    let head = ["NAME", "FILTER", "MEMBERS", "ONLINE", "BACKLOG", "DECLARED"].map(String::from);
-    let rows = listing.items.iter().map(|Group { name, filter, members, online, backlog, declaration, work }| {
-        let declared = declaration.as_ref().map(|declaration| with_terms("yes", declaration) + &work::terms(*work));
-        [cell(name), cell(filter), cell(members), cell(online), cell(backlog), declared.unwrap_or_default()]
-    });
-    Ok((align([head].into_iter().chain(rows)).join("\n"), listing.into_json()))
+pub(super) async fn list(api: &Api, as_json: bool) -> Result<Done, Failure> {
+    let head = ["NAME", "FILTER", "MEMBERS", "ONLINE", "BACKLOG", "DECLARED"];
+    pages(api).print(Table { head, row: group_row, empty: Some("no shared groups"), more: raise_limit }, as_json).await
 }
 
-pub(super) async fn read_groups(api: &Api) -> Result<Listing<GroupList>, Failure> {
-    Listing::read(api, "/api/v1/groups", &[], None, None).await
+pub(super) fn pages(api: &Api) -> Pages<'_, GroupList> {
+    Pages::new(api, "/api/v1/groups")
+}
+
+fn group_row(Group { name, filter, members, online, backlog, declaration, work }: &Group) -> [String; 6] {
+    let declared = declaration.as_ref().map(|declaration| with_terms("yes", declaration) + &work::terms(*work));
+    [cell(name), cell(filter), cell(members), cell(online), cell(backlog), declared.unwrap_or_default()]
 }
 
 pub(super) fn group_path(name: &str) -> Result<String, Failure> {

@@ -4,14 +4,14 @@ use std::num::NonZeroUsize;
 
 use ciqadamq_api::{Lane, LaneList, Purged, Resumed};
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::Failure;
 use super::api::{Api, query, read};
 use super::groups::{confirm, group_path};
-use super::pages::Listing;
-use super::table::align;
+use super::listing::{Table, raise_limit};
+use super::pages::Pages;
 use super::text::{cell, messages, optional, time};
+use super::{Done, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct LanesArgs {
@@ -37,34 +37,33 @@ pub(crate) struct LanesArgs {
     limit: NonZeroUsize,
 }
 
-pub(super) async fn run(api: &Api, args: &LanesArgs) -> Result<(String, Value), Failure> {
+pub(super) async fn run(api: &Api, args: &LanesArgs, as_json: bool) -> Result<Done, Failure> {
     let path = format!("{}/lanes", group_path(&args.group)?);
     let choice = [("sender", &args.sender), ("id", &args.id)];
     if args.resume {
         let body = api.post(&format!("{path}/resume?{}", query(&choice)), &json!({})).await?;
         let Resumed { resumed } = read(&body)?;
-        return Ok((format!("resumed {resumed} {}", if resumed == 1 { "lane" } else { "lanes" }), body));
+        return Ok(Done::of(
+            format!("resumed {resumed} {}", if resumed == 1 { "lane" } else { "lanes" }),
+            &body,
+            as_json,
+        ));
     }
     if args.delete {
         eprintln!("warning: this deletes all messages of the lane, also the good ones");
         confirm(args.yes)?;
         let body = api.delete(&format!("{path}?{}", query(&choice))).await?;
         let Purged { purged } = read(&body)?;
-        return Ok((format!("deleted {}", messages(purged as u64)), body));
+        return Ok(Done::of(format!("deleted {}", messages(purged as u64)), &body, as_json));
     }
-    let listing = Listing::<LaneList>::read(api, &path, &choice, None, Some(args.limit)).await?;
-    Ok((table(&listing), listing.into_json()))
+    let pages = Pages::<LaneList>::new(api, &path)
+        .filter("sender", args.sender.as_ref())
+        .filter("id", args.id.as_ref())
+        .range(None, Some(args.limit));
+    let head = ["ID", "SENDER", "TOPIC", "MESSAGES", "WAITS UNTIL"];
+    pages.print(Table { head, row: lane_row, empty: Some("no lane waits"), more: raise_limit }, as_json).await
 }
 
-fn table(listing: &Listing<LaneList>) -> String {
-    if listing.items.is_empty() {
-        return "no lane waits".into();
-    }
-    let head = ["ID", "SENDER", "TOPIC", "MESSAGES", "WAITS UNTIL"].map(String::from);
-    let rows = listing.items.iter().map(|Lane { id, sender, topic, messages, retry_at }| {
-        [cell(id), optional(sender), optional(topic), cell(messages), time(*retry_at)]
-    });
-    let mut lines = align([head].into_iter().chain(rows));
-    lines.extend(listing.next.as_ref().map(|_| "there are more; raise --limit to see them".into()));
-    lines.join("\n")
+fn lane_row(Lane { id, sender, topic, messages, retry_at }: &Lane) -> [String; 5] {
+    [cell(id), optional(sender), optional(topic), cell(messages), time(*retry_at)]
 }

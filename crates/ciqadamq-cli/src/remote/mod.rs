@@ -11,6 +11,7 @@ mod import;
 mod input;
 mod kubernetes;
 mod lanes;
+mod listing;
 mod output;
 mod pages;
 mod password;
@@ -311,6 +312,13 @@ fn finish(result: Result<Done, Failure>) -> ExitCode {
 pub struct Done {
     text: String,
     yes: bool,
+}
+
+impl Done {
+    /// The text for people, or the indented JSON.
+    fn of(text: String, json: &serde_json::Value, as_json: bool) -> Self {
+        if as_json { format!("{json:#}") } else { text }.into()
+    }
 }
 
 impl From<String> for Done {

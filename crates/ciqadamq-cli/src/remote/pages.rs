@@ -1,10 +1,11 @@
-//! Reads a listing page by page, so that no response has to hold all of it.
+//! Reads a listing page by page, so that neither the node nor the command has to hold all of it.
 
+use std::marker::PhantomData;
 use std::num::NonZeroUsize;
 
 use ciqadamq_api as api;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Failure;
 use super::api::{Api, query, read_or};
@@ -45,53 +46,58 @@ pages! {
     UserList.users: UserView,
 }
 
-/// The items of one or more pages.
-pub(super) struct Listing<P: Page> {
-    pub(super) items: Vec<P::Item>,
-    /// The same items as the node sent them, with the fields that this version does not know.
-    pub(super) sent: Vec<Value>,
-    pub(super) next: Option<String>,
+/// The pages of a listing that are still to be read.
+pub(super) struct Pages<'a, P> {
+    api: &'a Api,
+    path: String,
+    filters: Vec<(&'static str, Option<String>)>,
+    /// The position of the next item. After the last page, it is `Some` if the limit has left items out.
+    pub(super) after: Option<String>,
+    /// The items that the limit still allows, or 0 at the end.
+    wanted: usize,
+    page: PhantomData<P>,
 }
 
-impl<P: Page> Listing<P> {
-    /// Reads up to `limit` items that follow `after`.
-    pub(super) async fn read(
-        api: &Api,
-        path: &str,
-        filters: &[(&str, &Option<String>)],
-        after: Option<String>,
-        limit: Option<NonZeroUsize>,
-    ) -> Result<Self, Failure> {
-        let wanted = limit.map_or(usize::MAX, Into::into);
-        let mut all = Self { items: Vec::new(), sent: Vec::new(), next: after };
-        while all.items.len() < wanted {
-            let limit = Some(PAGE_SIZE.min(wanted - all.items.len()).to_string());
-            let query = query(&[filters, &[("after", &all.next), ("limit", &limit)]].concat());
-            let mut page = Self::from_page(api.get(&format!("{path}?{query}")).await?)?;
-            all.items.append(&mut page.items);
-            all.sent.append(&mut page.sent);
+/// The items of one page.
+pub(super) struct Items<P: Page> {
+    pub(super) typed: Vec<P::Item>,
+    /// The same items as the node sent them, with the fields that this version does not know.
+    pub(super) sent: Vec<Value>,
+}
+
+impl<'a, P: Page> Pages<'a, P> {
+    /// All items at `path`.
+    pub(super) fn new(api: &'a Api, path: &str) -> Self {
+        Self { api, path: path.into(), filters: Vec::new(), after: None, wanted: usize::MAX, page: PhantomData }
+    }
+
+    /// Adds a query parameter, if it has a value.
+    pub(super) fn filter(mut self, name: &'static str, value: Option<impl ToString>) -> Self {
+        self.filters.push((name, value.map(|value| value.to_string())));
+        self
+    }
+
+    /// Only up to `limit` items that follow `after`.
+    pub(super) fn range(self, after: Option<String>, limit: Option<NonZeroUsize>) -> Self {
+        Self { after, wanted: limit.map_or(usize::MAX, Into::into), ..self }
+    }
+
+    /// The next page that has items.
+    pub(super) async fn next(&mut self) -> Result<Option<Items<P>>, Failure> {
+        while self.wanted > 0 {
+            let limit = Some(PAGE_SIZE.min(self.wanted).to_string());
+            let mut parameters = Vec::from_iter(self.filters.iter().map(|(name, value)| (*name, value)));
+            parameters.extend([("after", &self.after), ("limit", &limit)]);
+            let mut json = self.api.get(&format!("{}?{}", self.path, query(&parameters))).await?;
+            let (typed, next) = read_or::<P>(&json, &format!("is not a list of {}", P::FIELD))?.into_parts();
             // A position that does not advance would be requested forever.
-            all.next = page.next.filter(|next| Some(next) != all.next.as_ref());
-            if all.next.is_none() {
-                break;
+            self.after = next.filter(|next| Some(next) != self.after.as_ref());
+            self.wanted = if self.after.is_some() { self.wanted.saturating_sub(typed.len()) } else { 0 };
+            if let Some(sent) = json.get_mut(P::FIELD).and_then(Value::as_array_mut).filter(|sent| !sent.is_empty()) {
+                return Ok(Some(Items { typed, sent: std::mem::take(sent) }));
             }
         }
-        Ok(all)
-    }
-
-    fn from_page(json: Value) -> Result<Self, Failure> {
-        let (items, next) = read_or::<P>(&json, &format!("is not a list of {}", P::FIELD))?.into_parts();
-        Ok(Self { items, sent: sent_items::<P>(&json).to_vec(), next })
-    }
-
-    /// The JSON in the form of one page.
-    pub(super) fn into_json(self) -> Value {
-        let mut page = json!({});
-        page[P::FIELD] = self.sent.into();
-        if let Some(next) = self.next {
-            page["next"] = next.into();
-        }
-        page
+        Ok(None)
     }
 }
 

@@ -6,13 +6,13 @@ use ciqadamq_api::{Purged, QueuedMessage, QueuedMessageList};
 use clap::Args;
 use serde_json::Value;
 
-use super::Failure;
 use super::api::{Api, read};
 use super::groups::group_path;
-use super::pages::Listing;
+use super::listing::Table;
+use super::pages::Pages;
 use super::sessions::session_path;
-use super::table::align;
 use super::text::{cell, messages, optional, time};
+use super::{Done, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct MessagesArgs {
@@ -32,32 +32,30 @@ pub(crate) struct MessagesArgs {
     limit: Option<NonZeroUsize>,
 }
 
-/// Each command returns its text and its JSON.
-pub(super) async fn list(api: &Api, args: &MessagesArgs) -> Result<(String, Value), Failure> {
-    let path = messages_path(&args.clientid, args.group)?;
-    let options = [("payloads", &args.payloads.then(|| "true".into()))];
-    let after = args.after.map(|count| count.to_string());
-    let listing = Listing::<QueuedMessageList>::read(api, &path, &options, after, args.limit).await?;
-    if listing.items.is_empty() {
-        return Ok(("no messages".into(), listing.into_json()));
-    }
-    let mut lines = message_table(&listing.items, args.payloads);
-    lines.extend(listing.next.as_ref().map(|next| format!("more messages follow; use --after {}", cell(next))));
-    Ok((lines.join("\n"), listing.into_json()))
+pub(super) async fn list(api: &Api, args: &MessagesArgs, as_json: bool) -> Result<Done, Failure> {
+    let pages = Pages::<QueuedMessageList>::new(api, &messages_path(&args.clientid, args.group)?)
+        .filter("payloads", args.payloads.then_some(true))
+        .range(args.after.map(|count| count.to_string()), args.limit);
+    pages.print(message_table(args.payloads), as_json).await
 }
 
-pub(super) fn message_table(messages: &[QueuedMessage], with_payloads: bool) -> Vec<String> {
-    let head = ["PUBLISHED", "EXPIRES", "QOS", "BYTES", "TOPIC", if with_payloads { "PAYLOAD" } else { "" }];
-    let rows = messages.iter().map(|message| {
-        let payload = match message.encoding.as_deref() {
-            None => String::new(),
-            Some("utf8") => optional(&message.payload),
-            Some(encoding) => format!("({encoding}) {}", optional(&message.payload)),
-        };
-        let qos = format!("{}{}", message.qos, if message.in_flight { " (unacknowledged)" } else { "" });
-        [time(message.published_at), time(message.expires_at), qos, cell(message.bytes), cell(&message.topic), payload]
-    });
-    align([head.map(String::from)].into_iter().chain(rows))
+pub(super) fn message_table(with_payloads: bool) -> Table<'static, QueuedMessage, 6> {
+    Table {
+        head: ["PUBLISHED", "EXPIRES", "QOS", "BYTES", "TOPIC", if with_payloads { "PAYLOAD" } else { "" }],
+        row: message_row,
+        empty: Some("no messages"),
+        more: |next| format!("more messages follow; use --after {}", cell(next)),
+    }
+}
+
+fn message_row(message: &QueuedMessage) -> [String; 6] {
+    let payload = match message.encoding.as_deref() {
+        None => String::new(),
+        Some("utf8") => optional(&message.payload),
+        Some(encoding) => format!("({encoding}) {}", optional(&message.payload)),
+    };
+    let qos = format!("{}{}", message.qos, if message.in_flight { " (unacknowledged)" } else { "" });
+    [time(message.published_at), time(message.expires_at), qos, cell(message.bytes), cell(&message.topic), payload]
 }
 
 pub(super) async fn purge(api: &Api, name: &str, is_group: bool) -> Result<(String, Value), Failure> {

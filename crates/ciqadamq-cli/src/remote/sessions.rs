@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 
 use self::prune::PruneArgs;
 use super::api::{Api, encode, read};
-use super::pages::Listing;
+use super::listing::Table;
+use super::pages::Pages;
 use super::queues::{self, MessagesArgs};
 use super::table::align;
 use super::text::{ABSENT, cell, counted, messages, optional, time};
@@ -84,19 +85,19 @@ pub(crate) struct ListArgs {
 
 pub async fn run(api: &Api, command: &SessionsCommand, as_json: bool) -> Result<Done, Failure> {
     let (text, body) = match command {
-        SessionsCommand::List(args) => list(api, args).await.map(|all| (list_text(&all), all.into_json()))?,
+        SessionsCommand::List(args) => return list(api, args, as_json).await,
         SessionsCommand::Show { clientid } => {
             let json = api.get(&session_path(clientid)?).await?;
             (diagnosis_text(&read(&json)?), json)
         }
         SessionsCommand::Stuck { userid } => stuck::run(api, userid.as_deref()).await?,
-        SessionsCommand::Messages(args) => queues::list(api, args).await?,
+        SessionsCommand::Messages(args) => return queues::list(api, args, as_json).await,
         SessionsCommand::Purge { clientid, group } => queues::purge(api, clientid, *group).await?,
-        SessionsCommand::Groups => groups::list(api).await?,
+        SessionsCommand::Groups => return groups::list(api, as_json).await,
         SessionsCommand::Kick { clientid, keep_session } => kick(api, clientid, *keep_session).await?,
         SessionsCommand::Prune(args) => prune::run(api, args).await?,
     };
-    Ok(if as_json { format!("{body:#}") } else { text }.into())
+    Ok(Done::of(text, &body, as_json))
 }
 
 pub(super) fn session_path(clientid: &str) -> Result<String, Failure> {
@@ -156,41 +157,44 @@ async fn groups_of_sole_member(api: &Api, session: &Diagnosis) -> Result<Vec<(Gr
     if shared.is_empty() {
         return Ok(Vec::new());
     }
-    let all = groups::read_groups(api).await?;
     let is_own = |group: &Group| {
         group.members == 1 && group.declaration.is_none() && shared.contains(&(&group.name, &group.filter))
     };
-    Ok(all.items.into_iter().zip(all.sent).filter(|(group, _)| is_own(group)).collect())
-}
-
-async fn list(api: &Api, args: &ListArgs) -> Result<Listing<SessionList>, Failure> {
-    let ListArgs { user, userid, prefix, .. } = args;
-    let online = (args.online || args.offline).then(|| args.online.to_string());
-    let filters = [("username", user), ("userid", userid), ("prefix", prefix), ("online", &online)];
-    Listing::read(api, "/api/v1/sessions", &filters, args.after.clone(), args.limit).await
-}
-
-fn list_text(listing: &Listing<SessionList>) -> String {
-    if listing.items.is_empty() {
-        return "no sessions".into();
+    let mut pages = groups::pages(api);
+    let mut own = Vec::new();
+    while let Some(page) = pages.next().await? {
+        own.extend(page.typed.into_iter().zip(page.sent).filter(|(group, _)| is_own(group)));
     }
-    let head = ["CLIENTID", "USERNAME", "USERID", "ONLINE", "NODE", "SUBSCRIPTIONS", "QUEUED", "INFLIGHT"];
-    let rows = listing.items.iter().map(|session| {
-        [
-            cell(&session.clientid),
-            cell(&session.username),
-            optional(&session.userid),
-            cell(session.online),
-            cell(session.node),
-            cell(session.subscriptions),
-            cell(session.queued),
-            cell(session.inflight),
-        ]
-    });
-    let mut lines = align([head.map(String::from)].into_iter().chain(rows));
-    let more = |next| format!("more sessions follow; use --after with the client id {}", cell(next));
-    lines.extend(listing.next.as_ref().map(more));
-    lines.join("\n")
+    Ok(own)
+}
+
+async fn list(api: &Api, args: &ListArgs, as_json: bool) -> Result<Done, Failure> {
+    let pages = Pages::<SessionList>::new(api, "/api/v1/sessions")
+        .filter("username", args.user.as_ref())
+        .filter("userid", args.userid.as_ref())
+        .filter("prefix", args.prefix.as_ref())
+        .filter("online", (args.online || args.offline).then_some(args.online))
+        .range(args.after.clone(), args.limit);
+    let table = Table {
+        head: ["CLIENTID", "USERNAME", "USERID", "ONLINE", "NODE", "SUBSCRIPTIONS", "QUEUED", "INFLIGHT"],
+        row: session_row,
+        empty: Some("no sessions"),
+        more: |next| format!("more sessions follow; use --after with the client id {}", cell(next)),
+    };
+    pages.print(table, as_json).await
+}
+
+fn session_row(session: &SessionView) -> [String; 8] {
+    [
+        cell(&session.clientid),
+        cell(&session.username),
+        optional(&session.userid),
+        cell(session.online),
+        cell(session.node),
+        cell(session.subscriptions),
+        cell(session.queued),
+        cell(session.inflight),
+    ]
 }
 
 fn diagnosis_text(diagnosis: &Diagnosis) -> String {

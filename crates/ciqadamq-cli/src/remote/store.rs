@@ -8,7 +8,8 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::api::{Api, encode, read};
-use super::pages::Listing;
+use super::listing::Table;
+use super::pages::Pages;
 use super::table::align;
 use super::text::{cell, messages, optional, time};
 use super::{Done, Failure};
@@ -54,9 +55,8 @@ pub async fn show(api: &Api, args: &StoreArgs, as_json: bool) -> Result<Done, Fa
 pub async fn delayed(api: &Api, command: &DelayedCommand, as_json: bool) -> Result<Done, Failure> {
     let (text, body) = match command {
         DelayedCommand::List { user, after, limit } => {
-            let filters = [("username", user)];
-            let listing = Listing::read(api, "/api/v1/delayed", &filters, after.clone(), *limit).await?;
-            (delayed_text(&listing), listing.into_json())
+            let pages = Pages::new(api, "/api/v1/delayed").filter("username", user.as_ref());
+            return list_delayed(pages.range(after.clone(), *limit), as_json).await;
         }
         DelayedCommand::Cancel { id } if ciqadamq_core::DelayedId::parse(id).is_none() => {
             return Err(Failure::Usage(format!("`{id}` is not an id; find it with `ciqadamq delayed list`")));
@@ -66,7 +66,7 @@ pub async fn delayed(api: &Api, command: &DelayedCommand, as_json: bool) -> Resu
             (format!("cancelled {id}"), json!({ "cancelled": id }))
         }
     };
-    Ok(if as_json { format!("{body:#}") } else { text }.into())
+    Ok(Done::of(text, &body, as_json))
 }
 
 fn store_text(store: &Store) -> String {
@@ -130,15 +130,14 @@ fn queue_table(queues: &[StoredQueue]) -> Vec<String> {
     align([head].into_iter().chain(rows))
 }
 
-fn delayed_text(listing: &Listing<DelayedList>) -> String {
-    if listing.items.is_empty() {
-        return "no delayed messages".into();
-    }
-    let head = ["ID", "DUE", "BYTES", "OWNER", "TOPIC"].map(String::from);
-    let rows = listing.items.iter().map(|DelayedMessage { id, topic, due_at, bytes, owner }| {
-        [cell(id), time(*due_at), cell(bytes), optional(owner), cell(topic)]
-    });
-    let mut lines = align([head].into_iter().chain(rows));
-    lines.extend(listing.next.as_ref().map(|next| format!("more messages follow; use --after {}", cell(next))));
-    lines.join("\n")
+async fn list_delayed(pages: Pages<'_, DelayedList>, as_json: bool) -> Result<Done, Failure> {
+    let table = Table {
+        head: ["ID", "DUE", "BYTES", "OWNER", "TOPIC"],
+        row: |DelayedMessage { id, topic, due_at, bytes, owner }| {
+            [cell(id), time(*due_at), cell(bytes), optional(owner), cell(topic)]
+        },
+        empty: Some("no delayed messages"),
+        more: |next| format!("more messages follow; use --after {}", cell(next)),
+    };
+    pages.print(table, as_json).await
 }

@@ -1,22 +1,20 @@
 //! `ciqadamq users import` and `ciqadamq users export`.
 
+mod export;
 mod origin;
 
 use std::path::Path;
 
-use ciqadamq_api::UserList;
 use ciqadamq_backup::protocol::{Call, Mode, Outcome, ROWS_MAX};
 use ciqadamq_backup::user_file::{self, Options, Row, UserFile};
-use clap::ValueEnum as _;
 use serde_json::json;
 
-use super::api::read_or;
-use super::input::{is_standard_stream, read_text};
-use super::output::{Output, bad_file};
-use super::pages::sent_items;
+pub(super) use self::export::export;
+use super::input::read_text;
+use super::output::bad_file;
 use super::progress::ProgressBar;
 use super::{Api, Done, Failure};
-use crate::args::{UserFormat, UsersExportArgs, UsersImportArgs};
+use crate::args::UsersImportArgs;
 
 const FILE_BYTES_MAX: u64 = 1 << 30;
 /// The maximum number of passwords in a request. The node must hash them within the time limit of one request.
@@ -86,38 +84,6 @@ pub(super) async fn import(api: &Api, args: &UsersImportArgs, as_json: bool) -> 
     Ok(format!("{prefix}{counts}{}{notes}{origin}", list(&lines)).into())
 }
 
-pub(super) async fn export(api: &Api, args: &UsersExportArgs, as_json: bool) -> Result<Done, Failure> {
-    let file = args.file.as_deref().filter(|file| !is_standard_stream(file));
-    if let Some(file) = file.filter(|file| is_workbook(file)) {
-        return Err(bad_file(file, "cannot write a workbook; export a .csv file and open it in the spreadsheet"));
-    }
-    let output = file.map(Output::create).transpose()?;
-    let path = if args.with_hashes { "/internal/users-full" } else { "/api/v1/users" };
-    let response = api.get(path).await?;
-    // A list with hashes has every field of this type too.
-    read_or::<UserList>(&response, "is not a list of users")?;
-    let users = sent_items::<UserList>(&response);
-    let by_extension = || UserFormat::from_str(file?.extension()?.to_str()?, true).ok();
-    let bytes =
-        match args.format.or_else(by_extension).unwrap_or(if as_json { UserFormat::Json } else { UserFormat::Csv }) {
-            UserFormat::Csv => {
-                user_file::write_csv(users, args.with_hashes).map_err(|error| Failure::Refused(error.to_string()))?
-            }
-            UserFormat::Json => format!("{response:#}\n").into_bytes(),
-            UserFormat::Jsonl => users.iter().flat_map(|user| format!("{user}\n").into_bytes()).collect(),
-        };
-    let Some(mut output) = output else { return Ok(String::from_utf8_lossy(&bytes).trim_end().to_owned().into()) };
-    output.write(&bytes)?;
-    output.commit()?;
-    let note = if args.with_hashes { "" } else { " without password hashes; --with-hashes includes them" };
-    Ok(if as_json {
-        json!({"exported": users.len()}).to_string()
-    } else {
-        format!("exported {} users{note}", users.len())
-    }
-    .into())
-}
-
 fn options(args: &UsersImportArgs) -> Options {
     let mut options = Options::default();
     options.ignored_columns.clone_from(&args.ignore_column);
@@ -131,11 +97,6 @@ fn options(args: &UsersImportArgs) -> Options {
 async fn send(api: &Api, args: &UsersImportArgs, batch: &[(String, Row)], mode: Mode) -> Result<Vec<Outcome>, Failure> {
     let rows = batch.iter().map(|(_, row)| row.clone()).collect();
     api.call_backup(&Call::Import { rows, mode, skip_existing: args.skip_existing }).await
-}
-
-fn is_workbook(path: &Path) -> bool {
-    let extension = path.extension().unwrap_or_default();
-    ["xls", "xlsx", "ods"].into_iter().any(|name| extension.eq_ignore_ascii_case(name))
 }
 
 fn invalid(path: &Path, problems: &[impl ToString]) -> Failure {

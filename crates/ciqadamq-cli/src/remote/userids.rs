@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::api::{Api, read};
-use super::pages::Listing;
-use super::table::align;
+use super::listing::{Table, raise_limit};
+use super::pages::Pages;
 use super::text::{cell, time};
 use super::{Done, Failure, groups};
 
@@ -57,16 +57,16 @@ pub(super) async fn run(api: &Api, command: &UseridsCommand, as_json: bool) -> R
             let body = api.get(&path(userid)?).await?;
             let details: UseridDetails = read(&body)?;
             details.warnings.iter().for_each(warn);
-            (table(&[details.state]), body)
+            (table().text(&[details.state]), body)
         }
         UseridsCommand::Logout(args) => log_out(api, args).await?,
         UseridsCommand::ClearLogout { userid } => clear_logout(api, userid).await?,
         UseridsCommand::Ban(args) => ban(api, args).await?,
         UseridsCommand::Unban { userid } => unban(api, userid).await?,
-        UseridsCommand::Bans => bans(api).await?,
+        UseridsCommand::Bans => return Pages::<BanList>::new(api, "/api/v1/bans").print(table(), as_json).await,
         UseridsCommand::Erase(args) => erase(api, args).await?,
     };
-    Ok(if as_json { format!("{body:#}") } else { text }.into())
+    Ok(Done::of(text, &body, as_json))
 }
 
 async fn log_out(api: &Api, args: &EndArgs) -> Result<Report, Failure> {
@@ -113,12 +113,6 @@ async fn erase(api: &Api, args: &EndArgs) -> Result<Report, Failure> {
     details.iter().for_each(warn_of_remains);
     let is_banned = details.is_some_and(|details| details.state.disabled);
     Ok((format!("erased {}{}", args.userid, if is_banned { ", which stays banned" } else { "" }), body))
-}
-
-async fn bans(api: &Api) -> Result<Report, Failure> {
-    let listing = Listing::<BanList>::read(api, "/api/v1/bans", &[], None, None).await?;
-    let text = if listing.items.is_empty() { "no bans".into() } else { table(&listing.items) };
-    Ok((text, listing.into_json()))
 }
 
 /// A valid userid needs no percent-encoding.
@@ -178,8 +172,11 @@ async fn look_up<T: DeserializeOwned>(api: &Api, path: &str) -> Option<T> {
     read(&api.get(path).await.ok()?).ok()
 }
 
-fn table(all: &[UseridView]) -> String {
-    let head = ["USERID", "BANNED SINCE", "LAST LOGOUT"].map(String::from);
-    let rows = all.iter().map(|one| [cell(&one.userid), time(one.disabled_at), time(one.logged_out_at)]);
-    align([head].into_iter().chain(rows)).join("\n")
+fn table() -> Table<'static, UseridView, 3> {
+    Table {
+        head: ["USERID", "BANNED SINCE", "LAST LOGOUT"],
+        row: |one| [cell(&one.userid), time(one.disabled_at), time(one.logged_out_at)],
+        empty: Some("no bans"),
+        more: raise_limit,
+    }
 }

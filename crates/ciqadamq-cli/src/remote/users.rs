@@ -5,10 +5,14 @@ use ciqadamq_core::{Secret, Username};
 use serde_json::Value;
 
 use super::api::{Api, encode, read};
-use super::pages::Listing;
+use super::listing::{JsonList, Table, raise_limit};
+use super::pages::Pages;
 use super::table::align;
 use super::{Done, Failure, groups, password, user_files};
 use crate::args::{SetArgs, UsersCommand};
+
+const TABLE: Table<'static, UserView, 3> =
+    Table { head: ["USERNAME", "USERID", "FLAGS"], row: user_row, empty: None, more: raise_limit };
 
 pub(super) async fn run(api: &Api, command: &UsersCommand, as_json: bool) -> Result<Done, Failure> {
     match command {
@@ -24,8 +28,8 @@ pub(super) async fn run(api: &Api, command: &UsersCommand, as_json: bool) -> Res
             Ok(shown(as_json, &answer, || format!("created {username} (userid {userid})")))
         }
         UsersCommand::List { userid } => {
-            let listing = Listing::<UserList>::read(api, "/api/v1/users", &[("userid", userid)], None, None).await?;
-            Ok(if as_json { listing.into_json().to_string() } else { table(&listing.items) }.into())
+            let pages = Pages::<UserList>::new(api, "/api/v1/users").filter("userid", userid.as_ref());
+            if as_json { pages.print_json(JsonList::compact("users")).await } else { pages.print_table(TABLE).await }
         }
         UsersCommand::Import(args) => user_files::import(api, args, as_json).await,
         UsersCommand::Export(args) => user_files::export(api, args, as_json).await,
@@ -106,19 +110,11 @@ fn fields(user: &Value) -> String {
     align(rows).join("\n")
 }
 
-fn table(users: &[UserView]) -> String {
-    let rows = users.iter().map(|user| {
-        let flags = [
-            ("superuser", user.superuser),
-            ("admin", user.admin),
-            ("disabled", user.disabled),
-            ("banned", user.banned),
-        ];
-        let flags: Vec<_> = flags.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect();
-        [user.username.clone(), user.userid.clone(), flags.join(", ")]
-    });
-    let head = ["USERNAME", "USERID", "FLAGS"].map(str::to_owned);
-    align(std::iter::once(head).chain(rows)).join("\n")
+fn user_row(user: &UserView) -> [String; 3] {
+    let flags =
+        [("superuser", user.superuser), ("admin", user.admin), ("disabled", user.disabled), ("banned", user.banned)];
+    let flags: Vec<_> = flags.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect();
+    [user.username.clone(), user.userid.clone(), flags.join(", ")]
 }
 
 fn plain(value: &Value) -> String {
@@ -151,6 +147,6 @@ mod tests {
         };
         let users = [user("a-long-name", "u", true), user("b", "u2", false)];
         let wanted = "USERNAME     USERID  FLAGS\na-long-name  u       superuser, admin\nb            u2";
-        assert_eq!(table(&users), wanted);
+        assert_eq!(TABLE.text(&users), wanted);
     }
 }

@@ -5,14 +5,14 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use ciqadamq_api::{DeclareWork, FailedMessage, FailedMessageList, Purged, Retried, WorkQueue, WorkSettings};
 use ciqadamq_core::FailedState;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::Failure;
 use super::api::{Api, read};
 use super::groups::{confirm, group_path};
-use super::pages::Listing;
-use super::table::align;
+use super::listing::{Table, raise_limit};
+use super::pages::Pages;
 use super::text::{cell, messages, optional, time};
+use super::{Done, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct WorkArgs {
@@ -68,17 +68,17 @@ impl WorkArgs {
     }
 }
 
-pub(super) async fn run(api: &Api, state: FailedState, args: &FailedArgs) -> Result<(String, Value), Failure> {
+pub(super) async fn run(api: &Api, state: FailedState, args: &FailedArgs, as_json: bool) -> Result<Done, Failure> {
     let path = format!("{}/failed", group_path(&args.group)?);
     let state = state.as_str();
     let selection = format!("?state={state}{}", args.id.map(|id| format!("&id={id}")).unwrap_or_default());
     if args.retry {
         let body = api.post(&format!("{path}/retry{selection}"), &json!({})).await?;
         let Retried { retried } = read(&body)?;
-        return Ok((format!("retrying {}", messages(retried as u64)), body));
+        return Ok(Done::of(format!("retrying {}", messages(retried as u64)), &body, as_json));
     }
     if !args.delete {
-        return list(api, &path, state, args).await;
+        return list(api, &path, state, args, as_json).await;
     }
     if args.id.is_none() {
         eprintln!("warning: this deletes all {state} messages, also good ones that have failed in an outage");
@@ -86,7 +86,7 @@ pub(super) async fn run(api: &Api, state: FailedState, args: &FailedArgs) -> Res
     }
     let body = api.delete(&format!("{path}{selection}")).await?;
     let Purged { purged } = read(&body)?;
-    Ok((format!("deleted {}", messages(purged as u64)), body))
+    Ok(Done::of(format!("deleted {}", messages(purged as u64)), &body, as_json))
 }
 
 /// The terms that follow those of a declaration.
@@ -97,28 +97,19 @@ pub(super) fn terms(work: Option<WorkQueue>) -> String {
     counts.fold(kind.into(), |text, (count, state)| format!("{text}, {count} {state}"))
 }
 
-async fn list(api: &Api, path: &str, state: &str, args: &FailedArgs) -> Result<(String, Value), Failure> {
-    let filters = [("state", &Some(state.into())), ("payloads", &args.payloads.then(|| "true".into()))];
-    let listing = Listing::<FailedMessageList>::read(api, path, &filters, None, Some(args.limit)).await?;
-    if listing.items.is_empty() {
-        return Ok((format!("no {state} messages"), listing.into_json()));
-    }
+async fn list(api: &Api, path: &str, state: &str, args: &FailedArgs, as_json: bool) -> Result<Done, Failure> {
+    let pages = Pages::<FailedMessageList>::new(api, path)
+        .filter("state", Some(state))
+        .filter("payloads", args.payloads.then_some(true))
+        .range(None, Some(args.limit));
     let content = if args.payloads { "PAYLOAD" } else { "BYTES" };
-    let head = ["ID", "SENDER", "TOPIC", "FAILURES", "SINCE", "REASON", content].map(String::from);
-    let rows =
-        listing.items.iter().map(|FailedMessage { id, sender, detail, failures, first_failed_at, message, .. }| {
-            let content = message.payload.as_ref().map_or_else(|| cell(message.bytes), cell);
-            [
-                cell(id),
-                optional(sender),
-                cell(&message.topic),
-                cell(failures),
-                time(*first_failed_at),
-                cell(detail),
-                content,
-            ]
-        });
-    let mut lines = align([head].into_iter().chain(rows));
-    lines.extend(listing.next.as_ref().map(|_| "there are more; raise --limit to see them".into()));
-    Ok((lines.join("\n"), listing.into_json()))
+    let head = ["ID", "SENDER", "TOPIC", "FAILURES", "SINCE", "REASON", content];
+    let empty = format!("no {state} messages");
+    pages.print(Table { head, row: failed_row, empty: Some(&empty), more: raise_limit }, as_json).await
+}
+
+fn failed_row(failed: &FailedMessage) -> [String; 7] {
+    let FailedMessage { id, sender, detail, failures, first_failed_at, message, .. } = failed;
+    let content = message.payload.as_ref().map_or_else(|| cell(message.bytes), cell);
+    [cell(id), optional(sender), cell(&message.topic), cell(failures), time(*first_failed_at), cell(detail), content]
 }

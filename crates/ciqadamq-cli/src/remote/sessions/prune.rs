@@ -10,7 +10,7 @@ use super::session_path;
 use crate::remote::Failure;
 use crate::remote::api::Api;
 use crate::remote::groups::confirm;
-use crate::remote::pages::Listing;
+use crate::remote::pages::Pages;
 use crate::remote::text::{cell, counted, messages};
 
 /// The sessions that are listed at once. A client that connects after its session was listed loses that session.
@@ -37,7 +37,10 @@ struct Tally {
 
 pub(super) async fn run(api: &Api, args: &PruneArgs) -> Result<(String, Value), Failure> {
     let mut planned = Tally::default();
-    list_offline(api, args, None, None).await?.items.iter().for_each(|session| planned.add(session));
+    let mut pages = offline(api, args);
+    while let Some(page) = pages.next().await? {
+        page.typed.iter().for_each(|session| planned.add(session));
+    }
     let mut deleted = Tally::default();
     if planned.sessions > 0 {
         eprintln!("warning: this deletes {}", planned.text());
@@ -52,30 +55,26 @@ pub(super) async fn run(api: &Api, args: &PruneArgs) -> Result<(String, Value), 
 async fn delete_all(api: &Api, args: &PruneArgs, deleted: &mut Tally) -> Result<(), Failure> {
     let mut after = None;
     loop {
-        let batch = list_offline(api, args, after, BATCH).await?;
-        for session in &batch.items {
+        let mut batch = offline(api, args).range(after, BATCH);
+        let Some(page) = batch.next().await? else { return Ok(()) };
+        for session in &page.typed {
             // The API cannot name the client ids `.` and `..`, and they must not keep the others from being deleted.
             let Ok(path) = session_path(&session.clientid) else { continue };
             api.delete(&path).await?;
             deleted.add(session);
         }
-        after = batch.next;
+        after = batch.after;
         if after.is_none() {
             return Ok(());
         }
     }
 }
 
-async fn list_offline(
-    api: &Api,
-    args: &PruneArgs,
-    after: Option<String>,
-    limit: Option<NonZeroUsize>,
-) -> Result<Listing<SessionList>, Failure> {
-    let username = Some(args.user.clone());
-    let online = Some(false.to_string());
-    let filters = [("username", &username), ("prefix", &args.prefix), ("online", &online)];
-    Listing::read(api, "/api/v1/sessions", &filters, after, limit).await
+fn offline<'a>(api: &'a Api, args: &PruneArgs) -> Pages<'a, SessionList> {
+    Pages::new(api, "/api/v1/sessions")
+        .filter("username", Some(&args.user))
+        .filter("prefix", args.prefix.as_ref())
+        .filter("online", Some(false))
 }
 
 impl Tally {
