@@ -35,6 +35,17 @@ impl<'a> Json<'a> {
         Ok(Self(text.trim_ascii()))
     }
 
+    /// Like [`Self::parse`], for values that follow each other, as in JSON Lines. Each comes with the offset of its end.
+    pub fn parse_each(text: &'a str) -> impl Iterator<Item = serde_json::Result<(Self, usize)>> {
+        let mut values = serde_json::Deserializer::from_str(text).into_iter::<Count>();
+        std::iter::from_fn(move || {
+            let start = values.byte_offset();
+            let checked = values.next()?;
+            let end = values.byte_offset();
+            Some(checked.map(|_| (Self(text[start..end].trim_ascii()), end)))
+        })
+    }
+
     pub fn kind(self) -> Kind {
         match self.0.as_bytes().first() {
             Some(b'{') => Kind::Object,

@@ -12,6 +12,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use ciqadamq_core::{PASSWORD_BYTES_MAX, PasswordHash, UserId, Username, decode_text};
@@ -86,19 +87,16 @@ struct Parsed {
 /// The problem of the file as a whole, or else a [`FileError::Row`] for each invalid user.
 pub fn parse(bytes: &[u8], options: &Options) -> Result<UserFile, Vec<FileError>> {
     let mut parsed = decode(bytes).and_then(|text| parse_text(&text, options)).map_err(|error| vec![error])?;
-    let mut rows = Vec::new();
+    refuse_duplicates(&mut parsed.rows);
     let mut errors = Vec::new();
-    let mut places = HashMap::new();
-    for (place, row) in parsed.rows {
-        let unique = row.and_then(|row| match places.insert(row.username.clone(), place.clone()) {
-            Some(other_place) => Err(RowError::DuplicateUsername { other_place }),
-            None => Ok(row),
-        });
-        match unique {
-            Ok(row) => rows.push((place, row)),
-            Err(source) => errors.push(FileError::Row { place, source }),
+    let valid = |(place, row)| match row {
+        Ok(row) => Some((place, row)),
+        Err(source) => {
+            errors.push(FileError::Row { place, source });
+            None
         }
-    }
+    };
+    let mut rows: Vec<_> = parsed.rows.into_iter().filter_map(valid).collect();
     if !errors.is_empty() {
         return Err(errors);
     }
@@ -107,6 +105,17 @@ pub fn parse(bytes: &[u8], options: &Options) -> Result<UserFile, Vec<FileError>
     }
     let unused_columns = error::excerpts(parsed.unused_columns.iter().map(String::as_str));
     Ok(UserFile { rows, origin: parsed.origin, unused_columns })
+}
+
+/// Turns each user whose name has come before into an error.
+fn refuse_duplicates(rows: &mut [(String, Result<Row, RowError>)]) {
+    let mut positions = HashMap::with_capacity(rows.len());
+    for position in 0..rows.len() {
+        let Ok(row) = &rows[position].1 else { continue };
+        if let Some(earlier) = positions.insert(row.username.clone(), position) {
+            rows[position].1 = Err(RowError::DuplicateUsername { other_place: rows[earlier].0.clone() });
+        }
+    }
 }
 
 fn parse_text(text: &str, options: &Options) -> Result<Parsed, FileError> {
@@ -189,7 +198,7 @@ fn flag(cells: &Cells, column: &'static str) -> Result<Option<bool>, RowError> {
 }
 
 /// Accepts UTF-8, and UTF-16 with a byte order mark. A guess at another encoding could change passwords.
-fn decode(bytes: &[u8]) -> Result<String, FileError> {
+fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, FileError> {
     if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
         return Err(FileError::Workbook);
     }
@@ -198,8 +207,12 @@ fn decode(bytes: &[u8]) -> Result<String, FileError> {
     }
     let decoded = decode_text(bytes);
     let has_errors = decoded.is_err();
-    let (Ok(text) | Err(text)) = decoded;
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let (Ok(mut text) | Err(mut text)) = decoded;
+    for line_break in ["\r\n", "\r"] {
+        if text.contains(line_break) {
+            text = text.replace(line_break, "\n").into();
+        }
+    }
     match text.lines().position(|line| line.contains('\0') || has_errors && line.contains('\u{fffd}')) {
         Some(index) => Err(FileError::NotUtf8 { line: index + 1 }),
         None => Ok(text),

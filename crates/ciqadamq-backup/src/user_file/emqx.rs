@@ -3,7 +3,7 @@
 //! None of them says how its hashes were made, except for bcrypt.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use serde_json::Value;
+use ciqadamq_api::json::Json;
 
 use super::{
     Cells, Credential, EmqxError, Heading, Options, Origin, Parsed, Row, RowError, SaltPosition, Scheme, Source, cell,
@@ -51,15 +51,15 @@ pub(super) fn row(cells: &Cells, options: &Options) -> Result<Row, RowError> {
 }
 
 /// Reads the file of `emqx_ctl data export` in EMQX 4. `None` if the document is something else.
-pub(super) fn read_export(document: &Value, options: &Options) -> Option<Parsed> {
-    let lists = ["auth_mnesia", "auth_username", "auth_clientid"].map(|key| (key, document[key].as_array()));
+pub(super) fn read_export(document: Json<'_>, options: &Options) -> Option<Parsed> {
+    let lists = ["auth_mnesia", "auth_username", "auth_clientid"].map(|key| (key, document.get(key).items()));
     lists.iter().find(|(_, users)| users.is_some())?;
     let mut origin = Origin::new(Source::Emqx);
     let mut rows = Vec::new();
     for (key, users) in lists {
         for (index, user) in users.into_iter().flatten().enumerate() {
             let place = format!("{key}[{index}]");
-            if key == "auth_clientid" || user["type"] == "clientid" {
+            if key == "auth_clientid" || user.get("type").is("clientid") {
                 origin.left_out.push(format!("{place}: the whole entry, which logs in by client id"));
             } else {
                 rows.push((place, exported_user(user, options)));
@@ -77,18 +77,19 @@ fn holds_hash(text: &str, cells: &Cells, options: &Options) -> bool {
     }
 }
 
-fn exported_user(user: &Value, options: &Options) -> Result<Row, RowError> {
-    let name = user["login"].as_str().or(user["username"].as_str()).ok_or(RowError::Missing { column: "login" })?;
-    let text = user["password"].as_str().ok_or(RowError::Missing { column: "password" })?;
+fn exported_user(user: Json<'_>, options: &Options) -> Result<Row, RowError> {
+    let name = user.get("login").as_str().or(user.get("username").as_str());
+    let name = &*name.ok_or(RowError::Missing { column: "login" })?;
+    let text = &*user.get("password").as_str().ok_or(RowError::Missing { column: "password" })?;
     // Up to 4.2, `auth_mnesia` has this flag, and neither salt nor base64.
-    let is_bare = user.get("is_superuser").is_some();
+    let is_bare = user.find("is_superuser").is_some();
     let secret = if is_bare { text.into() } else { BASE64_STANDARD.decode(text).map_err(|_| EmqxError::NotBase64)? };
     // An upgrade from 4.2 leaves digests without a salt. Their lengths are multiples of 8.
     let is_unsalted = is_bare || options.scheme != Some(Scheme::Plain) && secret.len().is_multiple_of(8);
     let salt_bytes = if is_unsalted { 0 } else { VERSION_4_SALT_BYTES };
     let (salt, hash) = secret.split_at_checked(salt_bytes).ok_or(EmqxError::TooShort)?;
     let options = Options { salt_position: Some(SaltPosition::Prefix), ..options.clone() };
-    Ok(Row { superuser: user["is_superuser"].as_bool(), ..foreign::row(name, hashed(hash, salt, &options)?)? })
+    Ok(Row { superuser: user.get("is_superuser").as_bool(), ..foreign::row(name, hashed(hash, salt, &options)?)? })
 }
 
 fn hashed(hash: &[u8], salt: &[u8], options: &Options) -> Result<Credential, RowError> {

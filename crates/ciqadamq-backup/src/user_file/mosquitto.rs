@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use serde_json::Value;
+use ciqadamq_api::json::{Json, Kind};
 
 use super::{
     Credential, MosquittoError, Options, Origin, Parsed, Row, RowError, SaltPosition, Scheme, Source, foreign, scheme,
@@ -23,17 +23,19 @@ pub(super) fn read_password_file(text: &str, options: &Options) -> Option<Parsed
 }
 
 /// Reads `dynamic-security.json`. `None` if the document is something else.
-pub(super) fn read_dynamic_security(document: &Value) -> Option<Parsed> {
+pub(super) fn read_dynamic_security(document: Json<'_>) -> Option<Parsed> {
     let mut origin = Origin::new(Source::Mosquitto);
     let mut rows = Vec::new();
-    for (number, client) in (1..).zip(document.get("clients")?.as_array()?) {
+    for (number, client) in (1..).zip(document.get("clients").items()?) {
         let place = format!("client {number}");
-        let name = client["username"].as_str().unwrap_or_default().escape_debug();
-        if client.is_object() && client["password"].is_null() && client["encoded_password"].is_null() {
+        let name = client.get("username").as_str().unwrap_or_default();
+        let name = name.escape_debug();
+        if client.kind() == Kind::Object && client.get("password").is_null() && client.get("encoded_password").is_null()
+        {
             origin.left_out.push(format!("{place} ({name}): the whole client, which has no password"));
             continue;
         }
-        if client["clientid"].as_str().is_some_and(|id| !id.is_empty()) {
+        if client.get("clientid").as_str().is_some_and(|id| !id.is_empty()) {
             origin.left_out.push(format!("{place} ({name}): its restriction to one client id"));
         }
         rows.push((place, dynamic_security_client(client)));
@@ -70,21 +72,22 @@ fn split(line: &str) -> Result<(String, String), MosquittoError> {
     Ok((name.trim().into(), secret.into()))
 }
 
-fn dynamic_security_client(client: &Value) -> Result<Row, RowError> {
-    let text = |field: &'static str| client[field].as_str().ok_or(MosquittoError::NotAString { field });
+fn dynamic_security_client(client: Json<'_>) -> Result<Row, RowError> {
+    let text = |field: &'static str| client.get(field).as_str().ok_or(MosquittoError::NotAString { field });
     // Mosquitto 2.0 stores the hash in three fields, and 2.1 in `encoded_password`.
     let encoded = match text("encoded_password") {
-        Ok(encoded) => encoded.to_owned(),
+        Ok(encoded) => encoded.into_owned(),
         Err(_) => {
-            let iterations = client["iterations"].as_u64().ok_or(MosquittoError::InvalidIterations)?;
+            let iterations = client.get("iterations").as_number().and_then(|number| number.as_u64());
+            let iterations = iterations.ok_or(MosquittoError::InvalidIterations)?;
             format!("$7${iterations}${}${}", text("salt")?, text("password")?)
         }
     };
-    let disabled = match &client["disabled"] {
-        Value::Null => None,
+    let disabled = match client.get("disabled") {
+        flag if flag.is_null() => None,
         flag => Some(flag.as_bool().ok_or(MosquittoError::InvalidDisabled)?),
     };
-    Ok(Row { disabled, ..foreign::row(text("username")?, hash(&encoded).ok_or(MosquittoError::DamagedHash)?)? })
+    Ok(Row { disabled, ..foreign::row(&text("username")?, hash(&encoded).ok_or(MosquittoError::DamagedHash)?)? })
 }
 
 fn is_hash(secret: &str) -> bool {

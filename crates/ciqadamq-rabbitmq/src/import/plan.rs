@@ -69,7 +69,7 @@ impl Plan {
         let exchanges = layout.exchanges.into_values().collect();
         let mut plan = Self {
             options,
-            entries: Vec::new(),
+            entries: Vec::with_capacity(document.rows("users").count()),
             exchanges,
             queues,
             bindings: layout.bindings,
@@ -118,6 +118,7 @@ impl Plan {
         for row in &rows.topics {
             profile.set_topics(row.topics(&mut regex)?);
         }
+        profile.topics.shrink_to_fit();
         if Username::new(name).is_err() {
             let remedy =
                 r"Give the client a name of 1 to 128 printable ASCII characters without a space or any of / \ % ? #.";
