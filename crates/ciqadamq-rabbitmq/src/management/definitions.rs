@@ -17,10 +17,12 @@ use crate::exchanges::{BindingEntry, ExistingBindings};
 use crate::fields::{self, Fields};
 use crate::import::notes_on_file;
 use crate::password::Password;
-use crate::queues::{CONCURRENT_BINDINGS, Layout};
+use crate::queues::{CONCURRENT_BINDINGS, Layout, QueueEntry};
 
 /// The most rows in one request. The largest body has room for fewer rows of an export, but for millions of bare names.
 const ROWS_MAX: usize = 500_000;
+/// How many queues are merged at once. With a commit for each, 45,000 would not fit into the time of one request.
+const CONCURRENT_QUEUES: usize = 32;
 
 /// What a document adds to one user or overwrites.
 struct Update {
@@ -103,12 +105,19 @@ impl Call {
     async fn merge_queues(&self, order: Order<'_>, layout: &Layout) -> Result<Vec<String>, Reply> {
         let mut notes: Vec<String> =
             layout.gaps.iter().map(|(queue, gap)| format!("{queue:?} {}.", gap.reason())).collect();
-        for (queue, entry) in &layout.queues {
-            let merged = self.app.merge_queue(order, entry).await.map_err(|error| refusal("queue", queue, error))?;
-            notes.extend(merged.differs_in.map(|setting| format!("Queue {queue:?} keeps its own value of {setting}.")));
-            consume_budget().await;
+        for batch in Vec::from_iter(layout.queues.values()).chunks(CONCURRENT_QUEUES) {
+            notes.extend(
+                try_join_all(batch.iter().map(|entry| self.merge_queue(order, entry))).await?.into_iter().flatten(),
+            );
+            yield_now().await;
         }
         Ok(notes)
+    }
+
+    async fn merge_queue(&self, order: Order<'_>, entry: &QueueEntry) -> Result<Option<String>, Reply> {
+        let queue = &entry.name;
+        let merged = self.app.merge_queue(order, entry).await.map_err(|error| refusal("queue", queue, error))?;
+        Ok(merged.differs_in.map(|setting| format!("Queue {queue:?} keeps its own value of {setting}.")))
     }
 
     async fn merge_exchanges(&self, order: Order<'_>, layout: &Layout) -> Result<Vec<String>, Reply> {
