@@ -4,11 +4,15 @@
 //! real limit.
 #![cfg(target_os = "linux")]
 
+mod backups;
 mod bodies;
+mod command;
 mod definitions;
+mod files;
+mod lists;
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{Write as _, read_to_string};
 use std::net::TcpStream;
 use std::time::Instant;
 
@@ -47,16 +51,22 @@ impl Node {
         self.management.send(Some((ADMIN, PASSWORD)), method, &format!("/api/{path}"), body)
     }
 
-    /// Imports definitions. An unoptimised node takes longer for large ones than the tests' HTTP client waits.
     #[track_caller]
     fn define(&self, definitions: &str) {
+        let response = self.try_define(definitions);
+        assert!(response.starts_with("HTTP/1.1 20"), "the node responded with {response:?}");
+    }
+
+    /// Posts definitions, and returns the whole response. An unoptimised node takes longer for large ones than the tests'
+    /// HTTP client waits.
+    fn try_define(&self, definitions: &str) -> String {
         let login = BASE64_STANDARD.encode(format!("{ADMIN}:{PASSWORD}"));
-        let head = format!("Host: node\r\nAuthorization: Basic {login}\r\nContent-Length: {}", definitions.len());
+        let head = format!("Host: node\r\nConnection: close\r\nAuthorization: Basic {login}");
+        let length = definitions.len();
         let mut socket = TcpStream::connect(self.management.0).unwrap();
-        write!(socket, "POST /api/definitions HTTP/1.1\r\n{head}\r\n\r\n{definitions}").unwrap();
-        let mut status = String::new();
-        BufReader::new(socket).read_line(&mut status).unwrap();
-        assert!(status.starts_with("HTTP/1.1 20"), "the node responded with {status:?}");
+        write!(socket, "POST /api/definitions HTTP/1.1\r\n{head}\r\nContent-Length: {length}\r\n\r\n{definitions}")
+            .unwrap();
+        read_to_string(socket).unwrap()
     }
 
     /// Fails if the node's resident memory rises by more than `bytes_max` during `work`.
@@ -75,7 +85,7 @@ impl Node {
 }
 
 fn options() -> BrokerOptions {
-    compatible().set("mqtt.durability", "memory").set("mqtt.max_packet_size", "16MB")
+    compatible().set("limits.sessions_per_user", 0).set("mqtt.durability", "memory").set("mqtt.max_packet_size", "16MB")
 }
 
 /// Runs a case on a node of 256 MiB and on one of 1 GiB. The kernel must kill nothing.
