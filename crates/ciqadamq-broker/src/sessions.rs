@@ -74,13 +74,14 @@ impl Sessions {
         health: Arc<Health>,
     ) -> Self {
         let scratch = ServerContext::new().node_id(env.scx().node.id()).busy_check_enable(false).build().await;
+        let contents = Contents::new(replica.log.config().memory_bytes);
         Self {
             env,
             replica,
             table: Table::default(),
             accounts: Arc::default(),
             losses: Losses::default(),
-            contents: Contents::default(),
+            contents,
             principals,
             scratch,
             is_draining: AtomicBool::new(false),

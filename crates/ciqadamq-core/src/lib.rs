@@ -76,6 +76,7 @@ mod publishing;
 mod purpose;
 mod queues;
 mod retained;
+mod scale;
 mod secret;
 mod secrets;
 mod sessions;
@@ -159,6 +160,7 @@ pub use queues::{
     RABBITMQ_VERSION, Routing, Settlement, StoredMessage,
 };
 pub use retained::RetainedQuota;
+pub use scale::scaled_limit;
 pub use secret::Secret;
 pub use secrets::{LookedAgain, SecretName, SecretRefresh, SecretSource};
 pub use sessions::{HashError, PasswordHashing, PasswordLogins, SessionControl, SessionInfo, SessionQuery};

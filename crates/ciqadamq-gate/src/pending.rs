@@ -5,13 +5,14 @@ use std::collections::hash_map::Entry;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ciqadamq_core::host_key;
+use ciqadamq_core::{host_key, scaled_limit};
+use ciqadamq_os::resources::Usage;
 use parking_lot::Mutex;
 
 use crate::metrics::Refusal;
 
 /// The memory limit for all unfinished CONNECTs. One usually has a few hundred bytes, but thousands of them could each
-/// reach the maximum packet size.
+/// reach the maximum packet size. A node with less than 1 GiB has a lower limit.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 #[derive(Debug, Default)]
@@ -91,7 +92,7 @@ impl Permit {
         if bytes > self.bytes {
             let mut counts = self.pending.counts.lock();
             let more = bytes - self.bytes;
-            if counts.bytes + more > BYTES_MAX {
+            if counts.bytes + more > scaled_limit(BYTES_MAX, Usage::current().memory_bytes_max) {
                 return Err(Refusal::Memory);
             }
             counts.bytes += more;

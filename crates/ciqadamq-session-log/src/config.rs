@@ -49,7 +49,7 @@ pub struct LogConfig {
     pub limits: Limits,
     /// The first value of [`crate::SessionLog::settings`], which a reload can change.
     pub settings: ClusterSettings,
-    /// The memory limit of the process. Below 1 GiB, new payloads are moved to files sooner.
+    /// The memory limit of the process. The limits of the log's queues and of its payloads in memory follow it.
     pub memory_bytes: u64,
     /// Less free space than this is a [`crate::Fault::DiskFull`].
     pub reserve_bytes: u64,

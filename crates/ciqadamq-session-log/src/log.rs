@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::copies::{CLUSTER_WAIT_MAX, WAIT_MAX};
 use crate::group::Group;
+use crate::group::flush::Level;
 use crate::rewinds::Rewind;
 use crate::{Availability, ClusterDeps, Driver, Durability, Fault, LogConfig, OpenError, Payload};
 
@@ -202,6 +203,12 @@ impl SessionLog {
     pub fn note_free_memory(&self, free_bytes: u64, is_short: bool) {
         let wait_max = if self.group.cluster.get().is_some() { CLUSTER_WAIT_MAX } else { WAIT_MAX };
         self.group.replica.copies.note_free_memory(free_bytes, is_short.then_some(wait_max));
+    }
+
+    /// Waits while too many payloads are in memory because they are not flushed yet, and starts their flush. Call it before
+    /// proposing a large message. Returns `false` if there is still no room after `limit`.
+    pub async fn wait_for_flush(&self, limit: Duration) -> bool {
+        self.group.wait_for_flush(Level::LargeMessages, limit).await
     }
 
     /// Whether this node can serve clients now. Takes no lock. A single node is `Leased` until it is closed.

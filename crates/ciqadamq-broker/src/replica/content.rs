@@ -179,14 +179,12 @@ impl Bookmarked {
     }
 }
 
-impl Default for Contents {
-    fn default() -> Self {
-        let slots = std::iter::repeat_with(Mutex::default).take(CACHE_SLOTS).collect();
-        Self { slots, large: LargeMessages::default(), reads: Reads::default(), kept: Mutex::default() }
-    }
-}
-
 impl Contents {
+    pub(crate) fn new(memory_bytes: u64) -> Self {
+        let slots = std::iter::repeat_with(Mutex::default).take(CACHE_SLOTS).collect();
+        Self { slots, large: LargeMessages::default(), reads: Reads::new(memory_bytes), kept: Mutex::default() }
+    }
+
     /// Reads a large message once, for its checksum, the hooks and its header. The reader closes the connection of
     /// `mailbox` if it fails.
     pub(crate) async fn open(

@@ -6,6 +6,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use ciqadamq_core::scaled_limit;
+use ciqadamq_os::resources::Usage;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
@@ -15,7 +17,7 @@ pub(super) const PING: u32 = u32::MAX;
 pub(super) const FRAME_MAX: usize = 300 * 1024 * 1024;
 /// Frames are written and read in batches of about this size.
 pub(super) const BATCH_BYTES: usize = 256 * 1024;
-/// The memory limit. A longer frame needs the whole queue.
+/// The memory limit on a node with 1 GiB or more. A longer frame needs the whole queue.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How long a publisher waits for room. Both waits count from the link's last progress, so a stuck link costs them once.
 const ROOM_WAIT: Duration = Duration::from_secs(2);
@@ -23,6 +25,7 @@ const FLUSH_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) struct Queue {
     state: Mutex<State>,
+    bytes_max: usize,
     /// Free bytes.
     room: Semaphore,
     unsent: Notify,
@@ -47,9 +50,11 @@ struct Entry {
 
 impl Queue {
     pub fn new() -> Self {
+        let bytes_max = scaled_limit(BYTES_MAX, Usage::current().memory_bytes_max);
         Self {
             state: Mutex::new(State { entries: VecDeque::new(), last: 0, sent: None, progress: Instant::now() }),
-            room: Semaphore::new(BYTES_MAX),
+            bytes_max,
+            room: Semaphore::new(bytes_max),
             unsent: Notify::new(),
             released: watch::Sender::new(0),
         }
@@ -60,7 +65,7 @@ impl Queue {
         if frame.len() > FRAME_MAX {
             return false;
         }
-        let bytes = cost(&frame) as u32;
+        let bytes = self.cost(&frame) as u32;
         let room = match self.room.try_acquire_many(bytes) {
             Ok(room) => Some(room),
             Err(_) if self.progress().elapsed() >= ROOM_WAIT => None,
@@ -136,6 +141,10 @@ impl Queue {
         self.state.lock().entries.iter().filter(|entry| entry.frame.is_some()).count()
     }
 
+    fn cost(&self, frame: &Vec<u8>) -> usize {
+        (frame.capacity() + size_of::<Entry>()).min(self.bytes_max)
+    }
+
     fn append(&self, state: &mut State, frame: Option<Vec<u8>>) {
         state.last += 1;
         state.entries.push_back(Entry { number: state.last, queued: Instant::now(), frame });
@@ -146,7 +155,7 @@ impl Queue {
         let mut state = self.state.lock();
         let done = state.entries.partition_point(is_done);
         let frames = state.entries.drain(..done).filter_map(|entry| entry.frame);
-        let (count, bytes) = frames.fold((0, 0), |(count, bytes), frame| (count + 1, bytes + cost(&frame)));
+        let (count, bytes) = frames.fold((0, 0), |(count, bytes), frame| (count + 1, bytes + self.cost(&frame)));
         if state.entries.is_empty() {
             state.entries.shrink_to(BATCH_BYTES / size_of::<Entry>());
         }
@@ -169,8 +178,4 @@ impl State {
             }
         }
     }
-}
-
-fn cost(frame: &Vec<u8>) -> usize {
-    (frame.capacity() + size_of::<Entry>()).min(BYTES_MAX)
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ciqadamq_consensus::runtime::{blocking, sleep_to_tick};
+use ciqadamq_core::scaled_limit;
 use tokio::time::{Instant, sleep};
 
 use super::erasure::Erasure;
@@ -13,7 +14,7 @@ use super::{Group, TICK};
 use crate::Durability;
 use crate::error::is_damage;
 use crate::store::payloads::{Space, compact};
-use crate::store::{Allocation, Cause, SEGMENT_BYTES, Store};
+use crate::store::{Allocation, Cause, Store};
 
 /// The period of the free-space check and of attempts to recover from a fault.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -21,13 +22,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 const IDLE_BYTES: u64 = 128 << 10;
 /// The size at which the log is purged in memory mode. It can be small, because that mode writes no checkpoint.
 const MEMORY_LOG_BYTES: u64 = 4 << 20;
-/// The log may always grow this far while a checkpoint or a follower is behind.
-pub(super) const BACKLOG_BYTES_MIN: u64 = 64 << 20;
-/// New payloads may take the memory limit divided by this. Short ones need about twice their size, and all must fit
-/// between the memory alarm and the limit.
-const UNFLUSHED_MEMORY_DIVISOR: u64 = 64;
-/// Smaller segments would only be merged again.
-const FLUSH_BYTES_MIN: u64 = 1 << 20;
+const BACKLOG_BYTES_MIN: usize = 64 << 20;
 const COMPACTION_RETRY: Duration = Duration::from_secs(2);
 /// The pause after a checkpoint that could write no repaired payload.
 const REPAIR_RETRY: Duration = Duration::from_secs(10);
@@ -87,7 +82,11 @@ impl Group {
         let mut compaction_due = Instant::now();
         let mut repair_due = Instant::now();
         loop {
-            sleep_to_tick(if self.fault().is_some() { CHECK_EVERY } else { TICK }).await;
+            tokio::select! {
+                biased;
+                () = sleep_to_tick(if self.fault().is_some() { CHECK_EVERY } else { TICK }) => {}
+                () = self.flushes.requested() => {}
+            }
             let _checkpointing = self.checkpointing.lock().await;
             let (store, garbage) = (self.store(), self.replica.garbage_bytes.load(Relaxed));
             let is_idle = is_due(&mut sampled, self.config.idle_after)
@@ -118,6 +117,7 @@ impl Group {
                 let (replica, flushed) = (self.replica.clone(), store.clone());
                 store.faults.record(Cause::Checkpoint, &blocking(move || replica.flush_payloads(&flushed)).await);
             }
+            self.flushes.announce_end();
             self.purge(&store, &mut retention, demands.purge_through).await;
             if Instant::now() >= compaction_due
                 && let Err(error) = self.compact(&store, demands.rewrite).await
@@ -131,7 +131,7 @@ impl Group {
     /// Whether the disk keeps up with the log. Proposals wait otherwise.
     pub(super) fn has_room(&self) -> bool {
         let store = self.store();
-        let backlog_bytes_max = self.threshold(&store).saturating_mul(4).max(BACKLOG_BYTES_MIN);
+        let backlog_bytes_max = self.threshold(&store).saturating_mul(4).max(self.backlog_bytes_min());
         let is_behind = self.replica.uncovered_bytes.load(Relaxed) > backlog_bytes_max;
         store.has_room() && (!is_behind || store.faults.has(Cause::Checkpoint))
     }
@@ -143,11 +143,10 @@ impl Group {
         blocking(move || Ok(store.reclaimable_log_bytes(applied))).await.unwrap_or(0)
     }
 
-    /// Whether payloads should move from memory to segments. That happens long before a checkpoint is due.
-    pub(super) fn needs_flush(&self, store: &Store) -> bool {
-        let by_memory = (self.config.memory_bytes / UNFLUSHED_MEMORY_DIVISOR).clamp(FLUSH_BYTES_MIN, SEGMENT_BYTES);
-        let bytes_max = by_memory.min(self.threshold(store) / 4);
-        store.disk.is_some() && self.replica.payloads.read().bytes_in_memory() >= bytes_max
+    /// The size to which the log may always grow while a checkpoint or a follower is behind. In memory mode, the log takes
+    /// that much memory.
+    pub(super) fn backlog_bytes_min(&self) -> u64 {
+        scaled_limit(BACKLOG_BYTES_MIN, self.config.memory_bytes) as u64
     }
 
     /// Takes one step of compaction, if any is due. A step is small, so the next checkpoint does not wait long for it.

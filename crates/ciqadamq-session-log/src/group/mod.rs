@@ -12,6 +12,7 @@ mod early_commit;
 mod erasure;
 mod fetch;
 mod flight;
+pub(crate) mod flush;
 mod formation;
 mod host;
 mod install;
@@ -103,6 +104,7 @@ pub(crate) struct Group {
     changing: AsyncMutex<()>,
     /// Held from when the leader begins an entry until the raft has it, so that a small one cannot overtake a large one.
     proposing: AsyncMutex<()>,
+    flushes: flush::Flushes,
     /// Times the leader's entries from their proposal to their effect.
     writes: Stopwatch,
     contacts: Mutex<contacts::Contacts>,
@@ -164,6 +166,7 @@ impl Group {
             raft: RwLock::default(),
             incoming: AsyncMutex::default(),
             checkpointing: AsyncMutex::default(),
+            flushes: flush::Flushes::default(),
             control: AsyncMutex::default(),
             machine: Arc::default(),
             changing: AsyncMutex::default(),

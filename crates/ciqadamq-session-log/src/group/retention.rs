@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Group;
-use super::maintenance::BACKLOG_BYTES_MIN;
 use crate::store::Store;
 
 /// A follower delays a purge for this long, because it may become the leader. It would then have to send a snapshot to
@@ -88,7 +87,8 @@ impl Group {
         let threshold = self.threshold(store);
         let snapshot_bytes = self.replica.state.read().usage().bytes + self.replica.state_bytes.load(Relaxed);
         let absent_max = threshold.saturating_mul(CHECKPOINTS_FOR_ABSENT).min(snapshot_bytes);
-        let present_max = threshold.saturating_mul(CHECKPOINTS_FOR_PRESENT).max(snapshot_bytes).max(BACKLOG_BYTES_MIN);
+        let present_max =
+            threshold.saturating_mul(CHECKPOINTS_FOR_PRESENT).max(snapshot_bytes).max(self.backlog_bytes_min());
         let has_space = log_bytes <= store.free_bytes().saturating_sub(self.config.reserve_bytes);
 
         let contacts = self.contacts.lock();

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_consensus::tasks::Host as _;
@@ -14,12 +15,15 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Group;
 use super::batch::SizedChanges;
+use super::flush::Level;
 use super::window::Window;
 use crate::Changes;
 use crate::types::{Data, GROUP};
 
 /// No further batch is merged into an entry that has reached this size.
 const ENTRY_BYTES: usize = 1 << 20;
+/// The longest wait of an entry for the flush of earlier payloads. Its proposers then send their batches again.
+const FLUSH_WAIT: Duration = Duration::from_secs(1);
 
 /// A batch, and a channel for the index of its entry.
 pub(super) type Queued = (SizedChanges, oneshot::Sender<u64>);
@@ -95,6 +99,9 @@ impl Group {
         let raft = self.raft().filter(|_| leads && self.has_room() && !self.leadership().is_handing_over())?;
         let _lap = self.writes.start(bytes);
         let proposing = self.proposing.lock().await;
+        if !self.wait_for_flush(Level::Entries, FLUSH_WAIT).await {
+            return None;
+        }
         let version = self.entry_version().await;
         let needs_sync = needs_sync || self.replica.state.read().may_publish_events(&changes);
         let wanted = self.settings();

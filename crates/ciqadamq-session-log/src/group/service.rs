@@ -9,13 +9,14 @@ use async_trait::async_trait;
 use ciqadamq_consensus::runtime::{Safeguard, blocking, spawn};
 use ciqadamq_consensus::tasks::{request_campaign, respond_to_vote};
 use ciqadamq_consensus::{Envelope, Request, decode, encode};
-use ciqadamq_core::{InternalService, NodeId, ServiceError};
+use ciqadamq_core::{InternalService, NodeId, ServiceError, scaled_limit};
 use ciqadamq_session_state::Change;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::{Instant, timeout};
 
 use super::Group;
 use super::batch::SizedChanges;
+use super::flush::Level;
 use super::install::ABANDONED_AFTER;
 use super::sequencer::{Queue, submit};
 use crate::Changes;
@@ -178,8 +179,14 @@ impl Group {
         }
         self.check_append(store, &request).map_err(unavailable)?;
         let applied = raft.data_metrics().borrow().last_applied;
-        if !request.entries.is_empty() && store.entries.lock().committed_bytes_after(applied) > UNAPPLIED_BYTES_MAX {
-            return Err(unavailable("earlier entries are still being applied"));
+        if !request.entries.is_empty() {
+            let unapplied_bytes = store.entries.lock().committed_bytes_after(applied);
+            if unapplied_bytes > scaled_limit(UNAPPLIED_BYTES_MAX, self.config.memory_bytes) {
+                return Err(unavailable("earlier entries are still being applied"));
+            }
+            if self.awaits_flush(Level::Entries) {
+                return Err(unavailable("earlier payloads are still being written"));
+            }
         }
         let leader = Vote::from(request.vote.leader_id);
         if self.contacts.lock().watchdog.refuses(leader) {

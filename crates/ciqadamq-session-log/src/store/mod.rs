@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ciqadamq_core::scaled_limit;
 use ciqadamq_session_state::VersionedEntry;
 use openraft::{EntryPayload, LogIdOptionExt};
 use parking_lot::{Mutex, MutexGuard};
@@ -43,7 +44,8 @@ use crate::terms::Terms;
 use crate::types::{Applied, Entry, GROUP, INLINE_BYTES_MAX, LogId, Vote, weight};
 use crate::{Durability, Fault, LogConfig};
 
-/// Proposals wait while this much of the log is not synced.
+/// The log keeps what is not synced in memory, to write it again after an error. It syncs at half of this size. After an
+/// error, proposals wait at the full size.
 const UNSYNCED_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 4 << 20;
 /// A sync that takes this long is a fault.
@@ -273,7 +275,7 @@ impl Store {
         // Only a single node writes without a sync, and it has raised its store's version before it proposed the entries.
         let is_quick = !self.needs_sync(&entries) && entries.iter().map(weight).sum::<usize>() <= INLINE_BYTES_MAX;
         match wal.writer.try_lock() {
-            Some(writer) if is_quick => Ok(self.write_with(Some(writer), entries)),
+            Some(writer) if is_quick && !self.is_sync_due(&writer) => Ok(self.write_with(Some(writer), entries)),
             _ => Err(entries),
         }
     }
@@ -282,10 +284,11 @@ impl Store {
         let Some(last) = new.last().map(|entry| entry.log_id.index) else { return Ok(()) };
         let (mut locations, mut result) = (Vec::new().into_iter(), Ok(()));
         if let Some((wal, mut writer)) = self.wal.as_ref().zip(writer) {
+            let needs_sync = self.needs_sync(&new) || self.is_sync_due(&writer);
             locations = wal.write(&mut writer, new.iter().map(|entry| Frame::Entry(entry.clone().into())))?.into_iter();
             writer.highest_index = writer.highest_index.max(last);
             drop(writer);
-            result = if self.needs_sync(&new) { wal.sync() } else { wal.check() };
+            result = if needs_sync { wal.sync() } else { wal.check() };
         }
         let mut entries = self.entries.lock();
         if result.is_ok() && self.wal.is_some() {
@@ -302,13 +305,22 @@ impl Store {
         self.config.is_clustered || (self.config.durability == Durability::Fsync && entries.iter().any(asks))
     }
 
+    /// Whether the next write syncs what has piled up, instead of leaving it for the periodic flush.
+    fn is_sync_due(&self, writer: &Writer) -> bool {
+        writer.unsynced_bytes() >= self.unsynced_bytes_max() / 2
+    }
+
+    fn unsynced_bytes_max(&self) -> usize {
+        scaled_limit(UNSYNCED_BYTES_MAX, self.config.memory_bytes)
+    }
+
     /// Whether a committed entry is stored as the configured durability promises.
     pub(crate) fn is_durable(&self, index: u64) -> bool {
         self.config.is_clustered || !self.faults.has(Cause::Write) || index <= self.written.load(Ordering::Acquire)
     }
 
     pub(crate) fn has_room(&self) -> bool {
-        !self.writer_is(|writer| writer.unsynced_bytes() >= UNSYNCED_BYTES_MAX)
+        !self.writer_is(|writer| writer.unsynced_bytes() >= self.unsynced_bytes_max()) || !self.faults.has(Cause::Write)
     }
 
     pub(crate) fn needs_rotation(&self) -> bool {

@@ -10,6 +10,7 @@ mod damage;
 mod directory;
 mod erasure;
 mod failover;
+mod flush;
 mod histories;
 mod members;
 mod node;

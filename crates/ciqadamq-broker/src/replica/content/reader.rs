@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes};
-use ciqadamq_core::PayloadReader;
+use ciqadamq_core::{PayloadReader, scaled_limit};
 use ciqadamq_gate::transfer::SMALL_BYTES;
 use ciqadamq_session_log::{Bookmark, Payload};
 use ciqadamq_session_state::Blob;
@@ -32,11 +32,11 @@ const PIECE_BYTES_MAX: usize = 256 << 10;
 /// Limits the memory of the reads in progress. Nobody holds a permit while waiting for a socket.
 #[derive(Clone)]
 pub(super) struct Reads {
-    whole: Arc<Semaphore>,
+    whole: Budget,
     /// Their own permits keep the transfers going while hooks hold those of the whole messages.
-    pieces: Arc<Semaphore>,
+    pieces: Budget,
     /// For the reads that wait for a repair, so that one bad file delays no other.
-    failed: Arc<Semaphore>,
+    failed: Budget,
 }
 
 /// Where a payload is in its stored content.
@@ -71,14 +71,21 @@ pub(crate) struct Reader {
     pub(crate) hold: Option<Hold>,
 }
 
-impl Default for Reads {
-    fn default() -> Self {
-        let [whole, pieces, failed] = [READS_BYTES_MAX; 3].map(|bytes| Arc::new(Semaphore::new(bytes)));
-        Self { whole, pieces, failed }
-    }
+#[derive(Clone)]
+struct Budget {
+    permits: Arc<Semaphore>,
+    bytes: usize,
 }
 
 impl Reads {
+    pub(super) fn new(memory_bytes: u64) -> Self {
+        // Two reads of the largest weight must fit; see `acquire`.
+        let bytes = scaled_limit(READS_BYTES_MAX, memory_bytes).max(2 * PIECE_BYTES_MAX);
+        let [whole, pieces, failed] =
+            [bytes; 3].map(|bytes| Budget { permits: Arc::new(Semaphore::new(bytes)), bytes });
+        Self { whole, pieces, failed }
+    }
+
     /// Reads and verifies a whole record. It comes with a permit unless it was in memory.
     pub(super) async fn whole(&self, payload: Payload) -> Result<(Blob, Option<OwnedSemaphorePermit>), Failure> {
         if let Some(content) = payload.cached() {
@@ -96,9 +103,9 @@ impl Reads {
 }
 
 /// A huge message takes only half of the permits, so that other reads go on beside it.
-async fn acquire(permits: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
-    let counted = bytes.clamp(PIECE_BYTES_MAX, READS_BYTES_MAX / 2);
-    permits.clone().acquire_many_owned(counted as u32).await.map_err(Failure::other)
+async fn acquire(budget: &Budget, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
+    let counted = bytes.clamp(PIECE_BYTES_MAX, budget.bytes / 2);
+    budget.permits.clone().acquire_many_owned(counted as u32).await.map_err(Failure::other)
 }
 
 impl Layout {
