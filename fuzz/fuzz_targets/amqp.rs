@@ -42,7 +42,14 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let Some((mode, mut records)) = data.split_first() else { return };
     let reply_prefix = "amq.rabbitmq.reply-to.a".into();
     let name_prefix = "amq.gen-a".into();
-    let config = Config { body_bytes_max: 1000, name_prefix, reply_prefix, product: "ciqadamq", version: "0" };
+    let config = Config {
+        body_bytes_max: 1000,
+        upload_bytes_min: 100,
+        name_prefix,
+        reply_prefix,
+        product: "ciqadamq",
+        version: "0",
+    };
     let amqp = Connection::new(config);
     let mut broker = Broker { amqp, queues: BTreeMap::new(), unsettled: BTreeSet::new(), positions: 0 };
     if mode % 2 == 0 {
@@ -107,6 +114,7 @@ impl Broker {
             Event::Open { .. } => self.amqp.accept_open(),
             Event::Exchange(call) => self.amqp.complete_exchange(*call, Ok(())),
             Event::Close => self.amqp.accept_close(),
+            Event::Upload(_) => self.amqp.allocate_upload(),
             Event::Publish(published) => {
                 assert!(published.body.len() <= 1000);
                 let outcomes = [PublishOutcome::Routed, PublishOutcome::Unroutable, PublishOutcome::Refused];

@@ -32,6 +32,7 @@ impl Node<'_> {
             tokens: secrets::tokens(self.config, &self.secrets, self.rotation.clone())?,
             refresh: rotates.then(|| self.secrets.clone() as _),
             metrics: self.metrics.clone(),
+            memory_pool: self.memory_pool.clone(),
         };
         let config = settings::rest(self.config, has_acl(self.config), env!("CARGO_PKG_VERSION"));
         let transport = RestTransport {

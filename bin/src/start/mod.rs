@@ -28,6 +28,7 @@ use ciqadamq_config::Config;
 use ciqadamq_config::settings::{has_acl, http_backends};
 use ciqadamq_core::{AccessRules, ClusterParts, Condition, Health, InternalServices, Peers, Principals};
 use ciqadamq_http_groups::HttpGroups;
+use ciqadamq_memory_pool::MemoryPool;
 use ciqadamq_peers::Rotation;
 use ciqadamq_secrets::Secrets;
 use ciqadamq_session_log::SessionLog;
@@ -61,6 +62,7 @@ struct Node<'a> {
     certificates: Arc<Certificates>,
     auth: AuthConfig,
     pool: Arc<HashPool>,
+    memory_pool: Arc<MemoryPool>,
     users: Arc<ReplicatedUsers>,
     log: Arc<SessionLog>,
     scx: ServerContext,

@@ -11,9 +11,10 @@ use ciqadamq_cluster::LoopbackPorts;
 use ciqadamq_config::{Config, settings};
 use ciqadamq_core::{
     ClusterPart as _, ClusterParts, Condition, Health, InternalServices, NodeId, Principals, Revision,
-    UserDirectory as _,
+    UserDirectory as _, scaled_limit,
 };
 use ciqadamq_gate::Gate;
+use ciqadamq_memory_pool::MemoryPool;
 use ciqadamq_session_log::{Durability, LogConfig, SessionLog};
 use ciqadamq_session_store::OldStore;
 use ciqadamq_user_store::{ReplicatedUsers, StoreConfig, UserStore};
@@ -49,7 +50,11 @@ impl<'a> Node<'a> {
         }
         let certificates = Certificates::open(config, gate.as_ref(), peers.clone(), health.clone(), &metrics)?;
         let has_lost_sessions = has_lost_sessions(config);
-        let store = UserStore::open(StoreConfig::at(&config.db.url.path)).context("user store")?;
+        let memory_bytes = ciqadamq_config::memory_limit(config).unwrap_or(u64::MAX);
+        let memory_pool = MemoryPool::new(memory_bytes, &metrics)?;
+        let mut store = StoreConfig::at(&config.db.url.path);
+        store.cache_bytes = scaled_limit(store.cache_bytes as usize, memory_bytes) as u64;
+        let store = UserStore::open(store).context("user store")?;
         // The open store shows that no other process runs here.
         crate::listeners::forget(config);
         let auth = settings::auth(config, secrets.pepper());
@@ -69,7 +74,7 @@ impl<'a> Node<'a> {
             rotation.clone().map(|rotation| rotation.watch(peers.clone(), peers::members(&users), health.clone()));
 
         let voters = users.raft().voters;
-        let (log, old_store) = open_sessions(config, &voters, health.clone()).await?;
+        let (log, old_store) = open_sessions(config, &voters, memory_bytes, health.clone()).await?;
         if has_lost_sessions && old_store.is_none() {
             warn!(
                 "the node has a user store but no session store, and starts a new one; \
@@ -95,6 +100,7 @@ impl<'a> Node<'a> {
             certificates,
             auth,
             pool,
+            memory_pool,
             users,
             log,
             scx,
@@ -116,14 +122,11 @@ fn has_lost_sessions(config: &Config) -> bool {
 async fn open_sessions(
     config: &Config,
     voters: &[NodeId],
+    memory_bytes: u64,
     health: Arc<Health>,
 ) -> anyhow::Result<(Arc<SessionLog>, Option<OldStore>)> {
     let settings = settings::session_log(config);
-    let settings = LogConfig {
-        memory_bytes: ciqadamq_config::memory_limit(config).unwrap_or(u64::MAX),
-        is_only_member: voters == [settings.node],
-        ..settings
-    };
+    let settings = LogConfig { memory_bytes, is_only_member: voters == [settings.node], ..settings };
     let expiry = Duration::from_secs(config.mqtt.message_expiry_secs.into());
     let opening = tokio::task::spawn_blocking(move || {
         let old_dir = settings.path.parent().filter(|_| settings.durability != Durability::Memory);

@@ -41,6 +41,7 @@ impl Node<'_> {
             directory: Some(self.users.clone()),
             health: self.health.clone(),
             principals: self.principals.clone(),
+            memory_pool: self.memory_pool.clone(),
             version: env!("CARGO_PKG_VERSION"),
         };
         Start::register(&self.scx, settings::broker(self.config), deps, &self.metrics).await

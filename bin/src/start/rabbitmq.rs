@@ -55,6 +55,7 @@ impl Node<'_> {
             rules: self.rules.clone(),
             health: self.health.clone(),
             cluster: self.parts.clone(),
+            memory_pool: self.memory_pool.clone(),
         };
         ciqadamq_rabbitmq::register(&self.scx, config, listener, deps, &self.internal).await
     }

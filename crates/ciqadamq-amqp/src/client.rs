@@ -16,6 +16,7 @@ use ciqadamq_core::{
 };
 use ciqadamq_gate::Accepted;
 use ciqadamq_gate::transfer::{Wire, release_while_waiting};
+use ciqadamq_memory_pool::{Permit, SMALL_BYTES_MAX, UNCOUNTED_UPLOAD_BYTES};
 use futures::FutureExt as _;
 use rmqtt::types::Publish;
 use tokio::io::{AsyncWriteExt as _, copy, sink};
@@ -24,6 +25,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use tracing::{debug, info};
 
 use crate::access::{Access, DeliveryVerdict};
+use crate::intake::{Admitted, Intake};
 use crate::plugin::Server;
 use crate::protocol::{
     Code, Config, Connection, DIRECT_REPLY_TO, Delivery, Ending, Event, Exception, ExchangeCall, Published, Request,
@@ -55,8 +57,9 @@ struct AmqpClient {
     timeout_check: Option<Pin<Box<Sleep>>>,
     /// Whether the state machine may have further events.
     has_input: bool,
-    /// A message that waits for the end of a memory alarm. No input is taken meanwhile.
-    blocked: Option<Box<Published>>,
+    intake: Intake,
+    /// Whether the client has been told that the broker does not read for lack of memory.
+    is_announced_blocked: bool,
 }
 
 /// How the loop of a connection ends.
@@ -85,6 +88,7 @@ pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .
         access: Access::new(config.clone(), server.deps.queues.clone(), name_prefix.clone()),
         amqp: Connection::new(Config {
             body_bytes_max: config.body_bytes_max,
+            upload_bytes_min: UNCOUNTED_UPLOAD_BYTES,
             name_prefix,
             reply_prefix,
             product,
@@ -92,6 +96,7 @@ pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .
         }),
         timer: Some(Box::pin(sleep(config.handshake_timeout))),
         vhost: Ok(config.default_vhost.clone()),
+        intake: Intake::new(server.deps.memory_pool.clone()),
         server,
         wire: Wire::new(stream),
         peer,
@@ -99,7 +104,7 @@ pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .
         session: None,
         timeout_check: None,
         has_input: false,
-        blocked: None,
+        is_announced_blocked: false,
     };
     // A hook that panics must not leave the session attached.
     let end = AssertUnwindSafe(client.run()).catch_unwind().await;
@@ -126,11 +131,10 @@ impl AmqpClient {
         if work.has_progress {
             self.progress().await;
         }
-        if self.can_unblock()
-            && let Some(published) = self.blocked.take()
+        if self.amqp.is_running()
+            && let Some(admitted) = self.intake.take_admitted()
         {
-            self.amqp.announce_blocked(false);
-            self.publish(*published).await;
+            self.go_on(admitted).await;
         }
         let mut events = 0;
         while self.has_input && self.may_take_input() && events < TURN {
@@ -160,6 +164,7 @@ impl AmqpClient {
 
     fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Work>> {
         self.wire.save_memory(self.session.as_ref().is_some_and(|session| session.must_save_memory()));
+        let is_admitted = self.poll_intake(cx);
         // A failed write does not end the connection at once. The input that has arrived is still handled, and the end
         // of the input follows.
         let written = socket::poll_write(&mut self.wire, &mut self.amqp, cx);
@@ -172,7 +177,10 @@ impl AmqpClient {
         if may_read && !self.has_input {
             self.has_input = socket::poll_read(&mut self.wire, &mut self.amqp, cx)?.is_ready();
         }
-        if let Some(error) = write_error.filter(|_| !self.amqp.has_room() || self.blocked.is_some()) {
+        if !(may_read && self.has_input) {
+            self.intake.poll_pace(cx, || self.amqp.uploaded_bytes());
+        }
+        if let Some(error) = write_error.filter(|_| !self.amqp.has_room() || self.is_announced_blocked) {
             return Poll::Ready(Err(error));
         }
         let work = Work {
@@ -181,15 +189,36 @@ impl AmqpClient {
             is_timeout_check_due: self.timeout_check.take_if(|timer| timer.poll_unpin(cx).is_ready()).is_some(),
         };
         let is_due = work.is_timer_due || work.is_timeout_check_due;
-        let has_input = (may_read && self.has_input) || self.can_unblock();
+        let has_input = (may_read && self.has_input) || is_admitted;
         let has_work = work.has_progress || is_due || has_input || self.may_deliver();
         if has_work { Poll::Ready(Ok(work)) } else { Poll::Pending }
     }
 
+    /// Returns whether a wait for memory has ended, and tells the client of one that the alarm causes.
+    fn poll_intake(&mut self, cx: &mut Context<'_>) -> bool {
+        let session = self.session.as_ref();
+        let is_admitted = self.intake.poll_waiting(cx, || session.is_some_and(|session| session.is_blocked()));
+        let is_blocked = self.intake.is_blocked() || self.is_upload_paused();
+        if is_blocked != std::mem::replace(&mut self.is_announced_blocked, is_blocked) {
+            self.amqp.announce_blocked(is_blocked);
+        }
+        is_admitted
+    }
+
+    /// The part of the incomplete messages that a permit covers. The shedding limits the rest.
+    fn covered_bytes(&self) -> usize {
+        if self.intake.covers_upload() { self.amqp.uploaded_bytes().unwrap_or(0) } else { 0 }
+    }
+
+    fn is_upload_paused(&self) -> bool {
+        self.amqp.partial_bytes() - self.covered_bytes() >= UNCOUNTED_UPLOAD_BYTES
+            && self.session.as_ref().is_some_and(|session| session.pauses_uploads())
+    }
+
     fn count_buffers(&mut self) {
+        let own_bytes = self.amqp.buffer_bytes() - self.covered_bytes() + self.intake.waiting_bytes();
+        let bytes = own_bytes + self.wire.kernel_bytes();
         let Some(session) = &mut self.session else { return };
-        let blocked = self.blocked.as_ref().map_or(0, |published| published.body.len());
-        let bytes = self.amqp.buffer_bytes() + self.wire.kernel_bytes() + blocked;
         session.report_buffers(bytes, self.wire.is_full(), self.wire.transferred());
     }
 
@@ -204,16 +233,13 @@ impl AmqpClient {
         self.session.as_ref().is_some_and(|session| session.is_blocked())
     }
 
-    fn can_unblock(&self) -> bool {
-        self.blocked.is_some() && self.amqp.is_running() && !self.is_blocked()
-    }
-
     fn may_take_input(&self) -> bool {
         self.amqp.has_room() && !self.is_held_back()
     }
 
     fn is_held_back(&self) -> bool {
-        self.blocked.is_some() || self.session.as_ref().is_some_and(|session| !session.can_publish())
+        let is_full = self.session.as_ref().is_some_and(|session| !session.can_publish());
+        is_full || self.intake.is_waiting() || self.is_upload_paused()
     }
 
     fn on_timer(&mut self) -> Result<(), End> {
@@ -247,11 +273,17 @@ impl AmqpClient {
             Event::Open { vhost } => self.open(&vhost),
             Event::Exchange(call) => self.exchange_call(*call).await,
             Event::Request(request) => self.request(request).await,
-            Event::Publish(published) if self.is_blocked() => {
-                self.amqp.announce_blocked(true);
-                self.blocked = Some(published);
+            Event::Upload(bytes) => {
+                if bytes > SMALL_BYTES_MAX {
+                    self.wire.note_large_input();
+                }
+                self.intake.begin_upload(bytes);
             }
-            Event::Publish(published) => self.publish(*published).await,
+            Event::Publish(published) => {
+                if let Some(admitted) = self.intake.admit(published, self.is_blocked()) {
+                    self.go_on(admitted).await;
+                }
+            }
             Event::Close => return Err(End::Requested),
         }
         Ok(())
@@ -368,7 +400,14 @@ impl AmqpClient {
         self.progress().await;
     }
 
-    async fn publish(&mut self, mut published: Published) {
+    async fn go_on(&mut self, admitted: Admitted) {
+        match admitted {
+            Admitted::Upload => self.amqp.allocate_upload(),
+            Admitted::Message(published, permit) => self.publish(*published, permit).await,
+        }
+    }
+
+    async fn publish(&mut self, mut published: Published, permit: Option<Permit>) {
         let Some(session) = &mut self.session else { return };
         let key = published.key.clone();
         let publishing = async {
@@ -396,7 +435,11 @@ impl AmqpClient {
             session.publish(publication, routing, priority).await
         };
         match publishing.await {
-            Ok(()) => self.server.metrics.published.inc(),
+            Ok(()) => {
+                self.server.metrics.published.inc();
+                // A user that exceeds its rate must not hold the pool while it waits.
+                self.intake.note_published(permit.filter(|_| !session.awaits_turn()));
+            }
             Err(error) => self.amqp.refuse_publish(Exception::of(&error, &format!("routing key '{key}'"))),
         }
     }
@@ -407,6 +450,7 @@ impl AmqpClient {
             Ok(progress) => {
                 // An outcome can close a channel, which creates events for the broker.
                 self.has_input |= !progress.outcomes.is_empty();
+                self.intake.note_outcomes(progress.outcomes.len());
                 self.amqp.progress(progress);
             }
             Err(error) => self.fail(&error),
@@ -536,6 +580,7 @@ impl AmqpClient {
             session.close(error).await;
             self.server.metrics.connections.dec();
         }
+        self.intake.clear();
         match end {
             End::Requested => self.amqp.accept_close(),
             End::Failed => {}

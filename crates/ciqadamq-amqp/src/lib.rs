@@ -3,6 +3,7 @@
 
 mod access;
 mod client;
+mod intake;
 mod mapping;
 mod metrics;
 mod plugin;

@@ -57,7 +57,7 @@ pub(crate) fn routing(published: &Published, exchanges: &dyn Exchanges) -> Resul
 
 pub(crate) fn to_mqtt(published: Published, routing: &Routing) -> Result<Publication<Publish>, QueueError> {
     let expiry_millis = published.expiry_millis()?;
-    let Published { exchange, key, binary_key, properties, encoded_properties, body, is_confirmed } = published;
+    let Published { exchange, key, binary_key, properties, encoded_properties, body, is_confirmed, .. } = published;
     let topic = key.replace('.', "/");
     let is_direct = exchange == ExchangeName::Default;
     let device = session_queue(&key).filter(|_| is_direct);

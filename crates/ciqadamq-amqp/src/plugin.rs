@@ -8,6 +8,7 @@ use ciqadamq_core::{
     DeathReason, Exchanges, LineBudgets, LoopbackUsers, Provenance, QueueConnector, Queues, Rate, UserDirectory,
 };
 use ciqadamq_gate::Handler;
+use ciqadamq_memory_pool::MemoryPool;
 use prometheus::Registry;
 use rmqtt::context::ServerContext;
 use rmqtt::macros::Plugin;
@@ -61,6 +62,8 @@ pub struct AmqpDeps {
     pub queues: Arc<dyn Queues>,
     /// Knows the virtual host of each user.
     pub directory: Arc<dyn UserDirectory>,
+    /// Limits the memory of the messages on their way in.
+    pub memory_pool: Arc<MemoryPool>,
 }
 
 pub(crate) struct Server {

@@ -45,11 +45,13 @@ pub(crate) use self::timeouts::TIMEOUT_CHECK_PERIOD;
 
 /// A client may be silent for this many ticks. A tick is half of the heartbeat interval.
 const SILENT_TICKS_MAX: u32 = 6;
-/// No input is taken while this much waits to be written, or to be confirmed.
+/// No input is taken while this much waits to be written.
 const HELD_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) struct Config {
     pub(crate) body_bytes_max: usize,
+    /// A body of this size or more causes [`Event::Upload`].
+    pub(crate) upload_bytes_min: usize,
     /// The prefix of the names that the server gives to queues. No other connection may have the same prefix.
     pub(crate) name_prefix: String,
     /// The prefix of the names of the queues behind direct reply-to. It must be unique too.
@@ -68,6 +70,11 @@ pub(crate) enum Event {
     Exchange(Box<ExchangeCall>),
     /// Call [`Connection::complete`].
     Request(Request),
+    /// A large body of this size follows. Take no input until there is memory for it.
+    ///
+    /// A connection has one upload at a time. The bodies that other channels interleave with it cause no such event, because
+    /// their wait would also stop the upload.
+    Upload(usize),
     /// A published message. Its outcome comes with a later [`Connection::progress`], unless
     /// [`Connection::refuse_publish`] is called now.
     Publish(Box<Published>),
@@ -115,7 +122,10 @@ pub(crate) struct Connection {
     serial: u64,
     tasks: VecDeque<Task>,
     consumers: Consumers,
-    unconfirmed: Unconfirmed,
+    /// The messages that have no outcome yet, oldest first.
+    unconfirmed: VecDeque<Unconfirmed>,
+    /// The channel of the last [`Event::Upload`].
+    upload_channel: Option<u16>,
     /// The memory of messages that have not arrived whole.
     partial_bytes: usize,
     failure: Option<Exception>,
@@ -141,7 +151,8 @@ impl Connection {
             serial: 0,
             tasks: VecDeque::new(),
             consumers: Consumers::default(),
-            unconfirmed: Unconfirmed::default(),
+            unconfirmed: VecDeque::new(),
+            upload_channel: None,
             partial_bytes: 0,
             failure: None,
             channel_failures: Vec::new(),
@@ -157,9 +168,7 @@ impl Connection {
 
     /// Whether [`Self::poll_event`] may be called.
     pub(crate) fn has_room(&self) -> bool {
-        self.output_bytes() < HELD_BYTES_MAX + self.config.body_bytes_max
-            && self.unconfirmed.bytes() < HELD_BYTES_MAX
-            && !self.cancel_awaits_deliveries()
+        self.output_bytes() < HELD_BYTES_MAX + self.config.body_bytes_max && !self.cancel_awaits_deliveries()
     }
 
     pub(crate) fn poll_event(&mut self) -> Option<Event> {

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ciqadamq_core::scaled_limit;
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
     self as state, Attach, Client, Command, ConnectionId, Detach, Feature, Identities, Node, NodeConfig, Operation,
@@ -37,11 +38,10 @@ use crate::base::send_sync::impl_send_sync;
 use crate::replica::notices::{Inbox, Report};
 use crate::replica::streams::Broadcast;
 
-/// Publishers wait while this much waits for the log.
-const PENDING_BYTES_MAX: u64 = 16 << 20;
-/// They wait earlier if that is more than the memory limit divided by this. The memory alarm cannot stop the proposals
-/// that the node has accepted, and lists of users take several times their encoded size.
-const PENDING_MEMORY_DIVISOR: u64 = 32;
+/// Publishers wait while this much waits for the log. A proposal that must follow all earlier ones thus waits for no more.
+/// The limit also covers what the memory pool does not count: QoS 0 messages for offline sessions, the proposals whose
+/// senders have given up, and lists of users, which take several times their encoded size.
+const PENDING_BYTES_MAX: usize = 16 << 20;
 const RETRY_MILLIS: u64 = 1000;
 /// Connections take turns once this much waits for the next batch, which is half of a batch.
 const TURNS_FROM_BYTES: usize = 128 << 10;
@@ -132,7 +132,7 @@ impl Flush {
 impl Replica {
     pub(crate) fn new(env: Arc<Env>, log: Arc<SessionLog>) -> Self {
         let (mailboxes, logins, waiters, unawaited, limits_reached) = Default::default();
-        let pending_bytes_max = PENDING_BYTES_MAX.min(log.config().memory_bytes / PENDING_MEMORY_DIVISOR) as usize;
+        let pending_bytes_max = scaled_limit(PENDING_BYTES_MAX, log.config().memory_bytes);
         let mut node = Node::new(log.process(), NodeConfig { pending_bytes_max, retry_millis: RETRY_MILLIS });
         node.take_turns(TURNS_FROM_BYTES);
         let inner = Inner { node, mailboxes, logins, waiters, unawaited, limits_reached, sync_until: 0 };
@@ -412,14 +412,16 @@ impl Replica {
         self.submit(submitter, Flush::Now, |node| node.propose_operation(submitter, operation, identities)).await
     }
 
-    /// Makes a large message wait for the usual room. A few such messages would use up the reserve for logins and chats.
-    pub(crate) async fn wait_if_large(&self, message: &state::Message) -> Result<(), Failure> {
-        let may_proceed = || self.is_cut_off() || self.inner.lock().node.has_room();
-        if message.size.get() <= RESERVE_MESSAGE_BYTES_MAX || Box::pin(self.until(COMMIT_WAIT, may_proceed)).await {
-            Ok(())
-        } else {
-            Err(Failure::TimedOut)
+    /// Makes a large message, or one of a large request, wait for the disk and for the usual room. A few such messages
+    /// would use up the reserve for logins and chats.
+    pub(crate) async fn wait_if_large(&self, submitter: Submitter, message: &state::Message) -> Result<(), Failure> {
+        if message.size.get() <= RESERVE_MESSAGE_BYTES_MAX && !matches!(submitter, Submitter::Bulk(_)) {
+            return Ok(());
         }
+        let may_proceed = || self.is_cut_off() || self.inner.lock().node.has_room();
+        let waiting =
+            async { self.log.wait_for_flush(COMMIT_WAIT).await && self.until(COMMIT_WAIT, may_proceed).await };
+        if Box::pin(waiting).await { Ok(()) } else { Err(Failure::TimedOut) }
     }
 
     /// Proposes a QoS 0 message that was routed at `last_id`. Nobody waits for its result.

@@ -9,6 +9,7 @@ use anyhow::ensure;
 use ciqadamq_core::{
     Admission, AnnexReader, FilterCache, Forwarding, Health, Principals, RetainedQuota, UserDirectory,
 };
+use ciqadamq_memory_pool::MemoryPool;
 use ciqadamq_session_log::{ClusterDeps, SessionLog};
 use ciqadamq_session_store::OldStore;
 use prometheus::{IntCounterVec, Registry};
@@ -64,6 +65,8 @@ pub struct Deps {
     pub health: Arc<Health>,
     /// The principals of the connected clients. The broker fills the table, and the ACL plugin reads it.
     pub principals: Arc<Principals>,
+    /// Limits the memory of the messages on their way in.
+    pub memory_pool: Arc<MemoryPool>,
     /// The version that the broker's plugins report.
     pub version: &'static str,
 }
@@ -107,11 +110,11 @@ pub struct Plugins {
 impl Start {
     /// Starts the session log and the plugin `ciqadamq-connection`, which replaces rmqtt's session table.
     pub async fn register(scx: &ServerContext, settings: Settings, deps: Deps, registry: &Registry) -> Result<Self> {
-        let Deps { log, cluster, directory, health, principals, version } = deps;
+        let Deps { log, cluster, directory, health, principals, memory_pool, version } = deps;
         let metrics = Arc::new(Metrics::new(registry, log.config().limits)?);
         let backlogs = Arc::<Backlogs>::default();
         registry.register(Box::new(Gauges::new(backlogs.clone(), metrics.discards.incidents.clone())?))?;
-        let env = Arc::new(Env::new(scx.clone(), settings, metrics));
+        let env = Arc::new(Env::new(scx.clone(), settings, metrics, memory_pool));
         let replica = Arc::new(Replica::new(env.clone(), log.clone()));
         let sessions = Arc::new(Sessions::new(env.clone(), replica.clone(), principals, health.clone()).await);
         let restored = Restored::default();

@@ -32,7 +32,7 @@ mod ws;
 pub use config::{GateConfig, GateListener, ProxyProtocol, Transport};
 pub use gate::{Gate, GateError, GateHandle};
 pub use proxy::{read_proxy_source, skip_proxy_header};
-pub use socket::bind_socket;
+pub use socket::{bind_socket, limit_receive_buffer};
 pub use stream::{Accepted, CloseReason, Handler, Stream};
 pub use tls::chain::{Chain, Issuers};
 pub use tls::pinned::pinned_tls_config_or;

@@ -3,6 +3,8 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use ciqadamq_core::scaled_limit;
+use ciqadamq_os::resources::Usage;
 use socket2::SockRef;
 use tokio::net::TcpSocket;
 use tracing::info;
@@ -38,4 +40,21 @@ pub fn bind_socket(mut addr: SocketAddr) -> io::Result<TcpSocket> {
     socket.set_reuseaddr(true)?;
     socket.bind(addr)?;
     Ok(socket)
+}
+
+/// Keeps the kernel from growing the receive buffer of a connection that brings large messages, on a node with little memory.
+///
+/// The kernel gives a fast sender up to 6 MB, which it fills while its next message waits for the memory pool. Forty such
+/// senders would take all of 256 MiB, and leave no room to read one of their messages. The limit is 256 KiB on that node.
+/// It slows a connection down to about a megabyte a second at a round trip of 100 ms, so larger nodes do without it.
+pub fn limit_receive_buffer(tcp: &tokio::net::TcpStream) {
+    const UNLIMITED_FROM_MEMORY_BYTES: u64 = 2 << 30;
+    /// Linux doubles this, after lowering it to `net.core.rmem_max`.
+    const BUFFER_BYTES: usize = 512 << 10;
+
+    let memory_bytes = Usage::current().memory_bytes_max;
+    if (1..UNLIMITED_FROM_MEMORY_BYTES).contains(&memory_bytes) {
+        // After a failure, the memory alarm still sees what the kernel holds.
+        SockRef::from(tcp).set_recv_buffer_size(scaled_limit(BUFFER_BYTES, memory_bytes)).ok();
+    }
 }

@@ -104,6 +104,13 @@ impl Stream {
         self.io.limit_unsent_bytes(bytes)
     }
 
+    /// See [`crate::limit_receive_buffer`].
+    pub(crate) fn limit_receive_buffer(&self) {
+        if let Some(tcp) = self.io.tcp() {
+            crate::limit_receive_buffer(tcp);
+        }
+    }
+
     /// Ready when the kernel holds less than half of [`Self::limit_unsent_bytes`], or the socket has failed.
     ///
     /// A write alone can exceed that limit by 64 KiB in the kernel, and by as much again in the buffers of TLS and

@@ -6,10 +6,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ciqadamq_gate::{Duplex, HandshakePool, read_proxy_source, skip_proxy_header};
+use ciqadamq_memory_pool::SMALL_BYTES_MAX;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper::body::{Body, Incoming};
@@ -27,13 +28,15 @@ use tracing::debug;
 use crate::config::{ListenerConfig, ProxyHeader};
 use crate::slots::{Queue, Slot};
 use crate::takeover::Takeover;
-use crate::wire::Wire;
+use crate::wire::{Flags, Wire};
 
 /// The limit of a request head, and the size of a connection's read buffer. The buffer alone would allow twice this,
 /// because a head that the next read completes is accepted.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// How long a connection may be unused while others of its host wait. Closing it sooner would often cut a client's next request.
 const IDLE_MAX: Duration = Duration::from_secs(1);
+/// The requests of other nodes never wait for the memory pool, and need their full speed over a long distance.
+const PEERS_PREFIX: &str = "/internal/";
 
 /// The two ends of a connection.
 #[derive(Debug, Clone, Copy)]
@@ -56,7 +59,7 @@ pub(crate) struct Accepted {
 struct Opened {
     stream: Box<dyn Duplex>,
     peer: Peer,
-    linger: Arc<AtomicBool>,
+    flags: Arc<Flags>,
     queue: Queue,
 }
 
@@ -77,7 +80,7 @@ pub(crate) async fn serve<F, S, B>(
         opened = open(accepted, &config, &pool) => opened,
         () = stopped(&mut stopping) => return,
     };
-    let Opened { stream, peer, linger, queue } = match opened {
+    let Opened { stream, peer, flags, queue } = match opened {
         Ok(opened) => opened,
         Err(error) => return debug!(listener = config.name, %error, "HTTP connection closed before its first request"),
     };
@@ -85,7 +88,7 @@ pub(crate) async fn serve<F, S, B>(
     let requests = Arc::new(AtomicUsize::new(0));
     let service = Watched {
         handler: service_for(peer),
-        linger,
+        flags,
         takeover: takeover.clone(),
         queue: queue.clone(),
         requests: requests.clone(),
@@ -139,7 +142,7 @@ async fn open(accepted: Accepted, config: &ListenerConfig, pool: &HandshakePool)
     let write_timeout = config.write_timeout;
     let Some(tls) = config.tls.clone() else {
         let wire = Wire::new(tcp, read_ahead, write_timeout, slot);
-        return Ok(Opened { linger: wire.linger_flag(), stream: Box::new(wire), peer, queue });
+        return Ok(Opened { flags: wire.flags(), stream: Box::new(wire), peer, queue });
     };
     let securing = async {
         if read_ahead.is_empty() {
@@ -148,7 +151,7 @@ async fn open(accepted: Accepted, config: &ListenerConfig, pool: &HandshakePool)
         pool.run(peer.addr.ip(), tcp, move |tcp| tls.accept(Wire::new(tcp, read_ahead, write_timeout, slot))).await
     };
     let stream = timeout(config.header_timeout, securing).await??;
-    Ok(Opened { linger: stream.get_ref().0.linger_flag(), stream: Box::new(stream), peer, queue })
+    Ok(Opened { flags: stream.get_ref().0.flags(), stream: Box::new(stream), peer, queue })
 }
 
 /// Completes when a connection that has had a request gets no further one, while others of its host wait.
@@ -184,7 +187,7 @@ fn report(config: &ListenerConfig, outcome: hyper::Result<()>) {
 /// the last one if other connections of the host wait.
 struct Watched<H> {
     handler: H,
-    linger: Arc<AtomicBool>,
+    flags: Arc<Flags>,
     takeover: Arc<Mutex<Option<Takeover>>>,
     queue: Queue,
     requests: Arc<AtomicUsize>,
@@ -201,8 +204,12 @@ where
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         self.requests.fetch_add(1, Ordering::Relaxed);
+        let may_be_large = request.body().size_hint().exact().is_none_or(|bytes| bytes > SMALL_BYTES_MAX as u64);
+        if may_be_large && !request.uri().path().starts_with(PEERS_PREFIX) {
+            self.flags.has_large_body.store(true, Ordering::Relaxed);
+        }
         let answer = self.handler.call(request);
-        let linger = self.linger.clone();
+        let flags = self.flags.clone();
         let takeover = self.takeover.clone();
         let queue = self.queue.clone();
         async move {
@@ -210,7 +217,7 @@ where
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 *takeover.lock() = response.extensions_mut().remove();
             } else if response.headers().contains_key(CONNECTION) {
-                linger.store(true, Ordering::Relaxed);
+                flags.lingers.store(true, Ordering::Relaxed);
             } else if !queue.is_empty() {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }

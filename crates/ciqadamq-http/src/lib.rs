@@ -6,6 +6,7 @@
 //!
 //! This crate is wiring between our plugins, and its API may change in any release.
 
+mod body;
 mod config;
 mod connection;
 mod listener;
@@ -13,6 +14,7 @@ mod slots;
 mod takeover;
 mod wire;
 
+pub use body::{BodyError, BodyLimits, BodyReader};
 pub use ciqadamq_os::resources::Caller;
 pub use config::{ListenerConfig, ProxyHeader};
 pub use connection::Peer;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use ciqadamq_gate::limit_receive_buffer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Sleep;
@@ -18,6 +19,15 @@ use crate::slots::Slot;
 const LINGER: Duration = Duration::from_secs(5);
 const LINGER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// What a connection's requests tell its socket.
+#[derive(Default)]
+pub(crate) struct Flags {
+    /// A shutdown reads what the client still sends.
+    pub(crate) lingers: AtomicBool,
+    /// A request has a large body. The next read takes this flag; see [`limit_receive_buffer`].
+    pub(crate) has_large_body: AtomicBool,
+}
+
 /// A socket whose writes fail if the client stops reading for too long.
 pub(crate) struct Wire {
     tcp: TcpStream,
@@ -26,19 +36,18 @@ pub(crate) struct Wire {
     write_timeout: Duration,
     /// Runs while a write waits for the client.
     stalled: Option<Pin<Box<Sleep>>>,
-    linger: Arc<AtomicBool>,
+    flags: Arc<Flags>,
     lingering: Option<(Pin<Box<Sleep>>, usize)>,
     _slot: Slot,
 }
 
 impl Wire {
     pub(crate) fn new(tcp: TcpStream, read_ahead: Vec<u8>, write_timeout: Duration, slot: Slot) -> Self {
-        Self { tcp, read_ahead, write_timeout, stalled: None, linger: Arc::default(), lingering: None, _slot: slot }
+        Self { tcp, read_ahead, write_timeout, stalled: None, flags: Arc::default(), lingering: None, _slot: slot }
     }
 
-    /// If this is set, a shutdown reads what the client still sends.
-    pub(crate) fn linger_flag(&self) -> Arc<AtomicBool> {
-        self.linger.clone()
+    pub(crate) fn flags(&self) -> Arc<Flags> {
+        self.flags.clone()
     }
 
     /// Passes a write's result on, or fails the write if it has been pending for too long.
@@ -60,6 +69,9 @@ impl AsyncRead for Wire {
             let len = self.read_ahead.len().min(buf.remaining());
             buf.put_slice(self.read_ahead.drain(..len).as_slice());
             return Poll::Ready(Ok(()));
+        }
+        if self.flags.has_large_body.swap(false, Ordering::Relaxed) {
+            limit_receive_buffer(&self.tcp);
         }
         Pin::new(&mut self.tcp).poll_read(cx, buf)
     }
@@ -92,7 +104,7 @@ impl AsyncWrite for Wire {
         let this = &mut *self;
         if this.lingering.is_none() {
             ready!(Pin::new(&mut this.tcp).poll_shutdown(cx))?;
-            if !this.linger.load(Ordering::Relaxed) {
+            if !this.flags.lingers.load(Ordering::Relaxed) {
                 return Poll::Ready(Ok(()));
             }
         }

@@ -12,6 +12,7 @@ use ciqadamq_core::{
     Pattern, RABBITMQ_IMPORT_SERVICE, SessionControl, UserDirectory, watched,
 };
 use ciqadamq_gate::{ProxyProtocol, ServerTls};
+use ciqadamq_memory_pool::MemoryPool;
 use rmqtt::Result;
 use rmqtt::context::ServerContext;
 use rmqtt::hook::Register;
@@ -102,6 +103,8 @@ pub struct RabbitmqDeps {
     pub health: Arc<Health>,
     /// The replicated logs, for the quorum check.
     pub cluster: Arc<ClusterParts>,
+    /// Limits the memory of the requests on their way in.
+    pub memory_pool: Arc<MemoryPool>,
 }
 
 /// The state that the import and the management API share.

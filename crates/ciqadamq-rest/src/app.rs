@@ -7,6 +7,8 @@ use ciqadamq_core::{
     AUDIT, AccessRules, Applied, ClusterParts, Command, Health, InternalServices, LineBudgets, LogBudget, NewValues,
     Operations, PasswordHashing, Peers, SecretRefresh, SessionControl, User, UserDirectory, Userids,
 };
+use ciqadamq_http::BodyReader;
+use ciqadamq_memory_pool::MemoryPool;
 use salvo::Depot;
 use salvo::http::{Method, StatusCode};
 use tokio::sync::Semaphore;
@@ -48,6 +50,8 @@ pub struct RestDeps {
     pub refresh: Option<Arc<dyn SecretRefresh>>,
     /// The registry that `GET /metrics` shows. The API adds its own metrics.
     pub metrics: prometheus::Registry,
+    /// Limits the memory of the large requests on their way in.
+    pub memory_pool: Arc<MemoryPool>,
 }
 
 /// The state that all handlers share.
@@ -59,6 +63,7 @@ pub(crate) struct App {
     pub(crate) metrics: Metrics,
     pub(crate) brake: Brake,
     pub(crate) waiting: Waiting,
+    pub(crate) bodies: BodyReader,
     /// Limits the log lines about throttled addresses.
     pub(crate) braked: LogBudget,
     /// Limits the log lines about the forbidden requests of each token.

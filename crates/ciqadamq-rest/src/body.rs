@@ -1,14 +1,20 @@
 //! Reads a request body, and checks its content type, size and arrival time.
 //!
+//! A route whose body may be large reads it under a permit of the memory pool. The others take none, because an operator
+//! and the other nodes must not wait for a backend's bulk job.
+//!
 //! salvo's extractor does not fit: it accepts other content types, has one global size limit and has no timeout.
 
 use std::time::Duration;
 
+use ciqadamq_http::{BodyError, BodyLimits};
+use ciqadamq_memory_pool::Permit;
 use futures::StreamExt;
 use salvo::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use salvo::http::{HeaderMap, Mime, ReqBody, Request, StatusCode};
 use zeroize::Zeroizing;
 
+use crate::app::App;
 use crate::error::ApiError;
 use crate::json::JsonBody;
 
@@ -18,14 +24,14 @@ pub(crate) async fn read_object(req: &mut Request, bytes_max: usize, patience: D
     let declared = req.headers().get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<u64>().ok());
     if declared.is_some_and(|length| length > bytes_max as u64) {
         // Refuse before reading, so that a client that sent `Expect: 100-continue` need not send the body.
-        return Err(too_large(bytes_max));
+        return Err(refuse(BodyError::TooLarge(bytes_max)));
     }
     let body = req.take_body();
     let capacity = declared.map_or(0, |length| length as usize);
     match tokio::time::timeout(patience, collect(body, capacity, bytes_max)).await {
         // Passwords pass through here, so the buffer is wiped when it is dropped.
         Ok(bytes) => bytes.map(JsonBody),
-        Err(_) => Err(late(patience)),
+        Err(_) => Err(refuse(BodyError::Late(patience))),
     }
 }
 
@@ -47,36 +53,59 @@ pub(crate) async fn read_optional_object(
 pub(crate) async fn read_bytes(req: &mut Request, bytes_max: usize, patience: Duration) -> Result<Vec<u8>, ApiError> {
     let declared = req.headers().get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<u64>().ok());
     if declared.is_some_and(|length| length > bytes_max as u64) {
-        return Err(too_large(bytes_max));
+        return Err(refuse(BodyError::TooLarge(bytes_max)));
     }
     let body = req.take_body();
     match tokio::time::timeout(patience, collect(body, declared.map_or(0, |length| length as usize), bytes_max)).await {
         Ok(bytes) => Ok(std::mem::take(&mut *bytes?)),
-        Err(_) => Err(late(patience)),
+        Err(_) => Err(refuse(BodyError::Late(patience))),
     }
 }
 
-fn late(patience: Duration) -> ApiError {
-    let error = format!("the body did not arrive within {} s", patience.as_secs_f32());
-    ApiError::new(StatusCode::REQUEST_TIMEOUT, error).closing()
+/// Like [`read_object`], for a body that may be large. Keep the permit until the request's data is gone.
+pub(crate) async fn read_large_object(
+    req: &mut Request,
+    app: &App,
+    bytes_max: usize,
+) -> Result<(JsonBody, Option<Permit>), ApiError> {
+    check_content_type(req.headers())?;
+    let (bytes, permit) = read_large_bytes(req, app, bytes_max).await?;
+    Ok((JsonBody(bytes.into()), permit))
+}
+
+/// The same for [`read_bytes`].
+pub(crate) async fn read_large_bytes(
+    req: &mut Request,
+    app: &App,
+    bytes_max: usize,
+) -> Result<(Vec<u8>, Option<Permit>), ApiError> {
+    let timeout = app.config.request_timeout;
+    let limits = BodyLimits { bytes_max, wait_max: timeout, timeout, pace: timeout };
+    app.bodies.read(req.take_body(), limits).await.map_err(refuse)
+}
+
+fn refuse(error: BodyError) -> ApiError {
+    let refusal = match error {
+        BodyError::TooLarge(_) => ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()),
+        BodyError::Incomplete => ApiError::bad_request(error.to_string()),
+        BodyError::Late(_) | BodyError::TooSlow => ApiError::new(StatusCode::REQUEST_TIMEOUT, error.to_string()),
+        BodyError::Busy | BodyError::ShortOfMemory => ApiError::unavailable(error.to_string()),
+    };
+    refusal.closing()
 }
 
 async fn collect(mut body: ReqBody, capacity: usize, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, ApiError> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
     while let Some(frame) = body.next().await {
-        let frame = frame.map_err(|_| ApiError::bad_request("the body is incomplete").closing())?;
+        let frame = frame.map_err(|_| refuse(BodyError::Incomplete))?;
         // Ignore trailers.
         let Ok(data) = frame.into_data() else { continue };
         if bytes.len() + data.len() > bytes_max {
-            return Err(too_large(bytes_max));
+            return Err(refuse(BodyError::TooLarge(bytes_max)));
         }
         bytes.extend_from_slice(&data);
     }
     Ok(bytes)
-}
-
-fn too_large(bytes_max: usize) -> ApiError {
-    ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("the body may have at most {bytes_max} bytes")).closing()
 }
 
 fn check_content_type(headers: &HeaderMap) -> Result<(), ApiError> {

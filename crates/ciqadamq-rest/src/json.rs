@@ -37,6 +37,11 @@ impl JsonBody {
     pub(crate) fn object(&self) -> Result<Object<'_>, ApiError> {
         parse_object(&self.0)
     }
+
+    /// Frees a body that has no secret, without the time that wiping megabytes takes.
+    pub(crate) fn discard(mut self) {
+        drop(std::mem::take(&mut *self.0));
+    }
 }
 
 pub(crate) fn parse_object(bytes: &[u8]) -> Result<Object<'_>, ApiError> {

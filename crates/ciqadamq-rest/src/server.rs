@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{LineBudgets, LogBudget, watched};
-use ciqadamq_http::{Caller, Listener, ListenerConfig, Peer, ProxyHeader};
+use ciqadamq_http::{BodyReader, Caller, Listener, ListenerConfig, Peer, ProxyHeader};
 use parking_lot::RwLock;
 use salvo::Service;
 use salvo::http::uri::Scheme;
@@ -87,6 +87,7 @@ impl App {
         Ok(Arc::new(Self {
             config,
             transport,
+            bodies: BodyReader::new(deps.memory_pool.clone()),
             deps,
             this,
             metrics,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ciqadamq_core::{AUDIT, ApiScope, LookedAgain, SecretName};
+use ciqadamq_http::BodyReader;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use prometheus::IntGauge;
@@ -71,8 +72,10 @@ impl Handler for Pipeline {
         match self.admit(req, found, peer).await {
             Ok(call) => {
                 depot.inject(call);
-                // The body has `request_timeout` to arrive, the answer has as long again.
-                let patience = self.app.config.request_timeout.saturating_mul(2);
+                // The wait for the memory pool, the body and the response each have `request_timeout`.
+                let is_from_client = found.is_some_and(|(route, _)| route.guard != Guard::Replication);
+                let steps = if is_from_client && BodyReader::may_wait(req.body()) { 3 } else { 2 };
+                let patience = self.app.config.request_timeout.saturating_mul(steps);
                 if tokio::time::timeout(patience, ctrl.call_next(req, depot, res)).await.is_err() {
                     let error = "the request timed out; a requested change may still be applied";
                     late(found, error).closing().render(res);

@@ -452,6 +452,7 @@ impl Node {
             Submitter::Connection(id) => self.identity(id).map(Sender::Session).map_or(Place::Last, Place::Turn),
             Submitter::Session(identity) => Place::Turn(Sender::Session(identity)),
             Submitter::Api => Place::Turn(Sender::Api),
+            Submitter::Bulk(request) => Place::Turn(Sender::Bulk(request)),
             Submitter::Plugins => Place::Turn(Sender::Plugins),
             Submitter::Store => Place::Turn(Sender::Store),
             Submitter::Operator => Place::Turn(Sender::Operator),

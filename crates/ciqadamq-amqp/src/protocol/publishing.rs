@@ -1,6 +1,6 @@
 //! Assembles published messages, and confirms or returns them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use amq_protocol::protocol::{AMQPClass, basic};
 use amq_protocol::types::ShortString;
@@ -32,6 +32,8 @@ pub(crate) struct Published {
     pub(crate) body: Bytes,
     /// Whether the client waits for a confirmation.
     pub(crate) is_confirmed: bool,
+    /// Whether it is the message of the last [`Event::Upload`].
+    pub(crate) is_upload: bool,
 }
 
 /// A message whose frames are still arriving.
@@ -40,20 +42,15 @@ pub(super) struct Partial {
     key: String,
     binary_key: Option<Vec<u8>>,
     is_mandatory: bool,
+    is_upload: bool,
     header: Option<Box<ContentHeader>>,
     body: Vec<u8>,
     /// This message's part of [`Connection::partial_bytes`].
     charged: usize,
 }
 
-/// The messages that have no outcome yet, oldest first.
-#[derive(Default)]
+/// A message that has no outcome yet.
 pub(super) struct Unconfirmed {
-    messages: VecDeque<Waiting>,
-    bytes: usize,
-}
-
-struct Waiting {
     channel: u16,
     channel_serial: u64,
     /// The delivery tag of the confirmation. `None` without `confirm.select`.
@@ -69,33 +66,34 @@ struct Returned {
     body: Bytes,
 }
 
-impl Unconfirmed {
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    fn push(&mut self, waiting: Waiting) {
-        self.bytes += waiting.bytes();
-        self.messages.push_back(waiting);
-    }
-
-    fn remove(&mut self, pop: fn(&mut VecDeque<Waiting>) -> Option<Waiting>) -> Option<Waiting> {
-        pop(&mut self.messages).inspect(|waiting| self.bytes -= waiting.bytes())
-    }
-}
-
-impl Waiting {
-    fn bytes(&self) -> usize {
-        self.returned.as_ref().map_or(0, |returned| returned.properties.len() + returned.body.len())
-    }
-}
-
 impl Connection {
     /// Refuses the message of the last [`Event::Publish`].
     pub(crate) fn refuse_publish(&mut self, exception: Exception) {
-        if let Some(waiting) = self.unconfirmed.remove(VecDeque::pop_back) {
+        if let Some(waiting) = self.unconfirmed.pop_back() {
             self.raise(waiting.channel, MethodId::PUBLISH, exception);
         }
+    }
+
+    /// The bytes of the last [`Event::Upload`] that have arrived. `None` once its message is complete or abandoned.
+    pub(crate) fn uploaded_bytes(&self) -> Option<usize> {
+        self.upload().map(|partial| partial.body.len())
+    }
+
+    /// Allocates the whole body of the upload, which saves the copies of a growing buffer. Call it only with a permit.
+    pub(crate) fn allocate_upload(&mut self) {
+        let channel = self.upload_channel.and_then(|id| self.channels.get_mut(&id));
+        if let Some(Partial { header: Some(header), body, .. }) = channel.and_then(|one| one.partial.as_deref_mut()) {
+            body.reserve_exact(header.body_bytes as usize);
+        }
+    }
+
+    /// The memory of all incomplete messages.
+    pub(crate) fn partial_bytes(&self) -> usize {
+        self.partial_bytes
+    }
+
+    fn upload(&self) -> Option<&Partial> {
+        self.channels.get(&self.upload_channel?)?.partial.as_deref().filter(|partial| partial.is_upload)
     }
 
     pub(super) fn begin_publish(
@@ -112,6 +110,7 @@ impl Connection {
             key: publish.routing_key.into(),
             binary_key,
             is_mandatory: publish.mandatory,
+            is_upload: false,
             header: None,
             body: Vec::new(),
             charged: 0,
@@ -129,8 +128,14 @@ impl Connection {
         self.check_header(&header)?;
         self.address_replies(channel, &mut header)?;
         partial.charged = header.encoded.len() * PARSED_SIZE_FACTOR;
+        let body_bytes = header.body_bytes as usize;
         partial.header = Some(header);
-        self.continue_publish(channel, partial)
+        if body_bytes < self.config.upload_bytes_min || self.upload().is_some() {
+            return self.continue_publish(channel, partial);
+        }
+        partial.is_upload = true;
+        self.upload_channel = Some(channel);
+        self.continue_publish(channel, partial).map(|_| Some(Event::Upload(body_bytes)))
     }
 
     /// Adds a body frame. Memory grows with the bytes that arrive, and not with the size that the header declares.
@@ -138,7 +143,7 @@ impl Connection {
         let partial = self.take_partial(channel).filter(|partial| partial.header.is_some());
         let mut partial = partial.ok_or_else(|| Code::UnexpectedFrame.with("a content body is not expected"))?;
         partial.charged += bytes.len();
-        if partial.body.is_empty() {
+        if partial.body.capacity() == 0 {
             partial.body = bytes;
         } else {
             partial.body.extend(bytes);
@@ -154,8 +159,7 @@ impl Connection {
     pub(super) fn confirm(&mut self, outcomes: &[PublishOutcome]) {
         let mut run: Option<(u16, basic::Ack)> = None;
         for outcome in outcomes {
-            let Some(Waiting { channel, channel_serial, tag, returned }) = self.unconfirmed.remove(VecDeque::pop_front)
-            else {
+            let Some(Unconfirmed { channel, channel_serial, tag, returned }) = self.unconfirmed.pop_front() else {
                 break;
             };
             if self.channels.get(&channel).is_none_or(|current| current.serial != channel_serial) {
@@ -213,7 +217,7 @@ impl Connection {
         if header.body_bytes < received {
             return Err(Code::FrameError.with("a body is longer than its header says"));
         }
-        let Partial { exchange, key, binary_key, is_mandatory, body, .. } = *partial;
+        let Partial { exchange, key, binary_key, is_mandatory, is_upload, body, .. } = *partial;
         let ContentHeader { properties, encoded, .. } = *header;
         let body = Bytes::from(body);
         let copy = || Returned {
@@ -226,11 +230,19 @@ impl Connection {
         let channel = self.channel(id)?;
         channel.has_published = true;
         channel.published = channel.published.map(|count| count + 1);
-        let waiting = Waiting { channel: id, channel_serial: channel.serial, tag: channel.published, returned };
+        let waiting = Unconfirmed { channel: id, channel_serial: channel.serial, tag: channel.published, returned };
         let is_confirmed = waiting.tag.is_some();
-        self.unconfirmed.push(waiting);
-        let published =
-            Published { exchange, key, binary_key, properties, encoded_properties: encoded, body, is_confirmed };
+        self.unconfirmed.push_back(waiting);
+        let published = Published {
+            exchange,
+            key,
+            binary_key,
+            properties,
+            encoded_properties: encoded,
+            body,
+            is_confirmed,
+            is_upload,
+        };
         Ok(Some(Event::Publish(Box::new(published))))
     }
 

@@ -14,6 +14,7 @@ impl Peer {
     fn new() -> Self {
         Self(Connection::new(Config {
             body_bytes_max: 100,
+            upload_bytes_min: 64,
             name_prefix: "amq.gen-a".into(),
             reply_prefix: format!("{DIRECT_REPLY_TO}.a"),
             product: "ciqadamq",
@@ -161,6 +162,24 @@ fn another_protocol_gets_the_amqp_header_and_a_channel_needs_a_login() {
     assert_eq!(peer.closed(), ("connection", 503));
     peer.connection(connection::AMQPMethod::CloseOk(connection::CloseOk {}));
     assert!(peer.0.is_closed());
+}
+
+#[test]
+fn a_large_body_is_announced_before_it_arrives_and_its_end_shows() {
+    let mut peer = Peer::running();
+    let body = |text: &str| AMQPFrame::Body(1, text.into());
+    assert!(matches!(peer.publish(64, &[]), Some(Event::Upload(64))));
+    peer.0.allocate_upload();
+    assert!(peer.frame(&body("abcd")).is_none());
+    assert_eq!(peer.0.uploaded_bytes(), Some(4));
+    let rest = peer.frame(&body(&"x".repeat(60)));
+    assert!(matches!(rest, Some(Event::Publish(message)) if message.is_upload && message.body.starts_with(b"abcdx")));
+    assert_eq!(peer.0.uploaded_bytes(), None);
+
+    assert!(matches!(peer.publish(2, &["ab"]), Some(Event::Publish(message)) if !message.is_upload));
+    assert!(matches!(peer.publish(64, &[]), Some(Event::Upload(64))));
+    peer.channel(channel::AMQPMethod::Close(channel::Close::default()));
+    assert_eq!((peer.0.uploaded_bytes(), peer.0.partial_bytes()), (None, 0));
 }
 
 #[test]

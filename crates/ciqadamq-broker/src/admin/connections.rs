@@ -19,7 +19,7 @@ use crate::base::send_sync::impl_send_sync;
 use crate::base::settings::Settings;
 use crate::base::tasks::Tasks;
 use crate::delivery::cluster::surveys::Surveys;
-use crate::delivery::shedding::{self, Scope};
+use crate::delivery::shedding::{self, Goal, Scope};
 use crate::engine::calls::Calls;
 use crate::front::amqp::Connector;
 use crate::front::bridges::Bridges;
@@ -119,15 +119,6 @@ impl Connections {
         )
     }
 
-    /// Closes the connections that hold the most in their queues and buffers, with DISCONNECT 0x97 in MQTT 5, and returns
-    /// their number.
-    ///
-    /// It stops once they free `excess_bytes`, or the others hold at most `kept_bytes`. Stored messages stay. Output
-    /// counts only if its connection makes no progress, or if it is an unstored payload.
-    pub(crate) fn shed_queues(&self, excess_bytes: usize, kept_bytes: usize) -> usize {
-        shedding::shed(&self.env, self.sessions.table().all(), Scope::All, excess_bytes, kept_bytes)
-    }
-
     /// The memory in the connections' buffers, including the kernel's send queues of the sockets that are full.
     pub fn buffered_bytes(&self) -> usize {
         self.env.memory().buffered_bytes()
@@ -139,15 +130,7 @@ impl Connections {
     /// After the first call, repeat it at least once a second, because only this call resumes the waiting messages.
     pub fn limit_buffers(&self, bytes_max: usize) -> usize {
         let Some(excess_bytes) = self.env.memory().limit_buffers(bytes_max) else { return 0 };
-        shedding::shed(&self.env, self.sessions.table().all(), Scope::PrivateCopies, excess_bytes, 0)
-    }
-
-    /// While the alarm is on, pauses the messages of this node's clients and refuses those of the API. Logins and
-    /// deliveries continue.
-    ///
-    /// After the first call, repeat it at least once a second, because only this call resumes the paused clients.
-    pub(crate) fn set_memory_alarm(&self, has_alarm: bool) {
-        self.env.memory().set_alarm(has_alarm);
+        shedding::shed(&self.env, self.sessions.table().all(), Scope::PrivateCopies, Goal::free(excess_bytes))
     }
 
     /// Refuses new clients and closes every connection, with DISCONNECT 0x8B in MQTT 5. Persistent sessions stay.

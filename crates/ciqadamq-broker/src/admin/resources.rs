@@ -18,10 +18,12 @@ use prometheus::{IntCounter, Registry};
 use tokio::runtime::Handle;
 use tracing::{info, warn};
 
-use self::alarm::Cause;
-use self::pressure::{Pressure, Sample};
+use self::alarm::Report;
+use self::pressure::{Countermeasures, Pressure, Sample};
 use super::connections::Connections;
+use crate::base::mailbox::alarm::AlarmState;
 use crate::base::tasks::report_stopped;
+use crate::delivery::shedding::{self, Scope};
 
 /// The period of all measurements but that of the used memory.
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
@@ -42,7 +44,9 @@ struct Monitor {
     limits: Limits,
     pressure: Pressure,
     /// Set during the memory alarm.
-    alarm: Option<Cause>,
+    alarm: Option<Report>,
+    /// Whether the log says that the current alarm has paused all messages.
+    has_logged_pause: bool,
     /// Whether `mqtt.max_connections` refuses logins.
     is_at_connection_limit: bool,
     shed: IntCounter,
@@ -70,6 +74,7 @@ impl ResourceMonitor {
             limits: Limits::default(),
             pressure: Pressure::new(hash_bytes),
             alarm: None,
+            has_logged_pause: false,
             is_at_connection_limit: false,
             shed: metrics::register(registry)?,
             next_survey: Instant::now(),
@@ -100,28 +105,13 @@ impl Monitor {
             self.next_survey = now + (now.elapsed() * SURVEY_COST_RATIO).clamp(SURVEY_EVERY, SURVEY_EVERY_MAX);
         }
         usage.memory_bytes = self.limits.used_bytes(usage.open_files).unwrap_or(usage.memory_bytes);
-        let sample = Sample {
-            used_bytes: usage.memory_bytes,
-            limit_bytes: usage.memory_bytes_max,
-            output_bytes: self.connections.env.memory().output_bytes() as u64,
-            connections: self.connections.count() as u64,
-        };
+        let sample = self.sample(usage);
         let verdict = self.pressure.review(sample, now);
-        usage.has_memory_alarm = verdict.has_alarm;
+        usage.has_memory_alarm = verdict.alarm.is_on;
         usage.refuses_untrusted = verdict.refuses_untrusted;
         usage.is_memory_exhausted = verdict.is_exhausted;
-        self.connections.env.memory().limit_input(verdict.input_bytes_max);
-        self.connections.set_memory_alarm(verdict.has_alarm);
-        let free_bytes = usage.memory_bytes_max.saturating_sub(usage.memory_bytes);
-        self.connections.sessions.replica().log.note_free_memory(free_bytes, verdict.is_almost_exhausted);
-        usage.publish();
-        self.connections.env.memory().set_short(verdict.is_short);
-        let buffered_bytes_max = verdict.buffered_bytes_max.try_into().unwrap_or(usize::MAX);
-        self.shed.inc_by(self.connections.limit_buffers(buffered_bytes_max) as u64);
-        if let Some(excess_bytes) = verdict.excess_bytes {
-            self.shed.inc_by(self.connections.shed_queues(excess_bytes as usize, verdict.kept_bytes as usize) as u64);
-        }
-        self.report_alarm(usage);
+        self.apply(&verdict, usage);
+        self.report_alarm(usage, sample, verdict.alarm);
         if usage.refuses_untrusted != before.refuses_untrusted {
             let problem = usage.refuses_untrusted.then_some("near the limit; untrusted logins are refused");
             self.report("memory", problem, usage.memory_bytes, usage.memory_bytes_max);
@@ -132,6 +122,36 @@ impl Monitor {
         }
         self.watch_connection_limit(now);
         verdict.pause
+    }
+
+    fn sample(&self, usage: Usage) -> Sample {
+        let env = &self.connections.env;
+        let output_bytes = env.memory().output_bytes();
+        let unreserved_bytes = env.memory().buffered_bytes().saturating_sub(output_bytes);
+        Sample {
+            used_bytes: usage.memory_bytes,
+            limit_bytes: usage.memory_bytes_max,
+            own_bytes: own_bytes(resident_bytes().unwrap_or(usage.memory_bytes), usage.open_files),
+            input_bytes: (unreserved_bytes + env.pool().used_bytes()) as u64,
+            output_bytes: output_bytes as u64,
+            connections: self.connections.count() as u64,
+        }
+    }
+
+    fn apply(&self, verdict: &Countermeasures, usage: Usage) {
+        let Connections { env, sessions, .. } = &*self.connections;
+        let limit_bytes = if usage.memory_bytes_max == 0 { u64::MAX } else { usage.memory_bytes_max };
+        env.alarm().set(verdict.alarm);
+        env.pool().configure(limit_bytes, verdict.restriction);
+        let free_bytes = usage.memory_bytes_max.saturating_sub(usage.memory_bytes);
+        sessions.replica().log.note_free_memory(free_bytes, verdict.is_almost_exhausted);
+        usage.publish();
+        env.memory().set_short(verdict.is_short);
+        let buffered_bytes_max = verdict.buffered_bytes_max.try_into().unwrap_or(usize::MAX);
+        self.shed.inc_by(self.connections.limit_buffers(buffered_bytes_max) as u64);
+        if let Some(goal) = verdict.shedding {
+            self.shed.inc_by(shedding::shed(env, sessions.table().all(), Scope::All, goal) as u64);
+        }
     }
 
     /// Measures the limits, the open files and the free disk space. A figure that cannot be read keeps its value.
@@ -160,30 +180,37 @@ impl Monitor {
     }
 
     /// Reports the start or the end of the memory alarm. The node stays ready, because its consumers must reach it.
-    fn report_alarm(&mut self, usage: Usage) {
+    fn report_alarm(&mut self, usage: Usage, sample: Sample, state: AlarmState) {
         let (used, limit) = (usage.memory_bytes, usage.memory_bytes_max);
-        let alarm = usage.has_memory_alarm.then(|| self.cause_of_alarm(usage));
-        match (self.alarm, alarm) {
-            (None, Some(_)) => {
+        let alarm = state.is_on.then(|| self.describe_alarm(usage, sample, state));
+        if alarm == self.alarm {
+            return;
+        }
+        // The alarm can change between its two forms many times a second, so each form is logged once.
+        match alarm {
+            Some(Report { pauses_messages: true, .. }) if !self.has_logged_pause => {
+                self.has_logged_pause = true;
                 warn!(used, limit, "memory alarm: publishers are paused; consume or purge queues, or add memory");
             }
-            (Some(_), None) => {
+            Some(_) if self.alarm.is_none() => warn!(used, limit, "memory alarm: large messages wait"),
+            Some(_) => {}
+            None => {
+                self.has_logged_pause = false;
                 info!(used, limit, "the memory alarm has ended; publishers continue");
-                self.health.remove("memory-alarm");
             }
-            _ => {}
         }
-        if let Some(cause) = alarm.filter(|_| alarm != self.alarm) {
-            self.health.set("memory-alarm", Condition::Degraded(cause.describe(limit)));
+        match alarm {
+            Some(report) => self.health.set("memory-alarm", Condition::Degraded(report.describe(limit))),
+            None => self.health.remove("memory-alarm"),
         }
         self.alarm = alarm;
     }
 
-    fn cause_of_alarm(&self, usage: Usage) -> Cause {
-        let resident = resident_bytes().unwrap_or(usage.memory_bytes);
-        let own = own_bytes(resident, usage.open_files) + self.connections.buffered_bytes() as u64;
+    fn describe_alarm(&self, usage: Usage, sample: Sample, state: AlarmState) -> Report {
+        let own = sample.own_bytes + self.connections.buffered_bytes() as u64;
         let durability = self.connections.sessions.replica().log.config().durability;
-        Cause::of(usage, own, durability == Durability::Memory, self.alarm)
+        let transit = sample.input_bytes + sample.output_bytes;
+        Report::of(usage, own, transit, state.pauses_messages, durability == Durability::Memory, self.alarm)
     }
 
     /// Reports the start or the end of a shortage. The node stays ready, because a load balancer would close the

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use ciqadamq_core::{AUDIT, LineBudgets, excerpt};
+use ciqadamq_memory_pool::MemoryPool;
 use ciqadamq_protocol::{Violation, code};
 use futures::FutureExt as _;
 use rmqtt::context::ServerContext;
@@ -16,6 +17,7 @@ use tracing::warn;
 use crate::base::failure::Failure;
 use crate::base::limits::faults::Faults;
 use crate::base::limits::suspects::Suspects;
+use crate::base::mailbox::alarm::Alarm;
 use crate::base::mailbox::memory::Memory;
 use crate::base::message::Message;
 use crate::base::metrics::Metrics;
@@ -44,15 +46,18 @@ pub(crate) struct Env {
     suspects: Suspects,
     targets: Targets,
     memory: Memory,
+    alarm: Alarm,
+    pool: Arc<MemoryPool>,
     log_budget: LineBudgets,
 }
 
 impl_send_sync!(
-    Env: scx, settings, listener, queue_bytes_max, metrics, recorder, faults, suspects, targets, memory, log_budget
+    Env: scx, settings, listener, queue_bytes_max, metrics, recorder, faults, suspects, targets, memory, alarm, pool,
+    log_budget
 );
 
 impl Env {
-    pub(crate) fn new(scx: ServerContext, settings: Settings, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(scx: ServerContext, settings: Settings, metrics: Arc<Metrics>, pool: Arc<MemoryPool>) -> Self {
         let recorder = Recorder::new(scx.node.id());
         Self {
             scx,
@@ -60,6 +65,8 @@ impl Env {
             queue_bytes_max: settings.queue_bytes_max,
             settings: ArcSwap::from_pointee(settings),
             memory: Memory::new(metrics.buffered_bytes.clone()),
+            alarm: Alarm::default(),
+            pool,
             metrics,
             recorder,
             faults: Faults::default(),
@@ -118,6 +125,14 @@ impl Env {
 
     pub(crate) fn memory(&self) -> &Memory {
         &self.memory
+    }
+
+    pub(crate) fn alarm(&self) -> &Alarm {
+        &self.alarm
+    }
+
+    pub(crate) fn pool(&self) -> &Arc<MemoryPool> {
+        &self.pool
     }
 
     pub(crate) fn log_budget(&self) -> &LineBudgets {

@@ -1,10 +1,12 @@
 //! The inbox of a connection's task: direct messages, signals from the log, and the request to close.
 
+pub(crate) mod alarm;
 pub(crate) mod memory;
 pub(crate) mod payloads;
 pub(crate) mod progress;
 pub(crate) mod queue;
 pub(crate) mod retained;
+mod waiters;
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -60,6 +62,8 @@ pub(crate) struct State {
     /// How often the connection has lost direct QoS 1 or 2 messages.
     pub(crate) gaps: u32,
     pub(crate) progress: Progress,
+    /// The size of the complete message that waits for the memory pool, or 0.
+    pub(crate) awaiting_permit_bytes: u32,
     writing: Option<Writing>,
     pub(crate) close: Option<Box<Close>>,
     /// Whether the connection has ended, so that the mailbox accepts no more messages.

@@ -164,15 +164,21 @@ impl Message {
     }
 
     pub(crate) fn size(&self) -> usize {
-        let properties = self.publish.properties.as_ref().map_or(0, |properties| {
-            let pairs = properties.user_properties.iter();
-            pairs.map(|(name, value)| PROPERTY_OVERHEAD + name.len() + value.len()).sum::<usize>()
-                + properties.correlation_data.as_ref().map_or(0, |data| data.len())
-                + properties.content_type.as_ref().map_or(0, |text| text.len())
-                + properties.response_topic.as_ref().map_or(0, |topic| topic.len())
-        });
-        MESSAGE_OVERHEAD + self.publish.topic.len() + self.publish.payload.len() + properties
+        MESSAGE_OVERHEAD + size_of_publish(&self.publish)
     }
+}
+
+/// The memory of the parts of a PUBLISH that its sender can make large.
+#[inline]
+pub(crate) fn size_of_publish(packet: &CodecPublish) -> usize {
+    let properties = packet.properties.as_ref().map_or(0, |properties| {
+        let pairs = properties.user_properties.iter();
+        pairs.map(|(name, value)| PROPERTY_OVERHEAD + name.len() + value.len()).sum::<usize>()
+            + properties.correlation_data.as_ref().map_or(0, |data| data.len())
+            + properties.content_type.as_ref().map_or(0, |text| text.len())
+            + properties.response_topic.as_ref().map_or(0, |topic| topic.len())
+    });
+    packet.topic.len() + packet.payload.len() + properties
 }
 
 /// A message on its way to one session.

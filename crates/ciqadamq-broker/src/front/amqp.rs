@@ -150,6 +150,10 @@ impl QueueConnection<Publish> for QueueClient {
         self.throttled_until.is_none() && !self.pipeline.is_full()
     }
 
+    fn awaits_turn(&self) -> bool {
+        self.held.is_some()
+    }
+
     async fn publish(
         &mut self,
         publication: Publication<Publish>,
@@ -193,7 +197,11 @@ impl QueueConnection<Publish> for QueueClient {
     }
 
     fn is_blocked(&self) -> bool {
-        self.broker.env().memory().pauses(&self.session.mailbox)
+        self.broker.env().alarm().messages.holds(&self.session.mailbox)
+    }
+
+    fn pauses_uploads(&self) -> bool {
+        self.broker.env().alarm().uploads.holds(&self.session.mailbox)
     }
 
     fn read_bytes_max(&self) -> u32 {
@@ -216,6 +224,7 @@ impl QueueConnection<Publish> for QueueClient {
     }
 
     fn report_buffers(&mut self, bytes: usize, is_full: bool, transferred: u64) {
+        let bytes = bytes + self.held.as_ref().map_or(0, |(message, _)| message.size());
         self.broker.env().memory().set_buffered(&self.session.mailbox, bytes, Direction::of_socket(is_full));
         self.session.mailbox.measure_progress(|| transferred);
     }

@@ -3,6 +3,7 @@
 //! It waits in one place, [`Client::poll_work`], for the socket, the mailbox, the log and its timer. It never blocks on
 //! a write, so a client that does not read cannot delay its own takeover or another client.
 
+mod admission;
 mod ending;
 mod epoch;
 mod handshake;
@@ -29,7 +30,7 @@ use std::time::Duration;
 
 use ciqadamq_codec::Encoder;
 use ciqadamq_gate::Accepted;
-use ciqadamq_gate::transfer::SMALL_BYTES;
+use ciqadamq_memory_pool::Permit;
 use ciqadamq_protocol::code;
 use futures::FutureExt as _;
 use rmqtt::hook::Hook;
@@ -64,8 +65,6 @@ pub(crate) const THROTTLE_MAX: Duration = Duration::from_secs(1);
 const TAKEOVER_READ: Duration = Duration::from_millis(500);
 /// Unwritten responses at which reading stops, in bytes.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
-/// During a memory alarm, reading stops once this many input bytes are buffered, even in the middle of a packet.
-const ALARM_INPUT_BYTES_MAX: usize = 64 * 1024;
 
 /// `Err` ends the connection.
 type Flow<T = ()> = Result<T, Box<Close>>;
@@ -95,8 +94,10 @@ struct Client {
     /// Set to the earliest deadline. A deadline that moves later does not reset it.
     timer: Option<Pin<Box<Sleep>>>,
     throttled_until: Option<Instant>,
-    /// `None` unless a PUBLISH waits for its turn.
+    /// `None` unless a PUBLISH waits.
     held: Option<Box<Held>>,
+    /// The permit of the PUBLISH that is handled next.
+    permit: Option<Permit>,
     takeover_deadline: Option<Instant>,
     /// When the credential expires, if that ends the connection.
     expires_at: Option<Instant>,
@@ -185,6 +186,9 @@ impl Client {
             takeover => takeover,
         };
         self.throttled_until.take_if(|until| *until <= Instant::now());
+        if let Some(held) = &mut self.held {
+            held.poll_permit(cx);
+        }
         let may_read = self.may_read();
         if may_read && !self.has_input {
             match self.socket.poll_read(cx) {
@@ -231,7 +235,7 @@ impl Client {
             keep_alive.into_iter().chain(silence).min().map(|at| self.socket.instant(at)),
             stall,
             self.throttled_until,
-            self.held.as_ref().and_then(|held| held.turn).filter(|_| self.may_take_turn()),
+            self.held.as_ref().and_then(|held| held.turn()).filter(|_| self.may_take_turn()),
             self.takeover_deadline,
             self.expires_at,
             self.pipeline.deadline(),
@@ -262,52 +266,14 @@ impl Client {
         if has_passed(keep_alive) {
             // The Keep Alive does not time out while the broker has not caught up with the client's packets. A memory
             // alarm is an exception, because it may last too long.
-            let is_behind = self.has_input || self.held.as_ref().is_some_and(|held| !held.has_room());
-            if !is_behind || self.is_output_full() || self.is_stopped_by_alarm() {
+            let is_stopped = self.is_stopped_for_memory();
+            let is_behind = self.has_input || is_stopped || self.held.as_ref().is_some_and(|held| !held.has_room());
+            if !is_behind || self.is_output_full() || (is_stopped && self.broker.env().alarm().is_on()) {
                 return Err(Close::new(code::KEEP_ALIVE_TIMEOUT, Reason::ConnectKeepaliveTimeout));
             }
             self.socket.restart_keep_alive();
         }
         Ok(true)
-    }
-
-    #[inline]
-    fn may_read(&self) -> bool {
-        self.may_handle() && self.held.as_ref().is_none_or(|held| held.has_room()) && !self.is_stopped_by_alarm()
-    }
-
-    #[inline]
-    fn has_due_packet(&self) -> bool {
-        self.held.as_deref().is_some_and(|held| self.may_release(held))
-    }
-
-    #[cold]
-    fn may_release(&self, held: &Held) -> bool {
-        let is_paused = || held.awaits_memory() && self.broker.env().memory().pauses(&self.session.mailbox);
-        let is_ready = if held.turn.is_some() { self.may_take_turn() } else { self.may_handle() };
-        held.is_due() && !is_paused() && is_ready
-    }
-
-    /// A costly message also waits for the commits of the connection's earlier ones. Its turns would otherwise go on while
-    /// the log is slow, and pile up work ahead of everybody's messages.
-    fn may_take_turn(&self) -> bool {
-        self.pipeline.is_empty() && self.may_handle()
-    }
-
-    /// Whether reading must stop until the memory alarm ends. The task is signalled when it ends.
-    fn is_stopped_by_alarm(&self) -> bool {
-        let is_full = self.socket.mqtt.input_bytes() >= ALARM_INPUT_BYTES_MAX
-            || self.held.as_ref().is_some_and(|held| held.awaits_memory() && !self.may_hold_more(held));
-        is_full && self.broker.env().memory().pauses(&self.session.mailbox)
-    }
-
-    /// All publishers fill their share at once when the alarm starts. Beyond their common budget, a further message is
-    /// read only if acknowledgements behind it can free memory.
-    #[cold]
-    fn may_hold_more(&self, held: &Held) -> bool {
-        let is_consuming = !self.logged.in_flight.is_empty() || self.socket.mqtt.send_quota() == 0;
-        let is_exempt = is_consuming || held.message_bytes() <= SMALL_BYTES || !self.socket.mqtt.is_publish_next();
-        held.has_room() && (is_exempt || !self.broker.env().memory().stops_reading(&self.session.mailbox))
     }
 
     #[inline]

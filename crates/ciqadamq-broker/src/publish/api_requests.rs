@@ -1,6 +1,8 @@
 //! Treats the REST API's requests as the messages of one sender, because a backend may use any connection for each.
 
+use ciqadamq_memory_pool::SMALL_BYTES_MAX;
 use ciqadamq_session_log::{Lockstep, SessionLog};
+use ciqadamq_session_state::Submitter;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -11,12 +13,24 @@ pub(crate) struct ApiRequests(Mutex<Inner>);
 struct Inner {
     lockstep: Lockstep,
     open: usize,
+    large_requests: u64,
 }
 
 /// A request that waits for the log until this is dropped.
 pub(crate) struct OpenRequest<'a>(&'a ApiRequests);
 
 impl ApiRequests {
+    /// Whose turn the messages of a request of this size take. Each large request has a turn of its own, so neither a text
+    /// nor a picture waits behind a whole bulk job.
+    pub(crate) fn submitter(&self, bytes: usize) -> Submitter {
+        if bytes <= SMALL_BYTES_MAX {
+            return Submitter::Api;
+        }
+        let mut inner = self.0.lock();
+        inner.large_requests += 1;
+        Submitter::Bulk(inner.large_requests)
+    }
+
     /// Notes a request whose messages are proposed.
     pub(crate) fn open(&self, log: &SessionLog) -> OpenRequest<'_> {
         let mut inner = self.0.lock();

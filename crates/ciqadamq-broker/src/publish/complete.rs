@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ciqadamq_core::Purpose;
+use ciqadamq_memory_pool::Permit;
 use ciqadamq_session_state::{Feature, Refusal, Reply, State};
 use rmqtt::types::{Publish, QoS};
 
@@ -22,6 +23,8 @@ pub(crate) struct Staged {
     /// See [`Origin::is_best_effort`]. This is never set for a Retained Message, because subscribers must not get a
     /// value that was not stored.
     pub(super) is_best_effort: bool,
+    /// The message's part of the memory pool, unless its sender keeps that.
+    permit: Option<Permit>,
 }
 
 /// Keeps the direct messages of one sender in order with its logged ones.
@@ -57,12 +60,19 @@ impl Staged {
             routed,
             commit: None,
             result: None,
+            permit: None,
         })
     }
 
     /// A message that has no recipients now, because it is delayed or repeated.
     pub(crate) fn unrouted(message: Arc<Message>, commit: Option<Commit>) -> Box<Self> {
-        Box::new(Self { routed: Routed::nowhere(message), commit, result: None, is_best_effort: false })
+        Box::new(Self { routed: Routed::nowhere(message), commit, result: None, is_best_effort: false, permit: None })
+    }
+
+    /// Keeps a permit until the message is complete.
+    pub(crate) fn holding(mut self: Box<Self>, permit: Option<Permit>) -> Box<Self> {
+        self.permit = permit;
+        self
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -74,7 +84,7 @@ impl Publisher {
     /// Waits for a message's commit if necessary, and hands the message to its direct recipients. Call it in the order
     /// of the sender's messages.
     pub(crate) async fn complete(&self, staged: Box<Staged>, order: &mut Order) -> Outcome {
-        let Staged { mut routed, commit, mut result, is_best_effort } = *staged;
+        let Staged { mut routed, commit, mut result, is_best_effort, permit: _permit } = *staged;
         if let Some(commit) = commit {
             result = Some(Box::pin(commit.done()).await);
         }

@@ -147,10 +147,10 @@ impl Delays {
         let secs = self.delay_secs(&message.publish);
         let flush = Flush::now_if(message.publish.qos != QoS::AtMostOnce);
         let message = self.dispatcher.encode(message, &[], Retain::No, Plan::to(Audience::All))?;
-        replica.wait_if_large(&message).await?;
+        let submitter = publisher.map_or(Submitter::Node, |(connection, _)| Submitter::Connection(connection));
+        replica.wait_if_large(submitter, &message).await?;
         match publisher {
             Some((connection, inbound)) => {
-                let submitter = Submitter::Connection(connection);
                 replica.submit(submitter, flush, |node| node.delay(connection, message, secs, inbound)).await
             }
             None => {

@@ -101,7 +101,7 @@ impl Publisher {
     async fn stage_for_connected(&self, message: &Arc<Message>, list: &UserList, origin: &Origin<'_>) -> Box<Staged> {
         // The search may ask other nodes, and only the API's response needs its result.
         let without_session = match origin {
-            Origin::Api(_) => self.find_unsubscribed(message, list).await.0,
+            Origin::Api(..) => self.find_unsubscribed(message, list).await.0,
             Origin::Mqtt { .. } | Origin::Amqp { .. } | Origin::Plugin(_) => Vec::new(),
         };
         let mut routed = Routed::to_list(message.clone(), without_session);

@@ -23,8 +23,8 @@ pub(crate) enum Origin<'a> {
         account: Option<&'a Account>,
         envelope: Box<Envelope>,
     },
-    /// The REST API.
-    Api(&'a EngineSession),
+    /// The REST API or one of our bridges, and the turn that its messages take.
+    Api(&'a EngineSession, Submitter),
     /// Another plugin. rmqtt has already given the message to the storage plugins, and fires the hooks for its outcome.
     Plugin(Option<MsgID>),
 }
@@ -47,7 +47,7 @@ impl<'a> Origin<'a> {
     pub(super) fn account(&self) -> Option<&'a Account> {
         match self {
             Self::Mqtt { account, .. } | Self::Amqp { account, .. } => *account,
-            Self::Api(_) | Self::Plugin(_) => None,
+            Self::Api(..) | Self::Plugin(_) => None,
         }
     }
 
@@ -55,7 +55,7 @@ impl<'a> Origin<'a> {
     pub(super) fn submitter(&self) -> Submitter {
         match self {
             Self::Mqtt { connection, .. } | Self::Amqp { connection, .. } => Submitter::Connection(*connection),
-            Self::Api(_) => Submitter::Api,
+            Self::Api(_, submitter) => *submitter,
             Self::Plugin(_) => Submitter::Plugins,
         }
     }
@@ -66,7 +66,7 @@ impl<'a> Origin<'a> {
         match self {
             Self::Mqtt { .. } => qos == QoS::AtMostOnce,
             Self::Plugin(_) => true,
-            Self::Amqp { .. } | Self::Api(_) => false,
+            Self::Amqp { .. } | Self::Api(..) => false,
         }
     }
 }

@@ -3,17 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ciqadamq_memory_pool::{Claim, Permit};
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::Retain;
 use rmqtt::types::{FromType, MsgID, QoS};
+use tokio::time::{sleep, timeout};
 
 use super::{Order, Origin, Outcome, Publisher};
 use crate::base::failure::Failure;
 use crate::base::message::Message;
 
-/// The longest wait of one message during a memory alarm. The message is then published anyway, because a bridge does
-/// not repeat a refused message.
-const ALARM_WAIT: Duration = Duration::from_secs(1);
+/// The longest wait of one message for memory. The message is then published anyway, because a bridge does not repeat a
+/// refused message.
+const MEMORY_WAIT: Duration = Duration::from_secs(1);
+const ALARM_POLL_EVERY: Duration = Duration::from_millis(20);
 
 impl Publisher {
     /// Publishes a plugin's message, and returns the number of recipients. If the log fails, the direct recipients
@@ -23,9 +26,7 @@ impl Publisher {
         message: Arc<Message>,
         msg_id: Option<MsgID>,
     ) -> Result<usize, Failure> {
-        if self.env.memory().has_alarm() && matches!(message.from.typ(), FromType::Bridge | FromType::Admin) {
-            Box::pin(self.env.memory().wait_until(ALARM_WAIT, |memory| !memory.has_alarm())).await;
-        }
+        let _permit = Box::pin(self.wait_for_memory(&message)).await;
         let availability = self.replica.hold().await;
         let mut staged = self.stage(&message, None, Origin::Plugin(msg_id), false).await?;
         if message.publish.qos != QoS::AtMostOnce && !self.replica.may_acknowledge(availability) {
@@ -37,6 +38,24 @@ impl Publisher {
             Outcome::Duplicate => Ok(0),
             Outcome::Unstored(failure) | Outcome::Refused(failure) | Outcome::Unknown(failure) => Err(failure),
         }
+    }
+
+    /// Slows down the plugins that bring messages from outside. The others may run in a hook, and would then wait for the
+    /// message that has fired it.
+    async fn wait_for_memory(&self, message: &Message) -> Option<Permit> {
+        let is_bridge = matches!(message.from.typ(), FromType::Bridge);
+        if !is_bridge && !matches!(message.from.typ(), FromType::Admin) {
+            return None;
+        }
+        // A request of RabbitMQ's management API has the permit of its body already.
+        let claim = is_bridge.then(|| Claim::complete(message.size()));
+        let waiting = async {
+            while self.env.alarm().messages.is_on() {
+                sleep(ALARM_POLL_EVERY).await;
+            }
+            Some(self.env.pool().acquire(claim?).await)
+        };
+        timeout(MEMORY_WAIT, waiting).await.unwrap_or_else(|_| claim.map(|claim| self.env.pool().overdraw(claim)))
     }
 
     /// Decides whether a plugin's Retained Message is stored again as it is published.

@@ -88,7 +88,8 @@ impl Publisher {
         origin: Origin<'_>,
         follows_commit: bool,
     ) -> Result<Box<Staged>, Failure> {
-        if matches!(origin, Origin::Api(_)) && self.env.memory().has_alarm() && !clears_retained(&message.publish) {
+        if matches!(origin, Origin::Api(..)) && self.env.alarm().messages.is_on() && !clears_retained(&message.publish)
+        {
             return Err(Failure::MemoryAlarm);
         }
         let key = idempotency::digest(message, list, &origin);
@@ -99,7 +100,9 @@ impl Publisher {
         let msg_id = if is_repeat { None } else { self.archive_for(&origin, message).await };
         let retain = match &origin {
             _ if !message.publish.retain || is_repeat => Retain::No,
-            Origin::Mqtt { engine, .. } | Origin::Api(engine) => Box::pin(self.retain(engine, message, msg_id)).await?,
+            Origin::Mqtt { engine, .. } | Origin::Api(engine, _) => {
+                Box::pin(self.retain(engine, message, msg_id)).await?
+            }
             Origin::Plugin(_) => Box::pin(self.renew_retained(message)).await,
             Origin::Amqp { .. } => Retain::No,
         };
@@ -168,7 +171,7 @@ impl Publisher {
         match origin {
             _ if message.purpose.is_online_only => None,
             Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => None,
-            Origin::Mqtt { engine, .. } | Origin::Amqp { engine, .. } | Origin::Api(engine) => {
+            Origin::Mqtt { engine, .. } | Origin::Amqp { engine, .. } | Origin::Api(engine, _) => {
                 self.archive(engine, message).await
             }
             Origin::Plugin(msg_id) => *msg_id,
@@ -194,7 +197,7 @@ impl Publisher {
         match origin {
             Origin::Plugin(_) => false,
             Origin::Amqp { envelope, .. } => !self.has_queues(envelope),
-            Origin::Mqtt { .. } | Origin::Api(_) => true,
+            Origin::Mqtt { .. } | Origin::Api(..) => true,
         }
     }
 
@@ -245,7 +248,7 @@ impl Publisher {
             replica.check_disk()?;
         }
         let Plan { mut flush, addressee, is_for_one_queue, idempotency, .. } = plan;
-        let unawaited = plan.unawaited.filter(|_| !matches!(origin, Origin::Api(_)));
+        let unawaited = plan.unawaited.filter(|_| !matches!(origin, Origin::Api(..)));
         let users = std::mem::take(&mut plan.users);
         let annex: &[u8] = if let Origin::Amqp { envelope, .. } = &origin { &envelope.annex } else { &[] };
         let mut encoded = match &origin {
@@ -254,8 +257,8 @@ impl Publisher {
         };
         self.attach_stub(message, &mut encoded)?;
         let mut publication = Box::new(Publication::new(encoded));
-        replica.wait_if_large(&publication.message).await?;
         let submitter = origin.submitter();
+        replica.wait_if_large(submitter, &publication.message).await?;
         if let Some(last_id) = unawaited {
             return replica.propose_unawaited(submitter, publication, addressee, last_id).await.map(|()| None);
         }
@@ -271,7 +274,7 @@ impl Publisher {
                 publication.skips_sessions = !reaches_mqtt;
                 flush = Flush::now_if(is_confirmed || message.publish.qos != QoS::AtMostOnce);
             }
-            Origin::Api(_) | Origin::Plugin(_) => {}
+            Origin::Api(..) | Origin::Plugin(_) => {}
         }
         // A repeat is acknowledged on the strength of this commit, whatever its own QoS is.
         let flush = if idempotency.is_some() { Flush::Now } else { flush };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ciqadamq_broker::{Connections, Deps, Plugins, Settings, Start, StoragePlugins};
 use ciqadamq_gate::{Gate, GateConfig, GateListener, ProxyProtocol, Transport};
+use ciqadamq_memory_pool::MemoryPool;
 use ciqadamq_session_log::{Durability, LogConfig, SessionLog};
 use ciqadamq_session_state::Limits;
 use prometheus::Registry;
@@ -24,7 +25,8 @@ pub async fn register(scx: &ServerContext, registry: &Registry) -> Start {
     )
     .unwrap();
     let (health, principals) = Default::default();
-    let deps = Deps { log, cluster: None, directory: None, health, principals, version: "0.0.0" };
+    let memory_pool = MemoryPool::new(u64::MAX, registry).unwrap();
+    let deps = Deps { log, cluster: None, directory: None, health, principals, memory_pool, version: "0.0.0" };
     Start::register(scx, settings, deps, registry).await.unwrap()
 }
 

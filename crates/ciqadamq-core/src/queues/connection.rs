@@ -71,6 +71,9 @@ pub trait QueueConnection<M>: Send + Sync {
     /// Whether there is room for another message. [`Self::poll_progress`] is ready when there may be again.
     fn can_publish(&self) -> bool;
 
+    /// Whether the last message waits for its user's turn. It then counts among the connection's buffers.
+    fn awaits_turn(&self) -> bool;
+
     /// Starts to publish a message. Unless this fails, [`QueueProgress::outcomes`] has its result later.
     async fn publish(&mut self, publication: Publication<M>, routing: Routing, priority: u8) -> Result<(), QueueError>;
 
@@ -111,6 +114,9 @@ pub trait QueueConnection<M>: Send + Sync {
     /// Whether the next message must wait, because the node is short of memory. [`Self::poll_progress`] is ready when
     /// that may have ended.
     fn is_blocked(&self) -> bool;
+
+    /// The same for the rest of a large body that has no permit of the memory pool.
+    fn pauses_uploads(&self) -> bool;
 
     /// The largest [`Assignment::bytes`] that should be read now. If there is a limit, [`Self::poll_progress`] is ready
     /// when it may have ended.

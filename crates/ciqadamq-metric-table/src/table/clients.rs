@@ -99,7 +99,7 @@ metrics! {
     MESSAGES_INFLIGHT: IntGauge = "ciqadamq_messages_inflight";
     /// Expired messages removed from offline queues. They fire no hook and do not count as dropped.
     EXPIRED_OFFLINE_MESSAGES_TOTAL: IntCounter = "ciqadamq_expired_offline_messages_total";
-    /// Pauses of clients that exceed `limits.publish_*`, also by the recipients of their messages.
+    /// Pauses of clients that exceed `limits.publish_*`, also by the recipients of their messages or their searches for retained messages.
     AUTH_THROTTLED_TOTAL: IntCounter = "ciqadamq_auth_throttled_total";
     /// Clients disconnected after reading nothing for `limits.lag_secs`.
     AUTH_LAGGARDS_CLOSED_TOTAL: IntCounter = "ciqadamq_auth_laggards_closed_total";

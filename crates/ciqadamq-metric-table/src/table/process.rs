@@ -9,8 +9,20 @@ metrics! {
     MEMORY_LIMIT_BYTES: PullingGauge = "ciqadamq_memory_limit_bytes";
     /// The memory that counts against the node's limit, including the kernel's share.
     MEMORY_USED_BYTES: PullingGauge = "ciqadamq_memory_used_bytes";
-    /// 1 while the memory alarm pauses the publishers.
+    /// 1 during the memory alarm.
     MEMORY_ALARM: PullingGauge = "ciqadamq_memory_alarm";
+    /// The size of the memory pool, which limits the messages on their way in.
+    MEMORY_POOL_LIMIT_BYTES: PullingGauge = "ciqadamq_memory_pool_limit_bytes";
+    /// The memory that those messages have reserved.
+    MEMORY_POOL_USED_BYTES: PullingGauge = "ciqadamq_memory_pool_used_bytes";
+    /// Messages and requests that wait for room in the pool now.
+    MEMORY_POOL_WAITING: PullingGauge = "ciqadamq_memory_pool_waiting";
+    /// Messages and requests that have waited for room in the pool.
+    MEMORY_POOL_WAITS_TOTAL: IntCounter = "ciqadamq_memory_pool_waits_total";
+    /// The sum of those waits.
+    MEMORY_POOL_WAIT_SECONDS_TOTAL: Counter = "ciqadamq_memory_pool_wait_seconds_total";
+    /// HTTP requests that found no room in the pool, or whose body was too slow while others waited.
+    MEMORY_POOL_REFUSALS_TOTAL: IntCounter = "ciqadamq_memory_pool_refusals_total";
     /// Memory in the buffers of connections.
     BUFFERED_BYTES: IntGauge = "ciqadamq_buffered_bytes";
     /// Connections closed to free memory.

@@ -11,9 +11,8 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use ciqadamq_core::jwt::redact;
 use ciqadamq_core::{AUDIT, Account, Condition, Health, LogBudget, Secret, excerpt};
-use ciqadamq_http::{Caller, Listener, ListenerConfig, Peer, ProxyHeader};
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use hyper::body::{Body as _, Incoming};
+use ciqadamq_http::{BodyError, BodyLimits, BodyReader, Caller, Listener, ListenerConfig, Peer, ProxyHeader};
+use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, ORIGIN};
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, StatusCode};
@@ -31,11 +30,16 @@ const DEFINITIONS_BYTES_MAX: usize = 32 * 1024 * 1024;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+/// The longest wait of a body for the memory pool.
+const POOL_WAIT: Duration = Duration::from_secs(10);
+/// While others wait for the pool, a body must keep the pace at which it arrives in this time.
+const BODY_PACE: Duration = Duration::from_secs(30);
 /// A connection takes no new request after this long, and is cut after twice as long. That limits a slow reader.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
 
 struct Server {
     app: Arc<App>,
+    bodies: BodyReader,
     log: LogBudget,
 }
 
@@ -60,7 +64,8 @@ pub(crate) async fn bind(addr: SocketAddr, settings: &ManagementListener) -> io:
 
 /// Serves until it is dropped, which also closes the connections.
 pub(crate) async fn serve(app: Arc<App>, listener: Listener) {
-    let server = Arc::new(Server { app, log: LogBudget::default() });
+    let server =
+        Arc::new(Server { bodies: BodyReader::new(app.deps.memory_pool.clone()), app, log: LogBudget::default() });
     let service_for = move |peer: Peer| {
         let server = server.clone();
         service_fn(move |request| server.clone().respond(request, peer.addr))
@@ -74,11 +79,13 @@ impl Server {
         request: Request<Incoming>,
         peer: SocketAddr,
     ) -> Result<hyper::Response<super::reply::Body>, Infallible> {
+        // The listener reads on after a response that closes the connection, so that a client which is still sending gets it.
+        let may_leave_body = BodyReader::may_wait(request.body());
         let late = |_| Err(Reply::unavailable("the request took too long and may be partly applied; repeat it"));
         let (Ok(reply) | Err(reply)) = timeout(REQUEST_TIMEOUT, self.handle(request, peer)).await.unwrap_or_else(late);
         let mut response = reply.into_http();
-        if self.app.deps.health.is_stopping() {
-            // A load balancer moves only new connections to another node.
+        // A load balancer moves only new connections to another node.
+        if self.app.deps.health.is_stopping() || (may_leave_body && !response.status().is_success()) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response)
@@ -114,7 +121,9 @@ impl Server {
             _ if is_publish => BODY_BYTES_MAX + 2 * self.app.config.payload_bytes_max,
             _ => BODY_BYTES_MAX,
         };
-        let body = read_body(body, bytes_max).await?;
+        let limits = BodyLimits { bytes_max, wait_max: POOL_WAIT, timeout: REQUEST_TIMEOUT, pace: BODY_PACE };
+        let (body, _permit) = self.bodies.read(body, limits).await.map_err(refuse_body)?;
+        let body = Bytes::from(body);
         if method != "GET" && !is_serving(&self.app.deps.health) {
             return Err(Reply::unavailable("the node is not ready"));
         }
@@ -158,16 +167,14 @@ fn credentials(headers: &HeaderMap) -> Option<(String, Secret)> {
     Some((String::from_utf8_lossy(parts.next()?).into_owned(), Secret::new(parts.next()?)))
 }
 
-async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes, Reply> {
-    let too_large =
-        || Reply::error(StatusCode::PAYLOAD_TOO_LARGE, "bad_request", format!("the body may have {bytes_max} bytes"));
-    if body.size_hint().lower() > bytes_max as u64 {
-        return Err(too_large());
-    }
-    match Limited::new(body, bytes_max).collect().await {
-        Ok(collected) => Ok(collected.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => Err(too_large()),
-        Err(_) => Err(Reply::bad_request("the body is incomplete")),
+fn refuse_body(error: BodyError) -> Reply {
+    match error {
+        BodyError::TooLarge(_) => Reply::error(StatusCode::PAYLOAD_TOO_LARGE, "bad_request", error.to_string()),
+        BodyError::Incomplete => Reply::bad_request(error.to_string()),
+        BodyError::Late(_) | BodyError::TooSlow => {
+            Reply::error(StatusCode::REQUEST_TIMEOUT, "bad_request", error.to_string())
+        }
+        BodyError::Busy | BodyError::ShortOfMemory => Reply::unavailable(error.to_string()),
     }
 }
 

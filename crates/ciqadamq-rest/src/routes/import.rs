@@ -8,7 +8,7 @@ use salvo::oapi::endpoint;
 use serde_json::Value;
 
 use crate::app::Call;
-use crate::body::read_bytes;
+use crate::body::read_large_bytes;
 use crate::error::ApiError;
 use crate::reply::{Answer, Reply};
 
@@ -29,7 +29,7 @@ pub(crate) async fn import_rabbitmq(req: &mut Request, depot: &mut Depot) -> Ans
         )
     };
     let service = call.app.deps.internal.get(RABBITMQ_IMPORT_SERVICE).ok_or_else(disabled)?;
-    let body = read_bytes(req, INTERNAL_BODY_BYTES_MAX, call.app.config.request_timeout).await?;
+    let (body, _permit) = read_large_bytes(req, &call.app, INTERNAL_BODY_BYTES_MAX).await?;
     tracing::info!(by = call.by, peer = call.peer(), "RabbitMQ import request");
     match service.call_from(body, call.by, &call.peer()).await {
         Ok(response) => Ok(Reply::bytes("application/json", response)),

@@ -7,7 +7,7 @@ use salvo::http::Request;
 use salvo::oapi::endpoint;
 
 use crate::app::Call;
-use crate::body::read_object;
+use crate::body::read_large_object;
 use crate::error::ApiError;
 use crate::json::Object;
 use crate::reply::{Answer, Reply};
@@ -26,7 +26,8 @@ const BODY_BYTES_MAX: usize = 256 << 10;
 )]
 pub(crate) async fn query_presence(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
-    let query = read_query(read_object(req, BODY_BYTES_MAX, call.app.config.request_timeout).await?.object()?)?;
+    let (body, _permit) = read_large_object(req, &call.app, BODY_BYTES_MAX).await?;
+    let query = read_query(body.object()?)?;
     let found = call.operations()?.presence(&query.userids).await?;
     let view = |UserPresence { online, devices, last_seen, .. }| api::Presence { online, devices, last_seen };
     Reply::json(&api::PresenceList { presence: query.userids.into_iter().zip(found.into_iter().map(view)).collect() })

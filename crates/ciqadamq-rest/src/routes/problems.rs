@@ -15,6 +15,7 @@ use crate::reply::{Answer, Reply};
 const STORE_FULL: &str = "the session store is full";
 /// The parts of the memory alarm's text that name a cause with a remedy of its own.
 const ALARM_BY_OTHERS: &str = "other processes";
+const ALARM_BY_TRANSIT: &str = "slow receivers";
 const ALARM_BY_MEMORY_STORE: &str = "all messages in memory";
 /// The part of a call's error that says that the other node runs, but has another replication token.
 const TOKEN_REJECTED: &str = "rejected this node's credential";
@@ -113,6 +114,10 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
             "Free the memory that the others take, or give the node a cgroup of its own. With limits.memory_bytes, \
              which needs a restart, the others raise the alarm only when the cgroup has less than a tenth of that \
              limit left."
+        }
+        "memory" | "memory-alarm" if alarm.contains(ALARM_BY_TRANSIT) => {
+            "The node ends this by disconnecting the clients that hold the most. If it returns, send large messages at \
+             QoS 1 to persistent sessions, which takes no memory for a slow receiver, or give the node more memory."
         }
         "memory" | "memory-alarm" if alarm.contains(ALARM_BY_MEMORY_STORE) => {
             "Start the consumers, with a trusted login. A worker that acknowledges only after it has published cannot \

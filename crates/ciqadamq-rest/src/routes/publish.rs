@@ -17,7 +17,7 @@ use salvo::oapi::endpoint;
 
 use self::properties::read_properties;
 use crate::app::Call;
-use crate::body::read_object;
+use crate::body::read_large_object;
 use crate::error::ApiError;
 use crate::json::{Object, Placed};
 use crate::reply::{Answer, Reply};
@@ -41,10 +41,11 @@ const EVENT_NAMES_MAX: usize = 2;
 )]
 pub(crate) async fn publish_messages(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?.clone();
-    let body = read_object(req, BODY_BYTES_MAX, call.app.config.request_timeout).await?;
+    let (body, memory) = read_large_object(req, &call.app, BODY_BYTES_MAX).await?;
     let (mut messages, is_batch) = read_body(body.object()?)?;
+    let memory = call.app.bodies.count_messages(memory, body.0.len(), messages.len());
     // The messages have their own copies, and may wait long for their commit.
-    drop(body);
+    body.discard();
     let has_list = messages.iter().any(has_list);
     for message in &mut messages {
         message.excludes_reserved_topics = !call.bearer.has(ApiScope::Admin);
@@ -62,7 +63,7 @@ pub(crate) async fn publish_messages(req: &mut Request, depot: &mut Depot) -> An
     let permit = call.app.changes.clone().try_acquire_owned().map_err(busy)?;
     // If the caller hangs up, a committed message must still reach the clean sessions.
     let task = tokio::spawn(async move {
-        let _permit = permit;
+        let _permits = (permit, memory);
         call.operations()?.publish(messages).await.map_err(|error| refuse(&call, error))
     });
     let results = task.await.map_err(|_| ApiError::internal("a publish was interrupted"))??;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{AccessRules, ClusterParts, Health, InternalServices, Secret, SecretRefresh};
+use ciqadamq_memory_pool::MemoryPool;
 use ciqadamq_rest::{RestConfig, RestDeps, Server, Tokens};
 use reqwest::Method;
 use serde_json::Value;
@@ -73,6 +74,7 @@ impl Parts {
             cluster: self.cluster.clone(),
             refresh: None,
             metrics: prometheus::Registry::new(),
+            memory_pool: MemoryPool::new(u64::MAX, &prometheus::Registry::new()).unwrap(),
         }
     }
 }

@@ -118,7 +118,7 @@ impl Proposer {
 
     /// Whether so much of a sender waits for its turn that it may not use the reserve.
     pub(super) fn is_bursting(&self, sender: Sender) -> bool {
-        self.turns_from.is_some_and(|bytes| self.turns.bytes_of(sender) >= bytes)
+        matches!(sender, Sender::Bulk(_)) || self.turns_from.is_some_and(|bytes| self.turns.bytes_of(sender) >= bytes)
     }
 
     /// Publishers must not crowd out the acknowledgements that empty the queues.

@@ -21,8 +21,11 @@ pub enum Submitter {
     Connection(ConnectionId),
     /// A change to a session from outside. It takes the turns of the session's connections, so no login overtakes it.
     Session(SessionIdentity),
-    /// The messages of the REST API.
+    /// The messages of the REST API's small requests.
     Api,
+    /// The messages of the large request with this number. It never uses the reserve, because a bulk job has many such
+    /// requests at once.
+    Bulk(u64),
     /// The messages of all plugins.
     Plugins,
     /// The stored messages that the node publishes again: delayed messages and dead letters.
@@ -41,6 +44,7 @@ pub enum Submitter {
 pub(super) enum Sender {
     Session(SessionIdentity),
     Api,
+    Bulk(u64),
     Plugins,
     Store,
     Operator,

@@ -195,6 +195,7 @@ fn bursts_that_use_up_the_room_leave_some_for_others() {
     }
     assert!(turns.0.node.pending() <= ROOM_BYTES / 1000);
     assert!(turns.0.node.has_room_for(Submitter::Connection(phone)));
+    assert!(turns.0.node.has_room_for(Submitter::Api) && !turns.0.node.has_room_for(Submitter::Bulk(1)));
     turns.publish(phone, "picture", 1, ROOM_BYTES / 4);
     assert!(!turns.0.node.has_room_for(Submitter::Urgent));
 }

@@ -78,7 +78,7 @@ pub(super) async fn handle(
 pub(crate) async fn retry_after_alarms(env: Arc<Env>, replica: Arc<Replica>) {
     loop {
         for awaited in [true, false] {
-            while env.memory().has_alarm() != awaited {
+            while env.alarm().is_on() != awaited {
                 sleep_to_tick(ALARM_TICK).await;
             }
         }

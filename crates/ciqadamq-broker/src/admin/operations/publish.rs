@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use ciqadamq_core::{OperationError, PublishRequest, PublishResult, RESERVED_TOPIC, is_reserved_topic};
 use ciqadamq_session_log::Availability;
+use ciqadamq_session_state::Submitter;
 use rmqtt::types::{From, Id, Publish};
 
 use self::validation::Fault;
 use super::unavailable;
 use crate::base::directives::Directives;
 use crate::base::failure::Failure;
-use crate::base::message::Message;
+use crate::base::message::{Message, size_of_publish};
 use crate::front::broker::Broker;
 use crate::publish::{Entry, Origin, Outcome, Pipeline, Refused};
 use crate::replica::view::View;
@@ -83,6 +84,8 @@ pub(super) fn publisher(broker: &Broker) -> From {
 async fn send(broker: &Broker, packets: Vec<Packet>, results: &mut Vec<PublishResult>) -> Result<(), Failure> {
     let view = View { client_id: PUBLISHER.into(), node: broker.scx().node.id(), ..View::default() };
     let engine = broker.sessions().engine_of(&view).ok_or_else(|| Failure::other("the node is starting"))?;
+    let bytes = packets.iter().map(|packet| size_of_publish(&packet.publish)).sum();
+    let submitter = broker.publisher().api_requests.submitter(bytes);
     let mut pipeline = Pipeline::new(0);
     for packet in packets {
         let has_list = broker.publisher().read_list(&packet.publish, None).is_ok_and(|list| list.is_some());
@@ -93,7 +96,7 @@ async fn send(broker: &Broker, packets: Vec<Packet>, results: &mut Vec<PublishRe
             }
             broker.publisher().flush_forwarded(&mut pipeline.order).await;
         }
-        if let Err(failure) = stage(broker, &engine, packet, &mut pipeline).await {
+        if let Err(failure) = stage(broker, &engine, submitter, packet, &mut pipeline).await {
             return complete(broker, &mut pipeline, results).await.and(Err(failure));
         }
     }
@@ -103,6 +106,7 @@ async fn send(broker: &Broker, packets: Vec<Packet>, results: &mut Vec<PublishRe
 async fn stage(
     broker: &Broker,
     engine: &EngineSession,
+    submitter: Submitter,
     mut packet: Packet,
     pipeline: &mut Pipeline<()>,
 ) -> Result<(), Failure> {
@@ -116,7 +120,7 @@ async fn stage(
     let list = broker.publisher().take_list(&mut publish, None).map_err(Failure::other)?;
     let message = Arc::new(Message::new(from, publish).with_directives(packet.directives));
     let follows_commit = pipeline.has_uncommitted_messages();
-    match broker.publisher().stage(&message, list.as_ref(), Origin::Api(engine), follows_commit).await {
+    match broker.publisher().stage(&message, list.as_ref(), Origin::Api(engine, submitter), follows_commit).await {
         Ok(staged) => {
             pipeline.push(Entry::Message(staged), (), &broker.replica().log);
             Ok(())

@@ -1,4 +1,4 @@
-//! The memory in the connections' buffers, and the node's memory alarm.
+//! The memory in the connections' buffers.
 //!
 //! A connection keeps the identifiers of stored messages, and reads a message only to write it. Its payloads are
 //! therefore in two places: its queue of direct messages, and its buffers, which include the kernel's send queue. Its
@@ -9,11 +9,10 @@
 //! smaller steps.
 //!
 //! The exception is a *private copy* above 16 KiB: huge properties, an event, or a payload that a plugin has replaced. It
-//! waits while other private copies fill the budget. The launcher sets the budget and the alarm. Without it, nothing waits.
+//! waits while other private copies fill the budget. The launcher sets the budget. Without it, nothing waits.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ciqadamq_gate::transfer::SMALL_BYTES;
@@ -23,6 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::base::mailbox::Mailbox;
 use crate::base::mailbox::payloads::Payloads;
+use crate::base::mailbox::waiters::Waiters;
 
 /// A stored message is in memory this many times while it is read and decoded.
 const LOAD_COPIES: usize = 3;
@@ -44,14 +44,8 @@ pub(crate) struct Memory {
     is_short: AtomicBool,
     /// A plugin has replaced a large payload. That shows only after the hook, so each later one counts as a private copy.
     replaces_payloads: AtomicBool,
-    has_alarm: AtomicBool,
     /// The connections that wait with a private copy.
     receivers: Waiters,
-    /// The connections that wait for the end of the alarm.
-    publishers: Waiters,
-    input_max: AtomicUsize,
-    /// The paused publishers that wait to be read further.
-    unread_publishers: Waiters,
     last_search: Mutex<Option<Instant>>,
 }
 
@@ -61,10 +55,6 @@ pub(crate) enum Direction {
     Input,
     Output,
 }
-
-/// A connection that is added too late for one signal gets that of the next measurement.
-#[derive(Default)]
-struct Waiters(Mutex<HashMap<usize, Weak<Mailbox>>>);
 
 impl Memory {
     pub(crate) fn new(buffered: IntGauge) -> Self {
@@ -77,11 +67,7 @@ impl Memory {
             assigned: AtomicUsize::new(0),
             is_short: AtomicBool::new(false),
             replaces_payloads: AtomicBool::new(false),
-            has_alarm: AtomicBool::new(false),
             receivers: Waiters::default(),
-            publishers: Waiters::default(),
-            input_max: AtomicUsize::new(usize::MAX),
-            unread_publishers: Waiters::default(),
             last_search: Mutex::default(),
         }
     }
@@ -123,7 +109,7 @@ impl Memory {
     /// Forgets a connection that has ended.
     pub(crate) fn release(&self, mailbox: &Arc<Mailbox>) {
         self.set_buffered(mailbox, 0, Direction::Input);
-        [&self.receivers, &self.publishers, &self.unread_publishers].iter().for_each(|waiters| waiters.remove(mailbox));
+        self.receivers.remove(mailbox);
     }
 
     /// Whether the connections must keep their output and the kernel's queues short.
@@ -203,43 +189,11 @@ impl Memory {
         })
     }
 
-    pub(crate) fn has_alarm(&self) -> bool {
-        self.has_alarm.load(Ordering::Relaxed)
-    }
-
-    /// Whether the alarm is on. If it is, the connection is signalled when it ends.
-    pub(crate) fn pauses(&self, mailbox: &Arc<Mailbox>) -> bool {
-        self.publishers.add_if(self.has_alarm(), mailbox)
-    }
-
-    pub(crate) fn set_alarm(&self, has_alarm: bool) {
-        self.has_alarm.store(has_alarm, Ordering::Relaxed);
-        if !has_alarm {
-            self.publishers.signal_all();
-        }
-    }
-
-    /// Whether the paused publishers have used up their common budget. If they have, the connection is signalled
-    /// when that ends.
-    pub(crate) fn stops_reading(&self, mailbox: &Arc<Mailbox>) -> bool {
-        self.unread_publishers.add_if(self.is_input_full(), mailbox)
-    }
-
-    pub(crate) fn limit_input(&self, bytes_max: u64) {
-        self.input_max.store(bytes_max.try_into().unwrap_or(usize::MAX), Ordering::Relaxed);
-        if !self.is_input_full() {
-            self.unread_publishers.signal_all();
-        }
-    }
-
-    fn is_input_full(&self) -> bool {
-        self.buffered_bytes().saturating_sub(self.output_bytes()) >= self.input_max.load(Ordering::Relaxed)
-    }
-
-    /// Waits up to `limit` for a condition, in a task that cannot be signalled. The caller goes on in either case.
-    pub(crate) async fn wait_until(&self, limit: Duration, condition: impl Fn(&Self) -> bool) {
+    /// Waits up to `limit` for room for a device's private copy, in a task that cannot be signalled. The caller goes on in
+    /// either case.
+    pub(crate) async fn wait_for_room(&self, limit: Duration) {
         let waiting = async {
-            while !condition(self) {
+            while !self.has_room(false) {
                 sleep(POLL_EVERY).await;
             }
         };
@@ -251,26 +205,5 @@ impl Direction {
     /// A socket that is not full has taken all output.
     pub(crate) fn of_socket(is_full: bool) -> Self {
         if is_full { Self::Output } else { Self::Input }
-    }
-}
-
-impl Waiters {
-    /// Returns `must_wait`.
-    fn add_if(&self, must_wait: bool, mailbox: &Arc<Mailbox>) -> bool {
-        if must_wait {
-            self.0.lock().entry(Arc::as_ptr(mailbox).addr()).or_insert_with(|| Arc::downgrade(mailbox));
-        }
-        must_wait
-    }
-
-    fn remove(&self, mailbox: &Arc<Mailbox>) {
-        self.0.lock().remove(&Arc::as_ptr(mailbox).addr());
-    }
-
-    /// Removes and signals all connections, in a random order so that none is always last. Returns whether there were any.
-    fn signal_all(&self) -> bool {
-        let waiting = std::mem::take(&mut *self.0.lock());
-        waiting.values().filter_map(Weak::upgrade).for_each(|mailbox| mailbox.signal());
-        !waiting.is_empty()
     }
 }

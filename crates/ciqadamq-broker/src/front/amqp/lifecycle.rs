@@ -130,6 +130,7 @@ impl QueueClient {
             broker.sessions().principals().remove(&principal.client_id, principal.tag);
         }
         broker.env().memory().release(&session.mailbox);
+        broker.env().alarm().release(&session.mailbox);
         broker.sessions().table().remove(session);
         broker.scx().connections.dec();
     }

@@ -8,12 +8,13 @@ use ciqadamq_core::{
     ListFault, PURPOSE_PROPERTIES, PurposeFault, USER_PROPERTIES_MAX, USERID_LEVEL, USERIDS_PROPERTY, UserList,
     has_malformed_properties, topic_of_user,
 };
+use ciqadamq_memory_pool::{Claim, Permit};
 use ciqadamq_protocol::has_control_characters;
 use ciqadamq_session_log::Availability;
-use ciqadamq_session_state::{Feature, Usage};
+use ciqadamq_session_state::{Feature, Submitter, Usage};
 use rmqtt::types::{From, Id, Publish};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{BridgeError, Phase, expiry};
 use crate::base::directives::Directives;
@@ -27,6 +28,8 @@ use crate::sessions::session::EngineSession;
 
 /// For this long after a failure, each message is proposed only when the previous one is committed.
 const CAUTION: Duration = Duration::from_secs(2);
+/// The longest wait of one message for the memory pool. The bridge then tries again, and can serve its source meanwhile.
+const POOL_WAIT: Duration = Duration::from_secs(5);
 /// The longest string in an MQTT packet.
 const STRING_BYTES_MAX: usize = u16::MAX as usize;
 
@@ -73,7 +76,7 @@ impl BridgePublisher {
 
     /// Whether the node refuses messages for lack of memory. Another node may still take them.
     pub fn has_memory_alarm(&self) -> bool {
-        self.restored.get().is_ok_and(|broker| broker.env().memory().has_alarm())
+        self.restored.get().is_ok_and(|broker| broker.env().alarm().messages.is_on())
     }
 
     /// Checks a message, and removes the User Properties that MQTT cannot carry. Call it once [`Self::is_available`].
@@ -169,6 +172,7 @@ impl BridgePublisher {
                 }
                 broker.publisher().flush_forwarded(&mut self.pipeline.order).await;
             }
+            let permit = self.reserve(&broker, Claim::complete(message.size()), published).await?;
             if self.pipeline.is_empty() {
                 let is_cautious = self.failed_at.is_some_and(|at| at.elapsed() < CAUTION);
                 headroom = if is_cautious { Headroom::default() } else { Headroom::of(broker.replica()) };
@@ -182,7 +186,7 @@ impl BridgePublisher {
                     || has_nearly_full_queue(broker.replica(), &topic, ahead);
                 ahead += Usage { messages: 1, bytes: message.size() as u64 };
             }
-            if let Err(failure) = self.stage(&broker, &session, &message, list.as_ref()).await {
+            if let Err(failure) = self.stage(&broker, &session, &message, list.as_ref(), permit).await {
                 return self.complete(&broker, published).await.and(Err(failure));
             }
             if may_be_refused || self.pipeline.is_full() {
@@ -192,20 +196,44 @@ impl BridgePublisher {
         self.complete(&broker, published).await
     }
 
+    /// Takes a message's part of the memory pool. If that needs a wait, the earlier messages end first, because their
+    /// permits may be the ones that it waits for.
+    async fn reserve(
+        &mut self,
+        broker: &Broker,
+        claim: Claim,
+        published: &mut usize,
+    ) -> Result<Option<Permit>, Failure> {
+        let pool = broker.env().pool();
+        if let Some(permit) = pool.try_reserve(claim) {
+            return Ok(Some(permit));
+        }
+        self.complete(broker, published).await?;
+        if claim.is_free() {
+            return Ok(None);
+        }
+        if !pool.admits(claim) {
+            return Err(Failure::MemoryAlarm);
+        }
+        timeout(POOL_WAIT, pool.acquire(claim)).await.map(Some).map_err(|_| Failure::TimedOut)
+    }
+
     async fn stage(
         &mut self,
         broker: &Broker,
         session: &EngineSession,
         message: &Arc<Message>,
         list: Option<&UserList>,
+        permit: Option<Permit>,
     ) -> Result<(), Failure> {
         // Without a lease the replica may lack subscriptions.
         if broker.replica().hold().await != Availability::Leased {
             return Err(Failure::NoQuorum);
         }
         let follows_commit = self.pipeline.has_uncommitted_messages();
-        let staged = broker.publisher().stage(message, list, Origin::Api(session), follows_commit).await?;
-        self.pipeline.push(Entry::Message(staged), (), &broker.replica().log);
+        let origin = Origin::Api(session, Submitter::Api);
+        let staged = broker.publisher().stage(message, list, origin, follows_commit).await?;
+        self.pipeline.push(Entry::Message(staged.holding(permit)), (), &broker.replica().log);
         Ok(())
     }
 

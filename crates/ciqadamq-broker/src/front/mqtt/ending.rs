@@ -71,6 +71,7 @@ impl Client {
         let mut socket = { *self }.socket;
         socket.close(close.code, close.reason_string).await;
         broker.env().memory().release(&mailbox);
+        broker.env().alarm().release(&mailbox);
         broker.scx().connections.dec();
         if socket.linger().await
             && let Some(takeover) = takeover
@@ -183,7 +184,7 @@ impl Client {
         let memory = self.broker.env().memory();
         let bytes = in_flight.iter().map(|(_, stored)| stored.delivery.size as usize).sum();
         if bytes > SMALL_BYTES {
-            memory.wait_until(COMMIT_WAIT, |memory| memory.has_room(false)).await;
+            memory.wait_for_room(COMMIT_WAIT).await;
             memory.count_private(&self.session.mailbox, bytes);
             memory.reserve(&self.session.mailbox, bytes);
         }

@@ -101,6 +101,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         timer: None,
         throttled_until: None,
         held: None,
+        permit: None,
         takeover_deadline: None,
         expires_at,
         work: 0,

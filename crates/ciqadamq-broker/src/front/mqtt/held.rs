@@ -1,35 +1,40 @@
-//! The packets of a client whose PUBLISH waits for its user's turn, or for the end of a memory alarm.
+//! The packets of a client whose PUBLISH waits: for the end of a memory alarm, for its user's turn, or for room in the
+//! memory pool.
 //!
 //! The connection keeps reading and sending meanwhile. Acknowledgements and PINGREQ pass, and the other packets keep
 //! their order behind that PUBLISH.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU16;
+use std::task::{Context, Poll};
 
+use ciqadamq_memory_pool::{Permit, Reservation};
 use ciqadamq_protocol::Event;
+use futures::FutureExt as _;
 use tokio::time::Instant;
 
 use crate::base::close::Close;
+use crate::base::message::size_of_publish;
 
 /// Reading pauses at either limit.
 const PACKETS_MAX: usize = 256;
 const BYTES_MAX: usize = 256 * 1024;
 
-/// What a PUBLISH waits for.
+/// What a PUBLISH waits for. It passes these waits in their order, so it holds no permit while it waits for anything else.
 pub(super) enum Wait {
-    /// The end of the memory alarm. The packet then asks for its turn.
-    Memory,
+    Alarm,
     Turn(Instant),
+    Pool(Reservation),
+    /// The wait for the pool has ended, and the packet goes on at the task's next step.
+    Granted(Permit),
 }
 
 #[derive(Default)]
 pub(super) struct Held {
     packets: VecDeque<Event>,
     bytes: usize,
-    /// When the first packet may go on. `None` if it has not asked for a turn yet.
-    pub(super) turn: Option<Instant>,
-    /// Whether the first packet waits for the end of a memory alarm.
-    awaits_memory: bool,
+    /// What the first packet waits for. `None` if it has not been looked at yet.
+    pub(super) wait: Option<Wait>,
     /// Why the input has ended. The connection closes after the last packet.
     pub(super) end: Option<Box<Close>>,
 }
@@ -44,8 +49,23 @@ impl Held {
         self.packets.is_empty()
     }
 
+    /// Whether the first packet waits for the end of an alarm, or for the pool.
     pub(super) fn awaits_memory(&self) -> bool {
-        self.awaits_memory
+        matches!(self.wait, Some(Wait::Alarm | Wait::Pool(_)))
+    }
+
+    /// When the first packet has its user's turn, if it waits for that.
+    pub(super) fn turn(&self) -> Option<Instant> {
+        if let Some(Wait::Turn(turn)) = self.wait { Some(turn) } else { None }
+    }
+
+    /// Takes the permit that the first packet waits for, if the pool has granted it.
+    pub(super) fn poll_permit(&mut self, cx: &mut Context<'_>) {
+        if let Some(Wait::Pool(reservation)) = &mut self.wait
+            && let Poll::Ready(permit) = reservation.poll_unpin(cx)
+        {
+            self.wait = Some(Wait::Granted(permit));
+        }
     }
 
     /// The size of the held PUBLISH packets. A packet of another type can only be the last one, because it pauses
@@ -55,19 +75,16 @@ impl Held {
         self.bytes - other.map_or(0, weight)
     }
 
-    /// Whether the first packet need not wait for its turn any longer.
-    pub(super) fn is_due(&self) -> bool {
-        self.turn.is_none_or(|turn| turn <= Instant::now())
-    }
-
     /// Holds a packet, or returns it if it need not wait.
-    pub(super) fn offer(&mut self, event: Event) -> Option<Event> {
+    pub(super) fn offer(&mut self, event: Event, has_alarm: bool) -> Option<Event> {
         match &event {
             // Drop the duplicate, because the response to the held first copy serves both.
             Event::DuplicatePublish(packet_id) if self.has_publish(*packet_id) => {}
             Event::Release { packet_id, .. } if self.has_publish(*packet_id) => self.push_back(event),
             // A consumer must be able to subscribe during a memory alarm.
-            Event::Subscribe { .. } | Event::Unsubscribe { .. } if self.awaits_memory => return Some(event),
+            Event::Subscribe { .. } | Event::Unsubscribe { .. } if has_alarm && self.awaits_memory() => {
+                return Some(event);
+            }
             Event::Publish(_) | Event::Subscribe { .. } | Event::Unsubscribe { .. } | Event::Disconnect { .. } => {
                 self.push_back(event);
             }
@@ -80,18 +97,14 @@ impl Held {
     pub(super) fn hold(&mut self, event: Event, wait: Wait) {
         self.bytes += weight(&event);
         self.packets.push_front(event);
-        match wait {
-            Wait::Memory => self.awaits_memory = true,
-            Wait::Turn(turn) => self.turn = Some(turn),
-        }
+        self.wait = Some(wait);
     }
 
-    /// Returns the first packet, and whether it has had its turn.
-    pub(super) fn pop(&mut self) -> Option<(Event, bool)> {
+    /// Returns the first packet, and what it has waited for.
+    pub(super) fn pop(&mut self) -> Option<(Event, Option<Wait>)> {
         let event = self.packets.pop_front()?;
         self.bytes -= weight(&event);
-        self.awaits_memory = false;
-        Some((event, self.turn.take().is_some()))
+        Some((event, self.wait.take()))
     }
 
     fn push_back(&mut self, event: Event) {
@@ -107,11 +120,5 @@ impl Held {
 /// The bytes that a packet counts as. Only the size of a PUBLISH is known, so any other packet counts as [`BYTES_MAX`]
 /// and pauses reading.
 fn weight(event: &Event) -> usize {
-    let Event::Publish(packet) = event else { return BYTES_MAX };
-    let properties = packet.properties.iter().map(|all| {
-        let user: usize = all.user_properties.iter().map(|(name, value)| name.len() + value.len()).sum();
-        let texts = [&all.content_type, &all.response_topic].into_iter().flatten().map(|text| text.len());
-        user + texts.sum::<usize>() + all.correlation_data.as_ref().map_or(0, |data| data.len())
-    });
-    packet.topic.len() + packet.payload.len() + properties.sum::<usize>()
+    if let Event::Publish(packet) = event { size_of_publish(packet) } else { BYTES_MAX }
 }

@@ -12,9 +12,7 @@ use tokio::time::Instant;
 use super::{Client, Flow};
 use crate::base::close::Close;
 use crate::base::env::boxed;
-use crate::base::message::clears_retained;
 use crate::delivery::subscriptions::Changes;
-use crate::front::mqtt::held::Wait;
 use crate::front::mqtt::responses::{Ack, Response};
 
 /// The work of changing a subscription, in packets.
@@ -39,52 +37,9 @@ impl Client {
         Ok(())
     }
 
-    /// Ends the connection, but only after the packets that wait for their turn.
-    pub(super) fn end_input(&mut self, close: Box<Close>) -> Flow {
-        let Some(held) = &mut self.held else { return Err(close) };
-        held.end = Some(close);
-        Ok(())
-    }
-
-    /// The next packet that need not wait.
-    #[inline]
-    fn next_packet(&mut self) -> Flow<Option<Event>> {
-        if self.held.is_none() {
-            let Some(event) = self.decode_packet()? else { return Ok(None) };
-            let Some(wait) = self.wait_for(&event) else { return Ok(Some(event)) };
-            self.held.get_or_insert_default().hold(event, wait);
-        }
-        self.next_packet_beside_held()
-    }
-
-    /// Like [`Self::next_packet`], while packets are held. Most connections never get here.
-    #[cold]
-    fn next_packet_beside_held(&mut self) -> Flow<Option<Event>> {
-        loop {
-            if let Some(end) = self.held.take_if(|held| held.is_empty()).and_then(|held| held.end) {
-                return Err(end);
-            }
-            let is_due = self.has_due_packet();
-            let next = match self.held.as_mut().filter(|_| is_due).and_then(|held| held.pop()) {
-                Some((event, true)) => Some(event),
-                Some((event, false)) => self.hold_for_turn(event),
-                None => {
-                    let Some(event) = self.decode_packet()? else { return Ok(None) };
-                    match &mut self.held {
-                        Some(held) => held.offer(event),
-                        None => self.hold_for_turn(event),
-                    }
-                }
-            };
-            if next.is_some() {
-                return Ok(next);
-            }
-        }
-    }
-
     /// Decodes the next packet. Returns `None` if there is no whole packet, or if reading must pause.
     #[inline]
-    fn decode_packet(&mut self) -> Flow<Option<Event>> {
+    pub(super) fn decode_packet(&mut self) -> Flow<Option<Event>> {
         if !self.has_input || !self.may_read() {
             return Ok(None);
         }
@@ -97,25 +52,6 @@ impl Client {
         };
         self.has_input = event.is_some() && self.socket.mqtt.has_input();
         Ok(event.inspect(|event| self.broker.recorder().received(&self.engine.id, event)))
-    }
-
-    /// Holds a packet that must wait. Returns the packet if it need not.
-    fn hold_for_turn(&mut self, event: Event) -> Option<Event> {
-        let Some(wait) = self.wait_for(&event) else { return Some(event) };
-        self.held.get_or_insert_default().hold(event, wait);
-        None
-    }
-
-    /// A PUBLISH waits for the end of a memory alarm, and then for its user's turn, which this call takes.
-    #[inline]
-    fn wait_for(&self, event: &Event) -> Option<Wait> {
-        let Event::Publish(packet) = event else { return None };
-        if self.broker.env().memory().has_alarm() && !clears_retained(packet) {
-            return Some(Wait::Memory);
-        }
-        let turn = self.session.account.as_ref()?.take_turn(|| self.broker.publisher().logged_work(&packet.topic))?;
-        self.broker.metrics().throttled.inc();
-        Some(Wait::Turn(turn))
     }
 
     fn violation(&self, violation: Violation) -> Box<Close> {

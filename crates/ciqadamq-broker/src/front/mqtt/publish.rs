@@ -24,6 +24,7 @@ use crate::replica::{Commit, Flush};
 
 impl Client {
     pub(super) async fn on_publish(&mut self, packet: Box<CodecPublish>) -> Flow {
+        let permit = self.permit.take();
         // A node that was paused learns here that it has lost the connection.
         let availability = self.broker.replica().hold().await;
         if availability == Availability::Excluded || self.session.mailbox.is_superseded() {
@@ -79,7 +80,7 @@ impl Client {
         let response = match verdict.and(within_limit) {
             Err(refused) => Box::pin(self.refuse(&message, ack, refused)).await?,
             Ok(()) => match self.stage(&message, list.as_ref(), ack).await {
-                Ok(staged) => return self.submit(staged, ack).await,
+                Ok(staged) => return self.submit(staged.holding(permit), ack).await,
                 Err(failure) => Box::pin(self.refuse_unstored(&message, ack, &failure)).await?,
             },
         };

@@ -98,20 +98,18 @@ fn the_worker_gets_in_behind_the_phones_and_a_backup_waits_for_the_purge() {
 }
 
 #[test]
-fn in_the_last_of_the_memory_publishers_share_a_budget_that_spares_consumers_and_pings() {
+fn in_the_last_of_the_memory_only_consumers_are_read_far_beyond_a_waiting_message() {
     const PINGREQ: [u8; 2] = [0xC0, 0];
     let host = Host::build();
     let node = Broker::start(options(&host));
     let root = node.superuser("root");
-    let mut crowd: Vec<_> = (0..60).map(|_| node.client(&root, Version::V5, "")).collect();
     let [mut backend, mut phone] = ["backend", "phone"].map(|name| node.client(&root, Version::V5, name));
     let (mut worker, _) = node.connect(&root.connect(Version::V5, "worker").persistent(3600)).accepted();
     worker.auto_ack = false;
     worker.subscribe(&["jobs"]);
     backend.publish_ok("jobs", "unacknowledged", 1);
     worker.expect("jobs", "unacknowledged");
-    host.set_resident_bytes(Some(LIMIT_BYTES / 100 * 96));
-    eventually("the alarm starts", || has_alarm(&node).then_some(()));
+    raise(&host, &node);
 
     let send = |client: &mut Client, count| -> Vec<_> {
         (0..count).map(|_| client.send_publish(&Publish::new("load", vec![1; 10_000], 1))).collect()
@@ -119,10 +117,9 @@ fn in_the_last_of_the_memory_publishers_share_a_budget_that_spares_consumers_and
     send(&mut phone, 5);
     assert!(phone.ping());
 
-    // Twelve megabytes are on their way, and the budget is six.
-    crowd.iter_mut().for_each(|client| drop(send(client, 20)));
-    let is_full = || node.rest.metric("ciqadamq_buffered_bytes", &[]) >= 0.02 * LIMIT_BYTES as f64;
-    eventually("the budget is used up", || is_full().then_some(()));
+    host.set_resident_bytes(Some(LIMIT_BYTES / 100 * 96));
+    let is_full = || node.rest.metric("ciqadamq_memory_used_bytes", &[]) >= 0.95 * LIMIT_BYTES as f64;
+    eventually("the node has measured its memory", || is_full().then_some(()));
     let mut ids = Vec::new();
     for _ in 0..2 {
         ids.extend(send(&mut backend, 1));

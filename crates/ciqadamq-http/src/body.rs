@@ -1,0 +1,232 @@
+//! Reads a request's body under a permit of the memory pool. Call it only for a sender that is authorised.
+//!
+//! A body with a Content-Length takes its permit before it is read. One without a length takes it in two steps: first as
+//! a small request, and as the largest one if it outgrows that. Many HTTP clients send every body in chunks, so their batches
+//! of texts must not wait behind large requests either.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use ciqadamq_core::LogBudget;
+use ciqadamq_memory_pool::{Claim, FREE_BYTES_MAX, MemoryPool, Pace, Permit, SMALL_BYTES_MAX};
+use hyper::body::{Body, Bytes};
+use thiserror::Error;
+use tokio::time::{Instant, timeout_at};
+use tracing::warn;
+
+/// A body that has outgrown its first step keeps that permit while it waits for the second. Such bodies may hold about a
+/// third of the room for small requests, which is one for each this many bytes of it.
+const BYTES_PER_OUTGROWN: usize = 6 * SMALL_BYTES_MAX;
+
+/// Reads the bodies of one API.
+pub struct BodyReader {
+    pool: Arc<MemoryPool>,
+    /// The bodies without a length that wait for their second step.
+    outgrown: AtomicUsize,
+    log: LogBudget,
+}
+
+/// The limits of one body.
+#[derive(Debug, Clone, Copy)]
+pub struct BodyLimits {
+    /// Its largest size.
+    pub bytes_max: usize,
+    /// The longest wait for the pool.
+    pub wait_max: Duration,
+    /// The time in which it must arrive, apart from that wait.
+    pub timeout: Duration,
+    /// While others wait for the pool, it must keep the pace at which it arrives in this time.
+    pub pace: Duration,
+}
+
+/// Why a body was not read. The connection must close, because the rest of the body may still come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum BodyError {
+    /// It exceeds this limit.
+    #[error("the body may have at most {0} bytes")]
+    TooLarge(usize),
+    /// The connection has failed or ended.
+    #[error("the body is incomplete")]
+    Incomplete,
+    /// It has exceeded this timeout.
+    #[error("the body did not arrive within {} s", .0.as_secs_f32())]
+    Late(Duration),
+    /// It has fallen behind its pace while others waited.
+    #[error("the body arrived too slowly while other requests waited for memory")]
+    TooSlow,
+    /// The pool has had no room in time. The request had no effect, and the client should repeat it.
+    #[error("too many large requests are in progress on this node; the request had no effect, so send it again")]
+    Busy,
+    /// The memory alarm lets no body of this size in. The request had no effect.
+    #[error("the node is short of memory and takes no large request; the request had no effect")]
+    ShortOfMemory,
+}
+
+/// The state of one body.
+struct Reading {
+    bytes: Vec<u8>,
+    /// The size up to which the body may be read. It needs a permit beyond [`FREE_BYTES_MAX`].
+    covered_bytes: usize,
+    permit: Option<(Permit, Pace)>,
+    deadline: Instant,
+    wait_left: Duration,
+}
+
+impl BodyReader {
+    /// Creates a reader that takes its permits from this pool.
+    pub fn new(pool: Arc<MemoryPool>) -> Self {
+        Self { pool, outgrown: AtomicUsize::new(0), log: LogBudget::default() }
+    }
+
+    /// Whether a body may have to wait for the pool.
+    pub fn may_wait(body: &impl Body) -> bool {
+        body.size_hint().exact().is_none_or(|bytes| bytes > FREE_BYTES_MAX as u64)
+    }
+
+    /// Counts the messages of a request, once it is parsed. A thousand short ones take much more memory than their bytes.
+    pub fn count_messages(&self, permit: Option<Permit>, bytes: usize, messages: usize) -> Option<Permit> {
+        if messages <= 1 {
+            return permit;
+        }
+        let mut permit = permit.unwrap_or_else(|| self.pool.overdraw(Claim::complete(bytes)));
+        permit.resize(bytes, messages);
+        Some(permit)
+    }
+
+    /// Reads a body. Keep the permit for as long as the request's data is in memory. A short body needs none.
+    ///
+    /// # Errors
+    /// A declared length above the limit is refused before anything is read.
+    pub async fn read<B>(&self, body: B, limits: BodyLimits) -> Result<(Vec<u8>, Option<Permit>), BodyError>
+    where
+        B: Body<Data = Bytes> + Unpin,
+    {
+        let result = self.try_read(body, limits).await;
+        if let Err(error @ (BodyError::TooSlow | BodyError::Busy | BodyError::ShortOfMemory)) = result {
+            self.pool.count_refusal();
+            if let Some(suppressed) = self.log.spend() {
+                warn!(reason = %error, check = "limits.memory_bytes", suppressed, "request refused by the memory pool");
+            }
+        }
+        result
+    }
+
+    async fn try_read<B>(&self, mut body: B, limits: BodyLimits) -> Result<(Vec<u8>, Option<Permit>), BodyError>
+    where
+        B: Body<Data = Bytes> + Unpin,
+    {
+        let mut reading = Reading {
+            bytes: Vec::new(),
+            covered_bytes: FREE_BYTES_MAX,
+            permit: None,
+            deadline: Instant::now() + limits.timeout,
+            wait_left: limits.wait_max,
+        };
+        let declared = body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        if let Some(bytes) = declared {
+            if bytes > limits.bytes_max {
+                return Err(BodyError::TooLarge(limits.bytes_max));
+            }
+            if bytes > FREE_BYTES_MAX {
+                self.reserve(&mut reading, bytes, bytes, limits).await?;
+            }
+            reading.bytes.reserve_exact(bytes);
+        }
+        while let Some(data) = reading.next_data(&mut body, limits).await? {
+            let total = reading.bytes.len() + data.len();
+            if total > limits.bytes_max {
+                return Err(BodyError::TooLarge(limits.bytes_max));
+            }
+            if total > reading.covered_bytes {
+                let step =
+                    if total > SMALL_BYTES_MAX { limits.bytes_max } else { SMALL_BYTES_MAX.min(limits.bytes_max) };
+                self.reserve(&mut reading, step, SMALL_BYTES_MAX, limits).await?;
+            }
+            reading.bytes.extend_from_slice(&data);
+        }
+        let Reading { bytes, permit, .. } = reading;
+        let mut permit = permit.map(|(permit, _)| permit);
+        if let Some(permit) = permit.as_mut().filter(|_| declared.is_none()) {
+            permit.resize(bytes.len(), 1);
+        }
+        Ok((bytes, permit))
+    }
+
+    /// Replaces the body's permit with one for `bytes`. Its pace is that at which `paced_bytes` arrive in time.
+    async fn reserve(
+        &self,
+        reading: &mut Reading,
+        bytes: usize,
+        paced_bytes: usize,
+        limits: BodyLimits,
+    ) -> Result<(), BodyError> {
+        let claim = Claim::upload(bytes);
+        let permit = match self.pool.try_reserve(claim) {
+            Some(permit) => permit,
+            None if !self.pool.admits(claim) => return Err(BodyError::ShortOfMemory),
+            None => {
+                let _place = reading.permit.is_some().then(|| self.count_outgrown()).transpose()?;
+                let began = Instant::now();
+                let permit = timeout_at(began + reading.wait_left, self.pool.acquire(claim)).await;
+                reading.wait_left = reading.wait_left.saturating_sub(began.elapsed());
+                reading.deadline += began.elapsed();
+                permit.map_err(|_| BodyError::Busy)?
+            }
+        };
+        reading.covered_bytes = bytes;
+        reading.permit = Some((permit, Pace::new(paced_bytes, limits.pace, Instant::now().into_std())));
+        Ok(())
+    }
+
+    fn count_outgrown(&self) -> Result<Outgrown<'_>, BodyError> {
+        let before = self.outgrown.fetch_add(1, Ordering::Relaxed);
+        let place = Outgrown(&self.outgrown);
+        if before > self.pool.small_capacity() / BYTES_PER_OUTGROWN { Err(BodyError::Busy) } else { Ok(place) }
+    }
+}
+
+impl Reading {
+    /// Returns the next bytes, or `None` at the end of the body.
+    async fn next_data<B>(&mut self, body: &mut B, limits: BodyLimits) -> Result<Option<Bytes>, BodyError>
+    where
+        B: Body<Data = Bytes> + Unpin,
+    {
+        loop {
+            let pace_deadline = self.permit.as_ref().map(|(_, pace)| Instant::from_std(pace.deadline()));
+            let until = pace_deadline.map_or(self.deadline, |at| at.min(self.deadline));
+            let frame = timeout_at(until, poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))).await;
+            let now = Instant::now();
+            match frame {
+                Ok(None) => return Ok(None),
+                Ok(Some(frame)) => {
+                    // Trailers are ignored.
+                    let data = frame.map_err(|_| BodyError::Incomplete)?.into_data().unwrap_or_default();
+                    if let Some((_, pace)) = &mut self.permit {
+                        pace.advance(data.len(), now.into_std());
+                    }
+                    return Ok(Some(data));
+                }
+                Err(_) if self.deadline <= now => return Err(BodyError::Late(limits.timeout)),
+                Err(_) => {
+                    if let Some((permit, pace)) = &mut self.permit
+                        && pace.must_give_way(permit.is_contended(), now.into_std())
+                    {
+                        return Err(BodyError::TooSlow);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Counts a body in [`BodyReader::outgrown`], also if its client hangs up.
+struct Outgrown<'a>(&'a AtomicUsize);
+
+impl Drop for Outgrown<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
