@@ -251,6 +251,7 @@ const REQUIRED: &[Row] = &[
             "memory::shared::",
             "memory::slow::stalled_",
             "memory::stalled::",
+            "overload::pool::",
             "resources::alarm::",
             "resources::start::",
             "ingress::a_node_in_a_memory_alarm",
@@ -289,7 +290,7 @@ const REQUIRED: &[Row] = &[
 const REQUIRED_BY_LONG_CHECKS: &[Row] = &[
     (&[Probe(probes::procfs)], &["listings::page_cost_", "oidc::benchmark::"]),
     (&[Programs(&["openssl"])], &["overload::handshakes::"]),
-    (&[Programs(&["python3"])], &["alarm::in_a_cgroup_another_process_"]),
+    (&[Programs(&["python3"])], &["alarm::in_a_cgroup_another_process_", "in_a_cgroup::another_process_"]),
     (&[MEMORY_CGROUP], CGROUP_TESTS),
     (&[Programs(&["nsenter", "setpriv"]), MOUNT, NETWORK_NAMESPACE, OTHER_USERS], &["real_brokers::"]),
 ];

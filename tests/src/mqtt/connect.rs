@@ -176,4 +176,9 @@ impl Answer {
     pub fn is_accepted(&self) -> bool {
         matches!(self, Self::Accepted(..))
     }
+
+    /// The connection, if it was accepted.
+    pub fn into_client(self) -> Option<Client> {
+        if let Self::Accepted(client, _) = self { Some(*client) } else { None }
+    }
 }
