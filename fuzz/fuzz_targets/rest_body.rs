@@ -1,9 +1,18 @@
 //! The body of a REST request.
 #![no_main]
 
+// The reader names its tokens by the path `ciqadamq_api::json`.
+extern crate self as ciqadamq_api;
+
 #[allow(dead_code)]
-#[path = "../../crates/ciqadamq-rest/src/json.rs"]
+#[path = "../../crates/ciqadamq-api/src/json.rs"]
 mod json;
+
+#[allow(dead_code)]
+#[path = "../../crates/ciqadamq-rest/src"]
+mod rest {
+    pub mod json;
+}
 
 /// As much of the API's error as its reader needs; the real one brings an HTTP server along.
 #[allow(dead_code)]
@@ -30,12 +39,15 @@ mod error {
 use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 
+/// A handler asks only for keys that it knows.
+const KEYS: [&str; 6] = ["", "a", "b", "username", "userid", "password"];
+
 fuzz_target!(|data: &[u8]| {
-    match json::parse_object(data) {
+    match rest::json::parse_object(data) {
         Ok(mut object) => {
             let reference: Value = serde_json::from_slice(data).expect("accepted, so JSON");
             let fields = reference.as_object().expect("accepted, so an object");
-            for (key, value) in fields {
+            for (key, value) in KEYS.into_iter().filter_map(|key| Some((key, fields.get(key)?))) {
                 match value {
                     Value::String(text) => {
                         assert_eq!(object.string(key).expect("a string").as_deref(), Some(text.as_str()));
@@ -46,7 +58,8 @@ fuzz_target!(|data: &[u8]| {
                     _ => assert!(object.string(key).is_err()),
                 }
             }
-            object.finish().expect("everything was taken");
+            let is_taken = |(key, value): (&String, &Value)| value.is_null() || KEYS.contains(&key.as_str());
+            assert_eq!(object.finish().is_ok(), fields.iter().all(is_taken));
         }
         Err(error) => {
             assert!(!error.error.is_empty());
