@@ -121,7 +121,7 @@ impl Loads<'_> {
             };
             let _receivers: Vec<_> = (0..receivers).map(receive).collect();
             for number in 0..receivers {
-                let picture = Publish::new(&topic(number), payload("picture", bytes), 1);
+                let picture = Publish::new(topic(number), payload("picture", bytes), 1);
                 assert!(is_acknowledged(&mut worker, &picture), "the worker was disconnected at picture {number}");
             }
         });
