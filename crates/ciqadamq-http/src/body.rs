@@ -14,6 +14,7 @@ use ciqadamq_core::LogBudget;
 use ciqadamq_memory_pool::{Claim, FREE_BYTES_MAX, MemoryPool, Pace, Permit, SMALL_BYTES_MAX};
 use hyper::body::{Body, Bytes};
 use thiserror::Error;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
@@ -26,7 +27,16 @@ pub struct BodyReader {
     pool: Arc<MemoryPool>,
     /// The bodies without a length that wait for their second step.
     outgrown: AtomicUsize,
+    /// The turns of the small and of the large requests that have exceeded the pool after they were parsed.
+    overdrafts: [Arc<Mutex<()>>; 2],
     log: LogBudget,
+}
+
+/// The right to publish the messages of a request, until this is dropped.
+#[must_use]
+pub struct Recounted {
+    _permit: Option<Permit>,
+    _turn: Option<OwnedMutexGuard<()>>,
 }
 
 /// The limits of one body.
@@ -78,7 +88,7 @@ struct Reading {
 impl BodyReader {
     /// Creates a reader that takes its permits from this pool.
     pub fn new(pool: Arc<MemoryPool>) -> Self {
-        Self { pool, outgrown: AtomicUsize::new(0), log: LogBudget::default() }
+        Self { pool, outgrown: AtomicUsize::new(0), overdrafts: Default::default(), log: LogBudget::default() }
     }
 
     /// Whether a body may have to wait for the pool.
@@ -86,14 +96,19 @@ impl BodyReader {
         body.size_hint().exact().is_none_or(|bytes| bytes > FREE_BYTES_MAX as u64)
     }
 
-    /// Counts the messages of a request, once it is parsed. A thousand short ones take much more memory than their bytes.
-    pub fn count_messages(&self, permit: Option<Permit>, bytes: usize, messages: usize) -> Option<Permit> {
-        if messages <= 1 {
-            return permit;
+    /// Corrects a request's permit once its body of `body_bytes` is parsed. `bytes` is the size that its messages count as.
+    ///
+    /// A thousand short messages, or lists of short userids, take many times their size once they are routed. Several
+    /// requests may find that out together. Those that then exceed the pool go on one at a time, so this call can wait.
+    pub async fn recount(&self, permit: Option<Permit>, body_bytes: usize, bytes: usize, messages: usize) -> Recounted {
+        if permit.is_none() && messages <= 1 && bytes <= FREE_BYTES_MAX {
+            return Recounted { _permit: None, _turn: None };
         }
-        let mut permit = permit.unwrap_or_else(|| self.pool.overdraw(Claim::complete(bytes)));
+        let mut permit = permit.unwrap_or_else(|| self.pool.overdraw(Claim::complete(body_bytes)));
         permit.resize(bytes, messages);
-        Some(permit)
+        let turns = &self.overdrafts[usize::from(body_bytes > SMALL_BYTES_MAX)];
+        let turn = if permit.is_overdrawn() { Some(turns.clone().lock_owned().await) } else { None };
+        Recounted { _permit: Some(permit), _turn: turn }
     }
 
     /// Reads a body. Keep the permit for as long as the request's data is in memory. A short body needs none.

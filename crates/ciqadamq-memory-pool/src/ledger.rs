@@ -169,6 +169,10 @@ impl<W> Ledger<W> {
         !self.lane(size).waiting.is_empty()
     }
 
+    pub(crate) fn is_overdrawn(&self, size: Size) -> bool {
+        self.lane(size).used > self.lane(size).capacity
+    }
+
     pub(crate) fn wakers(&self) -> impl Iterator<Item = &W> {
         self.lanes.iter().flat_map(|lane| lane.waiting.values()).map(|waiter| &waiter.waker)
     }

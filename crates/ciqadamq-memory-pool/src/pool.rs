@@ -156,6 +156,11 @@ impl Permit {
         self.pool.release(std::mem::replace(&mut self.share, resized));
     }
 
+    /// Whether the permits of its part of the pool exceed that part, as they can after [`Self::resize`].
+    pub fn is_overdrawn(&self) -> bool {
+        self.pool.ledger.lock().is_overdrawn(self.share.size)
+    }
+
     /// Whether other claims wait for the memory of this one.
     pub fn is_contended(&self) -> bool {
         self.pool.ledger.lock().has_waiters(self.share.size)

@@ -68,7 +68,9 @@ fn a_permit_that_shrinks_lets_the_next_claim_in_and_one_that_grows_keeps_it_out(
     let second = wait(&pool, MIB);
     first.resize(MIB, 1);
     assert_eq!(pool.waiting(), 0);
+    assert!(!first.is_overdrawn());
     first.resize(MIB, 30_000);
+    assert!(first.is_overdrawn());
     assert!(pool.try_reserve(Claim::upload(MIB)).is_none());
     drop((first, second));
     assert_eq!(pool.used_bytes(), 0);

@@ -43,9 +43,11 @@ pub(crate) async fn publish_messages(req: &mut Request, depot: &mut Depot) -> An
     let call = Call::of(depot)?.clone();
     let (body, memory) = read_large_object(req, &call.app, BODY_BYTES_MAX).await?;
     let (mut messages, is_batch) = read_body(body.object()?)?;
-    let memory = call.app.bodies.count_messages(memory, body.0.len(), messages.len());
+    let body_bytes = body.0.len();
     // The messages have their own copies, and may wait long for their commit.
     body.discard();
+    let bytes = body_bytes + messages.iter().map(item_bytes).sum::<usize>();
+    let memory = call.app.bodies.recount(memory, body_bytes, bytes, messages.len()).await;
     let has_list = messages.iter().any(has_list);
     for message in &mut messages {
         message.excludes_reserved_topics = !call.bearer.has(ApiScope::Admin);
@@ -131,6 +133,18 @@ fn decode(encoding: &Encoding, text: Cow<'_, str>, path: impl FnOnce() -> String
             STANDARD.decode(&*text).map_err(|_| ApiError::invalid(path(), "is not valid base64"))
         }
     }
+}
+
+/// The size that a message's users and User Properties count as in the memory pool, beyond their text.
+fn item_bytes(request: &PublishRequest) -> usize {
+    const USER_BYTES: usize = 130;
+    const PROPERTY_BYTES: usize = 50;
+
+    let properties = &request.properties.user_properties;
+    let lists = properties.iter().filter(|(name, _)| name == USERIDS_PROPERTY);
+    let users_in_properties: usize = lists.map(|(_, value)| value.split(',').count()).sum();
+    let users = request.list.as_ref().map_or(0, |list| list.userids().len()) + users_in_properties;
+    users * USER_BYTES + properties.len() * PROPERTY_BYTES
 }
 
 /// The User Property names a list too, as it does in MQTT.

@@ -8,12 +8,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::BrokerOptions;
+use serde_json::json;
 
 use super::MIB;
 use super::archive::Archive;
 use super::chat::{Chat, OnDrop};
 use super::loads::{Batches, Loads, users};
-use super::requests::Framing;
+use super::requests::{Connection, Framing};
 use super::site::{Limit, Site};
 
 const SIZES: [u64; 2] = [256, 1024];
@@ -129,6 +130,25 @@ mod in_a_cgroup {
                 loads.publish_over_amqp(30, 15_000_000)
             });
         }
+    }
+
+    /// Once it is routed, such a request takes over twenty times its size.
+    #[test]
+    #[ignore = "needs the right to create a cgroup"]
+    fn a_node_takes_batches_with_lists_of_short_userids() {
+        let site = Site::single(256, Limit::Cgroup);
+        let userids: Vec<_> = (0..680).map(|number| format!("{number:03}")).collect();
+        let message = json!({"topic": "chat/{userid}/texts", "qos": 1, "payload": "hello", "userids": userids});
+        let body = json!({"messages": vec![message; 1000]}).to_string();
+        run(&site, Duration::ZERO, |_| {
+            thread::scope(|scope| {
+                for _ in 0..6 {
+                    let mut backend = Connection::open(&site.node(0).rest).unwrap();
+                    let body = body.as_bytes();
+                    scope.spawn(move || assert_eq!(backend.publish(body, Framing::Length).unwrap().status, 200));
+                }
+            });
+        });
     }
 
     /// Each connection has been fast alone, so the kernel would give it megabytes for the time in which it waits.
