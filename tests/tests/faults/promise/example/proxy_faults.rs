@@ -59,12 +59,9 @@ pub fn break_instance(run: &mut Run<Example>) {
     let fault = broken_file(*run.random.pick(&INSTANCE_PORTS));
     chat_for_a_moment(run);
     strike(run, "500", |backend| backend.begin_fault(&fault));
-    // Without batches each failure counts, so an unlucky letter can wait for minutes.
-    if run.backend.has_batches {
-        run.settle();
-    } else {
-        thread::sleep(FAULT_TIME);
-    }
+    // Each attempt meets the broken instance with a chance of a third, and doubles its lane's wait. So no time limit
+    // holds for an unlucky letter while the fault lasts.
+    thread::sleep(FAULT_TIME);
     run.backend.end_fault(&fault);
 }
 
