@@ -1,5 +1,9 @@
 //! The task of one connection. It joins the stream, the state machine and the session.
 
+mod delivering;
+mod login;
+mod publishing;
+
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -9,36 +13,29 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
-use ciqadamq_core::{
-    ExchangeName, QueueConnection, QueueError, QueueLogin, QueueLoginRefusal, RABBITMQ_VERSION, Secret, Settlement,
-    excerpt,
-};
+use ciqadamq_core::{ExchangeName, QueueConnection, QueueError, RABBITMQ_VERSION, Settlement, excerpt};
 use ciqadamq_gate::Accepted;
-use ciqadamq_gate::transfer::{Wire, release_while_waiting};
-use ciqadamq_memory_pool::{Permit, SMALL_BYTES_MAX, UNCOUNTED_UPLOAD_BYTES};
+use ciqadamq_gate::transfer::Wire;
+use ciqadamq_memory_pool::{SMALL_BYTES_MAX, UNCOUNTED_UPLOAD_BYTES};
 use futures::FutureExt as _;
 use rmqtt::types::Publish;
 use tokio::io::{AsyncWriteExt as _, copy, sink};
 use tokio::task::yield_now;
-use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio::time::{Sleep, sleep, timeout};
 use tracing::{debug, info};
 
-use crate::access::{Access, DeliveryVerdict};
-use crate::intake::{Admitted, Intake};
+use crate::access::Access;
+use crate::intake::Intake;
 use crate::plugin::Server;
 use crate::protocol::{
-    Code, Config, Connection, DIRECT_REPLY_TO, Delivery, Ending, Event, Exception, ExchangeCall, Published, Request,
-    TIMEOUT_CHECK_PERIOD,
+    Code, Config, Connection, DIRECT_REPLY_TO, Ending, Event, Exception, ExchangeCall, Request, TIMEOUT_CHECK_PERIOD,
 };
-use crate::{mapping, socket};
+use crate::socket;
 
 /// How long an ending connection may take to write its last frames and to get the client's response.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
 /// The number of events after which the task handles its output and lets other tasks run.
 const TURN: usize = 256;
-const UNAVAILABLE: &str =
-    "logins are throttled, or the broker or its authentication service is not ready; try again later";
 
 struct AmqpClient {
     server: Arc<Server>,
@@ -289,67 +286,6 @@ impl AmqpClient {
         Ok(())
     }
 
-    async fn log_in(&mut self, mut username: String, password: Secret) {
-        let Server { config, deps, metrics, .. } = &*self.server;
-        // AMQP names the virtual host only later, so the login takes it from the user's record.
-        let Ok(user) = deps.directory.account(&username) else {
-            return self.amqp.fail(Code::ConnectionForced.with(UNAVAILABLE));
-        };
-        let is_imported = user.as_ref().is_some_and(|user| user.profile().is_some());
-        let is_too_remote = is_imported && config.loopback_users.excludes(&username, Some(self.peer.ip()));
-        if let Some(profile) = user.as_ref().and_then(|user| user.profile()) {
-            if config.compatible {
-                username = format!("{}:{username}", profile.vhost);
-            }
-            self.vhost = Ok(profile.vhost.clone());
-        }
-        let began = Instant::now();
-        match deps.connector.connect(QueueLogin { username, password, peer: self.peer, local: self.local }).await {
-            Ok(session) => {
-                // An identity provider's token may have replaced the name that the client has sent.
-                if let Some(principal) = session.principal().filter(|principal| principal.token_expiry().is_some()) {
-                    self.amqp.set_username(&principal.username);
-                    self.vhost = Ok(config.default_vhost.clone());
-                }
-                self.session = Some(session);
-                self.wire.stream.end_pending();
-                metrics.connections.inc();
-            }
-            Err(QueueLoginRefusal::Credentials) => {
-                return self.amqp.fail(Code::AccessRefused.with("Login was refused: wrong user name or password"));
-            }
-            Err(QueueLoginRefusal::Unavailable) => return self.amqp.fail(Code::ConnectionForced.with(UNAVAILABLE)),
-            Err(QueueLoginRefusal::NotAllowed) if is_too_remote => {
-                self.vhost =
-                    Err(Code::NotAllowed.with("the user may connect only from loopback; see rabbitmq.loopback_users"))
-            }
-            Err(QueueLoginRefusal::NotAllowed) => {
-                self.vhost =
-                    Err(Code::NotAllowed.with("the user may not connect; check that it has permissions in a vhost"))
-            }
-            Err(QueueLoginRefusal::TooManyConnections) => {
-                self.vhost = Err(Code::NotAllowed.with("the user has reached its connection limit"));
-            }
-        }
-        if let Some(timer) = &mut self.timer {
-            // The wait for the broker does not count against the client.
-            let deadline = timer.deadline() + began.elapsed();
-            timer.as_mut().reset(deadline);
-        }
-        self.amqp.accept_login();
-    }
-
-    fn open(&mut self, wanted: &str) {
-        match &self.vhost {
-            Ok(vhost) if vhost == wanted => {
-                self.amqp.accept_open();
-                self.schedule_tick();
-            }
-            Ok(vhost) => self.amqp.fail(Code::NotAllowed.with(format!("vhost '{wanted}' not found; use '{vhost}'"))),
-            Err(exception) => self.amqp.fail(exception.clone()),
-        }
-    }
-
     async fn exchange_call(&mut self, call: ExchangeCall) {
         self.send_flow();
         let Some(session) = &mut self.session else { return };
@@ -400,50 +336,6 @@ impl AmqpClient {
         self.progress().await;
     }
 
-    async fn go_on(&mut self, admitted: Admitted) {
-        match admitted {
-            Admitted::Upload => self.amqp.allocate_upload(),
-            Admitted::Message(published, permit) => self.publish(*published, permit).await,
-        }
-    }
-
-    async fn publish(&mut self, mut published: Published, permit: Option<Permit>) {
-        let Some(session) = &mut self.session else { return };
-        let key = published.key.clone();
-        let publishing = async {
-            let exchanges = self.server.exchanges();
-            let list = mapping::take_list(&mut published, &**session)?;
-            let idempotency_key = mapping::take_key(&mut published, &**session)?;
-            let purpose = mapping::take_purpose(&mut published, &**session);
-            let mut routing = mapping::routing(&published, exchanges)?;
-            // Repeat until nothing is removed. Removing a header can change the route through a headers exchange, and
-            // the route decides which headers may stay.
-            while mapping::has_broker_headers(&published)
-                && mapping::remove_broker_headers(&mut published, self.access.kept_headers(&**session, &routing))
-            {
-                routing = mapping::routing(&published, exchanges)?;
-            }
-            let priority = published.properties.priority().unwrap_or(0);
-            let mut publication = mapping::to_mqtt(published, &routing)?;
-            if let Some(list) = &list {
-                mapping::attach_list(&mut publication, list)?;
-            }
-            for (name, value) in idempotency_key.into_iter().chain(purpose) {
-                mapping::attach_directive(&mut publication, name, value);
-            }
-            self.access.check_publish(&**session, &publication, &routing).await?;
-            session.publish(publication, routing, priority).await
-        };
-        match publishing.await {
-            Ok(()) => {
-                self.server.metrics.published.inc();
-                // A user that exceeds its rate must not hold the pool while it waits.
-                self.intake.note_published(permit.filter(|_| !session.awaits_turn()));
-            }
-            Err(error) => self.amqp.refuse_publish(Exception::of(&error, &format!("routing key '{key}'"))),
-        }
-    }
-
     async fn progress(&mut self) {
         let Some(session) = &mut self.session else { return };
         match session.progress().await {
@@ -454,70 +346,6 @@ impl AmqpClient {
                 self.amqp.progress(progress);
             }
             Err(error) => self.fail(&error),
-        }
-    }
-
-    async fn deliver(&mut self, mut deliveries: Vec<Delivery>) {
-        let large = deliveries.pop_if(|last| last.is_large());
-        self.read_and_encode(deliveries).await;
-        if let Some(large) = large.filter(|_| !self.amqp.is_closing()) {
-            self.read_and_encode(vec![large]).await;
-            // Write at once, so that the reader gives up the rest of the body. An error returns at the next write.
-            drop(poll_fn(|cx| Poll::Ready(socket::poll_write(&mut self.wire, &mut self.amqp, cx))).await);
-        }
-    }
-
-    /// Takes any number of small messages, or a single large one.
-    async fn read_and_encode(&mut self, deliveries: Vec<Delivery>) {
-        let Some(session) = self.session.as_mut().filter(|_| !deliveries.is_empty()) else { return };
-        let positions: Vec<_> = deliveries.iter().map(|delivery| delivery.assignment.position).collect();
-        let provenances: Vec<_> = positions.iter().map(|position| session.provenance(*position)).collect();
-        let read = if deliveries[0].is_large() {
-            let opened = session.open(positions[0]).await.map(Option::unzip);
-            opened.map(|(message, reader)| (vec![message], reader.flatten()))
-        } else {
-            session.read(&positions).await.map(|messages| (messages, None))
-        };
-        let (messages, mut reader) = match read {
-            Ok(read) => read,
-            Err(error) => return self.fail(&error),
-        };
-        for ((mut delivery, message), provenance) in deliveries.into_iter().zip(messages).zip(provenances) {
-            let Some(message) = message else {
-                self.amqp.deliver(delivery, None);
-                continue;
-            };
-            let topic = message.message.topic.clone();
-            let mut content = mapping::to_amqp(message, session.has_idempotency_keys());
-            if reader.is_some() {
-                content.body = Bytes::new();
-            }
-            let check = self.access.check_delivery(&**session, &topic, &content, &provenance);
-            let verdict = release_while_waiting(reader.as_deref_mut(), check).await;
-            content.reader = reader.take();
-            match verdict {
-                DeliveryVerdict::Deliver => {
-                    // As in RabbitMQ, a dead letter that enters a quorum queue counts as redelivered.
-                    if delivery.is_quorum && delivery.assignment.deliveries == 0 {
-                        delivery.assignment.deliveries = self.server.quorum_rejections(&provenance);
-                    }
-                    let delivery_count = if delivery.is_quorum { delivery.assignment.deliveries } else { 0 };
-                    let counts_republished = self.server.config.counts_republished_deaths;
-                    mapping::add_history(&mut content, provenance, delivery_count, counts_republished);
-                    mapping::fit(&mut content, self.amqp.properties_max());
-                    self.server.metrics.delivered.inc();
-                    self.amqp.deliver(delivery, Some(content));
-                }
-                DeliveryVerdict::Discard => {
-                    session.settle(&[delivery.assignment.position], Settlement::Remove);
-                    self.amqp.deliver(delivery, None);
-                }
-                DeliveryVerdict::Refuse(error) => {
-                    self.amqp.refuse_delivery(delivery, Exception::of(&error, "a message from the MQTT exchange"));
-                    // Closing the channel creates events for the broker.
-                    self.has_input = true;
-                }
-            }
         }
     }
 
