@@ -149,7 +149,14 @@ impl Decoder {
             if length > RECORD_BYTES_MAX {
                 return Err(ArchiveError::Damaged("a record is too long"));
             }
-            let Some((body, tail)) = tail.split_at_checked(length) else { break };
+            let Some((body, tail)) = tail.split_at_checked(length) else {
+                // A damaged length would make the decoder collect much of the file. A look at each doubling limits the work.
+                let has_doubled = tail.len().checked_ilog2() > tail.len().saturating_sub(bytes.len()).checked_ilog2();
+                if has_doubled && matches!(postcard::take_from_bytes::<Record>(tail), Ok((_, [_, ..]))) {
+                    return Err(ArchiveError::Damaged("a record is shorter than its length"));
+                }
+                break;
+            };
             let Ok((record, [])) = postcard::take_from_bytes(body) else {
                 return Err(ArchiveError::Damaged("a record is malformed"));
             };
@@ -203,5 +210,20 @@ mod tests {
         }
         assert!(read(&[&good[..], b"\n"].concat(), 7).is_err());
         assert_eq!(read(&[MAGIC, &[VERSION + 1]].concat(), 7), Err(ArchiveError::Version(VERSION + 1)));
+    }
+
+    #[test]
+    fn a_damaged_length_is_found_before_the_rest_of_the_file_is_collected() {
+        let mut encoder = Encoder::new(1);
+        for id in 0..100 {
+            encoder.push(&Record::Item(Saved::Content(PayloadId(id), 10_000, vec![7; 10_000][..].into()))).unwrap();
+        }
+        encoder.finish().unwrap();
+        assert_eq!(read(&encoder.output, 1000), Ok(0));
+
+        // The first record now claims 256 MiB.
+        encoder.output[MAGIC.len() + 1] = 0x10;
+        let damaged = ArchiveError::Damaged("a record is shorter than its length");
+        assert_eq!(read(&encoder.output[..30_000], 1000), Err(damaged));
     }
 }

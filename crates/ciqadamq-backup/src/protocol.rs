@@ -1,7 +1,10 @@
 //! The calls from the command line to a node. Calls and responses are postcard; add new variants at the end.
 
+use std::fmt;
+
 use ciqadamq_session_state::{BackupId, Blob};
-use serde::{Deserialize, Serialize};
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::archive::Summary;
 use crate::user_file::Row;
@@ -32,6 +35,7 @@ pub enum Call {
     /// Returns one [`Outcome`] for each row.
     Import {
         /// The users.
+        #[serde(deserialize_with = "limited_rows")]
         rows: Vec<Row>,
         /// How far to go.
         mode: Mode,
@@ -69,4 +73,48 @@ pub enum Outcome {
     Unchanged,
     /// The row cannot be imported, for this reason.
     Invalid(String),
+}
+
+/// Stops at [`ROWS_MAX`], because a decoded row can take twenty times its bytes.
+fn limited_rows<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Row>, D::Error> {
+    struct Rows;
+
+    impl<'de> Visitor<'de> for Rows {
+        type Value = Vec<Row>;
+
+        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(formatter, "at most {ROWS_MAX} users")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut input: A) -> Result<Vec<Row>, A::Error> {
+            let mut rows = Vec::new();
+            while let Some(row) = input.next_element()? {
+                if rows.len() == ROWS_MAX {
+                    return Err(A::Error::invalid_length(ROWS_MAX + 1, &self));
+                }
+                rows.push(row);
+            }
+            Ok(rows)
+        }
+    }
+
+    deserializer.deserialize_seq(Rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use ciqadamq_core::Username;
+
+    use super::*;
+
+    #[test]
+    fn an_import_with_too_many_rows_is_not_decoded() {
+        let decodes = |count| {
+            let username = Username::new("alice").unwrap();
+            let row = Row { username, userid: None, credential: None, superuser: None, admin: None, disabled: None };
+            let call = Call::Import { rows: vec![row; count], mode: Mode::Check, skip_existing: false };
+            postcard::from_bytes::<Call>(&postcard::to_stdvec(&call).unwrap()).is_ok()
+        };
+        assert_eq!([ROWS_MAX, ROWS_MAX + 1].map(decodes), [true, false]);
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use ciqadamq_core::{ClusterPart as _, Command, PasswordHash, Secret, User, UserPatch};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -18,7 +18,6 @@ const NEEDS_UPGRADE: &str = "version 2.1 cannot verify this hash; upgrade all no
 
 impl Context<'_> {
     pub(super) async fn import(&self, rows: Vec<Row>, mode: Mode, skip_existing: bool) -> anyhow::Result<Vec<Outcome>> {
-        ensure!(rows.len() <= ROWS_MAX, "send at most {ROWS_MAX} users at a time");
         self.deps.directory.up_to_date().await?;
         let concurrency = if rows.iter().any(Row::has_password) { HASHES_AT_ONCE } else { ROWS_MAX };
         stream::iter(rows)
