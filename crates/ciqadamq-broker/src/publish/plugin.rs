@@ -26,7 +26,14 @@ impl Publisher {
         message: Arc<Message>,
         msg_id: Option<MsgID>,
     ) -> Result<usize, Failure> {
-        let _permit = Box::pin(self.wait_for_memory(&message)).await;
+        // Only the plugins that bring messages from outside are slowed down. The others may run in a hook, and would then
+        // wait for the message that has fired it.
+        let _permit = match message.from.typ() {
+            FromType::Bridge => Box::pin(self.wait_for_memory(Some(Claim::complete(message.size())))).await,
+            // A request of RabbitMQ's management API has the permit of its body already.
+            FromType::Admin => Box::pin(self.wait_for_memory(None)).await,
+            _ => None,
+        };
         let availability = self.replica.hold().await;
         let mut staged = self.stage(&message, None, Origin::Plugin(msg_id), false).await?;
         if message.publish.qos != QoS::AtMostOnce && !self.replica.may_acknowledge(availability) {
@@ -40,15 +47,8 @@ impl Publisher {
         }
     }
 
-    /// Slows down the plugins that bring messages from outside. The others may run in a hook, and would then wait for the
-    /// message that has fired it.
-    async fn wait_for_memory(&self, message: &Message) -> Option<Permit> {
-        let is_bridge = matches!(message.from.typ(), FromType::Bridge);
-        if !is_bridge && !matches!(message.from.typ(), FromType::Admin) {
-            return None;
-        }
-        // A request of RabbitMQ's management API has the permit of its body already.
-        let claim = is_bridge.then(|| Claim::complete(message.size()));
+    /// Waits for the end of the alarm, and then for the claim's permit.
+    async fn wait_for_memory(&self, claim: Option<Claim>) -> Option<Permit> {
         let waiting = async {
             while self.env.alarm().messages.is_on() {
                 sleep(ALARM_POLL_EVERY).await;
