@@ -1,4 +1,4 @@
-//! Reads a request's body under a permit of the memory pool. Call it only for a sender that is authorised.
+//! Reads a request's body, as a rule under a permit of the memory pool. Call it only for a sender that is authorised.
 //!
 //! A body with a Content-Length takes its permit before it is read. One without a length takes it in two steps: first as
 //! a small request, and as the largest one if it outgrows that. Many HTTP clients send every body in chunks, so their batches
@@ -75,14 +75,38 @@ pub enum BodyError {
     ShortOfMemory,
 }
 
-/// The state of one body.
-struct Reading {
-    bytes: Vec<u8>,
-    /// The size up to which the body may be read. It needs a permit beyond [`FREE_BYTES_MAX`].
-    covered_bytes: usize,
-    permit: Option<(Permit, Pace)>,
+/// A body that is checked against its size limit, its timeout and the pace of its permit.
+struct Reading<B> {
+    body: B,
+    declared_bytes: Option<usize>,
+    received_bytes: usize,
+    bytes_max: usize,
+    timeout: Duration,
     deadline: Instant,
-    wait_left: Duration,
+    permit: Option<(Permit, Pace)>,
+    /// The time that it has waited for the pool.
+    waited: Duration,
+}
+
+/// Appends a body to `bytes` without a permit. The requests of operators and other nodes must not wait for a bulk job.
+///
+/// # Errors
+/// A declared length above the limit is refused before anything is read.
+pub async fn read_without_permit<B>(
+    body: B,
+    bytes: &mut Vec<u8>,
+    bytes_max: usize,
+    timeout: Duration,
+) -> Result<(), BodyError>
+where
+    B: Body<Data = Bytes> + Unpin,
+{
+    let mut reading = Reading::begin(body, bytes_max, timeout)?;
+    bytes.reserve_exact(reading.declared_bytes.unwrap_or(0));
+    while let Some(data) = reading.next_data().await? {
+        bytes.extend_from_slice(&data);
+    }
+    Ok(())
 }
 
 impl BodyReader {
@@ -129,51 +153,37 @@ impl BodyReader {
         result
     }
 
-    async fn try_read<B>(&self, mut body: B, limits: BodyLimits) -> Result<(Vec<u8>, Option<Permit>), BodyError>
+    async fn try_read<B>(&self, body: B, limits: BodyLimits) -> Result<(Vec<u8>, Option<Permit>), BodyError>
     where
         B: Body<Data = Bytes> + Unpin,
     {
-        let mut reading = Reading {
-            bytes: Vec::new(),
-            covered_bytes: FREE_BYTES_MAX,
-            permit: None,
-            deadline: Instant::now() + limits.timeout,
-            wait_left: limits.wait_max,
-        };
-        let declared = body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
-        if let Some(bytes) = declared {
-            if bytes > limits.bytes_max {
-                return Err(BodyError::TooLarge(limits.bytes_max));
-            }
-            if bytes > FREE_BYTES_MAX {
-                self.reserve(&mut reading, bytes, bytes, limits).await?;
-            }
-            reading.bytes.reserve_exact(bytes);
+        let mut reading = Reading::begin(body, limits.bytes_max, limits.timeout)?;
+        // The size up to which the body may be read with the permit that it has.
+        let mut covered_bytes = FREE_BYTES_MAX;
+        if let Some(declared) = reading.declared_bytes.filter(|bytes| *bytes > covered_bytes) {
+            covered_bytes = declared;
+            self.reserve(&mut reading, declared, declared, limits).await?;
         }
-        while let Some(data) = reading.next_data(&mut body, limits).await? {
-            let total = reading.bytes.len() + data.len();
-            if total > limits.bytes_max {
-                return Err(BodyError::TooLarge(limits.bytes_max));
+        let mut bytes = Vec::with_capacity(reading.declared_bytes.unwrap_or(0));
+        while let Some(data) = reading.next_data().await? {
+            if reading.received_bytes > covered_bytes {
+                let is_large = reading.received_bytes > SMALL_BYTES_MAX;
+                covered_bytes = if is_large { limits.bytes_max } else { SMALL_BYTES_MAX.min(limits.bytes_max) };
+                self.reserve(&mut reading, covered_bytes, SMALL_BYTES_MAX, limits).await?;
             }
-            if total > reading.covered_bytes {
-                let step =
-                    if total > SMALL_BYTES_MAX { limits.bytes_max } else { SMALL_BYTES_MAX.min(limits.bytes_max) };
-                self.reserve(&mut reading, step, SMALL_BYTES_MAX, limits).await?;
-            }
-            reading.bytes.extend_from_slice(&data);
+            bytes.extend_from_slice(&data);
         }
-        let Reading { bytes, permit, .. } = reading;
-        let mut permit = permit.map(|(permit, _)| permit);
-        if let Some(permit) = permit.as_mut().filter(|_| declared.is_none()) {
+        let mut permit = reading.permit.map(|(permit, _)| permit);
+        if let Some(permit) = permit.as_mut().filter(|_| reading.declared_bytes.is_none()) {
             permit.resize(bytes.len(), 1);
         }
         Ok((bytes, permit))
     }
 
     /// Replaces the body's permit with one for `bytes`. Its pace is that at which `paced_bytes` arrive in time.
-    async fn reserve(
+    async fn reserve<B>(
         &self,
-        reading: &mut Reading,
+        reading: &mut Reading<B>,
         bytes: usize,
         paced_bytes: usize,
         limits: BodyLimits,
@@ -185,13 +195,13 @@ impl BodyReader {
             None => {
                 let _place = reading.permit.is_some().then(|| self.count_outgrown()).transpose()?;
                 let began = Instant::now();
-                let permit = timeout_at(began + reading.wait_left, self.pool.acquire(claim)).await;
-                reading.wait_left = reading.wait_left.saturating_sub(began.elapsed());
+                let wait_left = limits.wait_max.saturating_sub(reading.waited);
+                let permit = timeout_at(began + wait_left, self.pool.acquire(claim)).await;
+                reading.waited += began.elapsed();
                 reading.deadline += began.elapsed();
                 permit.map_err(|_| BodyError::Busy)?
             }
         };
-        reading.covered_bytes = bytes;
         reading.permit = Some((permit, Pace::new(paced_bytes, limits.pace, Instant::now().into_std())));
         Ok(())
     }
@@ -203,28 +213,40 @@ impl BodyReader {
     }
 }
 
-impl Reading {
+impl<B: Body<Data = Bytes> + Unpin> Reading<B> {
+    fn begin(body: B, bytes_max: usize, timeout: Duration) -> Result<Self, BodyError> {
+        let declared_bytes = body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        if declared_bytes.is_some_and(|bytes| bytes > bytes_max) {
+            // A client that has sent `Expect: 100-continue` then need not send the body.
+            return Err(BodyError::TooLarge(bytes_max));
+        }
+        let deadline = Instant::now() + timeout;
+        let waited = Duration::ZERO;
+        Ok(Self { body, declared_bytes, received_bytes: 0, bytes_max, timeout, deadline, permit: None, waited })
+    }
+
     /// Returns the next bytes, or `None` at the end of the body.
-    async fn next_data<B>(&mut self, body: &mut B, limits: BodyLimits) -> Result<Option<Bytes>, BodyError>
-    where
-        B: Body<Data = Bytes> + Unpin,
-    {
+    async fn next_data(&mut self) -> Result<Option<Bytes>, BodyError> {
         loop {
             let pace_deadline = self.permit.as_ref().map(|(_, pace)| Instant::from_std(pace.deadline()));
             let until = pace_deadline.map_or(self.deadline, |at| at.min(self.deadline));
-            let frame = timeout_at(until, poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))).await;
+            let frame = timeout_at(until, poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx))).await;
             let now = Instant::now();
             match frame {
                 Ok(None) => return Ok(None),
                 Ok(Some(frame)) => {
                     // Trailers are ignored.
                     let data = frame.map_err(|_| BodyError::Incomplete)?.into_data().unwrap_or_default();
+                    self.received_bytes += data.len();
+                    if self.received_bytes > self.bytes_max {
+                        return Err(BodyError::TooLarge(self.bytes_max));
+                    }
                     if let Some((_, pace)) = &mut self.permit {
                         pace.advance(data.len(), now.into_std());
                     }
                     return Ok(Some(data));
                 }
-                Err(_) if self.deadline <= now => return Err(BodyError::Late(limits.timeout)),
+                Err(_) if self.deadline <= now => return Err(BodyError::Late(self.timeout)),
                 Err(_) => {
                     if let Some((permit, pace)) = &mut self.permit
                         && pace.must_give_way(permit.is_contended(), now.into_std())

@@ -31,6 +31,9 @@ pub struct ListenerConfig {
     pub proxy_header: ProxyHeader,
     /// With this, the listener serves only HTTPS.
     pub tls: Option<ServerTls>,
+    /// The start of the paths that other nodes call. Their bodies never wait for the memory pool, so their connections
+    /// keep the receive buffer that a long distance needs.
+    pub peers_prefix: Option<&'static str>,
     /// Counts the open connections.
     pub connections: Option<IntGauge>,
 }

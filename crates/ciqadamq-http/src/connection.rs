@@ -35,8 +35,6 @@ use crate::wire::{Flags, Wire};
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// How long a connection may be unused while others of its host wait. Closing it sooner would often cut a client's next request.
 const IDLE_MAX: Duration = Duration::from_secs(1);
-/// The requests of other nodes never wait for the memory pool, and need their full speed over a long distance.
-const PEERS_PREFIX: &str = "/internal/";
 
 /// The two ends of a connection.
 #[derive(Debug, Clone, Copy)]
@@ -88,6 +86,7 @@ pub(crate) async fn serve<F, S, B>(
     let requests = Arc::new(AtomicUsize::new(0));
     let service = Watched {
         handler: service_for(peer),
+        peers_prefix: config.peers_prefix,
         flags,
         takeover: takeover.clone(),
         queue: queue.clone(),
@@ -187,6 +186,7 @@ fn report(config: &ListenerConfig, outcome: hyper::Result<()>) {
 /// the last one if other connections of the host wait.
 struct Watched<H> {
     handler: H,
+    peers_prefix: Option<&'static str>,
     flags: Arc<Flags>,
     takeover: Arc<Mutex<Option<Takeover>>>,
     queue: Queue,
@@ -205,7 +205,7 @@ where
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         self.requests.fetch_add(1, Ordering::Relaxed);
         let may_be_large = request.body().size_hint().exact().is_none_or(|bytes| bytes > SMALL_BYTES_MAX as u64);
-        if may_be_large && !request.uri().path().starts_with(PEERS_PREFIX) {
+        if may_be_large && !self.peers_prefix.is_some_and(|prefix| request.uri().path().starts_with(prefix)) {
             self.flags.has_large_body.store(true, Ordering::Relaxed);
         }
         let answer = self.handler.call(request);

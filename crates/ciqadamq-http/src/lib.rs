@@ -14,7 +14,7 @@ mod slots;
 mod takeover;
 mod wire;
 
-pub use body::{BodyError, BodyLimits, BodyReader, Recounted};
+pub use body::{BodyError, BodyLimits, BodyReader, Recounted, read_without_permit};
 pub use ciqadamq_os::resources::Caller;
 pub use config::{ListenerConfig, ProxyHeader};
 pub use connection::Peer;

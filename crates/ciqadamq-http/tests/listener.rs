@@ -21,6 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 fn direct() -> ListenerConfig {
     ListenerConfig {
         name: "test",
+        peers_prefix: None,
         caller: Caller::Api,
         max_connections: 16,
         max_connections_per_address: 0,

@@ -7,11 +7,10 @@
 
 use std::time::Duration;
 
-use ciqadamq_http::{BodyError, BodyLimits};
+use ciqadamq_http::{BodyError, BodyLimits, read_without_permit};
 use ciqadamq_memory_pool::Permit;
-use futures::StreamExt;
-use salvo::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
-use salvo::http::{HeaderMap, Mime, ReqBody, Request, StatusCode};
+use salvo::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use salvo::http::{HeaderMap, Mime, Request, StatusCode};
 use zeroize::Zeroizing;
 
 use crate::app::App;
@@ -21,18 +20,7 @@ use crate::json::JsonBody;
 /// Reads the body as one JSON object of at most `bytes_max` bytes that arrives within `patience`.
 pub(crate) async fn read_object(req: &mut Request, bytes_max: usize, patience: Duration) -> Result<JsonBody, ApiError> {
     check_content_type(req.headers())?;
-    let declared = req.headers().get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<u64>().ok());
-    if declared.is_some_and(|length| length > bytes_max as u64) {
-        // Refuse before reading, so that a client that sent `Expect: 100-continue` need not send the body.
-        return Err(refuse(BodyError::TooLarge(bytes_max)));
-    }
-    let body = req.take_body();
-    let capacity = declared.map_or(0, |length| length as usize);
-    match tokio::time::timeout(patience, collect(body, capacity, bytes_max)).await {
-        // Passwords pass through here, so the buffer is wiped when it is dropped.
-        Ok(bytes) => bytes.map(JsonBody),
-        Err(_) => Err(refuse(BodyError::Late(patience))),
-    }
+    read_wiped(req, bytes_max, patience).await.map(JsonBody)
 }
 
 /// Like [`read_object`], for a request whose fields are all optional. `None` if it has no body.
@@ -51,15 +39,14 @@ pub(crate) async fn read_optional_object(
 
 /// Reads the body as bytes, whatever it is declared as, within the same bounds.
 pub(crate) async fn read_bytes(req: &mut Request, bytes_max: usize, patience: Duration) -> Result<Vec<u8>, ApiError> {
-    let declared = req.headers().get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<u64>().ok());
-    if declared.is_some_and(|length| length > bytes_max as u64) {
-        return Err(refuse(BodyError::TooLarge(bytes_max)));
-    }
-    let body = req.take_body();
-    match tokio::time::timeout(patience, collect(body, declared.map_or(0, |length| length as usize), bytes_max)).await {
-        Ok(bytes) => Ok(std::mem::take(&mut *bytes?)),
-        Err(_) => Err(refuse(BodyError::Late(patience))),
-    }
+    Ok(std::mem::take(&mut *read_wiped(req, bytes_max, patience).await?))
+}
+
+/// Passwords pass through here, so the buffer is wiped when it is dropped.
+async fn read_wiped(req: &mut Request, bytes_max: usize, patience: Duration) -> Result<Zeroizing<Vec<u8>>, ApiError> {
+    let mut bytes = Zeroizing::new(Vec::new());
+    read_without_permit(req.take_body(), &mut bytes, bytes_max, patience).await.map_err(refuse)?;
+    Ok(bytes)
 }
 
 /// Like [`read_object`], for a body that may be large. Keep the permit until the request's data is gone.
@@ -92,20 +79,6 @@ fn refuse(error: BodyError) -> ApiError {
         BodyError::Busy | BodyError::ShortOfMemory => ApiError::unavailable(error.to_string()),
     };
     refusal.closing()
-}
-
-async fn collect(mut body: ReqBody, capacity: usize, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, ApiError> {
-    let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
-    while let Some(frame) = body.next().await {
-        let frame = frame.map_err(|_| refuse(BodyError::Incomplete))?;
-        // Ignore trailers.
-        let Ok(data) = frame.into_data() else { continue };
-        if bytes.len() + data.len() > bytes_max {
-            return Err(refuse(BodyError::TooLarge(bytes_max)));
-        }
-        bytes.extend_from_slice(&data);
-    }
-    Ok(bytes)
 }
 
 fn check_content_type(headers: &HeaderMap) -> Result<(), ApiError> {

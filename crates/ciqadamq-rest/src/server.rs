@@ -204,6 +204,7 @@ impl Drop for Server {
 async fn bind(app: &App, addr: SocketAddr, caller: Caller) -> io::Result<Listener> {
     let config = ListenerConfig {
         name: "api",
+        peers_prefix: Some("/internal/"),
         caller,
         max_connections: app.config.max_connections,
         max_connections_per_address: app.config.max_connections_per_address,

@@ -46,6 +46,7 @@ struct Server {
 pub(crate) async fn bind(addr: SocketAddr, settings: &ManagementListener) -> io::Result<Listener> {
     let config = ListenerConfig {
         name: "rabbitmq",
+        peers_prefix: None,
         caller: Caller::Management,
         max_connections: settings.max_connections,
         max_connections_per_address: settings.max_connections_per_address,
