@@ -7,7 +7,7 @@ tests:
     interval: 5m
     input_series:
       - series: ciqadamq_sessions_cluster_version
-        values: 3+0x300
+        values: 9+0x300
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 24h10m

@@ -87,7 +87,7 @@ groups:
         annotations:
           summary: "the clock of {{ $labels.instance }} differs from the log time by {{ $value }} s"
       - alert: CiqadamqUpgradeUnfinished
-        expr: ciqadamq_sessions_cluster_version < 9
+        expr: ciqadamq_sessions_cluster_version < 10
         for: 1d
         labels: {severity: info}
         annotations:
