@@ -19,6 +19,8 @@ use crate::drain::Running;
 
 /// The condition of `/ready` that exists while the last reload has failed.
 const CONDITION: &str = "reload";
+/// The condition that exists while the file differs from the running node in keys that only a restart applies.
+const RESTART_CONDITION: &str = "restart";
 const REPAIR_POLL: Duration = Duration::from_secs(1);
 
 /// The result of a reload.
@@ -97,9 +99,7 @@ async fn reload(global: Global, started: &Config, in_force: &mut Config, running
     }
     compare_with_other_nodes(in_force, running);
     changed.retain(|key| !tls.keys.contains(key));
-    if !changed.is_empty() {
-        warn!(keys = changed.join(", "), "changed keys need a restart");
-    }
+    report_waiting_keys(running, &changed);
     let outcome = if tls.has_failed { Outcome::CertificateRefused } else { Outcome::Applied };
     report(running, outcome);
     info!("configuration reloaded");
@@ -117,6 +117,16 @@ fn compare_with_other_nodes(in_force: &Config, running: &Running) {
             tokens().first().map(|token| shared.with_secret_files(&config, &secrets).fingerprints(token))
         });
     }
+}
+
+/// The report has only the names of the keys, which are the same on every site. It shows none of their values.
+fn report_waiting_keys(running: &Running, keys: &[&'static str]) {
+    if keys.is_empty() {
+        return running.health.remove(RESTART_CONDITION);
+    }
+    let keys = keys.join(", ");
+    running.health.set(RESTART_CONDITION, Condition::Degraded(format!("these changed keys need a restart: {keys}")));
+    warn!(keys, "changed keys need a restart");
 }
 
 /// `/ready` needs no token, so the report must not quote the configuration.

@@ -184,6 +184,10 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
             "Correct what `ciqadamq check-config` and the node's log name. Then reload, which ends this warning. \
              Do not restart the node while `check-config` fails."
         }
+        "restart" => {
+            "The node still uses the former values. Restart it, and wait until it is ready before you restart another. \
+             Or undo the changes, and reload."
+        }
         _ => "Read the node's log and its /ready.",
     }
 }

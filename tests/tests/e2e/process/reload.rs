@@ -4,6 +4,8 @@ use std::fs;
 
 use ciqadamq_tests::{Broker, BrokerOptions, Signal, Version, eventually, free_addresses, random_token};
 
+use crate::storage::backup::run;
+
 /// Runs `cause`, and waits for a new log line with this text.
 #[track_caller]
 pub fn logged(broker: &Broker, text: &str, cause: impl FnOnce()) {
@@ -67,6 +69,24 @@ fn a_bad_file_changes_nothing_and_a_good_one_names_the_keys_that_need_a_restart(
 }
 
 #[test]
+fn status_names_the_keys_that_wait_for_a_restart_until_they_are_undone_or_applied() {
+    let preset = BrokerOptions::new().set("preset.name", "chat").set("preset.memory", "1GB").set("preset.disk", "50GB");
+    let mut broker = Broker::start(preset.set("cluster.version_max", 9));
+    reload(&broker, &[("1GB", "2GB"), ("version_max = 9", "version_max = 10")], "configuration reloaded");
+    let status = run(&broker, "status", 1);
+    assert!(status.contains("need a restart: ") && status.contains("[warning]"), "{status}");
+    assert!(status.contains("mqtt.msg_max_msgs") && status.contains("cluster.version_max"), "{status}");
+
+    reload(&broker, &[("2GB", "1GB"), ("version_max = 10", "version_max = 9")], "configuration reloaded");
+    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+
+    reload(&broker, &[("1GB", "2GB")], "configuration reloaded");
+    broker.sigterm();
+    broker.start_again();
+    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+}
+
+#[test]
 fn health_reports_the_running_broker_and_a_failed_reload_is_a_metric_and_a_problem() {
     let mut broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 77));
     let good = fs::read_to_string(broker.config()).unwrap();
@@ -86,8 +106,10 @@ fn health_reports_the_running_broker_and_a_failed_reload_is_a_metric_and_a_probl
         reload(&broker, &[(old, new)], if is_valid { "configuration reloaded" } else { "configuration not reloaded" });
         assert_eq!(failed(&broker), if is_valid { 0.0 } else { 1.0 }, "{new}");
         let problems = broker.rest.get("/api/v1/problems").json()["problems"].take();
-        let is_listed = problems[0]["cause"].as_str().is_some_and(|cause| cause.contains("the last reload failed"));
-        assert_eq!((is_listed, problems.as_array().unwrap().len()), (!is_valid, usize::from(!is_valid)), "{problems}");
+        let [problem] = problems.as_array().unwrap().as_slice() else { panic!("{problems}") };
+        let cause = problem["cause"].as_str().unwrap();
+        let is_listed = (cause.contains("the last reload failed"), cause.contains("need a restart: api.addr"));
+        assert_eq!(is_listed, (!is_valid, is_valid), "{problem}");
         let output = health(&broker);
         assert!(output.status.success() && output.stdout.starts_with(b"ready\n"), "{new}: {output:?}");
         assert_eq!(output.stderr.starts_with(b"warning: "), !is_valid, "{new}: {output:?}");
