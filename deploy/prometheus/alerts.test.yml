@@ -25,6 +25,26 @@ tests:
         eval_time: 20m
         exp_samples: []
 
+  - name: two nodes report problems, of which one has ended and one has an alert of its own
+    interval: 15s
+    input_series:
+      - series: ciqadamq_problems{job="ciqadamq",instance="a",kind="denied_publishes",severity="critical"}
+        values: 1+0x20
+      - series: ciqadamq_problems{job="ciqadamq",instance="b",kind="denied_publishes",severity="critical"}
+        values: 1+0x20
+      - series: ciqadamq_problems{job="ciqadamq",instance="a",kind="different_settings",severity="warning"}
+        values: 1+0x20
+      - series: ciqadamq_problems{job="ciqadamq",instance="a",kind="node",severity="warning"}
+        values: 1+0x3 0+0x17
+      - series: ciqadamq_problems{job="ciqadamq",instance="a",kind="no_consumer",severity="critical"}
+        values: 1+0x20
+    promql_expr_test:
+      - expr: count by (alertname, kind, severity) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="CiqadamqCriticalProblem",kind="denied_publishes",severity="critical"}', value: 1}
+          - {labels: '{alertname="CiqadamqProblem",kind="different_settings",severity="warning"}', value: 1}
+
   - name: a node stops applying user changes
     interval: 15s
     input_series:

@@ -10,6 +10,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not respond"
+      # The next two leave out the kinds of problem that have more detailed alerts below.
+      - alert: CiqadamqCriticalProblem
+        expr: max by (job, kind) (ciqadamq_problems{severity="critical",kind!~"no_consumer|hung_consumer|refused"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "`ciqadamq status` reports the problem {{ $labels.kind }}, and has its remedy"
+      - alert: CiqadamqProblem
+        expr: |
+          max by (job, kind) (ciqadamq_problems{severity="warning",
+            kind!~"old_backlog|failing_messages|parked_messages|qos_0_member|near_limit|refused|too_many_sessions"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "`ciqadamq status` reports the problem {{ $labels.kind }}, and has its remedy"
       - alert: CiqadamqLetsNobodyIn
         expr: ciqadamq_cluster_routes_works == 0 unless ciqadamq_cluster_routes_degraded == 1
         for: 15s

@@ -1,8 +1,12 @@
 //! The API's own metrics. Their labels have few values: the route's template, a known method and the status.
 
+mod problems;
+
 use ciqadamq_metric_table as table;
 use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, Registry, TextEncoder};
 use salvo::http::{Method, StatusCode};
+
+use self::problems::ProblemGauge;
 
 /// The metrics of one API. They are registered once, however often the listener restarts.
 #[derive(Debug)]
@@ -12,6 +16,7 @@ pub(crate) struct Metrics {
     pub(crate) in_flight: IntGauge,
     pub(crate) connections: IntGauge,
     pub(crate) token_refusals: IntCounterVec,
+    pub(crate) problems: ProblemGauge,
 }
 
 impl Metrics {
@@ -23,6 +28,7 @@ impl Metrics {
             in_flight: table::REST_REQUESTS_IN_FLIGHT.register(registry)?,
             connections: table::REST_CONNECTIONS.register(registry)?,
             token_refusals: table::REST_TOKEN_REFUSALS_TOTAL.register(registry)?,
+            problems: ProblemGauge::register(registry)?,
         };
         registry.register(Box::new(metrics.latency.clone()))?;
         Ok(metrics)

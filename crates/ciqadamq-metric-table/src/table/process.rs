@@ -49,6 +49,9 @@ metrics! {
     REST_CONNECTIONS: IntGauge = "ciqadamq_rest_connections";
     /// Refused tokens: `missing`, `wrong`, `braked` (throttled), `busy`, `forbidden` (lacks a scope).
     REST_TOKEN_REFUSALS_TOTAL: IntCounterVec = "ciqadamq_rest_token_refusals_total" by "reason";
+    /// The cluster's [problems](problems.md#problems), as `ciqadamq status` lists them. A scrape starts an update, at most
+    /// every 10 s, and the next scrape shows its result.
+    PROBLEMS: IntGaugeVec = "ciqadamq_problems" by "kind", "severity";
 }
 
 metrics! {

@@ -60,7 +60,9 @@ pub(crate) async fn show_ready(depot: &mut Depot) -> Answer {
     responses((status_code = 200, description = "metrics", content_type = "text/plain", body = String))
 )]
 pub(crate) async fn show_metrics(depot: &mut Depot) -> Answer {
-    let text = metrics::render(&Call::of(depot)?.app.deps.metrics)
+    let call = Call::of(depot)?;
+    super::problems::update_metric(call);
+    let text = metrics::render(&call.app.deps.metrics)
         .map_err(|_| ApiError::internal("the metrics could not be rendered"))?;
     Ok(Reply::bytes("text/plain; version=0.0.4; charset=utf-8", text))
 }

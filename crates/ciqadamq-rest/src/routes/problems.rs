@@ -6,9 +6,11 @@ use ciqadamq_peers::{HANDSHAKE_REFUSED, NAME_UNRESOLVED};
 use futures::future::join;
 use salvo::Depot;
 use salvo::oapi::endpoint;
+use tracing::debug;
 
 use super::cluster;
 use crate::app::Call;
+use crate::error::ApiError;
 use crate::reply::{Answer, Reply};
 
 /// Every node reports this condition for the same cause, which the store's own problem names.
@@ -40,7 +42,23 @@ const REFUSING: [&str; 8] = [
     responses((status_code = 200, description = "the problems", body = api::ProblemList))
 )]
 pub(crate) async fn list_problems(depot: &mut Depot) -> Answer {
-    let call = Call::of(depot)?;
+    Reply::json(&find(Call::of(depot)?).await?)
+}
+
+/// Updates the metric of the problems in the background. A scrape must not wait for a node that is down.
+pub(super) fn update_metric(call: &Call) {
+    if call.app.metrics.problems.begin_update() {
+        let call = call.clone();
+        tokio::spawn(async move {
+            match find(&call).await {
+                Ok(list) => call.app.metrics.problems.set(&list.problems),
+                Err(error) => debug!(?error, "the metric of the problems keeps its values"),
+            }
+        });
+    }
+}
+
+async fn find(call: &Call) -> Result<api::ProblemList, ApiError> {
     let (view, of_queues) = join(cluster::view(call), call.operations()?.problems()).await;
     let mut problems: Vec<_> = view.nodes.iter().filter_map(of_node).collect();
     let Problems { items, omitted, unreachable, notes, .. } = match of_queues {
@@ -51,7 +69,7 @@ pub(crate) async fn list_problems(depot: &mut Depot) -> Answer {
     };
     problems.extend(items.into_iter().map(api::Problem::from));
     problems.sort_by_key(|problem| problem.severity != ProblemSeverity::Critical.as_str());
-    Reply::json(&api::ProblemList { problems, omitted, unreachable_nodes: unreachable, notes })
+    Ok(api::ProblemList { problems, omitted, unreachable_nodes: unreachable, notes })
 }
 
 /// All that is wrong with a node is one problem, because one fault often breaks several of its conditions.

@@ -1,7 +1,9 @@
 //! `status` notices an app that publishes to a forbidden topic.
 
+use std::time::Duration;
+
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Outcome, Version};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Outcome, Version, eventually_within};
 
 use crate::process::reload::reload;
 use crate::storage::backup::run;
@@ -15,6 +17,12 @@ fn site() -> BrokerOptions {
 fn publish(node: &Broker, user: &Account, client_id: &str, topic: &str) {
     let (mut device, _) = node.connect_when_available(&user.connect(Version::V311, client_id));
     assert_eq!(device.publish(&Publish::new(topic, "text", 1)), Outcome::Acked(0));
+}
+
+fn wait_for_metric(node: &Broker, count: f64) {
+    eventually_within(Duration::from_secs(60), "the metric follows the problems", || {
+        (node.rest.metric("ciqadamq_problems", &["denied_publishes", "critical"]) == count).then_some(())
+    });
 }
 
 #[test]
@@ -34,6 +42,7 @@ fn two_denied_users_on_two_nodes_are_a_problem_until_the_acl_allows_their_topic(
         assert!(status.contains(r#"on the topic "chatsync". [critical]"#), "{status}");
         assert!(status.contains("acl.publish_topics") && !status.contains("bob"), "{status}");
     }
+    wait_for_metric(&cluster[1], 1.0);
 
     for node in cluster.nodes() {
         reload(node, &[("chatsync/{userid}", "chatsync")], "configuration reloaded");
@@ -41,6 +50,7 @@ fn two_denied_users_on_two_nodes_are_a_problem_until_the_acl_allows_their_topic(
     publish(&cluster[1], &ann, "phone", "chatsync");
     publish(&cluster[2], &bob, "tablet", "chatsync");
     assert_eq!(run(&cluster[1], "status", 0).trim(), "no problems");
+    wait_for_metric(&cluster[1], 0.0);
 }
 
 #[test]
