@@ -223,6 +223,9 @@ impl Start {
         broker.owners().check_all_owners().await;
         let (sessions, messages) = replica.read(|state| (state.session_count(), state.usage().messages));
         info!(sessions, messages, "sessions restored");
+        if replica.read(|state| state.last_id() > 0) {
+            env.recorder().presume_allowed_publishes(replica.log.now());
+        }
         restored.set(broker.clone());
         replica.log.enable_expiry();
         self.spawn_tasks(&broker);

@@ -76,6 +76,12 @@ impl Recorder {
         self.publishers.lock().note(subject, denied_topic, now);
     }
 
+    /// Call it when the node starts on a site that has run before. The node cannot know what the ACL allowed then, and
+    /// would take a few denials for the fault of a new app.
+    pub(crate) fn presume_allowed_publishes(&self, now: Millis) {
+        self.publishers.lock().presume_allowed(now);
+    }
+
     pub(crate) fn forget_denied_publishes(&self) {
         self.publishers.lock().forget_denials();
     }

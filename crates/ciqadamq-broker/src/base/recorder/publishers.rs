@@ -50,6 +50,10 @@ impl Publishers {
         }
     }
 
+    pub(super) fn presume_allowed(&mut self, now: Millis) {
+        self.allowed_at = Some(now);
+    }
+
     pub(super) fn forget_denials(&mut self) {
         self.by_hash.retain(|_, publisher| publisher.denial.is_none());
     }

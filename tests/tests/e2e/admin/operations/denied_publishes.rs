@@ -87,3 +87,20 @@ fn a_few_denied_users_of_many_are_a_problem_only_while_no_message_is_allowed() {
     publish(&broker, &users[3], "awake", "chatsync/u4");
     assert!(!broker.rest.get("/api/v1/problems").text().contains("denied_publishes"));
 }
+
+#[test]
+fn after_a_restart_of_a_quiet_site_two_denied_users_of_thirty_are_no_problem() {
+    let mut broker = Broker::start(site());
+    let users: Vec<_> = (0..30).map(|number| broker.user(&format!("u{number}"))).collect();
+    for user in &users {
+        let device = user.connect(Version::V5, &format!("asleep-{}", user.userid)).persistent(600);
+        broker.connect(&device).accepted().0.disconnect();
+    }
+    broker.sigterm();
+    broker.start_again();
+    users[..2].iter().for_each(|user| publish(&broker, user, &user.userid, "chatsync"));
+    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+
+    users[2..10].iter().for_each(|user| publish(&broker, user, &user.userid, "chatsync"));
+    assert!(run(&broker, "status", 1).contains("10 of the 10 userids"));
+}
