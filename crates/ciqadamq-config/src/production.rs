@@ -3,6 +3,7 @@
 //! `docs/reference/site.md` lists them. The values of the secrets are checked by the command, because that may need a vault.
 
 mod access;
+mod backend;
 mod machine;
 mod network;
 mod storage;
@@ -37,7 +38,8 @@ impl fmt::Display for Risk {
 
 /// The risks of the settings and the files that they name. Unlike [`machine_risks`], they hold on any machine.
 pub fn risks(config: &Config) -> Vec<Risk> {
-    [plain_ports(config), network::risks(config), access::risks(config), storage::risks(config)].concat()
+    let areas = [plain_ports, network::risks, access::risks, backend::risks, storage::risks];
+    areas.iter().flat_map(|risks| risks(config)).collect()
 }
 
 /// Takes rows of a condition, a key and a text, and keeps those whose condition holds.

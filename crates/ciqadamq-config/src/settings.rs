@@ -33,6 +33,7 @@ use rmqtt::codec::types::QoS;
 pub use auth_http::auth_http;
 pub(crate) use auth_http::auth_http_problem;
 pub use broker::broker;
+pub(crate) use broker::filter_of;
 pub use cluster::cluster;
 pub(crate) use http_groups::http_group_problems;
 pub use http_groups::{http_backends, webhook_headers};

@@ -45,7 +45,7 @@ pub fn broker(config: &Config) -> Settings {
 }
 
 /// The Topic Filter that matches an entry of `acl.publish_topics` for every user.
-fn filter_of(template: &str) -> String {
+pub(crate) fn filter_of(template: &str) -> String {
     let levels = template.split('/').map(|level| if level.starts_with('{') { "+" } else { level });
     levels.collect::<Vec<_>>().join("/")
 }

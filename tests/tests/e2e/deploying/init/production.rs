@@ -25,15 +25,23 @@ const CASES: &[(&str, &str)] = &[
     ("plugins.enable = ['rmqtt-http-api']", ""),
     ("plugins.enable = ['rmqtt-http-api']; plugins.dir = 'plugins'", "rmqtt-http-api"),
     (SERVICE, "auth_http.user_path auth_http.http_method"),
-    ("http_groups.a = { url = 'http://a/', filters = ['a'] }", "http_groups.a.url webhook-secret-a"),
+    ("http_groups.a = { url = 'http://a/', filters = ['chatsync'] }", "http_groups.a.url webhook-secret-a"),
+    (
+        "http_groups.a = { url = 'https://a/', filters = ['$events/offline/+', 'chatsync/+'] }",
+        "http_groups.a.filters webhook-secret-a",
+    ),
+    (
+        "http_groups.a = { url = 'https://a/', filters = ['chatsync/+'] }; acl.publish_topics = ['chatsync/{userid}']",
+        "webhook-secret-a",
+    ),
     ("production.tls_at_proxy = true; mqtt.tcp_addr = '[::]:1883'; api.addr = '0.0.0.0:8090'", ""),
     ("production.tls_at_proxy = true; plugins.enable = ['rmqtt-http-api']; plugins.dir = 'plugins'", "rmqtt-http-api"),
     (
-        "production.tls_at_proxy = true; http_groups.a = { url = 'http://a.b.svc/', filters = ['a'] }",
+        "production.tls_at_proxy = true; http_groups.a = { url = 'http://a.b.svc/', filters = ['chatsync'] }",
         "webhook-secret-a",
     ),
     (
-        "production.tls_at_proxy = true; http_groups.a = { url = 'http://192.0.2.1/', filters = ['a'] }",
+        "production.tls_at_proxy = true; http_groups.a = { url = 'http://192.0.2.1/', filters = ['chatsync'] }",
         "http_groups.a.url webhook-secret-a",
     ),
     ("production.accept = ['api.addr']; api.addr = '0.0.0.0:8090'; auth.pepper = ''", "auth.pepper"),
