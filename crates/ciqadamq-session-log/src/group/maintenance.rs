@@ -18,6 +18,8 @@ use crate::store::{Allocation, Cause, Store};
 
 /// The period of the free-space check and of attempts to recover from a fault.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// A node that crashes can recognise the loss of the changes that it had committed this long before.
+const RECORD_COMMIT_EVERY: Duration = Duration::from_secs(5);
 /// A log that grows by less than this in `idle_after` is idle, and less garbage is not worth a checkpoint.
 const IDLE_BYTES: u64 = 128 << 10;
 /// The size at which the log is purged in memory mode. It can be small, because that mode writes no checkpoint.
@@ -29,14 +31,15 @@ const REPAIR_RETRY: Duration = Duration::from_secs(10);
 
 impl Group {
     pub(super) async fn maintain_log(self: Arc<Self>) {
-        let (mut flushed, mut checked) = (Instant::now(), Instant::now());
+        let [mut flushed, mut checked, mut recorded] = [Instant::now(); 3];
         loop {
             sleep_to_tick(TICK.min(self.config.flush_every)).await;
             let (group, store) = (self.clone(), self.store());
             let check = is_due(&mut checked, CHECK_EVERY);
             let flush = is_due(&mut flushed, self.config.flush_every) || (check && store.faults.has(Cause::Write));
             let rotate = if store.faults.has(Cause::Rotation) { check } else { store.needs_rotation() };
-            let record = store.should_record_commit(self.history_known_at());
+            let needed = if is_due(&mut recorded, RECORD_COMMIT_EVERY) { Some(u64::MAX) } else { self.history_known_at() };
+            let record = store.should_record_commit(needed);
             if !(check || flush || rotate || record) {
                 continue;
             }

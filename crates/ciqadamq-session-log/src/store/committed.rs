@@ -1,7 +1,8 @@
 //! Remembers roughly how far a cluster node's log is committed, so that a start can apply it before a leader responds.
 //!
-//! Any earlier entry is a safe answer too, so the file may be outdated, damaged or missing. An entry of the latest term
-//! also lets a restarted node recognise a history that contradicts its own.
+//! Any earlier entry is a safe answer too, so the file may be outdated, damaged or missing. A recent entry also
+//! lets a restarted node recognise a history that contradicts its own. It would take later entries for uncommitted ones,
+//! and drop them without a report.
 
 use std::io;
 use std::sync::Arc;

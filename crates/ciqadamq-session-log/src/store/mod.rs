@@ -380,6 +380,12 @@ impl Store {
     /// Syncs the log and unlocks the directory.
     pub(crate) fn close(&self) -> io::Result<()> {
         let flushed = self.flush();
+        if flushed.is_ok()
+            && self.should_record_commit(Some(u64::MAX))
+            && let Err(error) = self.record_commit()
+        {
+            tracing::debug!(%error, "the session log keeps the earlier record of its commit");
+        }
         self.faults.is_closed.store(true, Ordering::Release);
         if let Some(disk) = &self.disk {
             disk.close();

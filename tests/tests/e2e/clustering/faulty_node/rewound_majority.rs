@@ -18,6 +18,32 @@ fn paused_leader_of_a_forgotten_term_takes_the_majoritys_data() {
     majority_keeps_its_data(|cluster, node| cluster.stop(node), |cluster, node| cluster.resume(node));
 }
 
+/// The copies and the lost messages are of one term, so only the record of its commit shows the third node the loss.
+#[test]
+fn a_node_that_was_stopped_in_order_reports_the_messages_that_a_rewound_majority_has_lost() {
+    let (mut site, [leader, follower, intact]) = Site::start(options());
+    let queue = Queue::create(&site.cluster[leader]);
+    let epoch = queue.watch_epoch(&site.cluster[leader]);
+    site.assert_one_state();
+    [leader, follower].into_iter().for_each(|node| store::back_up(&site.cluster, node));
+    Queue::publish(&mut queue.backend(&site.cluster[leader]), 0..20);
+    site.assert_one_state();
+
+    site.cluster[intact].sigterm();
+    [leader, follower].into_iter().for_each(|node| site.cluster.kill(node));
+    for node in [leader, follower] {
+        store::rewind(&site.cluster[node]);
+        site.cluster[node].spawn();
+    }
+    [leader, follower].into_iter().for_each(|node| site.cluster[node].wait_ready().unwrap());
+    site.cluster[intact].spawn();
+    eventually_within(PATIENCE, "the intact node reports the loss", || {
+        has_line(&site.cluster[intact].log(), "ERROR", "at least 20").then_some(())
+    });
+    site.cluster.wait_ready();
+    queue.expect_new_epoch(&site.cluster[leader], &epoch);
+}
+
 /// Both histories have a term with the same number, leader and start, so the third node's log seems to continue the others'.
 #[test]
 fn a_majority_that_has_repeated_a_term_keeps_its_data_across_a_restart() {
