@@ -74,8 +74,8 @@ impl Kind for Bool {
         match input {
             Input::Toml(Value::Boolean(b)) => Ok(*b.value()),
             Input::Toml(other) => Err(wrong_type("true or false", other)),
-            Input::Text("true" | "1") => Ok(true),
-            Input::Text("false" | "0") => Ok(false),
+            Input::Text(text) if text == "1" || text.eq_ignore_ascii_case("true") => Ok(true),
+            Input::Text(text) if text == "0" || text.eq_ignore_ascii_case("false") => Ok(false),
             Input::Text(other) => Err(invalid("`true`, `1`, `false` or `0`", other)),
         }
     }

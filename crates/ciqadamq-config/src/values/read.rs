@@ -90,7 +90,10 @@ impl Reading {
             Ok(document) => self.table(place_of, document.as_table(), ""),
             Err(error) => {
                 let at = error.span().map_or(0, |span| span.start);
-                let text = format!("is not valid TOML: {}", error.message().replace('\n', "; "));
+                let mut text = format!("is not valid TOML: {}", error.message().replace('\n', "; "));
+                if error.message().starts_with("duplicate key") {
+                    text += "; an earlier line has this key or section already, so make your change there";
+                }
                 self.problems.push(Problem { place: place_of(at), key: String::new(), text });
             }
         }

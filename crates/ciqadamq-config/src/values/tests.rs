@@ -407,6 +407,27 @@ fn sections_and_values_are_not_mixed_up() {
 }
 
 #[test]
+fn a_repeated_section_gets_a_remedy() {
+    let found = problem("[mqtt]\nmax_inflight = 5\n[mqtt]\nmax_mqueue_len = 5\n");
+    assert!(found.starts_with("c.toml:3:") && found.contains("an earlier line has this key or section"), "{found}");
+}
+
+#[test]
+fn a_variable_may_say_true_and_false_in_capitals() {
+    let awaits_restore = |text| good("", &[("AWAIT_RESTORE", text)]).await_restore;
+    assert_eq!(["TRUE", "True", "FALSE"].map(awaits_restore), [true, true, false]);
+}
+
+#[test]
+fn a_backend_has_one_url_on_one_line() {
+    let group = |url: &str| format!("http_groups.a = {{ url = {url:?}, filters = ['a'] }}");
+    for url in ["https://a/x,https://b/x", "https://a/x, http://b/x", "https://a/x https://b/x", "https://a/\nx"] {
+        assert!(problems(&group(url), &[]).iter().any(|problem| problem.contains("one URL on one line")), "{url}");
+    }
+    good(&group("https://a/x,y?next=1,https://b"), &[]);
+}
+
+#[test]
 fn broken_toml_is_reported_with_its_line_and_the_environment_is_still_checked() {
     let found = problems("[mqtt]\ntcp_addr = \n", &[("NODE_ID", "-1")]);
     assert!(found.iter().any(|p| p.starts_with("c.toml:2:") && p.contains("is not valid TOML")), "{found:#?}");

@@ -38,7 +38,8 @@ impl Group {
             let check = is_due(&mut checked, CHECK_EVERY);
             let flush = is_due(&mut flushed, self.config.flush_every) || (check && store.faults.has(Cause::Write));
             let rotate = if store.faults.has(Cause::Rotation) { check } else { store.needs_rotation() };
-            let needed = if is_due(&mut recorded, RECORD_COMMIT_EVERY) { Some(u64::MAX) } else { self.history_known_at() };
+            let needed =
+                if is_due(&mut recorded, RECORD_COMMIT_EVERY) { Some(u64::MAX) } else { self.history_known_at() };
             let record = store.should_record_commit(needed);
             if !(check || flush || rotate || record) {
                 continue;

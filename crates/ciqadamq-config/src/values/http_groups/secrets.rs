@@ -44,6 +44,11 @@ impl Kind for TargetUrl {
     fn read(&self, input: Input<'_>) -> Result<Target, ValueError> {
         let url = input.text("a string")?.trim();
         let (address, query) = url.split_once('?').map_or((url, None), |(address, query)| (address, Some(query)));
+        // The parser of URLs would drop a line break, and take a second URL for a part of the path.
+        let starts_url = |part: &str| ["http://", "https://"].iter().any(|scheme| part.trim().starts_with(scheme));
+        if url.contains(['\n', '\r']) || address.split([',', ' ']).skip(1).any(starts_url) {
+            return Err(ValueError::Malformed { expected: "one URL on one line".into() });
+        }
         parse_address(address)?;
         if query == Some(REDACTED) {
             return Err(ValueError::Malformed { expected: format!("the real query in place of {REDACTED}") });
