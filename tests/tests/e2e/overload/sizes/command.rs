@@ -1,8 +1,10 @@
 //! Runs the command line, and measures its memory.
 
 use std::fs::{self, File};
+use std::io::Read;
 use std::path::Path;
-use std::thread::sleep;
+use std::process::{ChildStdout, Stdio};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::{Cgroup, command};
@@ -10,6 +12,7 @@ use ciqadamq_tests::{Cgroup, command};
 use super::{MB, Node};
 
 const SAMPLE_PERIOD: Duration = Duration::from_millis(2);
+const READ_BYTES: u64 = 16 << 10;
 
 /// A command that has ended.
 pub(super) struct Run {
@@ -32,22 +35,35 @@ impl Node {
 }
 
 pub(super) fn run(dir: &Path, args: &[&str], cgroup: Option<&Cgroup>) -> Run {
-    let [stdout, stderr] = ["stdout", "stderr"].map(|name| dir.join(name));
+    let stderr_file = dir.join("stderr");
     let started = Instant::now();
     let mut command = command(dir);
-    command.args(args).stdout(File::create(&stdout).unwrap()).stderr(File::create(&stderr).unwrap());
+    command.args(args).stdout(Stdio::piped()).stderr(File::create(&stderr_file).unwrap());
     let mut child = command.spawn().unwrap();
+    let pid = child.id();
     if let Some(cgroup) = cgroup {
-        fs::write(cgroup.members_file(), child.id().to_string()).unwrap();
+        fs::write(cgroup.members_file(), pid.to_string()).unwrap();
     }
+    let pipe = child.stdout.take().unwrap();
+    let reader = thread::spawn(move || read_and_sample(pipe, pid));
     let mut peak_bytes = 0;
     while child.try_wait().unwrap().is_none() {
-        peak_bytes = peak_of(child.id()).unwrap_or(peak_bytes);
-        sleep(SAMPLE_PERIOD);
+        peak_bytes = peak_of(pid).unwrap_or(peak_bytes);
+        thread::sleep(SAMPLE_PERIOD);
     }
+    let (stdout, peak_while_printing) = reader.join().unwrap();
+    let peak_bytes = peak_bytes.max(peak_while_printing);
     println!("{args:?}: the command took {} MB, for {:.1?}", peak_bytes / MB, started.elapsed());
-    let [stdout, stderr] = [stdout, stderr].map(|path| fs::read_to_string(path).unwrap());
-    Run { code: child.wait().unwrap().code(), stdout, stderr, peak_bytes }
+    Run { code: child.wait().unwrap().code(), stdout, stderr: fs::read_to_string(stderr_file).unwrap(), peak_bytes }
+}
+
+/// A quick command can end between two samples. If it prints more than the pipe holds, it must wait for these.
+fn read_and_sample(mut pipe: ChildStdout, pid: u32) -> (String, u64) {
+    let (mut output, mut peak_bytes) = (Vec::new(), 0);
+    while pipe.by_ref().take(READ_BYTES).read_to_end(&mut output).unwrap() > 0 {
+        peak_bytes = peak_of(pid).unwrap_or(peak_bytes);
+    }
+    (String::from_utf8(output).unwrap(), peak_bytes)
 }
 
 /// `None` once the process has ended.
