@@ -32,11 +32,28 @@ pub struct BodyReader {
     log: LogBudget,
 }
 
-/// The right to publish the messages of a request, until this is dropped.
+/// The memory of a parsed request, until this is dropped.
 #[must_use]
+#[derive(Default)]
 pub struct Recounted {
     _permit: Option<Permit>,
-    _turn: Option<OwnedMutexGuard<()>>,
+    turn: Option<OwnedMutexGuard<()>>,
+    /// Set while the request exceeds the pool, and another such request has the turn.
+    awaited: Option<Arc<Mutex<()>>>,
+}
+
+impl Recounted {
+    /// Whether the request needs [`Self::await_turn`] before its messages are routed.
+    pub fn must_wait(&self) -> bool {
+        self.awaited.is_some()
+    }
+
+    /// Waits until the earlier requests that exceed the pool have ended.
+    pub async fn await_turn(&mut self) {
+        if let Some(turns) = self.awaited.take() {
+            self.turn = Some(turns.lock_owned().await);
+        }
+    }
 }
 
 /// The limits of one body.
@@ -123,16 +140,16 @@ impl BodyReader {
     /// Corrects a request's permit once its body of `body_bytes` is parsed. `bytes` is the size that its messages count as.
     ///
     /// A thousand short messages, or lists of short userids, take many times their size once they are routed. Several
-    /// requests may find that out together. Those that then exceed the pool go on one at a time, so this call can wait.
-    pub async fn recount(&self, permit: Option<Permit>, body_bytes: usize, bytes: usize, messages: usize) -> Recounted {
+    /// requests may find that out together. Those that then exceed the pool go on one at a time.
+    pub fn recount(&self, permit: Option<Permit>, body_bytes: usize, bytes: usize, messages: usize) -> Recounted {
         if permit.is_none() && messages <= 1 && bytes <= FREE_BYTES_MAX {
-            return Recounted { _permit: None, _turn: None };
+            return Recounted::default();
         }
         let mut permit = permit.unwrap_or_else(|| self.pool.overdraw(Claim::complete(body_bytes)));
         permit.resize(bytes, messages);
-        let turns = &self.overdrafts[usize::from(body_bytes > SMALL_BYTES_MAX)];
-        let turn = if permit.is_overdrawn() { Some(turns.clone().lock_owned().await) } else { None };
-        Recounted { _permit: Some(permit), _turn: turn }
+        let turns = permit.is_overdrawn().then(|| self.overdrafts[usize::from(body_bytes > SMALL_BYTES_MAX)].clone());
+        let turn = turns.clone().and_then(|turns| turns.try_lock_owned().ok());
+        Recounted { _permit: Some(permit), awaited: turns.filter(|_| turn.is_none()), turn }
     }
 
     /// Reads a body. Keep the permit for as long as the request's data is in memory. A short body needs none.

@@ -44,10 +44,16 @@ pub(crate) async fn publish_messages(req: &mut Request, depot: &mut Depot) -> An
     let (body, memory) = read_large_object(req, &call.app, BODY_BYTES_MAX).await?;
     let (mut messages, is_batch) = read_body(body.object()?)?;
     let body_bytes = body.0.len();
+    let bytes = body_bytes + messages.iter().map(item_bytes).sum::<usize>();
+    let mut memory = call.app.bodies.recount(memory, body_bytes, bytes, messages.len());
+    if memory.must_wait() {
+        // The parsed messages can take ten times the size of the body, so only the body waits.
+        drop(messages);
+        memory.await_turn().await;
+        messages = read_body(body.object()?)?.0;
+    }
     // The messages have their own copies, and may wait long for their commit.
     body.discard();
-    let bytes = body_bytes + messages.iter().map(item_bytes).sum::<usize>();
-    let memory = call.app.bodies.recount(memory, body_bytes, bytes, messages.len()).await;
     let has_list = messages.iter().any(has_list);
     for message in &mut messages {
         message.excludes_reserved_topics = !call.bearer.has(ApiScope::Admin);
