@@ -1,8 +1,8 @@
 //! Holds a connection's permits of the memory pool, and its message while that waits for one.
 //!
 //! A large body takes its permit before it is read, so thirty backends cannot bring 15 MB each at once. A body that then
-//! arrives too slowly loses its permit to those who wait. Its connection stays open, because a slow link is no fault. Like
-//! an MQTT packet, it falls under the shedding, and takes a new permit when it is complete.
+//! arrives too slowly loses that permit to those who wait. Its connection stays open, because a slow link is no fault. Like
+//! an MQTT packet, it falls under the shedding. Every body takes the permit of a complete message when it has arrived.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -39,6 +39,8 @@ struct Waiting {
     /// `None` stands for a body that has not been read.
     message: Option<Box<Published>>,
     bytes: usize,
+    /// The permit under which the message has arrived.
+    upload_permit: Option<Permit>,
     stage: Stage,
 }
 
@@ -64,14 +66,12 @@ impl Intake {
     /// Makes a body of this size wait for its permit.
     pub(crate) fn begin_upload(&mut self, bytes: usize) {
         self.upload = None;
-        self.waiting = Some(Box::new(Waiting { message: None, bytes, stage: Stage::Alarm }));
+        self.waiting = Some(Box::new(Waiting { message: None, bytes, upload_permit: None, stage: Stage::Alarm }));
     }
 
     /// Returns a complete message with its permit, or makes it wait. `is_blocked` says that the alarm pauses all messages.
     pub(crate) fn admit(&mut self, message: Box<Published>, is_blocked: bool) -> Option<Admitted> {
-        if let Some(upload) = self.upload.take_if(|_| message.is_upload) {
-            return Some(Admitted::Message(message, Some(upload.permit)));
-        }
+        let upload_permit = self.upload.take_if(|_| message.is_upload).map(|upload| upload.permit);
         let bytes = message.body.len() + message.encoded_properties.len();
         if !is_blocked {
             if self.is_free(Claim::complete(bytes)) {
@@ -81,9 +81,9 @@ impl Intake {
                 return Some(Admitted::Message(message, Some(permit)));
             }
         }
-        // The wait also stops the upload of another channel, whose permit may be the one that this message needs.
+        // The wait also stops the upload of another channel, which must not hold its permit without progress.
         self.upload = None;
-        self.waiting = Some(Box::new(Waiting { message: Some(message), bytes, stage: Stage::Alarm }));
+        self.waiting = Some(Box::new(Waiting { message: Some(message), bytes, upload_permit, stage: Stage::Alarm }));
         None
     }
 
@@ -120,7 +120,7 @@ impl Intake {
 
     pub(crate) fn take_admitted(&mut self) -> Option<Admitted> {
         let waiting = self.waiting.take_if(|waiting| matches!(waiting.stage, Stage::Done(_)))?;
-        let Waiting { message, bytes, stage: Stage::Done(permit) } = *waiting else { return None };
+        let Waiting { message, bytes, stage: Stage::Done(permit), .. } = *waiting else { return None };
         if let Some(message) = message {
             return Some(Admitted::Message(message, permit));
         }
@@ -141,9 +141,11 @@ impl Intake {
         self.upload.is_some()
     }
 
-    /// The size of the complete message that waits.
+    /// The size of the complete message that waits, for the shedding. One with a permit counts only while the alarm stops it.
     pub(crate) fn waiting_bytes(&self) -> usize {
-        self.waiting.as_ref().filter(|waiting| waiting.message.is_some()).map_or(0, |waiting| waiting.bytes)
+        let counts =
+            |waiting: &&Waiting| waiting.message.is_some() && (waiting.upload_permit.is_none() || self.is_blocked());
+        self.waiting.as_deref().filter(counts).map_or(0, |waiting| waiting.bytes)
     }
 
     /// Keeps a message's permit until its outcome.

@@ -2,7 +2,7 @@
 //!
 //! A body with a Content-Length takes its permit before it is read. One without a length takes it in two steps: first as
 //! a small request, and as the largest one if it outgrows that. Many HTTP clients send every body in chunks, so their batches
-//! of texts must not wait behind large requests either.
+//! of texts must not wait behind large requests either. Once a body has arrived, it waits for the permit of a complete message.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -15,12 +15,14 @@ use ciqadamq_memory_pool::{Claim, FREE_BYTES_MAX, MemoryPool, Pace, Permit, SMAL
 use hyper::body::{Body, Bytes};
 use thiserror::Error;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
 
-/// A body that has outgrown its first step keeps that permit while it waits for the second. Such bodies may hold about a
-/// third of the room for small requests, which is one for each this many bytes of it.
-const BYTES_PER_OUTGROWN: usize = 6 * SMALL_BYTES_MAX;
+/// A body that has outgrown its first step keeps that permit while it waits for the second. Such bodies may hold three
+/// quarters of the room for small uploads, which is one for each this many bytes of it.
+const BYTES_PER_OUTGROWN: usize = SMALL_BYTES_MAX / 3 * 4;
+/// A request that needed no permit for its body waits for no other, unless its messages count as more than this.
+const FREE_PARSED_BYTES_MAX: usize = 64 << 10;
 
 /// Reads the bodies of one API.
 pub struct BodyReader {
@@ -61,7 +63,7 @@ impl Recounted {
 pub struct BodyLimits {
     /// Its largest size.
     pub bytes_max: usize,
-    /// The longest wait for the pool.
+    /// The longest wait for the pool before it is read, and again afterwards.
     pub wait_max: Duration,
     /// The time in which it must arrive, apart from that wait.
     pub timeout: Duration,
@@ -145,9 +147,11 @@ impl BodyReader {
         if permit.is_none() && messages <= 1 && bytes <= FREE_BYTES_MAX {
             return Recounted::default();
         }
+        let may_wait = permit.is_some() || bytes > FREE_PARSED_BYTES_MAX;
         let mut permit = permit.unwrap_or_else(|| self.pool.overdraw(Claim::complete(body_bytes)));
         permit.resize(bytes, messages);
-        let turns = permit.is_overdrawn().then(|| self.overdrafts[usize::from(body_bytes > SMALL_BYTES_MAX)].clone());
+        let turns = (may_wait && permit.is_overdrawn())
+            .then(|| self.overdrafts[usize::from(body_bytes > SMALL_BYTES_MAX)].clone());
         let turn = turns.clone().and_then(|turns| turns.try_lock_owned().ok());
         Recounted { _permit: Some(permit), awaited: turns.filter(|_| turn.is_none()), turn }
     }
@@ -190,11 +194,17 @@ impl BodyReader {
             }
             bytes.extend_from_slice(&data);
         }
-        let mut permit = reading.permit.map(|(permit, _)| permit);
-        if let Some(permit) = permit.as_mut().filter(|_| reading.declared_bytes.is_none()) {
-            permit.resize(bytes.len(), 1);
+        let Some(_upload) = reading.permit else { return Ok((bytes, None)) };
+        let permit = self.acquire(Claim::complete(bytes.len()), limits.wait_max).await?;
+        Ok((bytes, Some(permit)))
+    }
+
+    async fn acquire(&self, claim: Claim, wait_max: Duration) -> Result<Permit, BodyError> {
+        match self.pool.reserve(claim) {
+            Ok(permit) => Ok(permit),
+            Err(_) if !self.pool.admits(claim) => Err(BodyError::ShortOfMemory),
+            Err(reservation) => timeout(wait_max, reservation).await.map_err(|_| BodyError::Busy),
         }
-        Ok((bytes, permit))
     }
 
     /// Replaces the body's permit with one for `bytes`. Its pace is that at which `paced_bytes` arrive in time.
@@ -208,15 +218,13 @@ impl BodyReader {
         let claim = Claim::upload(bytes);
         let permit = match self.pool.try_reserve(claim) {
             Some(permit) => permit,
-            None if !self.pool.admits(claim) => return Err(BodyError::ShortOfMemory),
             None => {
                 let _place = reading.permit.is_some().then(|| self.count_outgrown()).transpose()?;
                 let began = Instant::now();
-                let wait_left = limits.wait_max.saturating_sub(reading.waited);
-                let permit = timeout_at(began + wait_left, self.pool.acquire(claim)).await;
+                let permit = self.acquire(claim, limits.wait_max.saturating_sub(reading.waited)).await?;
                 reading.waited += began.elapsed();
                 reading.deadline += began.elapsed();
-                permit.map_err(|_| BodyError::Busy)?
+                permit
             }
         };
         reading.permit = Some((permit, Pace::new(paced_bytes, limits.pace, Instant::now().into_std())));
@@ -226,7 +234,7 @@ impl BodyReader {
     fn count_outgrown(&self) -> Result<Outgrown<'_>, BodyError> {
         let before = self.outgrown.fetch_add(1, Ordering::Relaxed);
         let place = Outgrown(&self.outgrown);
-        if before > self.pool.small_capacity() / BYTES_PER_OUTGROWN { Err(BodyError::Busy) } else { Ok(place) }
+        if before >= self.pool.small_upload_capacity() / BYTES_PER_OUTGROWN { Err(BodyError::Busy) } else { Ok(place) }
     }
 }
 

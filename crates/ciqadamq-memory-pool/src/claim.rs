@@ -25,7 +25,7 @@ impl Claim {
         Self { bytes, is_upload: false }
     }
 
-    /// A body that is read only once it has its permit.
+    /// A body that is read only once it has its permit. When it has arrived, it needs the permit of a complete message.
     pub fn upload(bytes: usize) -> Self {
         Self { bytes, is_upload: true }
     }
@@ -40,6 +40,10 @@ impl Claim {
     }
 
     pub(crate) fn cost(self) -> usize {
+        if self.is_upload { self.bytes } else { self.cost_when_complete() }
+    }
+
+    pub(crate) fn cost_when_complete(self) -> usize {
         cost_of(self.bytes, 1)
     }
 }

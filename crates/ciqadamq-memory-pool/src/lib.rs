@@ -5,6 +5,9 @@
 //! AMQP, the HTTP APIs and the bridges. The permit ends when the message is committed, refused or handed to its
 //! receivers.
 //!
+//! A backend's large body has two permits in turn: one as an upload while it arrives, and then one as a complete message.
+//! It keeps the first until it has the second, so the bodies that wait for the disk are limited too.
+//!
 //! Two rules for the callers keep the pool free of deadlocks:
 //!
 //! - A permit never waits for a receiver. A worker that publishes before it acknowledges therefore makes progress.

@@ -13,10 +13,10 @@ use parking_lot::{Mutex, MutexGuard};
 use prometheus::Registry;
 
 use crate::claim::{Claim, cost_of};
-use crate::ledger::{Ledger, Place, Restriction, Share, Size};
+use crate::ledger::{Ledger, Part, Place, Restriction, Share};
 use crate::metrics::{self, Metrics};
 
-/// The memory for a node's messages on their way in: an eighth of its limit.
+/// The memory for a node's messages on their way in.
 pub struct MemoryPool {
     ledger: Mutex<Ledger<Waker>>,
     metrics: Metrics,
@@ -60,8 +60,9 @@ impl MemoryPool {
         if has_changed {
             ledger.wakers().for_each(Waker::wake_by_ref);
         }
-        self.grant(&mut ledger, Size::Small);
-        self.grant(&mut ledger, Size::Large);
+        for part in Part::ALL {
+            self.grant(&mut ledger, part);
+        }
     }
 
     /// Returns a permit, unless the claim would have to wait for it.
@@ -107,14 +108,14 @@ impl MemoryPool {
         self.ledger.lock().used_bytes()
     }
 
-    /// The part of the pool that is for small messages and requests.
-    pub fn small_capacity(&self) -> usize {
-        self.ledger.lock().capacity(Size::Small)
+    /// The part of the pool that is for the uploads of small requests.
+    pub fn small_upload_capacity(&self) -> usize {
+        self.ledger.lock().capacity(Part::SmallUploads)
     }
 
     pub(crate) fn capacity(&self) -> usize {
         let ledger = self.ledger.lock();
-        ledger.capacity(Size::Small) + ledger.capacity(Size::Large)
+        Part::ALL.into_iter().map(|part| ledger.capacity(part)).sum()
     }
 
     pub(crate) fn waiting(&self) -> usize {
@@ -125,7 +126,7 @@ impl MemoryPool {
     fn enqueue(self: &Arc<Self>, claim: Claim) -> Reservation {
         let mut ledger = self.ledger.lock();
         let place = ledger.enqueue(claim, Waker::noop().clone(), Instant::now());
-        self.grant(&mut ledger, Share::of(claim).size);
+        self.grant(&mut ledger, Share::of(claim).part);
         Reservation { pool: self.clone(), claim, place: Some(place) }
     }
 
@@ -133,15 +134,15 @@ impl MemoryPool {
     fn release(&self, share: Share) {
         let mut ledger = self.ledger.lock();
         ledger.release(share);
-        if ledger.has_waiters(share.size) {
-            self.grant(&mut ledger, share.size);
+        if ledger.has_waiters(share.part) {
+            self.grant(&mut ledger, share.part);
         }
     }
 
     #[cold]
-    fn grant(&self, ledger: &mut MutexGuard<'_, Ledger<Waker>>, size: Size) {
+    fn grant(&self, ledger: &mut MutexGuard<'_, Ledger<Waker>>, part: Part) {
         let now = Instant::now();
-        while let Some(grant) = ledger.next_grant(size, now) {
+        while let Some(grant) = ledger.next_grant(part, now) {
             self.metrics.count_wait(grant.waited);
             grant.waker.wake();
         }
@@ -149,7 +150,7 @@ impl MemoryPool {
 }
 
 impl Permit {
-    /// Corrects the cost, once the size of a request and the number of its messages are known. It never waits.
+    /// Corrects the cost of a complete request, once the number of its messages is known. It never waits.
     pub fn resize(&mut self, bytes: usize, messages: usize) {
         let resized = Share { cost: cost_of(bytes, messages.max(1)), ..self.share };
         self.pool.ledger.lock().take(resized);
@@ -158,12 +159,12 @@ impl Permit {
 
     /// Whether the permits of its part of the pool exceed that part, as they can after [`Self::resize`].
     pub fn is_overdrawn(&self) -> bool {
-        self.pool.ledger.lock().is_overdrawn(self.share.size)
+        self.pool.ledger.lock().is_overdrawn(self.share.part)
     }
 
     /// Whether other claims wait for the memory of this one.
     pub fn is_contended(&self) -> bool {
-        self.pool.ledger.lock().has_waiters(self.share.size)
+        self.pool.ledger.lock().has_waiters(self.share.part)
     }
 }
 
@@ -187,7 +188,7 @@ impl Future for Reservation {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Permit> {
         let share = Share::of(self.claim);
         let Some(place) = self.place else { return Poll::Pending };
-        if let Some(waker) = self.pool.ledger.lock().waker_mut(share.size, place) {
+        if let Some(waker) = self.pool.ledger.lock().waker_mut(share.part, place) {
             waker.clone_from(cx.waker());
             return Poll::Pending;
         }
@@ -201,10 +202,10 @@ impl Drop for Reservation {
         let Some(place) = self.place else { return };
         let share = Share::of(self.claim);
         let mut ledger = self.pool.ledger.lock();
-        match ledger.withdraw(share.size, place, Instant::now()) {
+        match ledger.withdraw(share.part, place, Instant::now()) {
             Some(waited) => self.pool.metrics.count_wait(waited),
             None => ledger.release(share),
         }
-        self.pool.grant(&mut ledger, share.size);
+        self.pool.grant(&mut ledger, share.part);
     }
 }

@@ -72,9 +72,9 @@ impl Handler for Pipeline {
         match self.admit(req, found, peer).await {
             Ok(call) => {
                 depot.inject(call);
-                // The wait for the memory pool, the body and the response each have `request_timeout`.
+                // The two waits for the memory pool, the body and the response each have `request_timeout`.
                 let is_from_client = found.is_some_and(|(route, _)| route.guard != Guard::Replication);
-                let steps = if is_from_client && BodyReader::may_wait(req.body()) { 3 } else { 2 };
+                let steps = if is_from_client && BodyReader::may_wait(req.body()) { 4 } else { 2 };
                 let patience = self.app.config.request_timeout.saturating_mul(steps);
                 if tokio::time::timeout(patience, ctrl.call_next(req, depot, res)).await.is_err() {
                     let error = "the request timed out; a requested change may still be applied";

@@ -4,20 +4,31 @@ use super::*;
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
-/// The small lane has 8 MiB, and the large one 24 MiB.
+/// The large messages have 16 MiB, and the large uploads 24 MiB.
 const MEMORY_BYTES: u64 = 256 << 20;
 
 fn grants(ledger: &mut Ledger<&'static str>) -> Vec<&'static str> {
-    std::iter::from_fn(|| ledger.next_grant(Size::Large, Instant::now())).map(|grant| grant.waker).collect()
+    let next = || Part::ALL.into_iter().find_map(|part| ledger.next_grant(part, Instant::now()));
+    std::iter::from_fn(next).map(|grant| grant.waker).collect()
 }
 
 #[test]
 fn a_batch_of_texts_does_not_wait_for_large_requests() {
     let mut ledger = Ledger::new(MEMORY_BYTES);
     let admitted = (0..128).filter(|_| ledger.try_take(Claim::upload(4 * MIB))).count();
-    assert_eq!(admitted, 3);
+    assert_eq!(admitted, 6);
     ledger.enqueue(Claim::upload(4 * MIB), "bulk", Instant::now());
     assert!(ledger.try_take(Claim::upload(100 * KIB)));
+}
+
+#[test]
+fn a_complete_message_does_not_wait_for_uploads() {
+    let mut ledger = Ledger::new(MEMORY_BYTES);
+    for bytes in [100 * KIB, MIB] {
+        while ledger.try_take(Claim::upload(bytes)) {}
+        ledger.enqueue(Claim::upload(bytes), "distant", Instant::now());
+        assert!(ledger.try_take(Claim::complete(bytes)));
+    }
 }
 
 #[test]
@@ -25,7 +36,7 @@ fn a_message_that_is_larger_than_the_pool_passes_alone_and_is_not_starved() {
     let mut ledger = Ledger::new(MEMORY_BYTES);
     let picture = Claim::complete(MIB);
     assert!(ledger.try_take(picture));
-    ledger.enqueue(Claim::upload(100 * MIB), "huge", Instant::now());
+    ledger.enqueue(Claim::complete(100 * MIB), "huge", Instant::now());
     // There is always a picture on its way, so the lane never empties by itself.
     let passed = (0..1000).take_while(|_| {
         assert!(!ledger.try_take(picture), "a new claim must take its turn");
@@ -36,13 +47,13 @@ fn a_message_that_is_larger_than_the_pool_passes_alone_and_is_not_starved() {
     });
     assert!((100..=200).contains(&passed.count()));
     assert_eq!(grants(&mut ledger), ["huge"]);
-    assert_eq!(ledger.used_bytes(), Claim::upload(100 * MIB).cost());
+    assert_eq!(ledger.used_bytes(), Claim::complete(100 * MIB).cost());
 }
 
 #[test]
 fn a_picture_passes_the_waiting_requests_of_a_bulk_job() {
     let mut ledger = Ledger::new(MEMORY_BYTES);
-    let bulk = Claim::upload(4 * MIB);
+    let bulk = Claim::complete(4 * MIB);
     while ledger.try_take(bulk) {}
     for _ in 0..128 {
         ledger.enqueue(bulk, "bulk", Instant::now());
@@ -72,8 +83,9 @@ fn during_the_alarm_complete_messages_drain_one_at_a_time_past_the_uploads() {
         ledger.release(Share::of(photo));
     }
     assert!(grants(&mut ledger).is_empty());
-    assert!(ledger.try_take(Claim::upload(100 * KIB)) && !ledger.try_take(Claim::upload(100 * KIB)));
+    assert!(ledger.try_take(Claim::complete(100 * KIB)) && !ledger.try_take(Claim::complete(100 * KIB)));
+    assert!(ledger.try_take(Claim::upload(100 * KIB)) && ledger.try_take(Claim::upload(100 * KIB)));
 
     ledger.configure(MEMORY_BYTES, None);
-    assert_eq!(grants(&mut ledger), ["upload", "too large"]);
+    assert_eq!(grants(&mut ledger), ["too large", "upload"]);
 }

@@ -15,15 +15,15 @@ impl Wake for Wakes {
     }
 }
 
-/// A pool of 32 MiB, of which one permit holds the whole large lane.
+/// A pool of 56 MiB, of which one permit holds the whole lane of the large messages.
 fn full_pool(registry: &Registry) -> (Arc<MemoryPool>, Permit) {
     let pool = MemoryPool::new(256 << 20, registry).unwrap();
-    let permit = pool.try_reserve(Claim::upload(15 * MIB)).unwrap();
+    let permit = pool.try_reserve(Claim::complete(15 * MIB)).unwrap();
     (pool, permit)
 }
 
 fn wait(pool: &Arc<MemoryPool>, bytes: usize) -> Reservation {
-    pool.reserve(Claim::upload(bytes)).err().unwrap()
+    pool.reserve(Claim::complete(bytes)).err().unwrap()
 }
 
 #[test]
@@ -40,13 +40,13 @@ fn the_end_of_a_permit_wakes_the_next_claim_and_the_metrics_show_its_wait() {
     assert!(next.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     assert!(first.is_contended());
     assert_eq!(metric("ciqadamq_memory_pool_waiting"), 1.0);
-    assert_eq!(metric("ciqadamq_memory_pool_limit_bytes"), (32 * MIB) as f64);
+    assert_eq!(metric("ciqadamq_memory_pool_limit_bytes"), (56 * MIB) as f64);
 
     drop(first);
     assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
     let Poll::Ready(permit) = next.poll(&mut Context::from_waker(&waker)) else { panic!("it still waits") };
     assert_eq!(metric("ciqadamq_memory_pool_waits_total"), 1.0);
-    assert_eq!(metric("ciqadamq_memory_pool_used_bytes"), Claim::upload(MIB).cost() as f64);
+    assert_eq!(metric("ciqadamq_memory_pool_used_bytes"), Claim::complete(MIB).cost() as f64);
     drop(permit);
     assert_eq!(pool.used_bytes(), 0);
 }
@@ -57,7 +57,7 @@ fn a_dropped_reservation_holds_nothing_whether_or_not_it_had_its_turn() {
     let (withdrawn, granted) = (wait(&pool, MIB), wait(&pool, 15 * MIB));
     drop(withdrawn);
     drop(first);
-    assert_eq!((pool.used_bytes(), pool.waiting()), (Claim::upload(15 * MIB).cost(), 0));
+    assert_eq!((pool.used_bytes(), pool.waiting()), (Claim::complete(15 * MIB).cost(), 0));
     drop(granted);
     assert_eq!(pool.used_bytes(), 0);
 }
@@ -71,7 +71,7 @@ fn a_permit_that_shrinks_lets_the_next_claim_in_and_one_that_grows_keeps_it_out(
     assert!(!first.is_overdrawn());
     first.resize(MIB, 30_000);
     assert!(first.is_overdrawn());
-    assert!(pool.try_reserve(Claim::upload(MIB)).is_none());
+    assert!(pool.try_reserve(Claim::complete(MIB)).is_none());
     drop((first, second));
     assert_eq!(pool.used_bytes(), 0);
 }

@@ -27,7 +27,13 @@ enum Link {
 enum Phase {
     Idle,
     Waiting(Place),
-    Uploading { received: usize, pace: Pace, last_byte: Instant },
+    Uploading {
+        received: usize,
+        pace: Pace,
+        last_byte: Instant,
+    },
+    /// The body has arrived, and keeps its permit until it has that of a complete message.
+    Uploaded,
     Committing,
     Done,
     Closed,
@@ -51,7 +57,7 @@ struct World {
     /// The senders whose messages wait for the disk, with their remaining bytes.
     disk: VecDeque<(usize, usize)>,
     /// Since when each lane has had waiting claims without a break.
-    contended_since: [Option<Instant>; 2],
+    contended_since: [Option<Instant>; Part::ALL.len()],
 }
 
 impl Sender {
@@ -73,8 +79,12 @@ impl Sender {
         Share::of(Claim::upload(self.bytes))
     }
 
-    fn holds_permit(&self) -> bool {
-        matches!(self.phase, Phase::Uploading { .. } | Phase::Committing)
+    fn permit(&self) -> Option<Share> {
+        match self.phase {
+            Phase::Uploading { .. } | Phase::Uploaded => Some(self.share()),
+            Phase::Committing => Some(Share::of(Claim::complete(self.bytes))),
+            Phase::Idle | Phase::Waiting(_) | Phase::Done | Phase::Closed => None,
+        }
     }
 
     fn begin_upload(&mut self, now: Instant) {
@@ -88,17 +98,23 @@ impl World {
         self.ledger.configure(MEMORY_BYTES, restriction);
         (0..self.senders.len()).for_each(|number| self.step_sender(number));
         self.commit();
-        for size in [Size::Small, Size::Large] {
-            while let Some(grant) = self.ledger.next_grant(size, self.now) {
-                let since_start = self.now - self.senders[grant.waker].starts_at;
-                assert!(since_start.abs_diff(grant.waited) <= STEP, "seed {}", self.seed);
-                self.senders[grant.waker].begin_upload(self.now);
-                self.check_admission(size);
+        for part in Part::ALL {
+            while let Some(grant) = self.ledger.next_grant(part, self.now) {
+                let sender = &mut self.senders[grant.waker];
+                if matches!(sender.phase, Phase::Uploaded) {
+                    self.ledger.release(sender.share());
+                    sender.phase = Phase::Committing;
+                    self.disk.push_back((grant.waker, sender.bytes));
+                } else {
+                    assert!((self.now - sender.starts_at).abs_diff(grant.waited) <= STEP, "seed {}", self.seed);
+                    sender.begin_upload(self.now);
+                }
+                self.check_admission(part);
             }
-            let since = &mut self.contended_since[size as usize];
-            *since = self.ledger.has_waiters(size).then(|| since.unwrap_or(self.now));
+            let since = &mut self.contended_since[part as usize];
+            *since = self.ledger.has_waiters(part).then(|| since.unwrap_or(self.now));
         }
-        let held: usize = self.senders.iter().filter(|one| one.holds_permit()).map(|one| one.share().cost).sum();
+        let held: usize = self.senders.iter().filter_map(Sender::permit).map(|share| share.cost).sum();
         assert_eq!(self.ledger.used_bytes(), held, "seed {}", self.seed);
     }
 
@@ -110,13 +126,13 @@ impl World {
             Phase::Idle if sender.starts_at <= now => {
                 if self.ledger.try_take(claim) {
                     sender.begin_upload(now);
-                    self.check_admission(share.size);
+                    self.check_admission(share.part);
                 } else {
                     sender.phase = Phase::Waiting(self.ledger.enqueue(claim, number, now));
                 }
             }
             Phase::Waiting(place) if sender.leaves_at.is_some_and(|at| at <= now) => {
-                assert!(self.ledger.withdraw(share.size, *place, now).is_some(), "seed {seed}");
+                assert!(self.ledger.withdraw(share.part, *place, now).is_some(), "seed {seed}");
                 sender.phase = Phase::Done;
             }
             Phase::Uploading { received, pace, last_byte } => {
@@ -130,15 +146,15 @@ impl World {
                 if arrived > 1 {
                     *last_byte = now;
                 }
-                let in_the_way = self.contended_since[share.size as usize].map(|since| now - since.max(*last_byte));
+                let in_the_way = self.contended_since[share.part as usize].map(|since| now - since.max(*last_byte));
                 assert!(
                     in_the_way.is_none_or(|time| time <= Duration::from_millis(1300)),
                     "seed {seed}: {in_the_way:?}"
                 );
                 if *received == sender.bytes {
-                    sender.phase = Phase::Committing;
-                    self.disk.push_back((number, sender.bytes));
-                } else if pace.must_give_way(self.ledger.has_waiters(share.size), now) {
+                    sender.phase = Phase::Uploaded;
+                    self.ledger.enqueue(Claim::complete(sender.bytes), number, now);
+                } else if pace.must_give_way(self.ledger.has_waiters(share.part), now) {
                     assert!(!matches!(sender.link, Link::Steady(_)), "seed {seed}: an honest sender was closed");
                     sender.phase = Phase::Closed;
                     self.ledger.release(share);
@@ -157,16 +173,17 @@ impl World {
                 break;
             }
             self.senders[*number].phase = Phase::Done;
-            self.ledger.release(self.senders[*number].share());
+            self.ledger.release(Share::of(Claim::complete(self.senders[*number].bytes)));
             self.disk.pop_front();
         }
     }
 
     /// A new permit keeps its lane within the capacity, or is the only one there.
-    fn check_admission(&self, size: Size) {
-        let holders = self.senders.iter().filter(|one| one.holds_permit() && one.share().size == size);
-        let costs: Vec<usize> = holders.map(|one| one.share().cost).collect();
-        let fits = self.ledger.restriction().is_none() && costs.iter().sum::<usize>() <= self.ledger.capacity(size);
+    fn check_admission(&self, part: Part) {
+        let permits = self.senders.iter().filter_map(Sender::permit).filter(|share| share.part == part);
+        let costs: Vec<usize> = permits.map(|share| share.cost).collect();
+        let takes_several = self.ledger.restriction().is_none() || part == Part::SmallUploads;
+        let fits = takes_several && costs.iter().sum::<usize>() <= self.ledger.capacity(part);
         assert!(fits || costs.len() == 1, "seed {}: {costs:?}", self.seed);
     }
 

@@ -13,9 +13,10 @@ use super::requests::{Connection, Framing, batch};
 use super::site::{Limit, Site};
 use crate::migrations::rabbitmq::support::{Management, import_admin};
 
-/// Three such bodies fill the room for large ones on a node of 256 MiB.
+/// Six such bodies fill the room for large uploads on a node of 256 MiB.
 const LARGE_BYTES: usize = 4_000_000;
 const WAITING: &str = "ciqadamq_memory_pool_waiting";
+const REFUSALS: &str = "ciqadamq_memory_pool_refusals_total";
 const USED: &str = "ciqadamq_memory_pool_used_bytes";
 
 fn site() -> Site {
@@ -38,27 +39,40 @@ fn wait_for_use(site: &Site, bytes: usize) {
 #[test]
 fn a_body_that_stops_trickles_or_never_comes_gives_way_to_a_request_that_waits() {
     let site = site();
-    let [mut liar, mut stopper, mut trickler] = [(); 3].map(|()| open(&site));
-    for sender in [&mut liar, &mut stopper, &mut trickler] {
-        sender.begin(Some(LARGE_BYTES)).unwrap();
-    }
-    stopper.send(&vec![b' '; LARGE_BYTES - 1]).unwrap();
-    wait_for_use(&site, 5 * LARGE_BYTES);
+    for (sent_bytes, trickles) in [(0, false), (LARGE_BYTES - 1, false), (0, true)] {
+        let refusals = site.metric(REFUSALS);
+        let mut senders = [(); 6].map(|()| open(&site));
+        for sender in &mut senders {
+            sender.begin(Some(LARGE_BYTES)).unwrap();
+            sender.send(&vec![b' '; sent_bytes]).unwrap();
+        }
+        wait_for_use(&site, 6 * LARGE_BYTES);
 
-    // This message needs the whole pool.
-    let mut phone = site.backend("phone");
-    let id = phone.send_publish(&Publish::new("bulk/video", payload("video", 15_000_000), 1));
-    eventually("all three have given way", || {
-        // The broker may have closed the connection.
-        trickler.send(b" ").ok();
-        (site.metric("ciqadamq_memory_pool_refusals_total") == 3.0).then_some(())
-    });
-    assert_eq!(phone.finish_publish(1, id), Outcome::Acked(0));
-    for sender in [&mut liar, &mut stopper] {
-        let response = sender.response().unwrap();
-        assert!(response.status == 408 && response.body.contains("too slowly"), "{response:?}");
+        thread::scope(|scope| {
+            let honest = scope.spawn(|| open(&site).publish(&batch(&ids(1), LARGE_BYTES), Framing::Length).unwrap());
+            eventually("the honest request has its response", || {
+                // The broker may have closed the connection.
+                senders.iter_mut().filter(|_| trickles).for_each(|sender| drop(sender.send(b" ")));
+                honest.is_finished().then_some(())
+            });
+            assert_eq!(honest.join().unwrap().status, 200);
+        });
+        assert!(site.metric(REFUSALS) > refusals && site.node(0).log().contains("arrived too slowly"));
+        drop(senders);
+        eventually("the pool is empty", || (site.metric(USED) == 0.0).then_some(()));
     }
-    eventually("the pool is empty", || (site.metric(USED) == 0.0).then_some(()));
+}
+
+#[test]
+fn a_body_that_has_stopped_gets_408_and_delays_no_phone() {
+    let site = site();
+    let mut senders = [(); 6].map(|()| open(&site));
+    senders.iter_mut().for_each(|sender| sender.begin(Some(LARGE_BYTES)).unwrap());
+    wait_for_use(&site, 6 * LARGE_BYTES);
+    let photo = Publish::new("bulk/photo", payload("photo", 1_000_000), 1);
+    assert_eq!(site.backend("phone").publish(&photo), Outcome::Acked(0));
+    assert_eq!(site.metric("ciqadamq_memory_pool_waits_total"), 0.0);
+    assert_eq!(senders[0].response().unwrap().status, 408);
 }
 
 #[test]
@@ -128,11 +142,11 @@ fn a_slow_amqp_body_loses_its_permit_but_not_its_connection() {
     let video = payload("video", 15_000_000);
     let frames = slow.publish_frames(&Message::new("bulk.video", &video), [false; 2]);
     slow.send(&frames[..4].concat());
-    wait_for_use(&site, 25_000_000);
+    wait_for_use(&site, 15_000_000);
 
-    let photo = Publish::new("bulk/photo", payload("photo", 1_000_000), 1);
-    assert_eq!(site.backend("phone").publish(&photo), Outcome::Acked(0));
-    assert_eq!(receiver.message().topic, "bulk/photo");
+    let mut quick = Login::from(&site.root).connect(site.amqp[0]).unwrap();
+    quick.send_publish(&Message::new("bulk.quick", payload("quick", 14_000_000)), false);
+    assert_eq!(receiver.message().topic, "bulk/quick");
     assert!(site.metric("ciqadamq_memory_pool_waits_total") > 0.0);
 
     slow.send(&frames[4..].concat());
