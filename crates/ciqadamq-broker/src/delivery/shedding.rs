@@ -5,8 +5,9 @@
 //! in full for each of them, because any one keeps it in memory. The output of a slow client drains by itself. Only its
 //! share of an unstored payload counts then, as a part of its queue.
 //!
-//! Two kinds of input are spared. A complete message that waits for the memory pool drains by itself. The uploads of
-//! trusted logins go last, because a worker that has filled the queues of slow phones would otherwise be closed with them.
+//! Two kinds of input go last, and keep a part of their own. A complete message that waits for the memory pool drains by
+//! itself, unless such messages arrive faster than the disk takes them. The uploads of trusted logins go last of all,
+//! because a worker that has filled the queues of slow phones would otherwise be closed with them.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -38,6 +39,8 @@ pub(crate) struct Goal {
     pub(crate) excess_bytes: usize,
     /// The connections may keep this much in any case.
     pub(crate) kept_bytes: usize,
+    /// The complete messages that wait for the pool may keep this much more.
+    pub(crate) kept_waiting_bytes: usize,
     /// The uploads of trusted logins may keep this much more.
     pub(crate) kept_trusted_bytes: usize,
 }
@@ -47,6 +50,8 @@ struct Candidate<T> {
     has_stalled: bool,
     /// It holds nothing but the input of a trusted login.
     is_trusted_upload: bool,
+    /// It holds nothing but messages of which the first waits for the pool.
+    is_waiting: bool,
     /// How far the client is behind.
     queued_bytes: usize,
     memory_bytes: usize,
@@ -55,7 +60,7 @@ struct Candidate<T> {
 impl Goal {
     /// Frees this much, and spares nobody.
     pub(crate) fn free(excess_bytes: usize) -> Self {
-        Self { excess_bytes, kept_bytes: 0, kept_trusted_bytes: 0 }
+        Self { excess_bytes, kept_bytes: 0, kept_waiting_bytes: 0, kept_trusted_bytes: 0 }
     }
 }
 
@@ -89,7 +94,6 @@ fn measure(env: &Env, session: &Session, scope: Scope, now: Instant) -> Option<C
         let buffered = match scope {
             Scope::PrivateCopies if has_stalled => mailbox.private_bytes(),
             Scope::All if progress.age(now) < GRACE => 0,
-            Scope::All if drains && !mailbox.holds_output() => 0,
             Scope::All if has_stalled || !mailbox.holds_output() => mailbox.held_bytes(),
             Scope::All => memory.payloads().unstored_share(mailbox, state),
             Scope::PrivateCopies => 0,
@@ -102,23 +106,38 @@ fn measure(env: &Env, session: &Session, scope: Scope, now: Instant) -> Option<C
         };
         let (queued_bytes, memory_bytes) = (buffered + in_queue, buffered + of_queue);
         let counts = queued_bytes > 0 && state.close.is_none() && !state.has_ended;
-        let is_trusted_upload = is_trusted && in_queue == 0 && !mailbox.holds_output();
-        counts.then(|| Candidate { owner: mailbox.clone(), has_stalled, is_trusted_upload, queued_bytes, memory_bytes })
+        let has_only_input = in_queue == 0 && !mailbox.holds_output();
+        let (is_trusted_upload, is_waiting) = (is_trusted && has_only_input, drains && has_only_input);
+        counts.then(|| Candidate {
+            owner: mailbox.clone(),
+            has_stalled,
+            is_trusted_upload,
+            is_waiting,
+            queued_bytes,
+            memory_bytes,
+        })
     })
 }
 
 fn choose<T>(candidates: impl Iterator<Item = Candidate<T>>, goal: Goal) -> Vec<Candidate<T>> {
-    let (trusted, others) = candidates.partition(|candidate| candidate.is_trusted_upload);
-    let mut chosen = choose_among(others, goal.excess_bytes, goal.kept_bytes);
-    let freed: usize = chosen.iter().map(|candidate| candidate.memory_bytes).sum();
-    chosen.extend(choose_among(trusted, goal.excess_bytes.saturating_sub(freed), goal.kept_trusted_bytes));
+    let (waiting, others): (Vec<_>, Vec<_>) = candidates.partition(|candidate| candidate.is_waiting);
+    let (trusted, others) = others.into_iter().partition(|candidate| candidate.is_trusted_upload);
+    let mut chosen = Vec::<Candidate<T>>::new();
+    for (kind, kept_bytes) in
+        [(others, goal.kept_bytes), (waiting, goal.kept_waiting_bytes), (trusted, goal.kept_trusted_bytes)]
+    {
+        let freed: usize = chosen.iter().map(|candidate| candidate.memory_bytes).sum();
+        chosen.extend(choose_among(kind, goal.excess_bytes.saturating_sub(freed), kept_bytes));
+    }
     chosen
 }
 
 fn choose_among<T>(mut candidates: Vec<Candidate<T>>, excess_bytes: usize, kept_bytes: usize) -> Vec<Candidate<T>> {
     let total: usize = candidates.iter().map(|candidate| candidate.memory_bytes).sum();
     let mut wanted = excess_bytes.min(total.saturating_sub(kept_bytes));
-    candidates.sort_unstable_by_key(|candidate| Reverse((candidate.has_stalled, candidate.queued_bytes)));
+    candidates.sort_unstable_by_key(|candidate| {
+        Reverse((candidate.has_stalled, !candidate.is_trusted_upload, candidate.queued_bytes))
+    });
     candidates.retain(|candidate| {
         let is_needed = wanted > 0;
         wanted = wanted.saturating_sub(candidate.memory_bytes);
@@ -131,12 +150,13 @@ fn choose_among<T>(mut candidates: Vec<Candidate<T>>, excess_bytes: usize, kept_
 mod tests {
     use super::*;
 
-    /// `d` has stalled, and capital letters are the uploads of trusted logins.
+    /// `d` has stalled, `p` and `q` wait for the pool, and capital letters are the uploads of trusted logins.
     fn chosen(connections: &[(char, usize)], goal: Goal) -> String {
         let all = connections.iter().map(|&(owner, bytes)| Candidate {
             owner,
             has_stalled: owner == 'd',
             is_trusted_upload: owner.is_uppercase(),
+            is_waiting: "pqP".contains(owner),
             queued_bytes: bytes,
             memory_bytes: bytes,
         });
@@ -148,6 +168,15 @@ mod tests {
         for (excess, kept_bytes, expected) in [(55, 0, "db"), (56, 0, "dbc"), (999, 10, "dbc"), (999, 95, "")] {
             let goal = Goal { kept_bytes, ..Goal::free(excess) };
             assert_eq!(chosen(&[('a', 10), ('b', 50), ('c', 30), ('d', 5)], goal), expected);
+        }
+    }
+
+    #[test]
+    fn the_messages_that_wait_for_the_pool_are_spared_only_up_to_their_own_part() {
+        for (excess, kept_waiting_bytes, expected) in [(10, 0, "a"), (999, 100, "a"), (999, 99, "ap"), (999, 0, "apqP")]
+        {
+            let goal = Goal { kept_waiting_bytes, ..Goal::free(excess) };
+            assert_eq!(chosen(&[('P', 50), ('p', 30), ('q', 20), ('a', 10)], goal), expected);
         }
     }
 

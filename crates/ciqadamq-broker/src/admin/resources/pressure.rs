@@ -19,6 +19,8 @@ const SHED_TO_PERCENT: u64 = 60;
 const KEPT_PERCENT: u64 = 6;
 /// The same while uploads are paused and texts go on. A paused upload never completes, so it must not keep the alarm on.
 const KEPT_LAST_PERCENT: u64 = 1;
+/// The complete messages that wait for the memory pool may take this much more.
+const KEPT_WAITING_PERCENT: u64 = 25;
 /// The connections' output may fill the memory up to here, within the next two limits on its own size. This is below
 /// [`SHED_FROM_PERCENT`], so that the buffers of slow clients get nobody disconnected.
 const BUFFER_TO_PERCENT: u64 = 70;
@@ -148,6 +150,7 @@ impl Pressure {
             shedding: sheds.then(|| Goal {
                 excess_bytes: (used - SHED_TO_PERCENT * percent) as usize,
                 kept_bytes: (kept_percent * percent) as usize,
+                kept_waiting_bytes: (KEPT_WAITING_PERCENT * percent) as usize,
                 kept_trusted_bytes: (KEPT_PERCENT * percent) as usize,
             }),
             pause: Duration::from_millis(free_bytes / GROWTH_BYTES_PER_MILLI).clamp(PAUSE_MIN, PAUSE_MAX),
