@@ -188,6 +188,9 @@ impl Client {
         self.throttled_until.take_if(|until| *until <= Instant::now());
         if let Some(held) = &mut self.held {
             held.poll_permit(cx);
+            if takeover.is_some() {
+                held.overdraw(self.broker.env().pool());
+            }
         }
         let may_read = self.may_read();
         if may_read && !self.has_input {

@@ -6,9 +6,10 @@
 
 use std::collections::VecDeque;
 use std::num::NonZeroU16;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use ciqadamq_memory_pool::{Permit, Reservation};
+use ciqadamq_memory_pool::{MemoryPool, Permit, Reservation};
 use ciqadamq_protocol::Event;
 use futures::FutureExt as _;
 use tokio::time::Instant;
@@ -65,6 +66,16 @@ impl Held {
             && let Poll::Ready(permit) = reservation.poll_unpin(cx)
         {
             self.wait = Some(Wait::Granted(permit));
+        }
+    }
+
+    /// Lets the first packet go on at once if it waits for the pool. A connection that is being taken over has no time to
+    /// wait, and its message is in memory already.
+    pub(super) fn overdraw(&mut self, pool: &Arc<MemoryPool>) {
+        if let Some(Wait::Pool(reservation)) = &self.wait
+            && pool.admits(reservation.claim())
+        {
+            self.wait = Some(Wait::Granted(pool.overdraw(reservation.claim())));
         }
     }
 

@@ -76,6 +76,26 @@ fn a_body_that_has_stopped_gets_408_and_delays_no_phone() {
 }
 
 #[test]
+fn a_takeover_publishes_the_picture_that_waits_for_the_pool() {
+    let host = Host::build();
+    let site = Site::start(1, 256, Limit::Configured, |options| host.run(options));
+    site.connect(0, &site.root.connect(Version::V5, "archive").persistent(3600)).subscribe(&["bulk/#"]);
+    let [mut viewer, mut camera, mut phone] = ["viewer", "camera", "phone"].map(|name| site.backend(name));
+    viewer.subscribe(&["pictures"]);
+
+    // These two take the pool in turn, so the picture still waits when the takeover has been committed.
+    host.set_sync_delay(Duration::from_secs(2));
+    let mut tablet = site.backend("tablet");
+    phone.send_publish(&Publish::new("bulk/video", payload("video", 9_000_000), 1));
+    wait_for_use(&site, 17_000_000);
+    tablet.send_publish(&Publish::new("bulk/video", payload("video", 9_000_000), 1));
+    camera.send_publish(&Publish::new("pictures", payload("picture", 10_000_000), 0));
+    eventually("two messages wait", || (site.metric(WAITING) == 2.0).then_some(()));
+    let _successor = site.backend("camera");
+    assert_eq!(viewer.message().topic, "pictures");
+}
+
+#[test]
 fn a_body_may_pause_while_nobody_waits_and_a_wrong_token_reserves_nothing() {
     let site = site();
     let stranger = Rest::new(site.node(0).rest.addr, "a-token-that-this-broker-does-not-know".into());
