@@ -154,7 +154,7 @@ groups:
         expr: max_over_time(ciqadamq_memory_alarm[5m]) == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} pauses its publishers for lack of memory; start the consumers, or purge queues, which deletes their messages"
+          summary: "{{ $labels.instance }} holds messages back for lack of memory; `ciqadamq status` names the cause and the remedy"
       - alert: CiqadamqOpenFilesHigh
         expr: ciqadamq_open_files / (ciqadamq_open_files_limit > 0) > 0.8
         for: 5m

@@ -58,6 +58,8 @@ pub(super) struct Pressure {
     last_shed: Option<(Instant, u64)>,
     /// The most memory that messages in transit have recently taken, and when that was.
     transit_peak: Option<(Instant, u64)>,
+    /// The node's stored data when it and the other processes together reached [`ALARM_TO_PERCENT`].
+    stored_before: Option<u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -125,9 +127,16 @@ impl Pressure {
 
         // Messages that pass can grow the store, and a node whose store fills its limit cannot restart. Other processes
         // and messages in transit do not outlast a restart, so texts go on while those explain the alarm.
-        let stored_bytes_max = sample.own_bytes.min(used).saturating_sub(self.recent_transit_bytes(sample, now));
+        let transit_bytes = self.recent_transit_bytes(sample, now);
+        let stored_bytes_max = sample.own_bytes.min(used).saturating_sub(transit_bytes);
+        // Beside another process, the store must stop early enough too, or its consumers could no longer log in.
+        let is_crowded = used.saturating_sub(transit_bytes) > ALARM_TO_PERCENT * percent;
+        self.stored_before = is_crowded.then(|| self.stored_before.unwrap_or(stored_bytes_max));
+        let growth_max = (ALARM_FROM_PERCENT - ALARM_TO_PERCENT) * percent;
+        let has_grown = self.stored_before.is_some_and(|before| stored_bytes_max > before + growth_max);
         let is_used_up = used.saturating_sub(sample.input_bytes) > refuse_all_from;
-        let pauses_messages = self.has_alarm && (stored_bytes_max > ALARM_TO_PERCENT * percent || is_used_up);
+        let pauses_messages =
+            self.has_alarm && (stored_bytes_max > ALARM_TO_PERCENT * percent || has_grown || is_used_up);
         let pauses_uploads = pauses_messages || (self.has_alarm && is_almost_exhausted);
         let kept_percent = if pauses_uploads && !pauses_messages { KEPT_LAST_PERCENT } else { KEPT_PERCENT };
 

@@ -95,6 +95,17 @@ fn texts_go_on_while_other_processes_or_messages_in_transit_explain_the_alarm() 
 }
 
 #[test]
+fn beside_another_process_a_growing_store_stops_while_its_consumers_can_still_log_in() {
+    let mut pressure = Pressure::default();
+    let mut pauses = |own: u64| {
+        let sample = Sample { own_bytes: own * MB, ..using(700 + own) };
+        pressure.review(sample, Instant::now()).alarm.pauses_messages
+    };
+    assert_eq!((100..300).find(|own| pauses(*own)), Some(202));
+    assert!(!pauses(195), "the consumers have taken some messages");
+}
+
+#[test]
 fn memory_that_messages_have_just_freed_does_not_count_as_stored() {
     let mut pressure = Pressure::default();
     let start = Instant::now();
