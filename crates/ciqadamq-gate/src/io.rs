@@ -55,16 +55,7 @@ impl ClientIo {
 
     #[cfg(target_os = "linux")]
     pub(crate) fn limit_unsent_bytes(&self, bytes: usize) -> io::Result<()> {
-        use std::os::fd::AsRawFd;
-
-        let value = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
-        let len = size_of_val(&value) as libc::socklen_t;
-        let socket = self.tcp().ok_or(io::ErrorKind::Unsupported)?.as_raw_fd();
-        // SAFETY: the socket is open while `self` is borrowed, and the option reads one int.
-        let result = unsafe {
-            libc::setsockopt(socket, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, (&raw const value).cast(), len)
-        };
-        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+        crate::socket::set_tcp_option(self.tcp().ok_or(io::ErrorKind::Unsupported)?, libc::TCP_NOTSENT_LOWAT, bytes)
     }
 
     #[cfg(not(target_os = "linux"))]

@@ -105,10 +105,8 @@ impl Stream {
     }
 
     /// See [`crate::limit_receive_buffer`].
-    pub(crate) fn limit_receive_buffer(&self) {
-        if let Some(tcp) = self.io.tcp() {
-            crate::limit_receive_buffer(tcp);
-        }
+    pub(crate) fn limit_receive_buffer(&self) -> bool {
+        self.io.tcp().is_some_and(crate::limit_receive_buffer)
     }
 
     /// Ready when the kernel holds less than half of [`Self::limit_unsent_bytes`], or the socket has failed.

@@ -25,7 +25,7 @@ pub struct Wire {
     /// Set while the socket is full.
     stall: Option<Stall>,
     needs_flush: bool,
-    has_large_input: bool,
+    has_limited_input: bool,
 }
 
 struct Stall {
@@ -45,7 +45,7 @@ impl Wire {
             batching: Batching::default(),
             stall: None,
             needs_flush: false,
-            has_large_input: false,
+            has_limited_input: false,
         }
     }
 
@@ -87,9 +87,7 @@ impl Wire {
 
     /// Notes that the client sends a large message. See [`crate::limit_receive_buffer`].
     pub fn note_large_input(&mut self) {
-        if !std::mem::replace(&mut self.has_large_input, true) {
-            self.stream.limit_receive_buffer();
-        }
+        self.has_limited_input = self.has_limited_input || self.stream.limit_receive_buffer();
     }
 
     /// The bytes of messages that the next write should hold. Call it when the socket has taken the previous batch.
