@@ -1,5 +1,7 @@
 //! A byte queue that holds no memory while it is empty.
 
+use std::ops::Range;
+
 /// The smallest output allocation, so that a run of acknowledgements does not reallocate for each one.
 const OUTPUT_CAPACITY_MIN: usize = 256;
 
@@ -24,6 +26,12 @@ impl Buffer {
         } else {
             self.consumed += len;
         }
+    }
+
+    /// Removes a part of the pending bytes.
+    pub(crate) fn remove(&mut self, range: Range<usize>) {
+        self.bytes.drain(self.consumed + range.start..self.consumed + range.end);
+        self.consume(0);
     }
 
     /// Frees the consumed bytes.

@@ -182,6 +182,24 @@ impl Connection {
         result
     }
 
+    /// Takes the first PINGREQ out of the input, ahead of the packets before it, and returns whether there was one. Respond
+    /// with `pong`. A driver that is busy with an earlier packet can thus keep its client from timing out.
+    pub fn take_ping(&mut self) -> bool {
+        const PING: [u8; 2] = [first_byte::PINGREQ, 0];
+
+        let mut at = 0;
+        while let Some(rest) = self.input.pending().get(at..) {
+            if rest.starts_with(&PING) {
+                self.input.remove(at..at + PING.len());
+                self.touch(self.last_input);
+                return true;
+            }
+            let Ok(Some(header)) = Header::parse(rest) else { break };
+            at += header.packet_len();
+        }
+        false
+    }
+
     /// The Reason Code of the latest event, if that was a failure.
     pub fn failure_code(&self) -> Option<u8> {
         self.failure_code

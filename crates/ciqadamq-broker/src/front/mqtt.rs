@@ -13,6 +13,7 @@ mod large;
 mod losses;
 mod outbound;
 mod pacer;
+mod pings;
 mod publish;
 mod responses;
 mod retained;

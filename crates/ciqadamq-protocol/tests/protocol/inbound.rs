@@ -181,3 +181,18 @@ fn v31_may_resend_with_dup() {
 fn v3_may_pad_the_remaining_length() {
     assert_eq!(feed(&mut open(V311), &hex("c0 8000")), Ok(Some(Event::Ping)));
 }
+
+#[test]
+fn a_ping_can_be_taken_ahead_of_the_packets_before_it() {
+    let mut connection = open(V311);
+    // The payloads look like pings, and the last packet is incomplete.
+    let publish = packet("30 't' C000");
+    let input = [&publish[..], &packet("C0"), &publish, &packet("C0"), &publish, &publish].concat();
+    connection.receive(&input[..input.len() - 1], 0);
+    assert_eq!([(); 3].map(|()| connection.take_ping()), [true, true, false]);
+    connection.receive(&input[input.len() - 1..], 0);
+    for _ in 0..4 {
+        assert!(matches!(connection.poll_event(), Ok(Some(Event::Publish(message))) if *message.payload == [0xC0, 0]));
+    }
+    assert_eq!(connection.poll_event(), Ok(None));
+}

@@ -1,8 +1,11 @@
 //! Divides a packet with many filters into parts, and paces its searches through the Retained Messages.
 //!
 //! A filter of ten bytes can make every node visit all Retained Messages. The subscriber's node therefore makes that search
-//! first, a step at a time and at its user's rate. The next part is proposed only when the log has finished the last one, so
-//! one connection cannot fill an entry or pile up replays.
+//! first, a step at a time, and charges its user. A search waits for the user's rate only before it begins. The searches of
+//! many devices with one login would otherwise advance together, and all end last.
+//!
+//! The next part is proposed only when the log has finished the last one, so one connection cannot fill an entry or pile up
+//! replays.
 
 use std::time::Duration;
 
@@ -10,9 +13,10 @@ use ciqadamq_session_state::{Feature, RetainHandling, SHORT_SEARCH_VISITS, Subsc
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 
-use super::Changes;
+use super::{Changes, Subscriptions};
 use crate::base::failure::Failure;
 use crate::base::mailbox::retained::VISITS_PER_LOCK;
+use crate::sessions::session::Session;
 
 /// The most memory of the subscriptions in one part. That is enough for a thousand usual ones.
 const PART_BYTES_MAX: u64 = 512 << 10;
@@ -48,7 +52,7 @@ impl Changes<'_> {
         let visits = if must_search { self.search(&key.filter).await? } else { 0 };
         self.add_to_part(key.memory_bytes(), if is_replayed_at_once { visits } else { 0 }).await?;
         if is_replayed_by_log && !self.part.has_awaited_replays {
-            self.await_replays().await?;
+            self.parent.await_replays(self.session).await?;
             self.part.has_awaited_replays = true;
         }
         Ok(())
@@ -81,7 +85,7 @@ impl Changes<'_> {
     async fn search(&self, filter: &str) -> Result<usize, Failure> {
         let replica = &self.parent.replica;
         let now = replica.log.now();
-        let mut after = Box::default();
+        let mut after = Box::<str>::default();
         let mut visits = 0;
         loop {
             let step = replica.read(|state| state.search_retained(filter, &after, VISITS_PER_LOCK, now, |_| {}));
@@ -89,31 +93,37 @@ impl Changes<'_> {
             if visits < SHORT_SEARCH_VISITS {
                 return Ok(visits);
             }
-            if let Some(turn) = self.session.account.as_ref().and_then(|account| account.charge_search(step.visits)) {
+            let turn = self.session.account.as_ref().and_then(|account| account.charge_search(step.visits));
+            if let Some(turn) = turn.filter(|_| after.is_empty()) {
                 self.parent.env.metrics().throttled.inc();
                 self.pause_until(turn).await?;
             }
             yield_now().await;
             let Some(topic) = step.resume_after else { return Ok(visits) };
-            self.check_connection()?;
+            check_connection(self.session)?;
             after = topic;
         }
     }
 
     async fn pause_until(&self, turn: Instant) -> Result<(), Failure> {
         while Instant::now() < turn {
-            self.check_connection()?;
+            check_connection(self.session)?;
             sleep_until(turn.min(Instant::now() + CHECK_EVERY)).await;
         }
         Ok(())
     }
+}
 
+impl Subscriptions {
+    /// Waits until the log has queued the Retained Messages of a session's subscriptions.
+    ///
     /// The wait has no time limit, because the replays of all sessions take turns, and each entry advances them.
-    async fn await_replays(&self) -> Result<(), Failure> {
-        let replica = &self.parent.replica;
-        let have_ended = || !replica.read(|state| state.is_replaying_to(self.session.handle.session));
+    pub(crate) async fn await_replays(&self, session: &Session) -> Result<(), Failure> {
+        let replica = &self.replica;
+        let have_ended =
+            || !session.is_persistent || !replica.read(|state| state.is_replaying_to(session.handle.session));
         while !have_ended() {
-            self.check_connection()?;
+            check_connection(session)?;
             if replica.is_cut_off() {
                 return Err(Failure::NoQuorum);
             }
@@ -121,10 +131,10 @@ impl Changes<'_> {
         }
         Ok(())
     }
+}
 
-    /// Fails if the connection has been asked to end. Its task does not notice that while it subscribes.
-    fn check_connection(&self) -> Result<(), Failure> {
-        let is_ending = self.session.due_close().is_some() || self.session.mailbox.with(|state| state.has_ended);
-        if is_ending { Err(Failure::other("the connection is ending")) } else { Ok(()) }
-    }
+/// Fails if the connection has been asked to end. Its task does not notice that while it subscribes.
+fn check_connection(session: &Session) -> Result<(), Failure> {
+    let is_ending = session.due_close().is_some() || session.mailbox.with(|state| state.has_ended);
+    if is_ending { Err(Failure::other("the connection is ending")) } else { Ok(()) }
 }

@@ -9,6 +9,7 @@ use rmqtt::codec::v5::SubscriptionOptions;
 use rmqtt::types::{Disconnect, QoS, Reason, Subscribe, TopicFilter, Unsubscribe};
 use tokio::time::Instant;
 
+use super::pings::Pings;
 use super::{Client, Flow};
 use crate::base::close::Close;
 use crate::base::env::boxed;
@@ -115,6 +116,7 @@ impl Client {
         let can_share = broker.scx().extends.shared_subscription().await.is_supported();
         let (mut changes, mut codes) = (Changes::begin(broker.subscriptions(), &session).await?, Vec::new());
         let mut wants_epoch = false;
+        let mut pings = Pings::new();
         for (filter, mut options) in filters {
             wants_epoch |= *filter == *EPOCH_TOPIC;
             let filter = with_share_prefix(filter);
@@ -132,7 +134,7 @@ impl Client {
                 false => Subscribe::from_v3(&filter, options.qos, can_share, true),
             };
             let code = match parsed {
-                Ok(subscription) => changes.subscribe(subscription).await.ack_reason.into(),
+                Ok(subscription) => self.answering(&mut pings, changes.subscribe(subscription)).await.ack_reason.into(),
                 Err(_) if is_shared && !can_share => code::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED,
                 Err(_) => code::TOPIC_FILTER_INVALID,
             };
@@ -140,7 +142,14 @@ impl Client {
             codes.push(code);
             self.spend(SUBSCRIPTION_WORK).await;
         }
-        changes.commit().await.map_err(|failure| session.due_close().unwrap_or_else(|| failure.into()))?;
+        // SUBACK means that the Retained Messages are in the session's queue, whatever happens to the connection then.
+        let completion = async {
+            changes.commit().await?;
+            broker.subscriptions().await_replays(&session).await
+        };
+        self.answering(&mut pings, completion)
+            .await
+            .map_err(|failure| session.due_close().unwrap_or_else(|| failure.into()))?;
         broker.recorder().sent_codes(&self.engine.id, "SUBACK", packet_id, &codes);
         self.socket.mqtt.suback(packet_id, &codes);
         if wants_epoch {

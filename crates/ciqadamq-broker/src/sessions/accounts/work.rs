@@ -123,7 +123,7 @@ impl Account {
         }
     }
 
-    /// Charges for one step of a search through the Retained Messages. Returns when the search may go on, or `None` for
+    /// Charges for one step of a search through the Retained Messages. Returns when a new search may begin, or `None` for
     /// now.
     pub(crate) fn charge_search(&self, visits: usize) -> Option<Instant> {
         self.charge_search_at(visits, Instant::now())

@@ -26,6 +26,9 @@ fn a_long_search_waits_for_its_users_rate_while_others_chat_and_subscribe() {
         let mut phone = device(&broker, &user, is_persistent);
         send_subscribe(&mut phone, &vain_filters(500));
         eventually("the search waits", || (throttled() > before).then_some(()));
+        // The ping passes a further SUBSCRIBE too.
+        send_subscribe(&mut phone, &["fanout/other"]);
+        assert!(phone.ping());
 
         ann.subscribe(&["fanout/000000/#"]);
         expect_retained(&mut ann, 1);
@@ -57,6 +60,28 @@ fn a_large_set_arrives_whole_and_ahead_of_newer_messages_from_another_node() {
         assert_eq!(newer, ["0", "1"]);
     }
     assert!(cluster.nodes().iter().all(|node| dropped(node) == 0));
+}
+
+#[test]
+fn a_persistent_session_has_its_retained_messages_at_suback_whatever_happens_afterwards() {
+    const RETAINED: usize = 20_000;
+    let broker = Broker::start_default();
+    let mut backend = retain(&broker, RETAINED);
+    // The replays of these sessions take turns with that of the phone.
+    let mut others: Vec<_> = (0..10).map(|number| device(&broker, &broker.user(&format!("u{number}")), true)).collect();
+    let ann = broker.user("ann");
+    let mut phone = device(&broker, &ann, true);
+    phone.auto_ack = false;
+    others.iter_mut().for_each(|other| send_subscribe(other, &vain_filters(1)));
+    subscribe(&mut phone, &["fanout/#"]);
+    phone.cut();
+    broker.rest.wait_offline("ann-true");
+
+    let changes = (RETAINED - 3000..RETAINED).map(|number| Publish::new(topic_of(number), "new", 0).retained());
+    changes.for_each(|change| _ = backend.send_publish(&change));
+    backend.publish_ok("elsewhere", "the changes are stored", 1);
+    expect_retained(&mut device(&broker, &ann, true), RETAINED);
+    assert_eq!(dropped(&broker), 0);
 }
 
 #[test]
