@@ -142,6 +142,9 @@ pub(crate) fn fan_out(
     room: &Room,
 ) {
     for recipient in &route.recipients {
+        // A replay leaves out the topics that change meanwhile, so even a full queue must take the change.
+        let replaces_copy = delivery.retain && cx.data.replays.barrier(recipient.session).is_some();
+        let room = if replaces_copy { &Room::Unlimited } else { room };
         sessions::enqueue(cx, recipient.session, delivery.copy_for(recipient), room);
     }
     for share in &route.shares {

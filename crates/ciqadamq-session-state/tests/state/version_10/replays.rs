@@ -96,6 +96,15 @@ fn newer_messages_that_fill_the_queue_during_the_search_do_not_cost_the_retained
 }
 
 #[test]
+fn a_full_queue_takes_the_change_of_a_topic_that_its_replay_leaves_out() {
+    let mut rig = with_retained(10, 2, Limits { queue_messages: 5, queue_bytes: 0, ..LIMITS }, 100);
+    rig.begin_subscribing("ann", &["news/#"]);
+    let change = |number: usize| Message { qos: QoS::AtMostOnce, ..kept(&topic_of(number), &number.to_string()) };
+    rig.publish_at_once((90..100).map(change));
+    assert_eq!((rig.texts("ann"), rig.overflows), (numbers(0..100), 0));
+}
+
+#[test]
 fn a_backup_has_the_rest_of_a_replay() {
     let mut rig = with_retained(10, 2, ROOMY, 100);
     rig.begin_subscribing("ann", &["news/#"]);
