@@ -27,6 +27,8 @@ use crate::listeners::Listeners;
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// This includes the look-up, which waits 5 s for a silent name server.
+/// A list's next page can wait long for a reader such as `less`, and the node closes an idle connection meanwhile.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time limit of a request. It is long, because a write waits for a quorum.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -99,6 +101,7 @@ impl Api {
             .no_proxy()
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(TIMEOUT)
+            .pool_idle_timeout(IDLE_TIMEOUT)
             // A redirect could send the token to another host.
             .redirect(reqwest::redirect::Policy::none())
             .build()

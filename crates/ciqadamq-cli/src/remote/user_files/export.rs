@@ -1,6 +1,9 @@
 //! `ciqadamq users export`: writes the users while the node sends them.
 
+use std::panic::resume_unwind;
 use std::path::Path;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread::{self, JoinHandle};
 
 use ciqadamq_api::UserView;
 use ciqadamq_backup::user_file::{csv_head, csv_rows};
@@ -14,6 +17,9 @@ use crate::remote::listing::{JsonList, print};
 use crate::remote::output::{Output, bad_file};
 use crate::remote::{Api, Done, Failure};
 
+/// The pages of 1,000 users that may wait for the reader of the standard output. They take about 60 MB with hashes.
+const PAGES_WAITING_MAX: usize = 250;
+
 pub(in crate::remote) async fn export(api: &Api, args: &UsersExportArgs, as_json: bool) -> Result<Done, Failure> {
     let file = args.file.as_deref().filter(|file| !is_standard_stream(file));
     if let Some(file) = file.filter(|file| is_workbook(file)) {
@@ -22,9 +28,10 @@ pub(in crate::remote) async fn export(api: &Api, args: &UsersExportArgs, as_json
     let by_extension = || UserFormat::from_str(file?.extension()?.to_str()?, true).ok();
     let format = args.format.or_else(by_extension).unwrap_or(if as_json { UserFormat::Json } else { UserFormat::Csv });
     let mut output = file.map(Output::create).transpose()?;
+    let printer = Printer::start();
     let mut write = |text: String| match &mut output {
         Some(output) => output.write(text.as_bytes()).map(|()| true),
-        None => print(text.as_bytes()),
+        None => Ok(printer.texts.send(text).is_ok()),
     };
 
     let path = if args.with_hashes { "/internal/users-full" } else { "/api/v1/users" };
@@ -35,6 +42,7 @@ pub(in crate::remote) async fn export(api: &Api, args: &UsersExportArgs, as_json
             break;
         }
     }
+    printer.finish()?;
     let count = encoder.count;
     let end = encoder.end();
     let Some(mut output) = output else { return Ok(end.into()) };
@@ -43,6 +51,33 @@ pub(in crate::remote) async fn export(api: &Api, args: &UsersExportArgs, as_json
     output.commit()?;
     let note = if args.with_hashes { "" } else { " without password hashes; --with-hashes includes them" };
     Ok(if as_json { json!({"exported": count}).to_string() } else { format!("exported {count} users{note}") }.into())
+}
+
+/// Prints in a thread of its own. The node ends its response if the command waits long for a reader, such as a program
+/// that first asks for a passphrase.
+struct Printer {
+    texts: SyncSender<String>,
+    thread: JoinHandle<Result<(), Failure>>,
+}
+
+impl Printer {
+    fn start() -> Self {
+        let (texts, waiting) = sync_channel::<String>(PAGES_WAITING_MAX);
+        let thread = thread::spawn(move || {
+            for text in waiting {
+                if !print(text.as_bytes())? {
+                    break;
+                }
+            }
+            Ok(())
+        });
+        Self { texts, thread }
+    }
+
+    fn finish(self) -> Result<(), Failure> {
+        drop(self.texts);
+        self.thread.join().unwrap_or_else(|panic| resume_unwind(panic))
+    }
 }
 
 /// Produces the file in parts, without its final line break.

@@ -1,8 +1,10 @@
 //! A list or an export needs only one page in memory, in the node and in the command.
 
+use std::process::Stdio;
+use std::time::Duration;
 use std::{fs, thread};
 
-use ciqadamq_tests::{Cgroup, Version};
+use ciqadamq_tests::{Cgroup, Version, command};
 use serde_json::Value;
 
 use super::definitions::{queues, users};
@@ -41,6 +43,25 @@ fn users_are_exported_one_page_at_a_time_and_import_unchanged() {
     let many = export("users.json");
     assert_eq!(many.stdout.trim(), "exported 10001 users");
     assert!(many.peak_bytes < few.peak_bytes + GROWTH_MAX, "{} and {} bytes", few.peak_bytes, many.peak_bytes);
+}
+
+#[test]
+#[ignore = "waits until the node would have ended an idle connection and an unread response"]
+fn a_list_and_an_export_wait_for_a_reader_that_pauses() {
+    const USERS: usize = 60_000;
+    let node = Node::start();
+    node.define(&users(USERS).to_string());
+    let commands = [&["users", "list"][..], &["users", "export", "--with-hashes"]].map(|args| {
+        let mut command = command(node.broker.dir());
+        command.args(args).arg("--config").arg(node.broker.config()).stdout(Stdio::piped()).spawn().unwrap()
+    });
+    thread::sleep(Duration::from_secs(45));
+    for child in commands {
+        let output = child.wait_with_output().unwrap();
+        assert!(output.status.success());
+        // The output also has a head, and the user who has imported the others.
+        assert_eq!(String::from_utf8(output.stdout).unwrap().lines().count(), USERS + 2);
+    }
 }
 
 #[test]
