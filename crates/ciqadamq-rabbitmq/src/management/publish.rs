@@ -142,7 +142,11 @@ fn properties(amqp: Fields<'_>) -> Input<PublishProperties> {
         let number = || value.as_number().map(|number| number.to_string().into());
         let flag = || value.as_bool().map(|flag| flag.to_string().into());
         // Skip all other values, because a User Property can only hold a string.
-        let Some(text) = value.as_str().or_else(number).or_else(flag) else { continue };
+        let Some(text) = value.as_str().or_else(number).or_else(flag) else {
+            // Of two headers with one name, the last counts.
+            headers.remove(&*name);
+            continue;
+        };
         headers.insert(checked("headers", name)?, checked("headers", text)?);
         if headers.len() > USER_PROPERTIES_MAX {
             return Err(amqp.error("headers", format!("at most {USER_PROPERTIES_MAX} are allowed")));
