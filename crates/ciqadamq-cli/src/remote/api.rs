@@ -26,9 +26,9 @@ use crate::listeners::Listeners;
 /// The characters to encode in a path segment or a query: all but the unreserved ones.
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// This includes the look-up, which waits 5 s for a silent name server.
 /// A list's next page can wait long for a reader such as `less`, and the node closes an idle connection meanwhile.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// This includes the look-up, which waits 5 s for a silent name server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time limit of a request. It is long, because a write waits for a quorum.
 const TIMEOUT: Duration = Duration::from_secs(60);

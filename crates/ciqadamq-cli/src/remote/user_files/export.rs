@@ -17,7 +17,7 @@ use crate::remote::listing::{JsonList, print};
 use crate::remote::output::{Output, bad_file};
 use crate::remote::{Api, Done, Failure};
 
-/// The pages of 1,000 users that may wait for the reader of the standard output. They take about 60 MB with hashes.
+/// The pages of 1,000 users that may wait for the reader of the standard output. As CSV with hashes, they take about 60 MB.
 const PAGES_WAITING_MAX: usize = 250;
 
 pub(in crate::remote) async fn export(api: &Api, args: &UsersExportArgs, as_json: bool) -> Result<Done, Failure> {
