@@ -21,8 +21,8 @@ use crate::apply::{Apply, Outcome};
 use crate::model::{Publish, Way};
 use crate::store::{Quota, Room};
 use crate::{
-    Blob, Delivery, Idempotency, Inbound, Matches, Message, Millis, QoS, Refusal, Reply, Retain, Route, SessionId,
-    idempotency, retained, sessions, store,
+    Blob, Delivery, Idempotency, Inbound, Matches, Message, Millis, PayloadId, QoS, Refusal, Reply, Retain, Route,
+    SessionId, idempotency, retained, sessions, store,
 };
 
 /// Publishes a QoS 2 message unless its exchange is open already.
@@ -132,18 +132,21 @@ pub(crate) fn store_message(cx: &mut Apply<'_>, message: &Message, expires_at: M
 
 /// Gives a delivery to the sessions and groups of a route. The groups get `for_groups` instead, if that is set.
 ///
-/// `own_expiry` is the time at which the publisher lets the message expire.
+/// `own_expiry` is the time at which the publisher lets the message expire. `replaced` is the Retained Message that it has
+/// replaced.
 pub(crate) fn fan_out(
     cx: &mut Apply<'_>,
     delivery: &Delivery,
     for_groups: Option<&Delivery>,
     own_expiry: Millis,
     (topic, route): (&str, &Route),
+    replaced: Option<PayloadId>,
     room: &Room,
 ) {
     for recipient in &route.recipients {
         // A replay leaves out the topics that change meanwhile, so even a full queue must take the change.
-        let replaces_copy = delivery.retain && cx.data.replays.barrier(recipient.session).is_some();
+        let replaces_copy =
+            replaced.is_some_and(|replaced| cx.data.replays.would_copy(recipient.session, topic, replaced));
         let room = if replaces_copy { &Room::Unlimited } else { room };
         sessions::enqueue(cx, recipient.session, delivery.copy_for(recipient), room);
     }

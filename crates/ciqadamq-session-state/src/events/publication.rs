@@ -90,7 +90,7 @@ fn publish_message_event(cx: &mut Apply<'_>, delivery: Delivery, has_own_expiry:
         let entering = Entering { expiry_millis, ..Entering::PLAIN };
         let own_expiry = if has_own_expiry { delivery.expires_at } else { Millis::MAX };
         let for_groups = sessions::with_affinity_to(cx, &delivery, &topic);
-        publish::fan_out(cx, &delivery, Some(&for_groups), own_expiry, (&topic, route), &room);
+        publish::fan_out(cx, &delivery, Some(&for_groups), own_expiry, (&topic, route), None, &room);
         amqp::enqueue_all(cx, queues, &delivery, &topic, entering, &room);
     } else {
         cx.out.notify(StreamNotice::Dropped(1, DropReason::QueueFull));

@@ -12,8 +12,8 @@ use crate::apply::{Apply, Outcome};
 use crate::store::{COPY_BYTES, Demand, Quota, Room};
 use crate::types::after;
 use crate::{
-    Blob, Delivery, DiscardCause, Matches, Message, Millis, Refusal, Reply, Retain, ShareId, Usage, amqp, events,
-    retained, sessions, store, streams,
+    Blob, Delivery, DiscardCause, Matches, Message, Millis, PayloadId, Refusal, Reply, Retain, ShareId, Usage, amqp,
+    events, retained, sessions, store, streams,
 };
 
 /// A message on its way to the recipients of one topic.
@@ -29,6 +29,8 @@ pub(super) struct Leg<'a> {
     pub(super) is_reached_directly: bool,
     /// The abandoned queues that were taken out of `matches`.
     pub(super) missed: Missed,
+    /// The Retained Message that this one replaces. It is set only while there are replays.
+    pub(super) replaced: Option<PayloadId>,
 }
 
 impl<'a> Leg<'a> {
@@ -41,6 +43,7 @@ impl<'a> Leg<'a> {
             is_unreached: false,
             is_reached_directly: false,
             missed: Missed::new(),
+            replaced: None,
         }
     }
 
@@ -83,6 +86,9 @@ pub(super) fn distribute(cx: &mut Apply<'_>, quota: Quota, stub: Option<&Blob>, 
     let admitted = cx.data.rules.fixes_room_at_admission.then(|| store::room(cx, quota));
     let mut delivery = store_message(cx, message, after(cx.now, session_expiry_secs(cx, message)));
     delivery.is_fanout = legs.len() > 1 || cx.data.rules.marks_fanout && cx.data.settings.is_fanout(&message.topic);
+    if matches!(message.retain, Retain::Set { .. }) && !cx.data.replays.is_empty() {
+        legs[0].replaced = cx.data.retained.get(&*message.topic).map(|retained| retained.delivery.payload);
+    }
     retained::retain(cx, message, &delivery, cx.now);
     let room = admitted.unwrap_or_else(|| store::room(cx, quota));
     let room = if entering.is_refusable { room.without_refusals() } else { room };
@@ -163,7 +169,7 @@ fn deliver(cx: &mut Apply<'_>, leg: &mut Leg<'_>, stub: Option<&Blob>, delivery:
             })
         });
     }
-    fan_out(cx, delivery, for_groups.as_ref(), own_expiry, (&message.topic, route), room);
+    fan_out(cx, delivery, for_groups.as_ref(), own_expiry, (&message.topic, route), leg.replaced, room);
     if !queues.is_empty() {
         amqp::enqueue_all(cx, queues, delivery, &message.topic, leg.entering, room);
     }

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::ops::Bound::Excluded;
 
+use ciqadamq_core::filter_matches;
 use serde::{Deserialize, Serialize};
 
 use super::delivery::{enqueue, refill};
@@ -76,6 +77,14 @@ impl Replays {
     /// The newest message that a session may get before its next Retained Message.
     pub(crate) fn barrier(&self, id: SessionId) -> Option<PayloadId> {
         Some(self.by_session.get(&id)?.front()?.barrier)
+    }
+
+    /// Whether a session's replay has reserved room for a copy of this Retained Message, and has not made it yet.
+    pub(crate) fn would_copy(&self, id: SessionId, topic: &str, payload: PayloadId) -> bool {
+        self.by_session.get(&id).and_then(VecDeque::front).is_some_and(|replay| {
+            let is_ahead = replay.reserved() > 0 && *replay.after < *topic;
+            is_ahead && payload <= replay.barrier && filter_matches(&replay.subscription.key.filter, topic)
+        })
     }
 
     /// Whether the reserved copies are those of the replays, and each replay has its session.

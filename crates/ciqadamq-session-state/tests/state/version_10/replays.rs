@@ -96,12 +96,16 @@ fn newer_messages_that_fill_the_queue_during_the_search_do_not_cost_the_retained
 }
 
 #[test]
-fn a_full_queue_takes_the_change_of_a_topic_that_its_replay_leaves_out() {
+fn a_full_queue_takes_one_change_in_place_of_each_copy_that_its_replay_leaves_out() {
     let mut rig = with_retained(10, 2, Limits { queue_messages: 5, queue_bytes: 0, ..LIMITS }, 100);
     rig.begin_subscribing("ann", &["news/#"]);
+    while rig.held_by("ann") < 20 {
+        rig.step();
+    }
     let change = |number: usize| Message { qos: QoS::AtMostOnce, ..kept(&topic_of(number), &number.to_string()) };
-    rig.publish_at_once((90..100).map(change));
-    assert_eq!((rig.texts("ann"), rig.overflows), (numbers(0..100), 0));
+    // The queue drops a second change of a topic, the change of one that it has already, and a new topic.
+    rig.publish_at_once((90..100).chain([99, 0, 100]).map(change));
+    assert_eq!((rig.texts("ann"), rig.overflows), (numbers(0..100), 3));
 }
 
 #[test]
