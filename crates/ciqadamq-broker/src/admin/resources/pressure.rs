@@ -58,8 +58,8 @@ pub(super) struct Pressure {
     last_shed: Option<(Instant, u64)>,
     /// The most memory that messages in transit have recently taken, and when that was.
     transit_peak: Option<(Instant, u64)>,
-    /// The node's stored data when it and the other processes together reached [`ALARM_TO_PERCENT`].
-    stored_before: Option<u64>,
+    /// The node's own memory and its store's size when it and the other processes together reached [`ALARM_TO_PERCENT`].
+    before_crowding: Option<[u64; 2]>,
 }
 
 #[derive(Clone, Copy)]
@@ -73,6 +73,8 @@ pub(super) struct Sample {
     pub(super) input_bytes: u64,
     /// The part that the connections' output takes.
     pub(super) output_bytes: u64,
+    /// The size of the stored messages, as the store counts it. Most of it is on the disk.
+    pub(super) store_bytes: u64,
     pub(super) connections: u64,
 }
 
@@ -129,11 +131,8 @@ impl Pressure {
         // and messages in transit do not outlast a restart, so texts go on while those explain the alarm.
         let transit_bytes = self.recent_transit_bytes(sample, now);
         let stored_bytes_max = sample.own_bytes.min(used).saturating_sub(transit_bytes);
-        // Beside another process, the store must stop early enough too, or its consumers could no longer log in.
         let is_crowded = used.saturating_sub(transit_bytes) > ALARM_TO_PERCENT * percent;
-        self.stored_before = is_crowded.then(|| self.stored_before.unwrap_or(stored_bytes_max));
-        let growth_max = (ALARM_FROM_PERCENT - ALARM_TO_PERCENT) * percent;
-        let has_grown = self.stored_before.is_some_and(|before| stored_bytes_max > before + growth_max);
+        let has_grown = self.has_store_grown(is_crowded.then_some([stored_bytes_max, sample.store_bytes]), percent);
         let is_used_up = used.saturating_sub(sample.input_bytes) > refuse_all_from;
         let pauses_messages =
             self.has_alarm && (stored_bytes_max > ALARM_TO_PERCENT * percent || has_grown || is_used_up);
@@ -164,6 +163,17 @@ impl Pressure {
             }),
             pause: Duration::from_millis(free_bytes / GROWTH_BYTES_PER_MILLI).clamp(PAUSE_MIN, PAUSE_MAX),
         }
+    }
+
+    /// Whether the store has taken the memory between the alarm's two levels. `sizes` is `None` below the lower one.
+    ///
+    /// Beside another process, the store must stop in time too, or its consumers could no longer log in. Both sizes must
+    /// have grown, because connections take memory without messages, and pictures fill the store without taking memory.
+    fn has_store_grown(&mut self, sizes: Option<[u64; 2]>, percent: u64) -> bool {
+        self.before_crowding = sizes.map(|sizes| self.before_crowding.unwrap_or(sizes));
+        let growth_max = (ALARM_FROM_PERCENT - ALARM_TO_PERCENT) * percent;
+        let mut pairs = sizes.into_iter().flatten().zip(self.before_crowding.into_iter().flatten());
+        sizes.is_some() && pairs.all(|(now, before)| now > before + growth_max)
     }
 
     /// The memory of the messages on their way in and out. It includes what they have freed within [`RELEASE_TIME`],

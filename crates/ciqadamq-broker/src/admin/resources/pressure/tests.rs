@@ -11,6 +11,7 @@ fn using(megabytes: u64) -> Sample {
         own_bytes: used_bytes,
         input_bytes: 0,
         output_bytes: 0,
+        store_bytes: 0,
         connections: 0,
     }
 }
@@ -98,11 +99,25 @@ fn texts_go_on_while_other_processes_or_messages_in_transit_explain_the_alarm() 
 fn beside_another_process_a_growing_store_stops_while_its_consumers_can_still_log_in() {
     let mut pressure = Pressure::default();
     let mut pauses = |own: u64| {
-        let sample = Sample { own_bytes: own * MB, ..using(700 + own) };
+        let sample = Sample { own_bytes: own * MB, store_bytes: 3 * own * MB, ..using(700 + own) };
         pressure.review(sample, Instant::now()).alarm.pauses_messages
     };
     assert_eq!((100..300).find(|own| pauses(*own)), Some(202));
     assert!(!pauses(195), "the consumers have taken some messages");
+}
+
+#[test]
+fn beside_another_process_neither_connections_nor_pictures_on_the_disk_stop_the_texts() {
+    for (memory_step, store_step) in [(MB, 0), (0, MB)] {
+        let mut pressure = Pressure::default();
+        for step in 0..50 {
+            let own_bytes = 200 * MB + step * memory_step;
+            let sample =
+                Sample { own_bytes, used_bytes: 710 * MB + own_bytes, store_bytes: step * store_step, ..using(0) };
+            let alarm = pressure.review(sample, Instant::now()).alarm;
+            assert!(alarm.is_on && !alarm.pauses_messages, "step {step}");
+        }
+    }
 }
 
 #[test]
