@@ -42,8 +42,8 @@ pub fn bind_socket(mut addr: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Keeps the kernel from growing the receive buffer of a connection that brings large messages, once a small node has used
-/// half of its memory. Returns whether it has done so, which cannot be undone.
+/// Keeps the kernel from growing the receive buffer of a connection that brings large messages, while senders wait on a small
+/// node that has used half of its memory. Returns whether it has done so, which cannot be undone.
 ///
 /// The kernel gives a fast sender up to 6 MB, which it fills while its next message waits for the memory pool. Forty such
 /// senders would take all of 256 MiB, and leave no room to read one of their messages. The limit is 256 KiB on that node.
@@ -53,8 +53,9 @@ pub fn limit_receive_buffer(tcp: &TcpStream) -> bool {
     /// Linux doubles this, after lowering it to `net.core.rmem_max`.
     const BUFFER_BYTES: usize = 512 << 10;
 
-    let Usage { memory_bytes, memory_bytes_max, .. } = Usage::current();
-    let is_needed = (1..UNLIMITED_FROM_MEMORY_BYTES).contains(&memory_bytes_max) && memory_bytes > memory_bytes_max / 2;
+    let Usage { memory_bytes, memory_bytes_max, has_waiting_senders, .. } = Usage::current();
+    let is_small = (1..UNLIMITED_FROM_MEMORY_BYTES).contains(&memory_bytes_max);
+    let is_needed = is_small && has_waiting_senders && memory_bytes > memory_bytes_max / 2;
     if is_needed {
         let bytes = scaled_limit(BUFFER_BYTES, memory_bytes_max);
         // After a failure, the memory alarm still sees what the kernel holds.

@@ -195,6 +195,10 @@ impl<W> Ledger<W> {
         self.lane(part).used > self.lane(part).capacity
     }
 
+    pub(crate) fn waiting(&self) -> usize {
+        self.lanes.iter().map(|lane| lane.waiting.len()).sum()
+    }
+
     pub(crate) fn wakers(&self) -> impl Iterator<Item = &W> {
         self.lanes.iter().flat_map(|lane| lane.waiting.values()).map(|waiter| &waiter.waker)
     }

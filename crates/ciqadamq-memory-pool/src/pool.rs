@@ -118,8 +118,9 @@ impl MemoryPool {
         Part::ALL.into_iter().map(|part| ledger.capacity(part)).sum()
     }
 
-    pub(crate) fn waiting(&self) -> usize {
-        self.ledger.lock().wakers().count()
+    /// The number of claims that wait.
+    pub fn waiting(&self) -> usize {
+        self.ledger.lock().waiting()
     }
 
     #[cold]

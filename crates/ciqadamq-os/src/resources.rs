@@ -27,6 +27,8 @@ pub struct Usage {
     pub refuses_untrusted: bool,
     /// The memory is nearly used up, so even a trusted login gets no connection.
     pub is_memory_exhausted: bool,
+    /// Messages or requests wait for room in the memory pool.
+    pub has_waiting_senders: bool,
     /// The open file descriptors.
     pub open_files: u64,
     /// The limit of open file descriptors.

@@ -110,6 +110,7 @@ impl Monitor {
         usage.has_memory_alarm = verdict.alarm.is_on;
         usage.refuses_untrusted = verdict.refuses_untrusted;
         usage.is_memory_exhausted = verdict.is_exhausted;
+        usage.has_waiting_senders = self.connections.env.pool().waiting() > 0;
         self.apply(&verdict, usage);
         self.report_alarm(usage, sample, verdict.alarm);
         if usage.refuses_untrusted != before.refuses_untrusted {
