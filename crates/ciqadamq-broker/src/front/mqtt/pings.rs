@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use ciqadamq_memory_pool::UNCOUNTED_UPLOAD_BYTES;
+use ciqadamq_memory_pool::SMALL_BYTES_MAX;
 use tokio::time::{Instant, timeout_at};
 
 use super::Client;
@@ -45,8 +45,10 @@ impl Client {
     }
 
     fn answer_pings(&mut self, cx: &mut Context<'_>) {
+        let bytes_max = self.broker.env().listener().max_packet_size as usize + SMALL_BYTES_MAX;
         // The first read after the SUBSCRIBE finds the end of the input again.
-        while self.socket.mqtt.input_bytes() < UNCOUNTED_UPLOAD_BYTES
+        while self.socket.mqtt.input_bytes() < bytes_max
+            && !self.is_stopped_for_memory()
             && matches!(self.socket.poll_read(cx), Poll::Ready(Ok(())))
         {
             self.has_input = true;
@@ -55,5 +57,6 @@ impl Client {
             self.socket.mqtt.pong();
         }
         self.socket.flush(cx);
+        self.count_buffers();
     }
 }

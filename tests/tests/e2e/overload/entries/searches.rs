@@ -26,8 +26,9 @@ fn a_long_search_waits_for_its_users_rate_while_others_chat_and_subscribe() {
         let mut phone = device(&broker, &user, is_persistent);
         send_subscribe(&mut phone, &vain_filters(500));
         eventually("the search waits", || (throttled() > before).then_some(()));
-        // The ping passes a further SUBSCRIBE too.
+        // The ping passes a further SUBSCRIBE and a picture too.
         send_subscribe(&mut phone, &["fanout/other"]);
+        phone.send_publish(&Publish::new("chatsync", vec![0; 300_000], 0));
         assert!(phone.ping());
 
         ann.subscribe(&["fanout/000000/#"]);
