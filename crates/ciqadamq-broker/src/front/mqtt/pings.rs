@@ -53,7 +53,8 @@ impl Client {
         {
             self.has_input = true;
         }
-        while !self.is_output_full() && self.socket.mqtt.take_ping() {
+        // A client has one ping open at a time. Each costs a pass over the input, so a flood of them must wait.
+        if self.socket.mqtt.take_ping() {
             self.socket.mqtt.pong();
         }
         self.socket.flush(cx);
