@@ -193,6 +193,7 @@ impl AmqpClient {
 
     /// Returns whether a wait for memory has ended, and tells the client of one that the alarm causes.
     fn poll_intake(&mut self, cx: &mut Context<'_>) -> bool {
+        self.intake.renew_upload(|| self.amqp.uploaded_bytes());
         let session = self.session.as_ref();
         let is_admitted = self.intake.poll_waiting(cx, || session.is_some_and(|session| session.is_blocked()));
         let is_blocked = self.intake.is_blocked() || self.is_upload_paused();

@@ -1,8 +1,9 @@
 //! Holds a connection's permits of the memory pool, and its message while that waits for one.
 //!
 //! A large body takes its permit before it is read, so thirty backends cannot bring 15 MB each at once. A body that then
-//! arrives too slowly loses that permit to those who wait. Its connection stays open, because a slow link is no fault. Like
-//! an MQTT packet, it falls under the shedding. Every body takes the permit of a complete message when it has arrived.
+//! arrives too slowly loses that permit to those who wait. Its connection stays open, because a slow link is no fault. It
+//! falls under the shedding, and needs a new permit after a further tenth of its size. A sender that has only paused would
+//! otherwise bring the rest at full speed, uncounted. Every body takes the permit of a complete message when it has arrived.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -18,12 +19,16 @@ use crate::protocol::Published;
 
 /// While others wait, a body keeps its permit only at the pace at which it arrives in this time.
 const UPLOAD_WITHIN: Duration = Duration::from_secs(10);
+/// A body that has lost its permit may bring its size divided by this. One that trickles thus takes at most ten turns.
+const UNCOVERED_DIVISOR: usize = 10;
 
 pub(crate) struct Intake {
     pool: Arc<MemoryPool>,
     /// No input is taken while this is set.
     waiting: Option<Box<Waiting>>,
     upload: Option<Box<Upload>>,
+    /// The upload, after it has lost its permit.
+    lapsed: Option<Lapsed>,
     /// One item for each message that has no outcome yet, oldest first.
     unconfirmed: VecDeque<Option<Permit>>,
 }
@@ -53,19 +58,26 @@ enum Stage {
 
 struct Upload {
     permit: Permit,
+    bytes: usize,
     pace: Pace,
     received_bytes: usize,
     timer: Pin<Box<Sleep>>,
 }
 
+struct Lapsed {
+    bytes: usize,
+    /// The body waits for a new permit once this much of it has arrived.
+    uncovered_until_bytes: usize,
+}
+
 impl Intake {
     pub(crate) fn new(pool: Arc<MemoryPool>) -> Self {
-        Self { pool, waiting: None, upload: None, unconfirmed: VecDeque::new() }
+        Self { pool, waiting: None, upload: None, lapsed: None, unconfirmed: VecDeque::new() }
     }
 
     /// Makes a body of this size wait for its permit.
     pub(crate) fn begin_upload(&mut self, bytes: usize) {
-        self.upload = None;
+        (self.upload, self.lapsed) = (None, None);
         self.waiting = Some(Box::new(Waiting { message: None, bytes, upload_permit: None, stage: Stage::Alarm }));
     }
 
@@ -82,7 +94,7 @@ impl Intake {
             }
         }
         // The wait also stops the upload of another channel, which must not hold its permit without progress.
-        self.upload = None;
+        self.revoke_upload();
         self.waiting = Some(Box::new(Waiting { message: Some(message), bytes, upload_permit, stage: Stage::Alarm }));
         None
     }
@@ -126,14 +138,27 @@ impl Intake {
         }
         let pace = Pace::new(bytes, UPLOAD_WITHIN, Instant::now().into_std());
         let timer = Box::pin(sleep_until(pace.deadline().into()));
-        self.upload = permit.map(|permit| Box::new(Upload { permit, pace, received_bytes: 0, timer }));
+        self.upload = permit.map(|permit| Box::new(Upload { permit, bytes, pace, received_bytes: 0, timer }));
         Some(Admitted::Upload)
     }
 
     /// Ends the permit of an upload that was abandoned or is too slow. Call it only while no input can be handled.
     /// `uploaded_bytes` is that of the state machine.
     pub(crate) fn poll_pace(&mut self, cx: &mut Context<'_>, uploaded_bytes: impl FnOnce() -> Option<usize>) {
-        self.upload.take_if(|upload| uploaded_bytes().is_none_or(|bytes| upload.must_give_way(cx, bytes)));
+        let Some(upload) = &mut self.upload else { return };
+        if uploaded_bytes().is_none_or(|bytes| upload.must_give_way(cx, bytes)) {
+            self.revoke_upload();
+        }
+    }
+
+    /// Makes an upload that has lost its permit wait for a new one, once it has brought its share without.
+    pub(crate) fn renew_upload(&mut self, uploaded_bytes: impl FnOnce() -> Option<usize>) {
+        let Some(lapsed) = self.lapsed.as_ref().filter(|_| self.waiting.is_none()) else { return };
+        match uploaded_bytes() {
+            Some(arrived) if arrived >= lapsed.uncovered_until_bytes => self.begin_upload(lapsed.bytes),
+            Some(_) => {}
+            None => self.lapsed = None,
+        }
     }
 
     /// Whether a permit covers the upload.
@@ -141,10 +166,9 @@ impl Intake {
         self.upload.is_some()
     }
 
-    /// The size of the complete message that waits, for the shedding. One with a permit counts only while the alarm stops it.
+    /// The size of the complete message that waits, unless a permit covers it. The shedding limits those bytes.
     pub(crate) fn waiting_bytes(&self) -> usize {
-        let counts =
-            |waiting: &&Waiting| waiting.message.is_some() && (waiting.upload_permit.is_none() || self.is_blocked());
+        let counts = |waiting: &&Waiting| waiting.message.is_some() && waiting.upload_permit.is_none();
         self.waiting.as_deref().filter(counts).map_or(0, |waiting| waiting.bytes)
     }
 
@@ -161,6 +185,12 @@ impl Intake {
     /// Ends all permits and the wait.
     pub(crate) fn clear(&mut self) {
         *self = Self::new(self.pool.clone());
+    }
+
+    fn revoke_upload(&mut self) {
+        let Some(upload) = self.upload.take() else { return };
+        let uncovered_until_bytes = upload.received_bytes + upload.bytes / UNCOVERED_DIVISOR;
+        self.lapsed = Some(Lapsed { bytes: upload.bytes, uncovered_until_bytes });
     }
 
     fn is_free(&self, claim: Claim) -> bool {

@@ -83,7 +83,7 @@ impl Connection {
     pub(crate) fn allocate_upload(&mut self) {
         let channel = self.upload_channel.and_then(|id| self.channels.get_mut(&id));
         if let Some(Partial { header: Some(header), body, .. }) = channel.and_then(|one| one.partial.as_deref_mut()) {
-            body.reserve_exact(header.body_bytes as usize);
+            body.reserve_exact((header.body_bytes as usize).saturating_sub(body.len()));
         }
     }
 

@@ -9,6 +9,7 @@ use ciqadamq_tests::{Host, Outcome, Rest, Version, eventually};
 use serde_json::json;
 
 use super::archive::payload;
+use super::chat::OnDrop;
 use super::requests::{Connection, Framing, batch};
 use super::site::{Limit, Site};
 use crate::migrations::rabbitmq::support::{Management, import_admin};
@@ -172,6 +173,35 @@ fn a_slow_amqp_body_loses_its_permit_but_not_its_connection() {
     slow.send(&frames[4..].concat());
     assert!(receiver.message().payload == video.as_bytes());
     assert!(slow.arrived(&[method::CONNECTION_BLOCKED]).is_none());
+}
+
+#[test]
+fn an_amqp_body_that_has_lost_its_permit_does_not_bring_its_rest_without_one() {
+    let host = Host::build();
+    let site = Site::start(1, 256, Limit::Configured, |options| host.run(options));
+    let mut archive = site.connect(0, &site.root.connect(Version::V5, "archive").persistent(3600));
+    archive.subscribe(&["bulk/#"]);
+    let [mut paused, mut quick] = [(); 2].map(|()| Login::from(&site.root).connect(site.amqp[0]).unwrap());
+    let mut phone = site.backend("phone");
+    let video = payload("video", 15_000_000);
+    let frames = paused.publish_frames(&Message::new("bulk.paused", &video), [false; 2]);
+    paused.send(&frames[..4].concat());
+    wait_for_use(&site, 15_000_000);
+
+    // The phone's video holds the part for complete messages, so the quick body keeps the permit of its upload.
+    host.set_sync_delay(Duration::MAX);
+    phone.send_publish(&Publish::new("bulk/phone", &video, 1));
+    wait_for_use(&site, 40_000_000);
+    quick.send_publish(&Message::new("bulk.quick", &video), false);
+    eventually("the quick message waits", || (site.metric(WAITING) == 1.0).then_some(()));
+    thread::scope(|scope| {
+        scope.spawn(|| paused.send(&frames[4..].concat()));
+        let _disk = OnDrop(|| host.set_sync_delay(Duration::ZERO));
+        eventually("the paused body waits", || (site.metric(WAITING) == 2.0).then_some(()));
+        let buffered_bytes = site.metric("ciqadamq_buffered_bytes");
+        assert!(buffered_bytes < 5e6, "{buffered_bytes}");
+    });
+    assert_eq!([(); 3].map(|()| archive.message().topic), ["bulk/phone", "bulk/quick", "bulk/paused"]);
 }
 
 #[test]
