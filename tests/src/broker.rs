@@ -196,6 +196,11 @@ impl Broker {
         self.status_kb("VmHWM:")
     }
 
+    /// The resident memory that holds the program's file. That is large in a development build.
+    pub fn program_kb(&self) -> Option<u64> {
+        self.status_kb("RssFile:")
+    }
+
     /// The address of the listener for this transport.
     pub fn addr(&self, link: &Link) -> SocketAddr {
         match link {

@@ -14,7 +14,7 @@ mod view;
 pub mod wire;
 
 use ciqadamq_core::NodeId;
-pub use encoding::{EncodingError, decode, encode};
+pub use encoding::{EncodingError, decode, encode, encode_part};
 pub use members::{CAUGHT_UP_WITHIN, Incarnation, Member, Membership, is_quorum, matched_index};
 pub use metrics::RaftGauges;
 use openraft::{Entry, RaftTypeConfig};

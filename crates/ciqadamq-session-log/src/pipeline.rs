@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
-use crate::protocol::{Call, Link, MemberCall, PART_BYTES, Reply};
+use crate::protocol::{Call, Link, MemberCall, Reply, WHOLE_CALL_BYTES_MAX};
 use crate::types::transfer_time;
 
 /// The calls that have no response yet. Only [`Self::next`] makes them progress, and dropping this cancels them.
@@ -47,11 +47,11 @@ impl Pipeline {
         debug_assert!(self.is_open());
         let (transport, lineage) = link.from.as_ref().ok_or(PeerError::NoAddress(link.to.0))?;
         let size = call.size();
-        if self.stream.is_none() && wants_stream && size <= PART_BYTES {
+        if self.stream.is_none() && wants_stream && size <= WHOLE_CALL_BYTES_MAX {
             self.stream = transport.peers.stream(link.to.0, Call::SERVICE);
             self.oldest_since = Instant::now();
         }
-        if let Some(stream) = self.stream.as_mut().filter(|_| size <= PART_BYTES) {
+        if let Some(stream) = self.stream.as_mut().filter(|_| size <= WHOLE_CALL_BYTES_MAX) {
             stream.send(transport.envelope(Some(link.to), Call::Member(*lineage, call))?);
             self.sizes.push_back(size);
         } else {

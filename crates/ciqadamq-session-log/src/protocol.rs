@@ -2,11 +2,10 @@
 //!
 //! A new call goes at the end of its enum. A node of the previous release refuses it, and the caller must work without it.
 
-use std::io;
 use std::time::Duration;
 
-use ciqadamq_consensus::runtime::{blocking, random};
-use ciqadamq_consensus::{Incarnation, Request, Transport, encode, wire};
+use ciqadamq_consensus::runtime::random;
+use ciqadamq_consensus::{Incarnation, Request, Transport, encode_part, wire};
 use ciqadamq_core::{INTERNAL_BODY_BYTES_MAX, Lane, NodeId, PeerError};
 use ciqadamq_session_state::{Blob, PayloadId, Process};
 use serde::{Deserialize, Serialize};
@@ -14,10 +13,12 @@ use serde::{Deserialize, Serialize};
 use crate::status::{Load, Report, Summary};
 use crate::store::checkpoint::Coverage;
 use crate::terms::Terms;
-use crate::types::{Data, Lineage, Vote, transfer_time};
+use crate::types::{Data, Lineage, Vote, encoded_size, transfer_time};
 
 /// A larger call is sent in parts.
-pub(crate) const PART_BYTES: usize = INTERNAL_BODY_BYTES_MAX - 1024;
+pub(crate) const WHOLE_CALL_BYTES_MAX: usize = INTERNAL_BODY_BYTES_MAX - 1024;
+/// The leader holds one part twice for each follower. Smaller parts would need more round trips.
+const PART_BYTES: usize = 2 << 20;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Call {
@@ -159,8 +160,7 @@ impl Request for Call {
 impl MemberCall {
     /// The encoded size.
     pub(crate) fn size(&self) -> usize {
-        // Counting fails only for a sequence of unknown length, and a call has none.
-        postcard::serialize_with_flavor(self, postcard::ser_flavors::Size::default()).unwrap_or(0)
+        encoded_size(self)
     }
 }
 
@@ -180,17 +180,19 @@ impl Link {
         let size = call.size();
         let call = Call::Member(*lineage, call);
         let limit = |bytes: usize| timeout + transfer_time(bytes);
-        if size <= PART_BYTES {
+        if size <= WHOLE_CALL_BYTES_MAX {
             return transport.call(node, incarnation, call, limit(size)).await;
         }
-        let encoded = blocking(move || encode(Call::VERSION, &call).map_err(io::Error::other)).await;
-        let bytes = encoded.map_err(|error| PeerError::Refused(error.to_string()))?;
-        let (transfer, total, mut offset, mut reply) = (random(), bytes.len() as u64, 0, Reply::Done);
-        for part in bytes.chunks(PART_BYTES) {
-            let call = Call::Part { transfer, offset, total, bytes: part.into() };
-            offset += part.len() as u64;
-            reply =
-                transport.call(node, incarnation, call, limit(if offset == total { size } else { PART_BYTES })).await?;
+        // Each part is encoded by itself, because a copy of the whole call for each follower would not fit a small node.
+        let total = encoded_size(&(Call::VERSION, &call));
+        let (transfer, mut reply) = (random(), Reply::Done);
+        for offset in (0..total).step_by(PART_BYTES) {
+            let end = total.min(offset + PART_BYTES);
+            let bytes = encode_part(Call::VERSION, &call, offset..end);
+            let bytes = Blob(bytes.map_err(|error| PeerError::Refused(error.to_string()))?.into());
+            let part = Call::Part { transfer, offset: offset as u64, total: total as u64, bytes };
+            let awaited_bytes = if end == total { size } else { PART_BYTES };
+            reply = transport.call(node, incarnation, part, limit(awaited_bytes)).await?;
         }
         Ok(reply)
     }

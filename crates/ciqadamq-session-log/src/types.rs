@@ -46,6 +46,12 @@ pub(crate) fn weight(entry: &Entry) -> usize {
     }
 }
 
+/// The size of a call or a frame in postcard.
+pub(crate) fn encoded_size(value: &impl Serialize) -> usize {
+    // Counting fails only for a sequence of unknown length, and neither has one.
+    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(0)
+}
+
 /// The time that is allowed for writing or sending this many bytes.
 pub(crate) fn transfer_time(bytes: usize) -> Duration {
     Duration::from_millis((bytes / BYTES_PER_MILLI_MIN) as u64)

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ciqadamq_consensus::runtime::blocking;
 use ciqadamq_consensus::tasks::Host as _;
+use ciqadamq_core::scaled_limit;
 use ciqadamq_session_state::{ClusterSettings, PreparedEntry, VersionedEntry};
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
@@ -22,6 +23,9 @@ use crate::types::{Data, GROUP};
 
 /// No further batch is merged into an entry that has reached this size.
 const ENTRY_BYTES: usize = 1 << 20;
+/// No further entry begins while the uncommitted ones have this size, because each is in memory three times. Every node
+/// may propose a message of the largest size, and a small leader must write those one at a time.
+const UNCOMMITTED_BYTES_MAX: usize = 32 << 20;
 /// The longest wait of an entry for the flush of earlier payloads. Its proposers then send their batches again.
 const FLUSH_WAIT: Duration = Duration::from_secs(1);
 
@@ -43,19 +47,24 @@ impl Group {
         let (mut batches, mut duties) = (FuturesUnordered::new(), FuturesUnordered::new());
         let mut window = Window::default();
         let mut writing = None;
+        let mut uncommitted_bytes = 0;
+        let uncommitted_bytes_max = scaled_limit(UNCOMMITTED_BYTES_MAX, self.config.memory_bytes);
         loop {
             writing.take_if(|_| batches.is_empty());
             let has_room = batches.len() + duties.len() < window.entries() && writing.is_none();
             tokio::select! {
                 biased;
-                Some(()) = batches.next() => {}
+                Some(bytes) = batches.next() => uncommitted_bytes -= bytes,
                 Some(()) = duties.next() => {}
                 Some(()) = OptionFuture::from(writing.as_mut()) => writing = None,
                 () = self.duties.notified(), if has_room && duties.is_empty() => duties.push(self.write_duties()),
-                Some(first) = queue.recv(), if has_room => {
+                Some(first) = queue.recv(), if has_room && uncommitted_bytes < uncommitted_bytes_max => {
                     window = self.window(self.config.node);
                     writing = self.next_entry_written(window);
-                    batches.push(self.write_batches(take_batches(first, &mut queue)));
+                    let (merged, waiting) = take_batches(first, &mut queue);
+                    let bytes = merged.bytes;
+                    uncommitted_bytes += bytes;
+                    batches.push(self.write_batches(merged, waiting).map(move |()| bytes));
                 }
                 else => return,
             }
@@ -77,7 +86,7 @@ impl Group {
         Some(written.boxed())
     }
 
-    async fn write_batches(&self, (merged, waiting): (SizedChanges, Vec<oneshot::Sender<u64>>)) {
+    async fn write_batches(&self, merged: SizedChanges, waiting: Vec<oneshot::Sender<u64>>) {
         let Some(index) = self.write(merged.content, merged.bytes).await else { return };
         for done in waiting {
             // A proposer that has given up sends its records again.

@@ -226,6 +226,8 @@ impl Parts {
         if bytes.len() as u64 != offset || total > SPLIT_CALL_BYTES_MAX {
             return Err(invalid("is too large or lacks a part"));
         }
+        // A buffer that grows would be copied. The memory is not touched before its part arrives.
+        bytes.try_reserve_exact((total - offset.min(total)) as usize).map_err(unavailable)?;
         bytes.extend_from_slice(part);
         if bytes.len() as u64 >= total {
             return Ok(Some(bytes));

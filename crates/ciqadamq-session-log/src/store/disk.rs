@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -350,6 +350,30 @@ impl Read for FileReader {
         self.file.read_into(&mut buffer[..len], self.unread.start)?;
         self.unread.start += len as u64;
         Ok(len)
+    }
+}
+
+/// Writes a new file from its start.
+pub(super) struct FileWriter<'a> {
+    file: &'a DiskFile,
+    written: u64,
+}
+
+impl<'a> FileWriter<'a> {
+    pub(super) fn new(file: &'a DiskFile) -> Self {
+        Self { file, written: 0 }
+    }
+}
+
+impl Write for FileWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write(bytes, self.written)?;
+        self.written += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

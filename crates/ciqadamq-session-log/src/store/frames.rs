@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::disk::{Disk, DiskFile, LOG};
 use super::format::{HEADER_BYTES, PIECE_BYTES, Tag, check_header, checksum, header, u32_at, u64_at};
 use super::window::Window;
-use crate::types::{Data, Entry, Vote};
+use crate::types::{Data, Entry, Vote, encoded_size};
 
 /// A new file is filled and synced in steps of this size, because commits wait for the disk during each.
 const FILL_STEP_BYTES: u64 = 64 << 10;
@@ -234,6 +234,8 @@ impl LogFile {
     pub(super) fn encode(self: &Arc<Self>, frame: &Frame, synced: u64, unsynced: &mut Vec<u8>) -> io::Result<Location> {
         let start = unsynced.len();
         let offset = synced + start as u64;
+        // The padding must not make the buffer of a large entry grow again, which would copy it.
+        unsynced.reserve(frame_len(encoded_size(frame)));
         unsynced.resize(start + HEAD_BYTES, 0);
         let body_len = postcard::to_io(frame, &mut *unsynced)
             .map_err(io::Error::other)

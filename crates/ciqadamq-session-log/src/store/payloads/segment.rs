@@ -3,7 +3,7 @@
 mod index;
 mod records;
 
-use std::io;
+use std::io::{self, BufWriter, IntoInnerError, Write as _};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use self::index::{Index, Slot};
 use super::handle::{Payload, Place};
 use crate::error::is_damage;
-use crate::store::disk::{Disk, DiskFile, Faults, PAYLOADS, SealedFile};
+use crate::store::disk::{Disk, DiskFile, Faults, FileWriter, PAYLOADS, SealedFile};
 use crate::store::format::{HEADER_BYTES, PIECE_BYTES, Tag, check_header, header};
 use crate::store::window::Window;
 
@@ -88,29 +88,29 @@ impl Segment {
     ) -> io::Result<Self> {
         let file = disk.create(file_name)?;
         let mut slots = Vec::new();
-        let mut piece = header(TAG);
-        let mut written = 0;
+        // A payload that is larger than the buffer passes it without a copy.
+        let mut output = BufWriter::with_capacity(PIECE_BYTES, FileWriter::new(&file));
+        output.write_all(&header(TAG))?;
+        let mut bytes = HEADER_BYTES as u64;
         for (id, payload) in payloads {
-            if piece.len() >= PIECE_BYTES {
-                file.write(&piece, written)?;
-                written += piece.len() as u64;
-                piece.clear();
-            }
-            let start = piece.len();
-            match &payload.0 {
-                Place::File(record) => piece.append(&mut record.read()?),
-                _ => records::push(&mut piece, id, &payload.read()?.0),
-            }
-            slots.push(Slot { id, offset: (written + start as u64) as u32, len: (piece.len() - start) as u32 });
-            if written + piece.len() as u64 >= bytes_max {
+            let len = match &payload.0 {
+                Place::File(record) => {
+                    let record = record.read()?;
+                    output.write_all(&record)?;
+                    record.len()
+                }
+                _ => records::write(&mut output, id, &payload.read()?.0)?,
+            };
+            slots.push(Slot { id, offset: bytes as u32, len: len as u32 });
+            bytes += len as u64;
+            if bytes >= bytes_max {
                 break;
             }
         }
-        let bytes = written + piece.len() as u64;
         if bytes >= SMALL_BYTES {
-            records::push_contents(&mut piece, number, &slots);
+            records::write_contents(&mut output, number, &slots)?;
         }
-        file.write(&piece, written)?;
+        output.into_inner().map_err(IntoInnerError::into_error)?;
         file.sync()?;
         Ok(Self::new(number, file, bytes, &slots))
     }

@@ -68,6 +68,17 @@ fn the_other_nodes_take_a_job_within_their_limits_too() {
 }
 
 #[test]
+fn a_small_leader_takes_the_largest_messages_of_all_three_nodes() {
+    let site = Site::start(3, 320, Limit::Configured, |options| options);
+    run(&site, Duration::ZERO, |loads| loads.publish_over_amqp(9, 15_000_000));
+    for node in (0..3).map(|number| site.node(number)) {
+        let peak_mebibytes = (node.peak_kb().unwrap() - node.program_kb().unwrap()) >> 10;
+        println!("{peak_mebibytes} MiB without the program");
+        assert!(peak_mebibytes < 200);
+    }
+}
+
+#[test]
 fn a_worker_that_fills_the_memory_of_slow_receivers_stays_connected() {
     let site = Site::single(256, Limit::Configured);
     let users = users(&site, "receiver", 120);

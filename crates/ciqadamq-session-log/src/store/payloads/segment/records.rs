@@ -1,5 +1,7 @@
 //! The records of a segment's file, and the two ways to find them: its table of contents, or a scan.
 
+use std::io::{self, Write};
+
 use ciqadamq_session_state::PayloadId;
 
 use super::index::Slot;
@@ -12,12 +14,14 @@ const CONTENTS: PayloadId = PayloadId(0);
 /// The table has a row for each record, an identifier and a length, and then the segment's number and the row count.
 const ROW_BYTES: usize = 12;
 
-pub(super) fn push(bytes: &mut Vec<u8>, id: PayloadId, content: &[u8]) {
+/// Writes a record, and returns its length.
+pub(super) fn write(output: &mut impl Write, id: PayloadId, content: &[u8]) -> io::Result<usize> {
     let id = id.0.to_le_bytes();
-    bytes.extend_from_slice(&id);
-    bytes.extend_from_slice(&(content.len() as u32).to_le_bytes());
-    bytes.extend_from_slice(&checksum(&id, content).to_le_bytes());
-    bytes.extend_from_slice(content);
+    output.write_all(&id)?;
+    output.write_all(&(content.len() as u32).to_le_bytes())?;
+    output.write_all(&checksum(&id, content).to_le_bytes())?;
+    output.write_all(content)?;
+    Ok(HEAD_BYTES + content.len())
 }
 
 /// The content of a record, if it is intact and has this identifier.
@@ -26,16 +30,16 @@ pub(super) fn content(record: &[u8], id: PayloadId) -> Option<&[u8]> {
     (u64_at(record, 0) == id.0 && checksum(&record[..8], content) == u32_at(record, 12)).then_some(content)
 }
 
-/// Appends the table of contents. The segment's number is random and is chosen after the payloads, so none of them can
+/// Writes the table of contents. The segment's number is random and is chosen after the payloads, so none of them can
 /// imitate the table.
-pub(super) fn push_contents(bytes: &mut Vec<u8>, number: u64, slots: &[Slot]) {
+pub(super) fn write_contents(output: &mut impl Write, number: u64, slots: &[Slot]) -> io::Result<()> {
     let rows = slots.iter().map(|slot| (slot.id.0, slot.len)).chain([(number, slots.len() as u32)]);
     let mut table = Vec::with_capacity((slots.len() + 1) * ROW_BYTES);
     for (first, second) in rows {
         table.extend_from_slice(&first.to_le_bytes());
         table.extend_from_slice(&second.to_le_bytes());
     }
-    push(bytes, CONTENTS, &table);
+    write(output, CONTENTS, &table).map(drop)
 }
 
 /// All records of a file of `len` bytes. `None` if it does not end in an intact table of contents.
