@@ -205,11 +205,6 @@ impl SessionLog {
         self.group.replica.copies.note_free_memory(free_bytes, is_short.then_some(wait_max));
     }
 
-    /// The size of the largest entry that this node has applied since the last call.
-    pub fn take_largest_entry_bytes(&self) -> u64 {
-        self.group.replica.largest_entry_bytes.swap(0, SeqCst)
-    }
-
     /// Waits while too many payloads are in memory because they are not flushed yet, and starts their flush. Call it before
     /// proposing a large message. Returns `false` if there is still no room after `limit`.
     pub async fn wait_for_flush(&self, limit: Duration) -> bool {

@@ -54,8 +54,6 @@ pub(crate) struct Replica {
     pub(crate) garbage_bytes: AtomicU64,
     /// The size of the applied entries that no checkpoint covers.
     pub(crate) uncovered_bytes: AtomicU64,
-    /// See [`crate::SessionLog::take_largest_entry_bytes`].
-    pub(crate) largest_entry_bytes: AtomicU64,
     /// The size of the state in the last checkpoint.
     pub(crate) state_bytes: AtomicU64,
     pub(crate) commits: AtomicU64,
@@ -99,7 +97,6 @@ impl Replica {
             is_muted: AtomicBool::new(false),
             garbage_bytes: AtomicU64::new(0),
             uncovered_bytes: AtomicU64::new(0),
-            largest_entry_bytes: AtomicU64::new(0),
             state_bytes: AtomicU64::new(0),
             commits: AtomicU64::new(0),
             checkpoints: AtomicU64::new(0),
@@ -138,7 +135,6 @@ impl Replica {
         for entry in entries {
             self.garbage_bytes.fetch_add(weight(&entry) as u64, Relaxed);
             self.uncovered_bytes.fetch_add(weight(&entry) as u64, Relaxed);
-            self.largest_entry_bytes.fetch_max(weight(&entry) as u64, Relaxed);
             let id = entry.log_id;
             match &entry.payload {
                 EntryPayload::Blank => {}

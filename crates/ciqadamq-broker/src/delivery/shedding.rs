@@ -50,7 +50,7 @@ struct Candidate<T> {
     has_stalled: bool,
     /// It holds nothing but the input of a trusted login.
     is_trusted_upload: bool,
-    /// It holds nothing but messages of which the first waits for the pool.
+    /// The connection holds only input, and its first message is complete and waits for the pool.
     is_waiting: bool,
     /// How far the client is behind.
     queued_bytes: usize,

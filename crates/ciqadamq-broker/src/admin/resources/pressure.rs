@@ -1,6 +1,5 @@
 //! Decides from the used memory when to shed queues, pause publishers and refuse clients. It reads no clock.
 
-mod headroom;
 #[cfg(test)]
 mod tests;
 
@@ -10,7 +9,6 @@ use ciqadamq_memory_pool::Restriction;
 use ciqadamq_os::resources::HASH_TO_PERCENT;
 use ciqadamq_os::resources::memory::CONNECTION_BYTES;
 
-use self::headroom::Headroom;
 use crate::base::mailbox::alarm::AlarmState;
 use crate::delivery::shedding::Goal;
 
@@ -62,7 +60,6 @@ pub(super) struct Pressure {
     transit_peak: Option<(Instant, u64)>,
     /// The node's own memory and its store's size when it and the other processes together reached [`ALARM_TO_PERCENT`].
     before_crowding: Option<[u64; 2]>,
-    headroom: Headroom,
 }
 
 #[derive(Clone, Copy)]
@@ -76,10 +73,6 @@ pub(super) struct Sample {
     pub(super) input_bytes: u64,
     /// The part that the connections' output takes.
     pub(super) output_bytes: u64,
-    /// The part of the output that large payloads take.
-    pub(super) payload_bytes: u64,
-    /// The largest entry of the log since the last sample.
-    pub(super) largest_entry_bytes: u64,
     /// The size of the stored messages, as the store counts it. Most of it is on the disk.
     pub(super) store_bytes: u64,
     pub(super) connections: u64,
@@ -89,8 +82,6 @@ pub(super) struct Countermeasures {
     pub(super) alarm: AlarmState,
     /// Set during the alarm.
     pub(super) restriction: Option<Restriction>,
-    /// Large messages wait for the shedding; see [`headroom`].
-    pub(super) holds_large_messages: bool,
     pub(super) refuses_untrusted: bool,
     pub(super) is_exhausted: bool,
     /// A checkpoint's copy of the state must not go on growing.
@@ -126,8 +117,7 @@ impl Pressure {
 
         let awaits_release =
             self.last_shed.is_some_and(|(at, before)| now - at < RELEASE_TIME && used <= before + percent);
-        let shortage = self.headroom.review(sample, limit, percent, now);
-        let sheds = (used > SHED_FROM_PERCENT * percent || shortage.is_some()) && !awaits_release;
+        let sheds = used > SHED_FROM_PERCENT * percent && !awaits_release;
         if sheds {
             self.last_shed = Some((now, used));
         }
@@ -160,15 +150,13 @@ impl Pressure {
                 free_bytes: if pauses_messages { 0 } else { free_bytes },
                 takes_uploads: !pauses_uploads,
             }),
-            holds_large_messages: shortage.is_some_and(|shortage| shortage.holds_large_messages),
             refuses_untrusted: is_at_cap || is_exhausted,
             is_exhausted,
             is_almost_exhausted,
             is_short: used > BUFFER_TO_PERCENT * percent,
             buffered_bytes_max: buffer_room.clamp(BUFFERS_MIN_PERCENT * percent, BUFFERS_MAX_PERCENT * percent),
             shedding: sheds.then(|| Goal {
-                excess_bytes: (used - shortage.map_or(SHED_TO_PERCENT * percent, |shortage| shortage.goal_bytes))
-                    as usize,
+                excess_bytes: (used - SHED_TO_PERCENT * percent) as usize,
                 kept_bytes: (kept_percent * percent) as usize,
                 kept_waiting_bytes: (KEPT_WAITING_PERCENT * percent) as usize,
                 kept_trusted_bytes: (KEPT_PERCENT * percent) as usize,

@@ -45,7 +45,7 @@ impl Payloads {
         Arc::new(Self { held: Mutex::default(), bytes: AtomicUsize::new(0), buffered })
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 

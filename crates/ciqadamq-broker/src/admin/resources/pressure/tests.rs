@@ -11,8 +11,6 @@ fn using(megabytes: u64) -> Sample {
         own_bytes: used_bytes,
         input_bytes: 0,
         output_bytes: 0,
-        payload_bytes: 0,
-        largest_entry_bytes: 0,
         store_bytes: 0,
         connections: 0,
     }
@@ -26,22 +24,6 @@ fn queues_are_shed_again_only_after_growth_or_a_pause() {
         .map(|(secs, used)| pressure.review(using(used), start + Duration::from_secs(secs)).shedding)
         .map(|goal| goal.map(|goal| goal.excess_bytes as u64));
     assert_eq!(excess, [None, Some(160 * MB), None, Some(180 * MB), None, Some(180 * MB)]);
-}
-
-#[test]
-fn slow_receivers_give_way_earlier_while_the_log_has_entries_that_need_their_memory() {
-    let mut pressure = Pressure::default();
-    let start = Instant::now();
-    let mut review = |secs, payloads: u64, entry: u64| {
-        let sample = Sample { payload_bytes: payloads * MB, largest_entry_bytes: entry * MB, ..using(700) };
-        let verdict = pressure.review(sample, start + Duration::from_secs(secs));
-        (verdict.shedding.map(|goal| goal.excess_bytes as u64 / MB), verdict.holds_large_messages)
-    };
-    assert_eq!(review(0, 300, 30), (None, false), "the entry fits above the usual level");
-    assert_eq!(review(1, 100, 50), (None, false), "the receivers hold too little");
-    assert_eq!(review(2, 300, 0), (Some(250), true));
-    assert_eq!(review(6, 300, 0), (Some(250), false), "the shedding has not helped");
-    assert_eq!(review(61, 300, 0), (None, false), "the entry is forgotten");
 }
 
 #[test]
