@@ -35,6 +35,8 @@ pub struct Restriction {
 pub(crate) struct Ledger<W> {
     lanes: [Lane<W>; Part::ALL.len()],
     restriction: Option<Restriction>,
+    /// See [`crate::MemoryPool::hold_large_messages`].
+    pub(crate) holds_large_messages: bool,
     last_ticket: u64,
 }
 
@@ -109,7 +111,8 @@ impl Share {
 impl<W> Ledger<W> {
     pub(crate) fn new(memory_bytes: u64) -> Self {
         let lane = |_| Lane { capacity: 0, used: 0, waiting: BTreeMap::new(), virtual_time: 0 };
-        let mut ledger = Self { lanes: Part::ALL.map(lane), restriction: None, last_ticket: 0 };
+        let mut ledger =
+            Self { lanes: Part::ALL.map(lane), restriction: None, holds_large_messages: false, last_ticket: 0 };
         ledger.configure(memory_bytes, None);
         ledger
     }
@@ -219,6 +222,9 @@ impl<W> Ledger<W> {
 
     /// One claim may overdraw an empty lane, so that every legal message can pass.
     fn has_room(&self, share: Share) -> bool {
+        if self.holds_large_messages && share.part == Part::LargeMessages {
+            return false;
+        }
         let lane = self.lane(share.part);
         // One slow sender would otherwise stop all batches of texts during the alarm.
         let takes_several = self.restriction.is_none() || share.part == Part::SmallUploads;

@@ -65,6 +65,13 @@ impl MemoryPool {
         }
     }
 
+    /// Lets the large complete messages wait, as if their part were full. The caller must end that within seconds.
+    pub fn hold_large_messages(&self, is_held: bool) {
+        let mut ledger = self.ledger.lock();
+        ledger.holds_large_messages = is_held;
+        self.grant(&mut ledger, Part::LargeMessages);
+    }
+
     /// Returns a permit, unless the claim would have to wait for it.
     #[inline]
     pub fn try_reserve(self: &Arc<Self>, claim: Claim) -> Option<Permit> {

@@ -139,6 +139,7 @@ impl Monitor {
             own_bytes: own_bytes(resident_bytes().unwrap_or(usage.memory_bytes), usage.open_files),
             input_bytes: (unreserved_bytes + env.pool().used_bytes()) as u64,
             output_bytes: output_bytes as u64,
+            unstored_bytes: env.memory().payloads().unstored_bytes() as u64,
             connections: self.connections.count() as u64,
         }
     }
@@ -148,6 +149,7 @@ impl Monitor {
         let limit_bytes = if usage.memory_bytes_max == 0 { u64::MAX } else { usage.memory_bytes_max };
         env.alarm().set(verdict.alarm);
         env.pool().configure(limit_bytes, verdict.restriction);
+        env.pool().hold_large_messages(verdict.holds_large_messages);
         let free_bytes = usage.memory_bytes_max.saturating_sub(usage.memory_bytes);
         sessions.replica().log.note_free_memory(free_bytes, verdict.is_almost_exhausted);
         usage.publish();

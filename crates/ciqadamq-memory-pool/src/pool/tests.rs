@@ -77,6 +77,17 @@ fn a_permit_that_shrinks_lets_the_next_claim_in_and_one_that_grows_keeps_it_out(
 }
 
 #[test]
+fn while_large_messages_are_held_they_wait_and_texts_and_uploads_go_on() {
+    let pool = MemoryPool::new(256 << 20, &Registry::new()).unwrap();
+    pool.hold_large_messages(true);
+    let _picture = wait(&pool, MIB);
+    assert!(pool.admits(Claim::complete(MIB)));
+    assert!(pool.try_reserve(Claim::complete(100_000)).is_some() && pool.try_reserve(Claim::upload(MIB)).is_some());
+    pool.hold_large_messages(false);
+    assert_eq!((pool.waiting(), pool.used_bytes()), (0, Claim::complete(MIB).cost()));
+}
+
+#[test]
 fn waiting_claims_learn_when_the_alarm_begins_and_ends() {
     let (pool, _first) = full_pool(&Registry::new());
     let wakes = Arc::new(Wakes::default());

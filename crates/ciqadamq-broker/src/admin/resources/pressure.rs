@@ -17,7 +17,9 @@ const SHED_TO_PERCENT: u64 = 60;
 /// Queues may always take this much. Otherwise every client would be disconnected when something other than the queues
 /// fills the memory.
 const KEPT_PERCENT: u64 = 6;
-/// The same while uploads are paused and texts go on. A paused upload never completes, so it must not keep the alarm on.
+/// While the node sheds, large messages wait if the unstored ones take this much. The shedding goes on below it.
+const HOLD_FROM_PERCENT: u64 = 2 * KEPT_PERCENT;
+/// Like [`KEPT_PERCENT`], while uploads are paused and texts go on. A paused upload never completes, so it must not keep the alarm on.
 const KEPT_LAST_PERCENT: u64 = 1;
 /// The complete messages that wait for the memory pool may take this much more.
 const KEPT_WAITING_PERCENT: u64 = 25;
@@ -73,6 +75,8 @@ pub(super) struct Sample {
     pub(super) input_bytes: u64,
     /// The part that the connections' output takes.
     pub(super) output_bytes: u64,
+    /// The part of the output that large messages for clean sessions, or at QoS 0, take.
+    pub(super) unstored_bytes: u64,
     /// The size of the stored messages, as the store counts it. Most of it is on the disk.
     pub(super) store_bytes: u64,
     pub(super) connections: u64,
@@ -82,6 +86,9 @@ pub(super) struct Countermeasures {
     pub(super) alarm: AlarmState,
     /// Set during the alarm.
     pub(super) restriction: Option<Restriction>,
+    /// The shedding gives each receiver a second, in which a backend could fill the rest of the memory with further pictures.
+    /// Large messages therefore wait for it. That ends within seconds, because the receivers either finish or are shed.
+    pub(super) holds_large_messages: bool,
     pub(super) refuses_untrusted: bool,
     pub(super) is_exhausted: bool,
     /// A checkpoint's copy of the state must not go on growing.
@@ -150,6 +157,8 @@ impl Pressure {
                 free_bytes: if pauses_messages { 0 } else { free_bytes },
                 takes_uploads: !pauses_uploads,
             }),
+            holds_large_messages: used > SHED_FROM_PERCENT * percent
+                && sample.unstored_bytes > HOLD_FROM_PERCENT * percent,
             refuses_untrusted: is_at_cap || is_exhausted,
             is_exhausted,
             is_almost_exhausted,

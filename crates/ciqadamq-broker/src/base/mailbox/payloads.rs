@@ -16,6 +16,8 @@ pub(crate) struct Payloads {
     held: Mutex<HashMap<usize, Held>>,
     /// The size of the payloads that are being written.
     bytes: AtomicUsize,
+    /// The part of `bytes` that the store does not have.
+    unstored_bytes: AtomicUsize,
     /// The gauge of all buffers, which includes `bytes`.
     buffered: IntGauge,
 }
@@ -23,6 +25,7 @@ pub(crate) struct Payloads {
 struct Held {
     receivers: usize,
     bytes: usize,
+    unstored_bytes: usize,
 }
 
 /// The last large payload that a connection has begun to write from memory.
@@ -42,11 +45,21 @@ pub(crate) struct Hold {
 
 impl Payloads {
     pub(super) fn new(buffered: IntGauge) -> Arc<Self> {
-        Arc::new(Self { held: Mutex::default(), bytes: AtomicUsize::new(0), buffered })
+        Arc::new(Self {
+            held: Mutex::default(),
+            bytes: AtomicUsize::new(0),
+            unstored_bytes: AtomicUsize::new(0),
+            buffered,
+        })
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// The size of the payloads that only their receivers keep in memory.
+    pub(crate) fn unstored_bytes(&self) -> usize {
+        self.unstored_bytes.load(Ordering::Relaxed)
     }
 
     /// Counts a payload that a connection is about to write. A stored one has a `bookmark`.
@@ -65,7 +78,9 @@ impl Payloads {
         let first = || {
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
             self.buffered.add(bytes as i64);
-            Held { receivers: 0, bytes }
+            let unstored_bytes = if bookmark.is_none() { bytes } else { 0 };
+            self.unstored_bytes.fetch_add(unstored_bytes, Ordering::Relaxed);
+            Held { receivers: 0, bytes, unstored_bytes }
         };
         self.held.lock().entry(address).or_insert_with(first).receivers += 1;
         mailbox.shared_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -89,6 +104,7 @@ impl Drop for Hold {
         held.receivers -= 1;
         if held.receivers == 0 {
             self.payloads.bytes.fetch_sub(held.bytes, Ordering::Relaxed);
+            self.payloads.unstored_bytes.fetch_sub(held.unstored_bytes, Ordering::Relaxed);
             self.payloads.buffered.sub(held.bytes as i64);
             all.remove(&self.address);
         }

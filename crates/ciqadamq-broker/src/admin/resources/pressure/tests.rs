@@ -11,6 +11,7 @@ fn using(megabytes: u64) -> Sample {
         own_bytes: used_bytes,
         input_bytes: 0,
         output_bytes: 0,
+        unstored_bytes: 0,
         store_bytes: 0,
         connections: 0,
     }
@@ -24,6 +25,15 @@ fn queues_are_shed_again_only_after_growth_or_a_pause() {
         .map(|(secs, used)| pressure.review(using(used), start + Duration::from_secs(secs)).shedding)
         .map(|goal| goal.map(|goal| goal.excess_bytes as u64));
     assert_eq!(excess, [None, Some(160 * MB), None, Some(180 * MB), None, Some(180 * MB)]);
+}
+
+#[test]
+fn large_messages_wait_only_while_the_shedding_can_free_unstored_ones() {
+    let holds = |used: u64, unstored: u64| {
+        let sample = Sample { unstored_bytes: unstored * MB, ..using(used) };
+        Pressure::default().review(sample, Instant::now()).holds_large_messages
+    };
+    assert_eq!([holds(760, 130), holds(740, 500), holds(890, 110)], [true, false, false]);
 }
 
 #[test]
