@@ -49,6 +49,8 @@ struct Replay {
     /// The last topic that the current pass has visited.
     after: Box<str>,
     pass: Pass,
+    /// Whether the session's queue had room at the subscription.
+    had_room: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,10 +81,14 @@ impl Replays {
         Some(self.by_session.get(&id)?.front()?.barrier)
     }
 
-    /// Whether a session's replay has reserved room for a copy of this Retained Message, and has not made it yet.
+    /// Whether one of a session's replays will copy this Retained Message, unless that changes first.
     pub(crate) fn would_copy(&self, id: SessionId, topic: &str, payload: PayloadId) -> bool {
-        self.by_session.get(&id).and_then(VecDeque::front).is_some_and(|replay| {
-            let is_ahead = replay.reserved() > 0 && *replay.after < *topic;
+        self.by_session.get(&id).into_iter().flatten().any(|replay| {
+            let is_ahead = match replay.pass {
+                // Otherwise a client could grow its full queue without end, by subscribing again and again.
+                Pass::Counting { .. } => replay.had_room,
+                Pass::Copying { reserved } => reserved > 0 && *replay.after < *topic,
+            };
             is_ahead && payload <= replay.barrier && filter_matches(&replay.subscription.key.filter, topic)
         })
     }
@@ -154,7 +160,13 @@ pub(super) fn replay(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscript
     if step.resume_after.is_none() && !follows_earlier {
         return queue_at_once(cx, id, copies);
     }
+    let room = store::room(cx, Quota::Stored);
     let replay = Replay {
+        had_room: cx
+            .data
+            .sessions
+            .get(&id)
+            .is_some_and(|session| !room.is_full(session.backlog.load(), session.kind())),
         subscription: subscription.clone(),
         barrier: PayloadId(cx.data.last_id),
         after: Box::default(),

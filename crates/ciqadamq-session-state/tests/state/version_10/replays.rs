@@ -109,6 +109,21 @@ fn a_full_queue_takes_one_change_in_place_of_each_copy_that_its_replay_leaves_ou
 }
 
 #[test]
+fn topics_that_change_before_their_replay_has_counted_them_pass_a_queue_that_had_room() {
+    let mut rig = with_retained(10, 2, Limits { queue_messages: 5, queue_bytes: 0, ..LIMITS }, 100);
+    let change = |number: usize| Message { qos: QoS::AtMostOnce, ..kept(&topic_of(number), &number.to_string()) };
+    rig.begin_subscribing("ann", &["news/+/other", "news/#"]);
+    rig.publish_at_once((80..100).map(change));
+    assert_eq!((rig.held_by("ann"), rig.overflows), (20, 0));
+
+    // The queue is full now, so this subscription lets no further change in.
+    rig.begin_subscribing("ann", &["news/#"]);
+    rig.publish_at_once((80..100).map(change));
+    assert_eq!(rig.overflows, 20);
+    assert_eq!(rig.texts("ann")[..100], numbers(0..100));
+}
+
+#[test]
 fn a_backup_has_the_rest_of_a_replay() {
     let mut rig = with_retained(10, 2, ROOMY, 100);
     rig.begin_subscribing("ann", &["news/#"]);
@@ -119,14 +134,14 @@ fn a_backup_has_the_rest_of_a_replay() {
 #[test]
 fn the_end_of_a_session_frees_the_room_that_its_replay_has_reserved() {
     let mut rig = with_retained(10, 2, ROOMY, 100);
-    let idle = rig.state().charged();
+    let idle = rig.state().charged().bytes;
     rig.begin_subscribing("ann", &["news/#", "news/#"]);
-    while rig.state().charged() == idle {
+    while rig.state().charged().bytes == idle {
         rig.step();
     }
-    assert!(rig.held_by("ann") < 100 && rig.state().charged().bytes == idle.bytes + 100 * 48);
+    assert!(rig.held_by("ann") < 100 && rig.state().charged().bytes == idle + 100 * 48);
     rig.connect(Attach { clean_start: true, ..device("ann", "ann") }, 100);
-    assert_eq!((rig.state().charged(), rig.texts("ann")), (idle, Vec::new()));
+    assert_eq!((rig.state().charged().bytes, rig.texts("ann")), (idle, Vec::new()));
 }
 
 #[test]
