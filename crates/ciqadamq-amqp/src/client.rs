@@ -16,7 +16,7 @@ use std::time::Duration;
 use ciqadamq_core::{ExchangeName, QueueConnection, QueueError, RABBITMQ_VERSION, Settlement, excerpt};
 use ciqadamq_gate::Accepted;
 use ciqadamq_gate::transfer::Wire;
-use ciqadamq_memory_pool::{SMALL_BYTES_MAX, UNCOUNTED_UPLOAD_BYTES};
+use ciqadamq_memory_pool::UNCOUNTED_UPLOAD_BYTES;
 use futures::FutureExt as _;
 use rmqtt::types::Publish;
 use tokio::io::{AsyncWriteExt as _, copy, sink};
@@ -272,9 +272,7 @@ impl AmqpClient {
             Event::Exchange(call) => self.exchange_call(*call).await,
             Event::Request(request) => self.request(request).await,
             Event::Upload(bytes) => {
-                if bytes > SMALL_BYTES_MAX {
-                    self.wire.note_large_input();
-                }
+                self.wire.note_large_input();
                 self.intake.begin_upload(bytes);
             }
             Event::Publish(published) => {

@@ -2,7 +2,7 @@
 //!
 //! A large body takes its permit before it is read, so thirty backends cannot bring 15 MB each at once. A body that then
 //! arrives too slowly loses that permit to those who wait. Its connection stays open, because a slow link is no fault. It
-//! falls under the shedding, and needs a new permit after a further tenth of its size. A sender that has only paused would
+//! falls under the shedding, and needs a new permit once it is fast again. A sender that has only paused would
 //! otherwise bring the rest at full speed, uncounted. Every body takes the permit of a complete message when it has arrived.
 
 use std::collections::VecDeque;
@@ -13,14 +13,16 @@ use std::time::Duration;
 
 use ciqadamq_memory_pool::{Claim, MemoryPool, Pace, Permit, Reservation};
 use futures::FutureExt as _;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use crate::protocol::Published;
 
 /// While others wait, a body keeps its permit only at the pace at which it arrives in this time.
 const UPLOAD_WITHIN: Duration = Duration::from_secs(10);
-/// A body that has lost its permit may bring its size divided by this. One that trickles thus takes at most ten turns.
-const UNCOVERED_DIVISOR: usize = 10;
+/// A body that has lost its permit is fast again if it keeps that pace in one such period.
+const LAPSED_PERIOD: Duration = Duration::from_secs(1);
+/// A complete message that the alarm has stopped for this long may be its cause, so it falls under the shedding.
+const BLOCKED_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct Intake {
     pool: Arc<MemoryPool>,
@@ -47,6 +49,8 @@ struct Waiting {
     /// The permit under which the message has arrived.
     upload_permit: Option<Permit>,
     stage: Stage,
+    /// It runs while the alarm stops a complete message, and ends after [`BLOCKED_MAX`].
+    blocked: Option<Pin<Box<Sleep>>>,
 }
 
 enum Stage {
@@ -66,8 +70,8 @@ struct Upload {
 
 struct Lapsed {
     bytes: usize,
-    /// The body waits for a new permit once this much of it has arrived.
-    uncovered_until_bytes: usize,
+    /// The start of the current [`LAPSED_PERIOD`], and the bytes that had arrived by then.
+    period: (Instant, usize),
 }
 
 impl Intake {
@@ -78,7 +82,8 @@ impl Intake {
     /// Makes a body of this size wait for its permit.
     pub(crate) fn begin_upload(&mut self, bytes: usize) {
         (self.upload, self.lapsed) = (None, None);
-        self.waiting = Some(Box::new(Waiting { message: None, bytes, upload_permit: None, stage: Stage::Alarm }));
+        self.waiting =
+            Some(Box::new(Waiting { message: None, bytes, upload_permit: None, stage: Stage::Alarm, blocked: None }));
     }
 
     /// Returns a complete message with its permit, or makes it wait. `is_blocked` says that the alarm pauses all messages.
@@ -95,7 +100,13 @@ impl Intake {
         }
         // The wait also stops the upload of another channel, which must not hold its permit without progress.
         self.revoke_upload();
-        self.waiting = Some(Box::new(Waiting { message: Some(message), bytes, upload_permit, stage: Stage::Alarm }));
+        self.waiting = Some(Box::new(Waiting {
+            message: Some(message),
+            bytes,
+            upload_permit,
+            stage: Stage::Alarm,
+            blocked: None,
+        }));
         None
     }
 
@@ -118,7 +129,17 @@ impl Intake {
                 Poll::Pending => {}
             }
         }
-        matches!(stage, Stage::Done(_))
+        let is_done = matches!(stage, Stage::Done(_));
+        self.poll_blocked(cx);
+        is_done
+    }
+
+    fn poll_blocked(&mut self, cx: &mut Context<'_>) {
+        let is_blocked = self.is_blocked();
+        let Some(waiting) = self.waiting.as_deref_mut().filter(|waiting| waiting.message.is_some()) else { return };
+        waiting.blocked = is_blocked.then(|| waiting.blocked.take().unwrap_or_else(|| Box::pin(sleep(BLOCKED_MAX))));
+        // The timer only wakes the task, which then reports [`Self::waiting_bytes`] again.
+        let _ = waiting.blocked.as_mut().map(|timer| timer.poll_unpin(cx));
     }
 
     /// Whether the wait lasts until the memory alarm ends. The client is told only that, and not of a short wait for its turn.
@@ -151,11 +172,12 @@ impl Intake {
         }
     }
 
-    /// Makes an upload that has lost its permit wait for a new one, once it has brought its share without.
+    /// Makes an upload that has lost its permit wait for a new one, once it is fast again.
     pub(crate) fn renew_upload(&mut self, uploaded_bytes: impl FnOnce() -> Option<usize>) {
-        let Some(lapsed) = self.lapsed.as_ref().filter(|_| self.waiting.is_none()) else { return };
+        let Some(lapsed) = self.lapsed.as_mut().filter(|_| self.waiting.is_none()) else { return };
+        let bytes = lapsed.bytes;
         match uploaded_bytes() {
-            Some(arrived) if arrived >= lapsed.uncovered_until_bytes => self.begin_upload(lapsed.bytes),
+            Some(arrived) if lapsed.is_fast(arrived, Instant::now()) => self.begin_upload(bytes),
             Some(_) => {}
             None => self.lapsed = None,
         }
@@ -166,9 +188,12 @@ impl Intake {
         self.upload.is_some()
     }
 
-    /// The size of the complete message that waits, unless a permit covers it. The shedding limits those bytes.
+    /// The size of the complete message that waits, for the shedding. One with a permit counts only after [`BLOCKED_MAX`].
     pub(crate) fn waiting_bytes(&self) -> usize {
-        let counts = |waiting: &&Waiting| waiting.message.is_some() && waiting.upload_permit.is_none();
+        let counts = |waiting: &&Waiting| {
+            let is_overdue = waiting.blocked.as_ref().is_some_and(|timer| timer.is_elapsed());
+            waiting.message.is_some() && (waiting.upload_permit.is_none() || is_overdue)
+        };
         self.waiting.as_deref().filter(counts).map_or(0, |waiting| waiting.bytes)
     }
 
@@ -189,8 +214,7 @@ impl Intake {
 
     fn revoke_upload(&mut self) {
         let Some(upload) = self.upload.take() else { return };
-        let uncovered_until_bytes = upload.received_bytes + upload.bytes / UNCOVERED_DIVISOR;
-        self.lapsed = Some(Lapsed { bytes: upload.bytes, uncovered_until_bytes });
+        self.lapsed = Some(Lapsed { bytes: upload.bytes, period: (Instant::now(), upload.received_bytes) });
     }
 
     fn is_free(&self, claim: Claim) -> bool {
@@ -201,6 +225,15 @@ impl Intake {
 impl Waiting {
     fn claim(&self) -> Claim {
         if self.message.is_some() { Claim::complete(self.bytes) } else { Claim::upload(self.bytes) }
+    }
+}
+
+impl Lapsed {
+    fn is_fast(&mut self, arrived_bytes: usize, now: Instant) -> bool {
+        if now - self.period.0 >= LAPSED_PERIOD {
+            self.period = (now, arrived_bytes);
+        }
+        (arrived_bytes - self.period.1) as f64 >= self.bytes as f64 * LAPSED_PERIOD.div_duration_f64(UPLOAD_WITHIN)
     }
 }
 
@@ -215,5 +248,21 @@ impl Upload {
             self.timer.as_mut().reset(self.pace.deadline().into());
         }
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_without_a_permit_is_fast_only_at_the_pace_that_keeps_one() {
+        let start = Instant::now();
+        let millis_until_fast = |bytes_per_milli: usize| {
+            let mut lapsed = Lapsed { bytes: 12_000_000, period: (start, 0) };
+            (0..9000)
+                .find(|millis| lapsed.is_fast(millis * bytes_per_milli, start + Duration::from_millis(*millis as u64)))
+        };
+        assert_eq!([1000, 1500, 100_000].map(millis_until_fast), [None, Some(800), Some(12)]);
     }
 }

@@ -90,7 +90,8 @@ fn shortest_round_trip(tcp: &TcpStream) -> Option<Duration> {
     let result = unsafe {
         libc::getsockopt(tcp.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, (&raw mut info).cast(), &raw mut len)
     };
-    (result == 0).then(|| Duration::from_micros(info.tcpi_min_rtt.into()))
+    // An old kernel leaves the field at 0.
+    (result == 0 && info.tcpi_min_rtt > 0).then(|| Duration::from_micros(info.tcpi_min_rtt.into()))
 }
 
 #[cfg(not(target_os = "linux"))]

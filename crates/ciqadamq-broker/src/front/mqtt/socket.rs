@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ciqadamq_core::PayloadReader;
 use ciqadamq_gate::transfer::{Parts, Wire};
 use ciqadamq_gate::{CloseReason, Stream};
-use ciqadamq_memory_pool::SMALL_BYTES_MAX;
+use ciqadamq_memory_pool::UNCOUNTED_UPLOAD_BYTES;
 use ciqadamq_protocol::code::PACKET_TOO_LARGE;
 use ciqadamq_protocol::{Config, Connection, Millis, Outgoing, TooLarge};
 use rmqtt::types::Reason;
@@ -73,7 +73,7 @@ impl Socket {
         if self.wire.read_bytes() / ALIVE_BYTES > steps_before {
             self.mqtt.touch(self.last_read);
         }
-        if self.mqtt.input_bytes() > SMALL_BYTES_MAX {
+        if self.mqtt.input_bytes() > UNCOUNTED_UPLOAD_BYTES {
             self.wire.note_large_input();
         }
         Poll::Ready(match read {
