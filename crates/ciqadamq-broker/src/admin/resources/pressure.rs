@@ -19,6 +19,8 @@ const SHED_TO_PERCENT: u64 = 60;
 const KEPT_PERCENT: u64 = 6;
 /// While the node sheds, large messages wait if the unstored ones take this much. The shedding goes on below it.
 const HOLD_FROM_PERCENT: u64 = 2 * KEPT_PERCENT;
+/// The shedding has had two turns after this time. Small messages and those of other nodes could prolong the hold for ever.
+const HOLD_MAX: Duration = Duration::from_secs(4);
 /// Like [`KEPT_PERCENT`], while uploads are paused and texts go on. A paused upload never completes, so it must not keep the alarm on.
 const KEPT_LAST_PERCENT: u64 = 1;
 /// The complete messages that wait for the memory pool may take this much more.
@@ -58,6 +60,8 @@ pub(super) struct Pressure {
     connections_max: Option<u64>,
     /// The time and the used memory of the last shedding.
     last_shed: Option<(Instant, u64)>,
+    /// Since when the unstored messages have been above [`HOLD_FROM_PERCENT`] while the node sheds.
+    holding_since: Option<Instant>,
     /// The most memory that messages in transit have recently taken, and when that was.
     transit_peak: Option<(Instant, u64)>,
     /// The node's own memory and its store's size when it and the other processes together reached [`ALARM_TO_PERCENT`].
@@ -87,7 +91,7 @@ pub(super) struct Countermeasures {
     /// Set during the alarm.
     pub(super) restriction: Option<Restriction>,
     /// The shedding gives each receiver a second, in which a backend could fill the rest of the memory with further pictures.
-    /// Large messages therefore wait for it. That ends within seconds, because the receivers either finish or are shed.
+    /// Large messages therefore wait for it.
     pub(super) holds_large_messages: bool,
     pub(super) refuses_untrusted: bool,
     pub(super) is_exhausted: bool,
@@ -129,6 +133,9 @@ impl Pressure {
             self.last_shed = Some((now, used));
         }
 
+        let needs_hold = used > SHED_FROM_PERCENT * percent && sample.unstored_bytes > HOLD_FROM_PERCENT * percent;
+        self.holding_since = needs_hold.then(|| self.holding_since.unwrap_or(now));
+
         let buffer_room = (BUFFER_TO_PERCENT * percent).saturating_sub(used.saturating_sub(output_bytes));
         let last_room = (LAST_ROOM_PERCENT * (limit / 100)).max(LAST_ROOM_BYTES_MIN);
         let free_bytes = limit.saturating_sub(used);
@@ -157,8 +164,7 @@ impl Pressure {
                 free_bytes: if pauses_messages { 0 } else { free_bytes },
                 takes_uploads: !pauses_uploads,
             }),
-            holds_large_messages: used > SHED_FROM_PERCENT * percent
-                && sample.unstored_bytes > HOLD_FROM_PERCENT * percent,
+            holds_large_messages: self.holding_since.is_some_and(|since| now - since < HOLD_MAX),
             refuses_untrusted: is_at_cap || is_exhausted,
             is_exhausted,
             is_almost_exhausted,

@@ -28,12 +28,14 @@ fn queues_are_shed_again_only_after_growth_or_a_pause() {
 }
 
 #[test]
-fn large_messages_wait_only_while_the_shedding_can_free_unstored_ones() {
-    let holds = |used: u64, unstored: u64| {
-        let sample = Sample { unstored_bytes: unstored * MB, ..using(used) };
-        Pressure::default().review(sample, Instant::now()).holds_large_messages
-    };
-    assert_eq!([holds(760, 130), holds(740, 500), holds(890, 110)], [true, false, false]);
+fn large_messages_wait_for_seconds_while_the_shedding_can_free_unstored_ones() {
+    let (mut pressure, start) = (Pressure::default(), Instant::now());
+    let holds =
+        [(0, 740, 500), (1, 890, 110), (2, 760, 130), (5, 760, 130), (6, 760, 130)].map(|(secs, used, unstored)| {
+            let sample = Sample { unstored_bytes: unstored * MB, ..using(used) };
+            pressure.review(sample, start + Duration::from_secs(secs)).holds_large_messages
+        });
+    assert_eq!(holds, [false, false, true, true, false]);
 }
 
 #[test]
