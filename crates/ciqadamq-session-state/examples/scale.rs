@@ -17,6 +17,7 @@ const LIMITS: Limits = Limits {
     store_messages: 1 << 30,
     store_bytes: 1 << 39,
     retained_per_user: 0,
+    store_memory: MemoryLimit::None,
 };
 const DEVICES: u64 = 3;
 const MESSAGES_PER_ENTRY: u64 = 50;

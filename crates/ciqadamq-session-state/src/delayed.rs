@@ -144,6 +144,7 @@ pub(crate) fn add_delayed(cx: &mut Apply<'_>, delayed: Delayed, message: Delayed
 
 pub(crate) fn index_delayed(index: &mut Index, delayed: Delayed, message: &DelayedMessage) {
     index.payloads.hold(delayed.payload, message.size);
+    index.charges.add_kept_message(&message.topic, message.owner.as_deref());
     if let Some(owner) = &message.owner {
         index.delayed_by_user.edit().entry(owner.username.clone()).or_default().insert(delayed);
         index.delayed_by_userid.edit().extend(userid_key(owner, delayed));
@@ -152,7 +153,8 @@ pub(crate) fn index_delayed(index: &mut Index, delayed: Delayed, message: &Delay
 }
 
 pub(crate) fn remove_delayed(cx: &mut Apply<'_>, delayed: Delayed) {
-    let Some(DelayedMessage { size, owner, .. }) = cx.data.delayed.edit().remove(&delayed) else { return };
+    let Some(DelayedMessage { topic, size, owner }) = cx.data.delayed.edit().remove(&delayed) else { return };
+    cx.index.charges.remove_kept_message(&topic, owner.as_deref());
     store::forget_deferred_sender(cx, delayed.payload);
     cx.out.unused.push(delayed.payload);
     let Some(owner) = owner else { return };

@@ -157,7 +157,7 @@ impl Keys {
         self.pages.into_iter().flat_map(Arc::unwrap_or_clone).skip(self.skipped)
     }
 
-    fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.pages.back().map_or(0, |last| (self.pages.len() - 1) * PAGE_LEN + last.len() - self.skipped)
     }
 

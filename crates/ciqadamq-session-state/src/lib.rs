@@ -52,10 +52,13 @@ pub use routes::{Estimate, Estimator, Matches, Recipient, Route};
 pub use rules::Feature;
 pub use sessions::{
     Adoption, DueWill, FailingMember, GroupSummary, LaneStatus, Origin, Service, Session, Subscriptions, WorkLanes,
-    lane_of_sender,
+    lane_of_sender, new_sessions_max,
 };
 pub use state::{BEAT_SECS, Outstanding, SenderLoad, SharedQueue, State, Unacknowledged, Violation};
-pub use store::{Account, QueueHolder, QueueSummary, RoutingHeaders, SavedCreation, Thresholds, Totals, Usage};
+pub use store::{
+    Account, KEY_MEMORY, MESSAGE_MEMORY, MemoryLimit, MemoryUse, QueueHolder, QueueSummary, RoutingHeaders,
+    SavedCreation, Thresholds, Totals, Usage,
+};
 pub use streams::{Broadcast, StreamNotice};
 pub use transfer::{
     Addressee, BackupId, EncodingError, FORMAT_VERSION, Import, ImportPhase, ImportedDelivery, ImportedSession, Letter,

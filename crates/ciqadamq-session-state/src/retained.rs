@@ -176,6 +176,7 @@ pub(crate) fn insert_retained(cx: &mut Apply<'_>, topic: &str, retained: Retaine
 
 pub(crate) fn index_retained(index: &mut Index, topic: &str, Retained { delivery, owner, .. }: &Retained) {
     index.payloads.hold(delivery.payload, delivery.size);
+    index.charges.add_kept_message(topic, owner.as_deref());
     index.timers.set(Timer::Retained(topic.into()), delivery.expires_at);
     if let Some(owner) = owner {
         *index.retained_owned.edit() += 1;
@@ -189,6 +190,7 @@ pub(crate) fn clear_retained(cx: &mut Apply<'_>, topic: &str) {
     let Some(Retained { delivery, owner, .. }) = cx.data.retained.edit().remove(topic) else { return };
     *cx.index.retained_owned.edit() -= usize::from(owner.is_some());
     cx.out.unused.push(delivery.payload);
+    cx.index.charges.remove_kept_message(topic, owner.as_deref());
     cx.index.timers.cancel(Timer::Retained(topic.into()), delivery.expires_at);
     let Some(owner) = owner else { return };
     cx.index.accounts.remove_owned(&owner.username, delivery.size);

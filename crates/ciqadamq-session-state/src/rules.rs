@@ -56,6 +56,8 @@ rules! {
         has_judgements: 9..,
         /// A snapshot has the part that starts with the unfinished replays of Retained Messages.
         has_replays: 10..,
+        /// An entry and a snapshot end with [`crate::Limits::store_memory`].
+        has_memory_limit: 10..,
     }
     proposals {
         /// A login names its Receive Maximum.

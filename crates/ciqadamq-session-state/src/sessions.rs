@@ -2,6 +2,7 @@
 
 mod adoption;
 mod attach;
+mod crowding;
 mod declared;
 mod delivery;
 mod discards;
@@ -25,6 +26,8 @@ mod work;
 
 pub(crate) use self::adoption::{adopt, insert_all, restore_cursor, restore_role};
 pub(crate) use self::attach::{attach, current, holder, is_revoked};
+pub(crate) use self::crowding::CrowdedUsers;
+pub use self::crowding::new_sessions_max;
 pub(crate) use self::declared::{change_group, restore_declared};
 pub(crate) use self::delivery::{
     acknowledge, begin_skipping_ids, bind, decline, enqueue, reading_work, refill, take_from_window, take_unread, widen,

@@ -24,8 +24,8 @@ use crate::queue::Backlog;
 use crate::retained::ByRetained;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
-use crate::sessions::{BySessions, Departure, Member, Replays, Share};
-use crate::store::{Accounts, ByStore, Counts, Creation, Input, Payer, Payloads, Resource};
+use crate::sessions::{BySessions, CrowdedUsers, Departure, Member, Replays, Share};
+use crate::store::{Accounts, ByStore, Charges, Counts, Creation, Input, Payer, Payloads, Resource};
 use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::Timers;
 use crate::transfer::{ByTransfer, Migration};
@@ -117,6 +117,7 @@ pub(crate) struct Index {
     pub(crate) users: Owned<BTreeSet<(u64, SessionId)>, BySessions>,
     /// All sessions by a hash of their userid, or of their user name if they have none.
     pub(crate) owners: Owned<BTreeSet<(u64, SessionId)>, BySessions>,
+    pub(crate) crowded_users: Owned<CrowdedUsers, BySessions>,
     pub(crate) shares: Owned<BTreeMap<SubscriptionKey, ShareId>, BySessions>,
     /// Named queues by name, by binding key, and by the sessions that are their members.
     pub(crate) queues: Owned<BTreeMap<Box<str>, ShareId>, ByAmqp>,
@@ -141,6 +142,7 @@ pub(crate) struct Index {
     pub(crate) keys: Owned<KeyIndex, ByIdempotency>,
     pub(crate) counts: Counts,
     pub(crate) accounts: Accounts,
+    pub(crate) charges: Charges,
     pub(crate) routes: Routes,
     pub(crate) payloads: Payloads,
     pub(crate) timers: Timers,

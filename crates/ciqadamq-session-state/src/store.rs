@@ -7,6 +7,8 @@ mod cost;
 mod eviction;
 mod input;
 mod legacy;
+mod limits;
+mod memory;
 mod outlived;
 mod payloads;
 mod purged;
@@ -14,6 +16,7 @@ mod queries;
 mod ranking;
 mod room;
 mod totals;
+mod usage;
 
 pub use self::account_listing::Account;
 pub(crate) use self::accounts::{Accounts, Creation, Payer, Resource, user_key};
@@ -26,14 +29,17 @@ pub(crate) use self::input::{
     Input, Sender, as_sender, charge_input, charge_job, defer_sender, forget_deferred_sender, forget_input,
     forget_taken_input, has_quota, is_over_quota_in, sender_of,
 };
-pub use self::payloads::Usage;
-pub(crate) use self::payloads::{COPY_BYTES, Payloads, WHOLE};
+pub(crate) use self::memory::{COPY_MEMORY, Charges, session_charge};
+pub use self::memory::{KEY_MEMORY, MESSAGE_MEMORY, MemoryLimit, MemoryUse};
+pub(crate) use self::payloads::Payloads;
 pub(crate) use self::purged::{drop_unreadable_purged, release_later, release_purged};
 pub use self::queries::{QueueHolder, QueueSummary};
 pub(crate) use self::ranking::{Holding, Ranking};
 pub(crate) use self::room::{FAIR_SHARE, QueueKind, Room, window_max};
 pub use self::totals::Totals;
 pub(crate) use self::totals::{Counts, Tally};
+pub use self::usage::Usage;
+pub(crate) use self::usage::{COPY_BYTES, WHOLE};
 use crate::collections::{Owned, owner};
 
 owner!(ByStore);

@@ -15,8 +15,14 @@ use crate::recording::{self, GROUP, REVIEW_INTERVAL, Review, Step};
 
 pub const NODES: NodeId = 3;
 /// Limits that nothing reaches.
-pub const UNLIMITED: Limits =
-    Limits { queue_messages: 100_000, queue_bytes: 1 << 40, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
+pub const UNLIMITED: Limits = Limits {
+    queue_messages: 100_000,
+    queue_bytes: 1 << 40,
+    store_messages: 0,
+    store_bytes: 0,
+    retained_per_user: 0,
+    store_memory: ciqadamq_session_state::MemoryLimit::None,
+};
 
 pub struct History {
     pub steps: Vec<Step>,
@@ -245,5 +251,6 @@ fn random_limits(rng: &mut SmallRng) -> Limits {
         store_messages: pick(&[0, 16, 32, 64, 160]),
         store_bytes: pick(&[0, 0, 4000, 8000, 20_000, 60_000]),
         retained_per_user: pick(&[0, 1, 3]) as u32,
+        store_memory: ciqadamq_session_state::MemoryLimit::None,
     }
 }

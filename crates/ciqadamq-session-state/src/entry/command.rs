@@ -25,7 +25,7 @@ pub struct Entry {
 }
 
 /// Limits of queues and of the store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// Waiting messages of an offline session, or of a group without a connected member.
     pub queue_messages: u32,
@@ -37,6 +37,9 @@ pub struct Limits {
     pub store_bytes: u64,
     /// Retained Messages of one user name. 0 means no limit.
     pub retained_per_user: u32,
+    /// The memory of the state. Version 10 encodes it apart from the other fields, and earlier versions have none.
+    #[serde(skip)]
+    pub store_memory: crate::MemoryLimit,
 }
 
 /// One change.

@@ -88,6 +88,8 @@ pub enum Refusal {
     NodeDown,
     #[error("the user has reached the session limit")]
     TooManySessions,
+    #[error("the sessions have filled their part of the store's memory")]
+    SessionsFull,
     #[error("the filter has reached its subscriber limit")]
     TooManySubscribers,
     #[error("the user has reached the limit of retained messages")]

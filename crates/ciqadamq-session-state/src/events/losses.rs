@@ -7,7 +7,7 @@ use ciqadamq_core::EventKind;
 use super::event::Loss;
 use super::publication::{event_message, publish_user_event};
 use crate::apply::Apply;
-use crate::store::{COPY_BYTES, Demand, Quota};
+use crate::store::{Demand, Quota};
 use crate::{
     DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent, gaps, publish,
     sessions, store, streams,
@@ -136,7 +136,7 @@ fn has_room_for(cx: &Apply<'_>, event: &Message) -> bool {
     let matches = cx.index.matches(cx.data, &event.topic, "");
     let Matches { route, queues, .. } = &matches;
     let copies = matches.copies();
-    let usage = Usage { messages: 1, bytes: u64::from(event.size.get()) + copies as u64 * COPY_BYTES };
+    let usage = Usage::of(event.size.get()) + Usage::of_copies(copies as u64);
     let is_for_online = publish::are_all_online(cx, &matches, event.qos);
     let demand = Demand { is_for_online, ..Demand::new(usage, Quota::Event) };
     let room = store::room(cx, Quota::Event);

@@ -1,6 +1,6 @@
 //! The messages whose first acknowledgement by a user causes a receipt.
 //!
-//! The store charges nothing for them, and a room has one for each member, so each takes little more than its user key.
+//! A room has one for each member, so each takes little more than its user key.
 
 use std::fmt;
 use std::ops::Bound::Included;
@@ -47,6 +47,14 @@ impl Block {
 impl Receipts {
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn block_count(&self) -> usize {
+        self.blocks.len()
     }
 
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = WatchKey> {

@@ -3,7 +3,7 @@
 use crate::{Affinity, Limits, Overflow, Usage};
 
 /// The least default quota. One ordinary sender may fill more than a quarter of a small store.
-const DEFAULT_INPUT_MIN: Usage = Usage { messages: 10_000, bytes: 64 << 20 };
+const DEFAULT_INPUT_MIN: Usage = Usage::new(10_000, 64 << 20);
 
 /// The settings of all cluster versions. One that the version in force lacks has its default.
 ///
@@ -35,7 +35,7 @@ pub struct ClusterSettings {
     /// The memory of one user's subscriptions, queues, exchanges, bindings and routing data. 0 means no limit.
     pub account_bytes: u64,
     /// One user's messages that wait in one of the backend's queues, or under version 5 in all of them. 0 means a quarter
-    /// of [`Limits::store_messages`], and at least 10,000.
+    /// of [`Limits::messages_max`], and at least 10,000.
     pub input_messages: u64,
     /// The bytes of those messages. 0 means a quarter of [`Limits::store_bytes`], and at least 64 MiB.
     pub input_bytes: u64,
@@ -59,9 +59,9 @@ impl ClusterSettings {
         let quota = |own: u64, store: u64, least: u64| {
             if own > 0 || store == 0 { own } else { (store / 4).max(least) }
         };
-        Usage {
-            messages: quota(self.input_messages, limits.store_messages, DEFAULT_INPUT_MIN.messages),
-            bytes: quota(self.input_bytes, limits.store_bytes, DEFAULT_INPUT_MIN.bytes),
-        }
+        Usage::new(
+            quota(self.input_messages, limits.messages_max(), DEFAULT_INPUT_MIN.messages),
+            quota(self.input_bytes, limits.store_bytes, DEFAULT_INPUT_MIN.bytes),
+        )
     }
 }

@@ -9,7 +9,7 @@ use super::recipients::are_all_online;
 use super::{fan_out, has_own_expiry, session_expiry_secs, store_message};
 use crate::amqp::Entering;
 use crate::apply::{Apply, Outcome};
-use crate::store::{COPY_BYTES, Demand, Quota, Room};
+use crate::store::{Demand, Quota, Room};
 use crate::types::after;
 use crate::{
     Blob, Delivery, DiscardCause, Matches, Message, Millis, PayloadId, Refusal, Reply, Retain, ShareId, Usage, amqp,
@@ -73,8 +73,7 @@ pub(super) fn distribute(cx: &mut Apply<'_>, quota: Quota, stub: Option<&Blob>, 
     retained::check_retained(cx, message, quota)?;
     let absent_users = events::absent_users(cx, message, &legs[0].matches);
     let stub_usage = stub.map(|stub| Usage::of(stub.0.len() as u32)).unwrap_or_default();
-    let copied_usage =
-        Usage { messages: absent_users.len() as u64, bytes: absent_users.len() as u64 * u64::from(message.size.get()) };
+    let copied_usage = Usage::new(absent_users.len() as u64, absent_users.len() as u64 * u64::from(message.size.get()));
     let further = stub_usage + copied_usage;
     if let Err(refusal) = admit_legs(cx, quota, further, legs) {
         let waiting = WaitingCopies::take(cx, legs).ok_or(refusal)?;
@@ -142,9 +141,9 @@ fn demand(cx: &Apply<'_>, quota: Quota, further: Usage, legs: &[Leg<'_>]) -> Dem
     let is_retained = matches!(message.retain, Retain::Set { .. });
     let mut copies: usize = legs.iter().map(|leg| leg.matches.copies()).sum();
     copies += usize::from(is_retained && cx.data.rules.counts_retained_copy);
-    demand.usage.bytes += copies.saturating_sub(1) as u64 * COPY_BYTES;
+    demand.usage += Usage::of_copies(copies.saturating_sub(1) as u64);
     if let Quota::Delayed { size } = quota {
-        demand.usage = Usage { messages: 0, bytes: demand.usage.bytes.saturating_sub(size.into()) };
+        demand.usage = Usage { messages: 0, ..demand.usage.zip(Usage::of(size), u64::saturating_sub) };
     }
     let is_brief = |leg: &Leg<'_>| !leg.is_unreached && are_all_online(cx, &leg.matches, message.qos);
     demand.is_for_online = cx.data.rules.has_online_reserve && !is_retained && legs.iter().all(is_brief);

@@ -44,7 +44,7 @@ pub(super) fn check_recipients(
     };
     refuse_or_miss(cx, matches, |cx, id, share| {
         let may_refuse = share.creator().is_none_or(|user| is_only_recipient(share) || sender == Some(user));
-        let added = || Usage { messages: copies(id), bytes: copies(id) * bytes };
+        let added = || Usage::new(copies(id), copies(id) * bytes);
         may_refuse.then(|| limit_reached(cx, share, added(), &room))?
     })
 }
@@ -83,7 +83,7 @@ pub(crate) fn obstacle(cx: &Apply<'_>, id: ShareId, copy: &Delivery, room: &Room
     // Waiting events give way by themselves, unless their queue drops nothing.
     let is_exempt = cx.data.rules.drops_outlived_events && copy.event().is_some() && !share.kind().is_rejecting;
     let room = if is_exempt { &room.without_refusals() } else { room };
-    let added = Usage { messages: 1, bytes: u64::from(copy.size) - copy.envelope_bytes() };
+    let added = Usage::new(1, u64::from(copy.size) - copy.envelope_bytes());
     match limit_reached(cx, share, added, room)? {
         DiscardCause::BackendFull if may_miss(cx, share) => Some(DiscardCause::Abandoned),
         cause => Some(cause),

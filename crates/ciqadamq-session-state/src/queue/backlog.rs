@@ -65,7 +65,7 @@ impl Backlog {
     }
 
     pub(crate) fn load(&self) -> Usage {
-        Usage { messages: self.items().len() as u64, bytes: self.bytes() }
+        Usage::new(self.items().len() as u64, self.bytes())
     }
 
     /// The part of [`Self::load`] that does not count against the backend's share.

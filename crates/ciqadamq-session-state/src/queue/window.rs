@@ -69,7 +69,7 @@ impl Window {
     }
 
     pub(crate) fn load(&self) -> Usage {
-        Usage { messages: self.sent.slots.len() as u64, bytes: self.sent.bytes }
+        Usage::new(self.sent.slots.len() as u64, self.sent.bytes)
     }
 
     /// The oldest slot that still has its content.

@@ -61,6 +61,8 @@ pub enum Feature {
     Purposes,
     /// An entry spends only its work budget on the Retained Messages of new subscriptions.
     BudgetedReplays,
+    /// The store limits its memory, and a lower limit waits.
+    MemoryLimit,
 }
 
 impl Feature {
@@ -81,7 +83,7 @@ impl Feature {
             Self::DeclaredGroups | Self::ExpiryBySource => 7,
             Self::WorkQueues | Self::IdempotencyKeys | Self::SessionEpochs => 8,
             Self::LaneChanges | Self::EpochRenewal | Self::Purposes => 9,
-            Self::BudgetedReplays => 10,
+            Self::BudgetedReplays | Self::MemoryLimit => 10,
         }
     }
 

@@ -100,6 +100,10 @@ impl Lanes {
         self.active.len() > 0
     }
 
+    pub(super) fn active_len(&self) -> usize {
+        self.active.len()
+    }
+
     /// Whether a message waits for a member, and for nothing else.
     pub(super) fn has_ready(&self) -> bool {
         self.fresh.len() + self.retries.len() > 0

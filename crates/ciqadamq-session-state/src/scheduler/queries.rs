@@ -1,4 +1,4 @@
-//! What a node asks a scheduler between two entries. No result of an entry depends on these.
+//! What a node asks a scheduler between two entries. Only [`Scheduler::lane_count`] affects the result of an entry.
 
 use std::sync::Arc;
 
@@ -30,6 +30,11 @@ impl Scheduler {
     /// Whether any message waits in a lane, or is held.
     pub(crate) fn has_lanes(&self) -> bool {
         self.lanes.has_active()
+    }
+
+    /// The number of lanes with a message that waits or is held.
+    pub(crate) fn lane_count(&self) -> usize {
+        self.lanes.active_len()
     }
 
     /// The waiting messages of a lane from a place on, oldest first.

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU16;
 
+use super::crowding::admit_session;
 use super::declared::leave_declared;
 use super::delivery::{limit_window, refill};
 use super::index::{list_session, unlist_session};
@@ -39,7 +40,7 @@ pub(crate) fn attach(
     if is_revoked(cx, &attach.owner) || restriction.is_some_and(|restriction| !restriction.admits(token)) {
         return Err(Refusal::Revoked);
     }
-    let resumed = take_over(cx, attach)?.and_then(|id| {
+    let resumed = take_over(cx, attach, role)?.and_then(|id| {
         if streams::lags(cx, id) && cx.data.sessions.get(&id).is_some_and(|session| !session.keeps_backlog) {
             // The session gets only the newest messages of each lane. One cursor cannot skip a different number of
             // messages in each lane, so they move to its backlog.
@@ -121,13 +122,16 @@ pub(crate) fn holder<'a>(cx: &'a Apply<'_>, client_id: &str) -> Option<&'a Sessi
 }
 
 /// Frees the Client Identifier, and returns the session to resume. A refusal leaves the holder connected.
-fn take_over(cx: &mut Apply<'_>, attach: &Attach) -> Result<Option<SessionId>, Refusal> {
+fn take_over(cx: &mut Apply<'_>, attach: &Attach, role: Role) -> Result<Option<SessionId>, Refusal> {
     if let Some(&id) = cx.index.clients.get(&attach.client_id) {
         userids::end_if_logged_out(cx, id);
         lose_if_departed(cx, id);
         check_deadlines(cx, id);
     }
-    let Some(holder) = holder(cx, &attach.client_id) else { return make_room(cx, attach).map(|()| None) };
+    let Some(holder) = holder(cx, &attach.client_id) else {
+        make_room(cx, attach)?;
+        return admit_session(cx, attach, role).map(|()| None);
+    };
     let may_resume = match attach.claim.filter(|(epoch, _)| *epoch == holder.attach_epoch) {
         None => return Err(Refusal::Conflict),
         Some((_, Claim::Refuse)) => return Err(Refusal::NotOwner),
@@ -135,8 +139,12 @@ fn take_over(cx: &mut Apply<'_>, attach: &Attach) -> Result<Option<SessionId>, R
     };
     let has_just_moved = holder.node != cx.out.origin.node && cx.now < after(holder.since, STALE_ROUTE_SECS);
     let (id, is_rerouted) = (holder.id, holder.link.is_some() || has_just_moved);
+    let replaces_clean_session = !holder.is_persistent;
     if holder.owner.user() != attach.owner.user() {
         make_room(cx, attach)?;
+    }
+    if replaces_clean_session {
+        admit_session(cx, attach, role)?;
     }
     close(cx, id, CloseReason::TakenOver);
     cx.out.rerouted.extend(is_rerouted.then_some(id));

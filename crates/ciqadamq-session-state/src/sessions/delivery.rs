@@ -15,7 +15,7 @@ use super::work;
 use crate::apply::{Apply, Output};
 use crate::rules::Rules;
 use crate::scheduler::Attempt;
-use crate::store::{COPY_BYTES, Demand, QueueKind, Quota, Room, window_max, with_reserve};
+use crate::store::{COPY_BYTES, COPY_MEMORY, Demand, QueueKind, Quota, Room, window_max, with_reserve};
 use crate::streams::{Streams, interleave, next_in};
 use crate::{
     Ack, Delivery, DropReason, Effect, Millis, Nack, Notice, OfflineNotices, PayloadId, Recipient, Refusal, Session,
@@ -212,9 +212,16 @@ pub(crate) fn refill(cx: &mut Apply<'_>, id: SessionId) {
 pub(crate) fn take_unread(cx: &mut Apply<'_>, id: SessionId, unread: Vec<Delivery>, room: &Room) {
     let used = cx.index.charged(cx.data);
     let reserve_tenths = Demand::of_copies(0, Quota::Stored).reserve_tenths();
-    let ceiling = with_reserve(cx.limits.store_bytes, reserve_tenths);
-    let is_limited = matches!(room, Room::Limited { .. }) && ceiling > 0;
-    let copies_max = if is_limited { ceiling.saturating_sub(used.bytes) / COPY_BYTES } else { u64::MAX };
+    let ceiling = cx.limits.of_store().map(|limit| with_reserve(limit, reserve_tenths));
+    let copies_within = |ceiling: u64, used: u64, charge: u64| match room {
+        Room::Limited { .. } if ceiling > 0 => ceiling.saturating_sub(used) / charge,
+        _ => u64::MAX,
+    };
+    let copies_max = copies_within(ceiling.bytes, used.bytes, COPY_BYTES).min(copies_within(
+        ceiling.memory,
+        used.memory,
+        COPY_MEMORY,
+    ));
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
     let before = session.backlog.load();
     unread.iter().for_each(|copy| cx.index.payloads.hold(copy.payload, copy.size));

@@ -155,7 +155,16 @@ impl Share {
 
     /// Its part of the store.
     pub(crate) fn load(&self) -> Usage {
-        self.backlog.load() + self.held_for_backend().map(Backlog::load).unwrap_or_default()
+        self.with_work(self.backlog.load()) + self.held_for_backend().map(Backlog::load).unwrap_or_default()
+    }
+
+    /// The push events and receipts in [`Self::load`].
+    pub(crate) fn events(&self) -> Usage {
+        self.with_work(self.backlog.items().sums().events)
+    }
+
+    fn with_work(&self, load: Usage) -> Usage {
+        if self.work.is_some() { load.in_work_queue() } else { load }
     }
 
     pub(super) fn summary(&self) -> GroupSummary<'_> {

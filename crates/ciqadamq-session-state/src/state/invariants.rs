@@ -184,6 +184,8 @@ impl State {
         // An event that was admitted with its message holds one more too.
         let events = if self.data.rules.admits_events_with_messages { self.count_events() } else { 0 };
         usage.bytes = usage.bytes.saturating_sub((held + events) * COPY_BYTES);
+        // Windows, receipts and the backend's sessions take memory without asking for it.
+        usage.memory = self.usage().memory;
         if usage.share(limits) > WHOLE + WHOLE / 5 { Err(Violation::StoreOverLimit(usage)) } else { Ok(()) }
     }
 }

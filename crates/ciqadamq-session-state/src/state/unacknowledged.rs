@@ -34,7 +34,7 @@ impl State {
                 let Some(source) = delivery.source() else { continue };
                 let first = Unacknowledged { load: Usage::default(), oldest: delivery.payload, consumer };
                 let held = found.entry(source.share).or_insert(first);
-                held.load += Usage { messages: 1, bytes: delivery.size.into() };
+                held.load += Usage::of(delivery.size);
                 if delivery.payload < held.oldest {
                     *held = Unacknowledged { load: held.load, ..first };
                 }

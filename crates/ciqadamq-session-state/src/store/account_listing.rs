@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 
 use super::accounts::user_key;
 use super::cost::{Cost, Object};
-use super::payloads::WHOLE;
+use super::usage::WHOLE;
 use crate::{Limits, ShareId, State, Usage};
 
 /// The memory, resources and messages that one user holds.

@@ -57,6 +57,8 @@ pub struct RoutingHeaders {
 pub(crate) struct Accounts {
     /// The memory of each user's subscriptions. Most users have nothing else, so these sums are kept in a small form.
     pub(super) subscription_bytes: HashMap<u64, u64, RandomState>,
+    /// The same for all sessions, also those of the backend.
+    all_subscription_bytes: u64,
     pub(super) others: HashMap<u64, AccountSums, RandomState>,
     /// The objects of all users together.
     objects: Objects,
@@ -93,17 +95,23 @@ impl Session {
 impl Accounts {
     /// `user` is [`Session::limited_user`].
     pub(crate) fn add_subscriptions(&mut self, user: Option<u64>, bytes: u64) {
+        self.all_subscription_bytes += bytes;
         if let Some(user) = user.filter(|_| bytes > 0) {
             *self.subscription_bytes.entry(user).or_default() += bytes;
         }
     }
 
     pub(crate) fn remove_subscriptions(&mut self, user: Option<u64>, bytes: u64) {
+        self.all_subscription_bytes -= bytes;
         let Some(Entry::Occupied(mut sum)) = user.map(|user| self.subscription_bytes.entry(user)) else { return };
         *sum.get_mut() -= bytes;
         if *sum.get() == 0 {
             sum.remove();
         }
+    }
+
+    pub(super) fn all_subscription_bytes(&self) -> u64 {
+        self.all_subscription_bytes
     }
 
     pub(crate) fn add(&mut self, payer: Option<&Payer>, cost: &Cost) {

@@ -3,10 +3,10 @@
 use super::eviction::evict_for;
 use super::legacy::{LegacyRoom, admit_by_size};
 use super::outlived::drop_outlived_events;
-use super::payloads::{COPY_BYTES, WHOLE};
 use super::room::{Budget, Closed, FAIR_SHARE, Room};
+use super::usage::WHOLE;
 use crate::apply::Apply;
-use crate::{Blob, Limits, Overflow, PayloadId, QoS, Refusal, Usage};
+use crate::{Blob, Limits, MemoryLimit, MemoryUse, Overflow, PayloadId, QoS, Refusal, Usage};
 
 /// From this part of the store on, the backend's queues are held to their share.
 const CROWDED: u64 = WHOLE / 4 * 3;
@@ -54,7 +54,7 @@ impl Demand {
 
     /// The demand of this many further copies of a stored message.
     pub(crate) fn of_copies(copies: usize, quota: Quota) -> Self {
-        Self::new(Usage { messages: 0, bytes: copies as u64 * COPY_BYTES }, quota)
+        Self::new(Usage::of_copies(copies as u64), quota)
     }
 
     /// How far the demand may take the store over its limits, in tenths of them.
@@ -80,7 +80,17 @@ pub(crate) fn admit(cx: &mut Apply<'_>, demand: &Demand) -> Result<(), Refusal> 
         let is_lasting = !demand.is_for_online && (demand.quota.has_publisher() || demand.quota == Quota::Will);
         evict_for(cx, demand, if is_lasting { 0 } else { reserve });
     }
-    if fits(cx, demand, reserve) { Ok(()) } else { Err(Refusal::StoreFull) }
+    if fits(cx, demand, reserve) && fits_derived_limit(cx, demand) { Ok(()) } else { Err(Refusal::StoreFull) }
+}
+
+/// This limit is apart from [`fits`], because the store drops nothing for it.
+fn fits_derived_limit(cx: &Apply<'_>, demand: &Demand) -> bool {
+    let MemoryLimit::Derived(limit) = cx.limits.store_memory else { return true };
+    fits_limit(cx.index.memory_use(cx.data).total(), demand.usage.memory, with_reserve(limit, demand.reserve_tenths()))
+}
+
+fn fits_limit(used: u64, added: u64, limit: u64) -> bool {
+    limit == 0 || added == 0 || used + added <= limit
 }
 
 pub(crate) fn fits(cx: &Apply<'_>, demand: &Demand, reserve_tenths: u64) -> bool {
@@ -88,16 +98,16 @@ pub(crate) fn fits(cx: &Apply<'_>, demand: &Demand, reserve_tenths: u64) -> bool
 }
 
 pub(crate) fn fits_beside(cx: &Apply<'_>, used: Usage, added: Usage, reserve_tenths: u64) -> bool {
-    let fits = |used: u64, added: u64, limit: u64| {
-        limit == 0 || added == 0 || used + added <= with_reserve(limit, reserve_tenths)
-    };
-    fits(used.messages, added.messages, cx.limits.store_messages)
-        && fits(used.bytes, added.bytes, cx.limits.store_bytes)
+    let limits = cx.limits.of_store().map(|limit| with_reserve(limit, reserve_tenths));
+    fits_limit(used.messages, added.messages, limits.messages)
+        && fits_limit(used.bytes, added.bytes, limits.bytes)
+        && fits_limit(used.memory, added.memory, limits.memory)
 }
 
-/// Whether an empty store would take it.
+/// Whether a store without messages would take it.
 pub(super) fn could_fit(cx: &Apply<'_>, demand: &Demand) -> bool {
-    fits_beside(cx, Usage::default(), demand.usage, 0)
+    let MemoryUse { sessions, keys, .. } = cx.index.memory_use(cx.data);
+    fits_beside(cx, Usage { memory: sessions + keys, ..Usage::default() }, demand.usage, 0)
 }
 
 /// The limits of the queues for the next message.
@@ -144,8 +154,8 @@ pub(crate) fn with_reserve(limit: u64, tenths: u64) -> u64 {
     limit.saturating_add(limit / 10 * tenths)
 }
 
-/// The amounts at which the store's rules change. Each is reached by its messages or by its bytes. An amount is 0 if
-/// the store has no such limit.
+/// The amounts at which the store's rules change. Each is reached by its messages, its bytes or its memory. An amount is
+/// 0 if the store has no such limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Thresholds {
     /// A queue of this size is large.
@@ -165,7 +175,7 @@ pub struct Thresholds {
 impl Limits {
     /// The thresholds of a store with these limits.
     pub fn thresholds(&self) -> Thresholds {
-        let each = |of: &dyn Fn(u64) -> u64| Usage { messages: of(self.store_messages), bytes: of(self.store_bytes) };
+        let each = |of: &dyn Fn(u64) -> u64| self.of_store().map(of);
         let part = |part: u64| each(&|limit| (u128::from(limit) * u128::from(part)).div_ceil(WHOLE.into()) as u64);
         Thresholds {
             large_queue: part(FAIR_SHARE),

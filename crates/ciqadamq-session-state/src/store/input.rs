@@ -41,6 +41,15 @@ struct SenderInput {
 }
 
 impl Input {
+    /// The number of counted messages in all queues.
+    pub(super) fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    pub(super) fn sender_count(&self) -> usize {
+        self.senders.len()
+    }
+
     /// A message counts once for each queue.
     pub(crate) fn load_of(&self, user: u64) -> Usage {
         self.senders.get(&user).map(|sender| sender.load).unwrap_or_default()

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::admission::{Demand, could_fit, fits};
 use super::eviction::{DROPS_MAX, MESSAGES_PER_SEARCH_STEP};
-use super::payloads::WHOLE;
 use super::room::FAIR_SHARE;
+use super::usage::WHOLE;
 use crate::apply::Apply;
 use crate::{Delivery, DiscardCause, MessageEventKind, Overflow, Service, ShareId, Usage, sessions};
 
@@ -56,7 +56,7 @@ fn fullest_queue(cx: &mut Apply<'_>, searched: &BTreeSet<ShareId>) -> Option<Sha
     let loads = queues.difference(searched).filter_map(|id| {
         let share = cx.data.shares.get(id)?;
         let repeats = share.backlog.repeats(cx.data.rules);
-        let events = (share.backlog.items().sums().events - repeats.events).share(&cx.limits);
+        let events = (share.events() - repeats.events).share(&cx.limits);
         (events >= FAIR_SHARE || sessions::service_of(cx, share) == Service::Abandoned).then_some((events, *id))
     });
     loads.max().map(|(_, id)| id)

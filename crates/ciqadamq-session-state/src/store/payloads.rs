@@ -3,85 +3,10 @@
 use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::ops::{Add, AddAssign, Sub, SubAssign};
 
 use ahash::RandomState;
-use serde::{Deserialize, Serialize};
 
-use crate::queue::MESSAGE_OVERHEAD;
-use crate::{Delivery, Limits, PayloadId};
-
-/// The bytes that each further queue adds to a message.
-pub(crate) const COPY_BYTES: u64 = 48;
-
-/// The use of the store. A message counts once, however many queues hold it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Usage {
-    /// Queued and Retained Messages.
-    pub messages: u64,
-    /// The bytes of those messages.
-    pub bytes: u64,
-}
-
-/// The whole store, in the unit of [`Usage::share`].
-pub(crate) const WHOLE: u64 = 1 << 24;
-
-impl Usage {
-    /// The part of the store that this is, from 0 to 1, by messages or by bytes, whichever is larger. A reserve takes
-    /// it above 1.
-    pub fn ratio(self, limits: &Limits) -> f64 {
-        self.share(limits) as f64 / WHOLE as f64
-    }
-
-    /// One message.
-    pub(crate) fn of(size: u32) -> Self {
-        Self { messages: 1, bytes: size.into() }
-    }
-
-    /// The size of a queue, as its byte limit counts it.
-    pub(crate) fn weight(self) -> u64 {
-        self.bytes + self.messages * MESSAGE_OVERHEAD
-    }
-
-    /// The part of the store that this is, in units of which the store has [`WHOLE`]. The larger of messages and bytes
-    /// counts. 0 for a store without limits.
-    pub(crate) fn share(self, limits: &Limits) -> u64 {
-        let part = |used: u64, limit: u64| match used.checked_mul(WHOLE) {
-            _ if limit == 0 => 0,
-            Some(scaled) => scaled / limit,
-            None => u64::try_from(u128::from(used) * u128::from(WHOLE) / u128::from(limit)).unwrap_or(u64::MAX),
-        };
-        part(self.messages, limits.store_messages).max(part(self.bytes, limits.store_bytes))
-    }
-}
-
-impl Add for Usage {
-    type Output = Self;
-
-    fn add(self, other: Self) -> Self {
-        Self { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
-    }
-}
-
-impl AddAssign for Usage {
-    fn add_assign(&mut self, other: Self) {
-        *self = *self + other;
-    }
-}
-
-impl Sub for Usage {
-    type Output = Self;
-
-    fn sub(self, other: Self) -> Self {
-        Self { messages: self.messages - other.messages, bytes: self.bytes - other.bytes }
-    }
-}
-
-impl SubAssign for Usage {
-    fn sub_assign(&mut self, other: Self) {
-        *self = *self - other;
-    }
-}
+use crate::{Delivery, PayloadId, Usage};
 
 /// Neighbouring identifiers share a block, in which each takes eight bytes.
 const BLOCK_IDS: u64 = u64::BITS as u64;
@@ -92,7 +17,8 @@ const SMALL_TABLE: usize = 64;
 pub(crate) struct Payloads {
     /// By identifier divided by [`BLOCK_IDS`]. No block is empty.
     blocks: HashMap<u64, Block, RandomState>,
-    usage: Usage,
+    messages: u64,
+    bytes: u64,
     /// The references to each content after its first.
     copies: u64,
 }
@@ -132,8 +58,8 @@ impl Payloads {
             Err(at) => {
                 block.present |= bit;
                 block.counts.insert(at, Count { references: 1, size });
-                self.usage.messages += u64::from(size > 0);
-                self.usage.bytes += u64::from(size);
+                self.messages += u64::from(size > 0);
+                self.bytes += u64::from(size);
             }
         }
     }
@@ -156,8 +82,8 @@ impl Payloads {
         }
         block.present &= !bit;
         let size = block.counts.remove(at).size;
-        self.usage.messages -= u64::from(size > 0);
-        self.usage.bytes -= u64::from(size);
+        self.messages -= u64::from(size > 0);
+        self.bytes -= u64::from(size);
         if block.counts.is_empty() {
             entry.remove();
             if self.blocks.capacity() > SMALL_TABLE.max(8 * self.blocks.len()) {
@@ -184,7 +110,7 @@ impl Payloads {
     }
 
     pub(crate) fn usage(&self) -> Usage {
-        self.usage
+        Usage::new(self.messages, self.bytes)
     }
 
     /// In ascending order.

@@ -3,11 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::payloads::COPY_BYTES;
 use super::ranking::QueueId;
 use crate::sessions::Share;
 use crate::state::{Data, Index};
-use crate::{Delivery, Limits, NodeId, PayloadId, Session, State, SubscriptionKey, Totals, Usage};
+use crate::{Delivery, Limits, MemoryLimit, NodeId, PayloadId, Session, State, SubscriptionKey, Totals, Usage};
 
 /// The most queues of one size class that a listing sorts.
 const SORTED_MAX: usize = 1024;
@@ -76,7 +75,7 @@ impl State {
     }
 
     /// [`Self::usage`] as the limits count it. From version 3 on, each further queue that holds a message adds some
-    /// bytes.
+    /// bytes. The memory is that of [`Self::memory_use`].
     pub fn charged(&self) -> Usage {
         self.index.charged(&self.data)
     }
@@ -90,8 +89,14 @@ impl State {
             true => ranking.too_large().is_some() || !ranking.by_age.is_empty() || !ranking.event_queues.is_empty(),
             false => !ranking.offline_queues.is_empty(),
         };
-        (has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes))
-            && !(self.settings().overflow == crate::Overflow::DropOldest && can_drop())
+        let has_reached_memory = has_reached(usage.memory, limits.store_memory.bytes());
+        if has_reached_memory && matches!(limits.store_memory, MemoryLimit::Derived(_)) {
+            return true;
+        }
+        let has_reached_size =
+            has_reached(usage.messages, limits.store_messages) || has_reached(usage.bytes, limits.store_bytes);
+        let makes_room = || self.settings().overflow == crate::Overflow::DropOldest && can_drop();
+        (has_reached_size || has_reached_memory) && !makes_room()
     }
 
     /// The queues with waiting messages, largest first. If over a thousand differ by less than a quarter, their order
@@ -166,6 +171,6 @@ impl Share {
 impl Index {
     pub(crate) fn charged(&self, data: &Data) -> Usage {
         let copies = if data.rules.charges_copies { self.payloads.copies() + data.replays.reserved() } else { 0 };
-        Usage { bytes: self.payloads.usage().bytes + copies * COPY_BYTES, ..self.payloads.usage() }
+        Usage { memory: self.memory_use(data).total(), ..self.payloads.usage() + Usage::of_copies(copies) }
     }
 }

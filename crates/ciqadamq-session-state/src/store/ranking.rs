@@ -5,8 +5,9 @@ use std::collections::{BTreeSet, HashMap};
 
 use ahash::RandomState;
 
-use super::payloads::WHOLE;
+use super::memory::{BROADCAST_MEMORY, COPY_MEMORY, LANE_MEMORY, MESSAGE_MEMORY, WORK_ENTRY_MEMORY};
 use super::room::FAIR_SHARE;
+use super::usage::WHOLE;
 use crate::queue::{Backlog, Class, Repeats};
 use crate::rules::Rules;
 use crate::sessions::Share;
@@ -56,6 +57,8 @@ pub(crate) struct Holding {
     /// See [`Delivery::history_bytes`].
     history_bytes: u64,
     repeats: Repeats,
+    /// The memory of a group, a named queue or a stream beyond that of ordinary queue entries.
+    pub(super) overhead: u64,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -157,7 +160,11 @@ impl Holding {
         let kind = share.kind();
         let lengths = kind.lengths.unwrap_or(1);
         let sums = share.backlog.items().sums();
+        let work_overhead = share.work.as_ref().map_or(0, |work| {
+            share.backlog.items().len() as u64 * WORK_ENTRY_MEMORY + work.scheduler.lane_count() as u64 * LANE_MEMORY
+        });
         Some(Self {
+            overhead: work_overhead + sums.history_bytes,
             load: share.load(),
             age,
             dropped_age: dropped_age(&share.backlog, share.backlog.items().front(), age),
@@ -166,7 +173,7 @@ impl Holding {
             is_backend: kind.is_backend,
             is_rejecting: kind.is_rejecting,
             user: share.creator().or_else(|| share.users.values().next().copied().flatten()),
-            events: sums.events,
+            events: share.events(),
             repeats: sums.repeats,
             history_bytes: if share.creator().is_some() { sums.history_bytes } else { 0 },
             ..Self::default()
@@ -175,18 +182,24 @@ impl Holding {
 
     pub(crate) fn of_lane(lane: &Lane) -> Option<Self> {
         let age = lane.after(PayloadId(0)).next()?.delivery.payload;
-        Some(Self { load: lane.load(), age, dropped_age: age, lengths: 1, user: Some(STREAMS_USER), ..Self::default() })
+        let overhead = lane.len() as u64 * BROADCAST_MEMORY;
+        let load = lane.load() + Usage { memory: overhead, ..Usage::default() };
+        Some(Self { load, overhead, age, dropped_age: age, lengths: 1, user: Some(STREAMS_USER), ..Self::default() })
     }
 
     /// Whether two holdings of one queue differ in more than the fields that version 5 does not look at.
     pub(super) fn has_moved(before: Option<Option<Self>>, after: Option<Option<Self>>) -> bool {
         let plain = |holding: Option<Self>| {
+            let holding = holding?;
             Some(Self {
+                load: Usage { memory: 0, ..holding.load },
+                events: Usage { memory: 0, ..holding.events },
+                overhead: 0,
                 is_rejecting: false,
                 dropped_age: PayloadId(0),
                 fanout_messages: 0,
                 repeats: Repeats::default(),
-                ..holding?
+                ..holding
             })
         };
         before.map(plain) != after.map(plain)
@@ -195,7 +208,7 @@ impl Holding {
     /// The load without the fan-out messages. Its bytes are an estimate, which improves as those are dropped.
     fn private_load(&self) -> Usage {
         let messages = self.load.messages.saturating_sub(self.fanout_messages);
-        Usage { messages, bytes: self.load.bytes / self.load.messages.max(1) * messages }
+        Usage::new(messages, self.load.bytes / self.load.messages.max(1) * messages)
     }
 }
 
@@ -302,10 +315,10 @@ impl Ranking {
     /// The part of the store that only waiting events hold. It is too low if several devices hold the same messages.
     pub(super) fn outlived_events(&self, stored: Usage) -> Usage {
         let held = self.device_load + self.backend_load;
-        Usage {
-            messages: stored.messages.saturating_sub(held.messages).min(self.event_load.messages),
-            bytes: stored.bytes.saturating_sub(held.bytes).min(self.event_load.bytes),
-        }
+        let outlived = stored.zip(held, u64::saturating_sub).zip(self.event_load, u64::min);
+        // The queue entries of all events count, because those of a room take most of its memory.
+        let of_held_messages = (self.event_load.messages - outlived.messages) * (MESSAGE_MEMORY - COPY_MEMORY);
+        Usage { memory: self.event_load.memory - of_held_messages, ..outlived }
     }
 
     /// Whether the backend's queues together hold more than half of the store.

@@ -1,7 +1,8 @@
 //! Decides when a queue is full, and which message it then drops.
 
 use super::legacy::LegacyRoom;
-use super::payloads::WHOLE;
+use super::memory::{MESSAGE_MEMORY, SLOT_MEMORY};
+use super::usage::WHOLE;
 use crate::queue::Backlog;
 use crate::rules::Rules;
 use crate::sessions::Share;
@@ -57,14 +58,11 @@ impl QueueKind {
 impl Budget {
     pub(crate) fn left(limits: &Limits, used: Usage) -> Self {
         let left = |limit: u64, used: u64| if limit == 0 { u64::MAX } else { (limit / 4 * 3).saturating_sub(used) };
-        Self(Usage {
-            messages: left(limits.store_messages, used.messages),
-            bytes: left(limits.store_bytes, used.bytes),
-        })
+        Self(limits.of_store().zip(used, left))
     }
 
     pub(crate) fn is_exceeded_by(self, load: Usage) -> bool {
-        load.messages >= self.0.messages || load.bytes >= self.0.bytes
+        load.messages >= self.0.messages || load.bytes >= self.0.bytes || load.memory >= self.0.memory
     }
 }
 
@@ -98,7 +96,7 @@ impl Room {
         let repeats = share.backlog.repeats(*rules);
         let mut load = share.load() - repeats.all;
         if rules.keeps_backend_input && !self.keeps_rejecting(share.kind()) {
-            load -= share.backlog.items().sums().events - repeats.events;
+            load -= share.events() - repeats.events;
         }
         let would_wait = load.messages > 0 || share.online.is_empty();
         load.share(limits) >= FAIR_SHARE || *closed == Closed::Waiting && would_wait
@@ -165,7 +163,7 @@ impl Room {
             let has_grown = load.messages > before.messages || load.bytes > before.bytes;
             // As in `push`, the last message may take the queue over the limit.
             let average = load.bytes.checked_div(load.messages).unwrap_or(0);
-            let without_one = Usage { messages: load.messages.saturating_sub(1), bytes: load.bytes - average };
+            let without_one = Usage::new(load.messages.saturating_sub(1), load.bytes - average);
             has_grown && self.is_full(without_one, kind)
         })
     }
@@ -174,5 +172,6 @@ impl Room {
 /// The most messages and bytes that a window may hold. Nothing can be dropped from a connection's window.
 pub(crate) fn window_max(limits: &Limits) -> Usage {
     let part = |limit: u64| if limit == 0 { u64::MAX } else { (limit / (WHOLE / FAIR_SHARE)).max(1) };
-    Usage { messages: part(limits.store_messages), bytes: part(limits.store_bytes) }
+    let Usage { messages, bytes, memory } = limits.of_store().map(part);
+    Usage::new(messages.min((memory / (MESSAGE_MEMORY + SLOT_MEMORY)).max(1)), bytes)
 }

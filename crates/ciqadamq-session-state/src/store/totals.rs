@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::ByStore;
 use super::input::Input;
+use super::memory::SLOT_MEMORY;
 use super::ranking::{Holding, QueueId, Ranking};
 use crate::collections::{Counted, Difference, Owned};
 use crate::state::Data;
@@ -33,6 +34,8 @@ pub struct Totals {
 pub(crate) struct Counts {
     pub(super) by_node: BTreeMap<NodeId, Totals>,
     pub(super) ranking: Ranking,
+    /// The memory of the windows, and the sum of [`Holding::overhead`].
+    queue_overhead: u64,
 }
 
 /// One session's part of the [`Counts`].
@@ -62,12 +65,12 @@ impl Totals {
 
 impl Counts {
     pub(crate) fn of(data: &Data) -> Self {
-        let mut counts = Self { by_node: BTreeMap::new(), ranking: Ranking::new(data.limits, data.rules) };
+        let mut counts = Self { ranking: Ranking::new(data.limits, data.rules), ..Self::default() };
         for (id, session) in data.sessions.iter() {
             counts.change_session(Difference { key: id, before: None, after: Some(&session.tally()) });
         }
         for (id, share) in data.shares.iter() {
-            counts.ranking.change(&QueueId::Share(*id), None, share.tally().as_ref());
+            counts.change_queue(&QueueId::Share(*id), None, share.tally().as_ref());
         }
         for (filter, stream) in data.streams.by_filter.iter() {
             counts.change_stream(Difference { key: filter, before: None, after: Some(&stream.tally()) });
@@ -85,7 +88,7 @@ impl Counts {
         input: &mut Owned<Input, ByStore>,
         Difference { key, before, after }: Difference<'_, ShareId, Option<Holding>>,
     ) {
-        self.ranking.change(&QueueId::Share(*key), before.and_then(Option::as_ref), after.and_then(Option::as_ref));
+        self.change_queue(&QueueId::Share(*key), before.and_then(Option::as_ref), after.and_then(Option::as_ref));
         if Holding::has_moved(before.copied(), after.copied()) {
             input.edit().note_change(*key);
         }
@@ -105,7 +108,19 @@ impl Counts {
         self.ranking.change(&QueueId::Session(*key), before, after);
     }
 
+    pub(super) fn queue_overhead(&self) -> u64 {
+        self.queue_overhead
+    }
+
+    fn change_queue(&mut self, id: &QueueId, before: Option<&Holding>, after: Option<&Holding>) {
+        self.queue_overhead += after.map_or(0, |holding| holding.overhead);
+        self.queue_overhead -= before.map_or(0, |holding| holding.overhead);
+        self.ranking.change(id, before, after);
+    }
+
     fn change_node(&mut self, node: NodeId, removed: &Totals, added: &Totals) {
+        self.queue_overhead += added.in_flight * SLOT_MEMORY;
+        self.queue_overhead -= removed.in_flight * SLOT_MEMORY;
         let sum = self.by_node.entry(node).or_default();
         sum.add(added);
         sum.combine(removed, |sum, value| sum - value);
@@ -120,7 +135,7 @@ impl Counts {
     ) {
         let lanes = before.unwrap_or(&[None; 2]).iter().zip(after.unwrap_or(&[None; 2]));
         for (lane, (before, after)) in lanes.enumerate().filter(|(_, (before, after))| before != after) {
-            self.ranking.change(&QueueId::Lane(Box::new((key.clone(), lane))), before.as_ref(), after.as_ref());
+            self.change_queue(&QueueId::Lane(Box::new((key.clone(), lane))), before.as_ref(), after.as_ref());
         }
     }
 }

@@ -73,7 +73,7 @@ impl Lane {
     }
 
     pub(crate) fn load(&self) -> Usage {
-        Usage { messages: self.items.len() as u64, bytes: self.bytes }
+        Usage::new(self.items.len() as u64, self.bytes)
     }
 
     pub(crate) fn deadline(&self) -> Millis {

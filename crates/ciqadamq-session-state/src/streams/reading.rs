@@ -269,7 +269,7 @@ fn lane_overflows(room: &Room, lane: &Lane, before: Usage) -> bool {
         return room.lane_overflows(load, before);
     }
     let newest = lane.after(PayloadId(0)).next_back().map_or(0, |broadcast| broadcast.delivery.size);
-    let older = Usage { messages: load.messages.saturating_sub(1), bytes: load.bytes - u64::from(newest) };
+    let older = Usage::new(load.messages.saturating_sub(1), load.bytes - u64::from(newest));
     let has_grown = load.messages > before.messages || load.bytes > before.bytes;
     has_grown && room.is_full(older, QueueKind::of_device(true))
 }

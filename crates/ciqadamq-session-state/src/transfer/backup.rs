@@ -197,13 +197,7 @@ impl State {
     fn fail_all_nodes(&mut self, now: Millis) {
         // A push event has the content of its message. Other events have content that the caller's payloads lack.
         self.index.are_events_muted = true;
-        let limits = Limits {
-            queue_messages: self.data.queue_messages,
-            queue_bytes: u64::MAX,
-            store_messages: 0,
-            store_bytes: 0,
-            retained_per_user: 0,
-        };
+        let limits = Limits { queue_messages: self.data.queue_messages, queue_bytes: u64::MAX, ..Limits::default() };
         let records = self.live_processes().map(Record::NodeDown).collect();
         let mut entry = Entry { leader: Process { node: 0, boot: 0 }, time: now, limits, records };
         // This state is a copy, so nobody acts on its effects.

@@ -10,8 +10,9 @@ use thiserror::Error;
 
 use super::io::{Bytes, ReadFlavor, WriteFlavor};
 use super::snapshot::{Body, decode_snapshot};
+use crate::rules::Rules;
 use crate::state::{Data, Index};
-use crate::{Blob, Change, Entry, LATEST_VERSION, RaftGroupId, Record, State, VersionedEntry};
+use crate::{Blob, Change, Entry, LATEST_VERSION, Limits, RaftGroupId, Record, State, VersionedEntry};
 
 /// The format of [`Entry`] and [`Record`]. See [`LATEST_VERSION`] for the current one.
 pub const FORMAT_VERSION: u16 = 1;
@@ -76,6 +77,10 @@ impl VersionedEntry {
         let head = (ENTRY, version, group, leader, time, limits);
         Ok(match *version {
             FORMAT_VERSION => postcard::serialize_with_flavor(&(head, records(changes)?), Bytes(output))?,
+            2..=LATEST_VERSION if Rules::of(*version).has_memory_limit => {
+                let body = (head, within(*version, changes)?, limits.store_memory);
+                postcard::serialize_with_flavor(&body, Bytes(output))?
+            }
             2..=LATEST_VERSION => postcard::serialize_with_flavor(&(head, within(*version, changes)?), Bytes(output))?,
             unknown => return Err(EncodingError::Version(unknown)),
         })
@@ -88,7 +93,12 @@ impl VersionedEntry {
             let Entry { leader, time, limits, records } = decode(body)?;
             return Ok(Self { version, leader, time, limits, changes: records.into_iter().map(Into::into).collect() });
         }
-        let (leader, time, limits, changes): (_, _, _, Vec<Change>) = decode(body)?;
+        let (leader, time, limits, changes): (_, _, _, Vec<Change>) = if Rules::of(version).has_memory_limit {
+            let (leader, time, limits, changes, store_memory) = decode(body)?;
+            (leader, time, Limits { store_memory, ..limits }, changes)
+        } else {
+            decode(body)?
+        };
         within(version, &changes)?;
         Ok(Self { version, leader, time, limits, changes })
     }

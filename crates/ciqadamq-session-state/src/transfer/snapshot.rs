@@ -22,7 +22,7 @@ use crate::store::Input;
 use crate::streams::StreamLoss;
 use crate::userids::Restrictions;
 use crate::wire::SettingsPart;
-use crate::{Delayed, EncodingError, Owner, PayloadId, RaftGroupId, Session, SessionId, ShareId};
+use crate::{Delayed, EncodingError, Limits, Owner, PayloadId, RaftGroupId, Session, SessionId, ShareId};
 
 const DISAGREEMENT: EncodingError = EncodingError::Damaged("the parts of a snapshot disagree");
 
@@ -72,6 +72,9 @@ impl Serialize for Body<'_> {
         if data.rules.has_replays {
             parts.serialize_element(&version_10(data))?;
         }
+        if data.rules.has_memory_limit {
+            parts.serialize_element(&data.limits.unwrap_or_default().store_memory)?;
+        }
         parts.end()
     }
 }
@@ -116,6 +119,10 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
     }
     if data.rules.has_replays {
         read_version_10(&mut reader, &mut data)?;
+    }
+    if data.rules.has_memory_limit {
+        let store_memory = reader.next()?;
+        data.limits = data.limits.map(|limits| Limits { store_memory, ..limits });
     }
     if reader.0.finalize()? {
         return Err(EncodingError::Damaged("trailing bytes"));

@@ -15,8 +15,14 @@ use crate::values::*;
 use crate::version_4::topology::binding;
 use crate::version_4::{chat_policy, device, sized, worker};
 
-const TINY: Limits =
-    Limits { queue_messages: 12, queue_bytes: 8000, store_messages: 160, store_bytes: 80_000, retained_per_user: 3 };
+const TINY: Limits = Limits {
+    queue_messages: 12,
+    queue_bytes: 8000,
+    store_messages: 160,
+    store_bytes: 80_000,
+    retained_per_user: 3,
+    store_memory: MemoryLimit::None,
+};
 const FAIR: [&str; 3] = ["ann", "bob", "cy"];
 /// A fair user has at most this many small messages waiting, which is below a sixteenth of the store.
 const FAIR_MESSAGES: usize = 4;

@@ -8,8 +8,14 @@ pub const Q0: QoS = QoS::AtMostOnce;
 pub const Q1: QoS = QoS::AtLeastOnce;
 pub const Q2: QoS = QoS::ExactlyOnce;
 pub const LOST: Detach = Detach { publish_will: true, expiry_secs: None, truncate: false };
-pub const LIMITS: Limits =
-    Limits { queue_messages: 1000, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
+pub const LIMITS: Limits = Limits {
+    queue_messages: 1000,
+    queue_bytes: 0,
+    store_messages: 0,
+    store_bytes: 0,
+    retained_per_user: 0,
+    store_memory: MemoryLimit::None,
+};
 
 pub fn owner(username: &str, login: u64) -> Owner {
     Owner { username: username.into(), userid: Some(username.into()), login: ciqadamq_core::Revision(login) }

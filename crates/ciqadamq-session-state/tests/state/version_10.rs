@@ -1,7 +1,9 @@
-//! Version 10 limits the cost of an entry.
+//! Version 10 limits the cost of an entry, and the memory of the state.
 
+mod charges;
 mod costs;
 mod interleaving;
+mod memory_limit;
 mod replays;
 
 use ciqadamq_session_state::*;

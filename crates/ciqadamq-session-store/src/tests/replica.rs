@@ -55,8 +55,14 @@ impl Replica {
         let records =
             vec![Record::Join { process, replaces: None }, Record::Proposal { process, sequence: *sequence, command }];
         // No limit applies to an import.
-        let limits =
-            Limits { queue_messages: 1, queue_bytes: 1, store_messages: 1, store_bytes: 1, retained_per_user: 1 };
+        let limits = Limits {
+            queue_messages: 1,
+            queue_bytes: 1,
+            store_messages: 1,
+            store_bytes: 1,
+            retained_per_user: 1,
+            store_memory: ciqadamq_session_state::MemoryLimit::None,
+        };
         let effects = self.state.apply(self.state.applied() + 1, &Entry { leader: PROCESS, time: 0, limits, records });
         assert!(effects.addressed.iter().any(|(_, effect)| matches!(effect, Effect::Reply(_, Ok(_)))), "{effects:?}");
         self.payloads.extend(effects.stored);

@@ -1,7 +1,6 @@
 //! The sums over a queue to which ordinary messages add nothing.
 
 use super::row::Numbers;
-use crate::store::COPY_BYTES;
 use crate::{Delivery, Usage};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -20,7 +19,7 @@ pub(crate) struct Sums {
 /// The part of a queue's load that takes no room in the store.
 ///
 /// A queue with a wildcard gets a list's message, or its push event, once for each user and in a row. The store holds the
-/// payload once, and charges [`COPY_BYTES`] for each further copy.
+/// payload once, and charges [`Usage::of_copies`] for each further copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Repeats {
     pub(crate) all: Usage,
@@ -50,7 +49,7 @@ impl Sums {
         if first.payload() != second.payload() || first.is_event() != second.is_event() {
             return Self::default();
         }
-        let all = Usage { messages: 1, bytes: u64::from(second.size()).saturating_sub(COPY_BYTES) };
+        let all = Usage::of(second.size()).zip(Usage::of_copies(1), u64::saturating_sub);
         let events = if second.is_event() { all } else { Usage::default() };
         Self { repeats: Repeats { all, events }, ..Self::default() }
     }

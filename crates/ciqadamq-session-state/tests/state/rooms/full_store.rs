@@ -158,7 +158,10 @@ fn the_copies_of_a_list_count_against_the_backends_share_as_the_store_charges_th
         for text in numbers(0..51) {
             rig.publish_to_room(&members, room_message(&text, 2000)).unwrap();
         }
-        assert_eq!(rig.state().backend_load(), Usage { messages: 51, bytes: 51 * (2000 + 499 * 48) });
+        assert_eq!(
+            rig.state().backend_load(),
+            Usage { memory: 51 * (50 + 499 * 16), ..Usage::new(51, 51 * (2000 + 499 * 48)) }
+        );
         assert_eq!(rig.publish(private(&members[0], "private")), Ok(Reply::Published(2)));
         rig.check();
     }

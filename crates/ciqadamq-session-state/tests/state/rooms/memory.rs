@@ -65,7 +65,7 @@ fn a_push_event_takes_under_16_bytes() {
         rig.absent_worker("push", PUSH_WORKER);
         userids(MEMBERS)
     };
-    assert!(bytes_for_each(prepare, |rig, _| assert_eq!(rig.state().charged(), charge(rig))) < 16.0);
+    assert!(bytes_for_each(prepare, |rig, _| assert_eq!(rig.state().charged().bytes, charge(rig))) < 16.0);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_copy_in_an_archive_with_dead_lettering_takes_under_16_bytes() {
         rig.queue("archive", &[dead_letter_to("amq.fanout")], &[("amq.topic", "chat.#")]);
         userids(MEMBERS)
     };
-    assert!(bytes_for_each(prepare, |rig, _| assert_eq!(rig.state().charged(), charge(rig))) < 16.0);
+    assert!(bytes_for_each(prepare, |rig, _| assert_eq!(rig.state().charged().bytes, charge(rig))) < 16.0);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_waiting_receipt_takes_under_24_bytes() {
     };
     let fetch = |rig: &mut Rig, members: &[String]| {
         members.iter().for_each(|userid| drop(rig.fetch(userid)));
-        assert_eq!(rig.state().charged(), charge(rig));
+        assert_eq!(rig.state().charged().bytes, charge(rig));
     };
     assert!(bytes_for_each(prepare, fetch) < 24.0);
 }
@@ -104,10 +104,10 @@ fn a_watched_copy_takes_under_180_bytes() {
     assert!(sizes_for_each(prepare, |_, _| {})[0] < 180.0);
 }
 
-/// The use of a store that holds each of its messages once for each member.
-fn charge(rig: &Rig) -> Usage {
-    let Usage { messages, bytes } = rig.state().usage();
-    Usage { messages, bytes: bytes + messages * (MEMBERS as u64 - 1) * 48 }
+/// The bytes of a store that holds each of its messages once for each member.
+fn charge(rig: &Rig) -> u64 {
+    let Usage { messages, bytes, .. } = rig.state().usage();
+    bytes + messages * (MEMBERS as u64 - 1) * 48
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn the_long_backlog_of_an_ended_session_is_freed_by_later_entries() {
     let count = 7 * 10_000;
     for (version, is_freed_at_once) in [(9, true), (10, false)] {
         let mut rig = site(version, 10_000);
-        let idle = rig.state().charged();
+        let idle = rig.state().charged().bytes;
         rig.begin_subscribing("ann", &["news/#"; 7]);
         rig.settle();
         assert!(rig.held_by("ann") == count && count > DROP_NOTICES_MAX);
@@ -31,10 +31,10 @@ fn the_long_backlog_of_an_ended_session_is_freed_by_later_entries() {
         let detach = Detach { expiry_secs: Some(0), ..Detach::default() };
         rig.node.detach(rig.connections.remove("ann").unwrap(), detach);
         rig.step();
-        assert_eq!(rig.state().charged() == idle, is_freed_at_once);
+        assert_eq!(rig.state().charged().bytes == idle, is_freed_at_once);
         assert!(rig.effects_max < DROP_NOTICES_MAX + 10, "{} effects", rig.effects_max);
         rig.settle();
-        assert_eq!((rig.state().charged(), rig.discards[&("ann".to_owned(), "ended")]), (idle, count as u64));
+        assert_eq!((rig.state().charged().bytes, rig.discards[&("ann".to_owned(), "ended")]), (idle, count as u64));
         rig.check();
     }
 }

@@ -68,7 +68,11 @@ impl World {
             world.receive(client);
         }
         let state = world.rig.state();
-        assert_eq!((state.charged(), state.usage().messages), (state.usage(), TOPICS as u64), "copies have leaked");
+        assert_eq!(
+            (state.charged().bytes, state.usage().messages),
+            (state.usage().bytes, TOPICS as u64),
+            "copies have leaked"
+        );
         assert_eq!(world.rig.overflows, 0);
         world.overtaken
     }

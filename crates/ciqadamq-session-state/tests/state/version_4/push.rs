@@ -129,7 +129,7 @@ fn an_event_stores_no_second_copy_and_survives_a_restore() {
     let mut rig = watched(256, |_| {});
     ["phone", "desktop", "backend"].iter().for_each(|name| rig.disconnect(name));
     rig.publish(sized("ann", "photo", 800_000)).unwrap();
-    assert_eq!(rig.state().usage(), Usage { messages: 1, bytes: 800_000 });
+    assert_eq!(rig.state().usage(), Usage::new(1, 800_000));
     let mut rig = rig.restored();
     rig.connect(device("phone", "ann"), 100);
     rig.texts("phone");

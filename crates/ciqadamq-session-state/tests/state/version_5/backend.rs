@@ -14,7 +14,7 @@ fn a_group_that_is_down_keeps_more_than_the_limits_of_a_queue() {
         rig.node.request(*user, Request::Publish(Box::new(message), None)).unwrap();
     }
     rig.reply().unwrap();
-    assert_eq!(rig.state().account("user7").input, Usage { messages: 5000, bytes: 3_000_000 });
+    assert_eq!(rig.state().account("user7").input, Usage::new(5000, 3_000_000));
     assert_eq!(rig.resume_worker("backend"), numbers(0..COUNT));
     assert_eq!((rig.state().account("user7").input, rig.discards.len()), (Usage::default(), 0));
 }

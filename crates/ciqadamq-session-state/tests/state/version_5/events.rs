@@ -84,7 +84,7 @@ fn the_receipts_of_photos_displace_nothing() {
         photo(&mut rig);
         assert_eq!(rig.texts("ann"), ["photo"]);
     }
-    assert_eq!(rig.state().usage(), Usage { messages: 60, bytes: 10 * 10 + 50 * 4 });
+    assert_eq!(rig.state().usage(), Usage::new(60, 10 * 10 + 50 * 4));
     assert_eq!(
         (rig.fetch("bob"), rig.resume_worker("receipts")),
         (numbers(0..10), vec!["ann got stub".to_owned(); 50])

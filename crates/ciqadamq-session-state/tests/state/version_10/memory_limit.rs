@@ -1,0 +1,171 @@
+//! The limit of the store's memory, the sessions' part of it, and limits that wait.
+
+use ciqadamq_core::WorkSettings;
+
+use super::*;
+use crate::rooms::{PUSH_WORKER, room_message};
+use crate::version_4::{numbers, rig, worker};
+
+const LIMIT: u64 = 200_000;
+const CONFIGURED: Limits = Limits { store_memory: MemoryLimit::Configured(LIMIT), ..ROOMY };
+
+fn unchecked(overflow: Overflow, limits: Limits) -> Rig {
+    let mut rig = rig(overflow, limits);
+    rig.checks_entries = false;
+    rig
+}
+
+/// Gives 20 absent devices texts in turn, and returns how many were accepted before the first refusal.
+fn send_texts(rig: &mut Rig, count: usize) -> usize {
+    numbers(0..20).iter().for_each(|name| rig.offline(name));
+    let is_accepted =
+        |number: &usize| rig.publish(message(&(number % 20).to_string(), Q1, &number.to_string())).is_ok();
+    (0..count).take_while(is_accepted).count()
+}
+
+fn memory(rig: &Rig) -> u64 {
+    rig.state().memory_use().total()
+}
+
+/// A page load of a web app that takes a new Client Identifier each time.
+fn load_page(rig: &mut Rig, userid: &str, number: usize) -> Result<(), Refusal> {
+    let client_id = format!("{userid}-{number}");
+    rig.now += 1000;
+    rig.try_connect(device(&client_id, userid), CLIENT)?;
+    rig.request(&client_id, Request::Subscribe(subscription(&format!("chat/{userid}/#"), Q1))).unwrap();
+    rig.disconnect(&client_id);
+    Ok(())
+}
+
+#[test]
+fn a_store_that_has_filled_its_memory_drops_its_oldest_texts() {
+    let mut rig = unchecked(Overflow::DropOldest, CONFIGURED);
+    assert_eq!(send_texts(&mut rig, 6000), 6000);
+    rig.check();
+    assert!((LIMIT - MESSAGE_MEMORY..=LIMIT).contains(&memory(&rig)), "{}", memory(&rig));
+    let kept = rig.state().usage().messages as usize;
+    assert_eq!(rig.state().evicted() as usize, 6000 - kept);
+    assert_eq!(rig.fetch("19").last().unwrap(), "5999");
+}
+
+#[test]
+fn a_store_that_may_not_drop_refuses_at_its_memory() {
+    let derived = Limits { store_memory: MemoryLimit::Derived(LIMIT), ..ROOMY };
+    for (overflow, limits) in [(Overflow::Refuse, CONFIGURED), (Overflow::DropOldest, derived)] {
+        let mut rig = unchecked(overflow, limits);
+        let accepted = send_texts(&mut rig, 6000);
+        rig.check();
+        assert!((LIMIT - MESSAGE_MEMORY..=LIMIT).contains(&memory(&rig)), "{}", memory(&rig));
+        assert_eq!((rig.state().usage().messages as usize, rig.overflows), (accepted, 0));
+
+        rig.subscriber(device("online", "online"), &["online"]);
+        assert_eq!(rig.publish(message("online", Q1, "the reserve is for this")), Ok(Reply::Published(1)));
+        assert!(rig.state().is_full(&limits));
+    }
+}
+
+#[test]
+fn the_unread_events_of_a_room_leave_the_private_texts_their_memory() {
+    let limits = Limits { store_memory: MemoryLimit::Configured(2_000_000), ..ROOMY };
+    let mut rig = unchecked(Overflow::DropOldest, limits);
+    let change = GroupChange::DeclareWork(GroupDeclaration::default(), Some(WorkSettings::default()));
+    rig.operate(Operation::ChangeGroup(subscription(PUSH_WORKER, Q1).key, Box::new(change))).unwrap();
+    assert_eq!(send_texts(&mut rig, 1000), 1000);
+    // These members have no device, so only their push events hold the room's messages.
+    let members = numbers(1000..1200);
+    for _ in 0..400 {
+        rig.publish_to_room(&members, room_message("room", 200)).unwrap();
+    }
+    rig.check();
+    assert!(memory(&rig) < 1_500_000, "{}", memory(&rig));
+    assert_eq!(rig.fetch("0").len(), 50);
+}
+
+#[test]
+fn abandoned_sessions_give_way_to_new_ones_and_leave_the_messages_their_part() {
+    let mut rig = unchecked(Overflow::DropOldest, CONFIGURED);
+    rig.offline("phone");
+    rig.publish(message("phone", Q1, "kept")).unwrap();
+    for number in 0..1000 {
+        assert_eq!(load_page(&mut rig, ["ann", "bob"][number % 2], number), Ok(()));
+    }
+    rig.check();
+    assert!(rig.state().memory_use().sessions <= LIMIT / 2);
+    assert!(rig.state().session("ann-998").is_some() && rig.state().session("ann-0").is_none());
+    assert_eq!(load_page(&mut rig, "newcomer", 0), Ok(()));
+    assert_eq!(rig.fetch("phone"), ["kept"]);
+}
+
+#[test]
+fn without_a_session_that_may_end_only_the_backend_and_clean_sessions_get_a_new_one() {
+    for (overflow, sessions_per_user) in [(Overflow::Refuse, 1000), (Overflow::DropOldest, 5)] {
+        let mut rig = unchecked(overflow, CONFIGURED);
+        let load = |number: usize| load_page(&mut rig, &(number / sessions_per_user).to_string(), number).err();
+        let (admitted, refusal) = (0..1000).map(load).enumerate().find(|(_, refusal)| refusal.is_some()).unwrap();
+        assert_eq!((refusal, rig.state().session_count()), (Some(Refusal::SessionsFull), admitted));
+
+        assert_eq!(load_page(&mut rig, "0", 0), Ok(()));
+        rig.connect(worker("backend"), 1);
+        rig.connect(Attach { owner: owner("guest", 1), ..clean("page") }, 1);
+        assert_eq!(rig.try_connect(device("page", "guest"), CLIENT), Err(Refusal::SessionsFull));
+        assert!(rig.state().session("page").unwrap().connection().is_some());
+    }
+}
+
+#[test]
+fn subscriptions_stop_at_half_of_the_memory() {
+    let mut rig = unchecked(Overflow::DropOldest, CONFIGURED);
+    rig.connect(device("ann", "ann"), 1);
+    let mut subscribe = |number: usize| rig.request("ann", Request::Subscribe(subscription(&number.to_string(), Q1)));
+    assert_eq!((0..1000).find_map(|number| subscribe(number).err()), Some(Refusal::SessionsFull));
+    assert_eq!(subscribe(0), Ok(Reply::Existed(true)));
+    assert!((LIMIT / 2 - 500..=LIMIT / 2).contains(&rig.state().memory_use().sessions));
+}
+
+#[test]
+fn a_restore_into_a_smaller_store_ends_no_session_and_a_new_one_ends_only_its_like() {
+    let mut large = unchecked(Overflow::DropOldest, ROOMY);
+    (0..100).for_each(|number| load_page(&mut large, "ann", number).unwrap());
+    large.limits = CONFIGURED;
+    let mut rig = large.restored();
+    assert_eq!(rig.state().session_count(), 100);
+    load_page(&mut rig, "bob", 0).unwrap();
+    assert!((99..=100).contains(&rig.state().session_count()));
+}
+
+#[test]
+fn a_lower_limit_waits_until_the_store_is_below_three_quarters_of_it() {
+    let old = Limits { store_messages: 10_000, store_bytes: 1 << 30, ..ROOMY };
+    let mut rig = unchecked(Overflow::DropOldest, old);
+    send_texts(&mut rig, 3000);
+    let Usage { bytes, memory, .. } = rig.state().charged();
+    let next = |wanted: Limits| rig.state().next_limits(&wanted, LATEST_VERSION);
+    let with_memory = |bytes: u64| Limits { store_memory: MemoryLimit::Configured(bytes), ..old };
+    for waiting in [Limits { store_messages: 4000, ..old }, Limits { store_bytes: bytes, ..old }, with_memory(memory)] {
+        assert_eq!(next(waiting), old);
+    }
+    let at_once = [Limits { store_messages: 4002, queue_messages: 7, ..old }, Limits { store_bytes: 0, ..old }];
+    for wanted in at_once.into_iter().chain([with_memory(2 * memory)]) {
+        assert_eq!(next(wanted), wanted);
+    }
+    // A larger store needs its limit of memory first.
+    assert_eq!(next(Limits { store_messages: 1 << 30, store_bytes: 0, ..with_memory(memory) }), old);
+}
+
+#[test]
+fn a_limit_of_memory_also_waits_for_the_sessions_to_fit_their_part() {
+    let mut rig = unchecked(Overflow::DropOldest, ROOMY);
+    (0..50).for_each(|number| load_page(&mut rig, "ann", number).unwrap());
+    assert!(memory(&rig) < LIMIT / 2);
+    assert_eq!(rig.state().next_limits(&CONFIGURED, LATEST_VERSION), ROOMY);
+}
+
+#[test]
+fn below_version_10_the_store_keeps_the_limits_of_the_last_entry() {
+    let old = Limits { store_messages: 100, ..ROOMY };
+    let wanted = Limits { store_messages: 1000, queue_messages: 7, ..CONFIGURED };
+    let rig = Rig::with_version(9, policy(256, 100), old);
+    assert_eq!(rig.state().next_limits(&wanted, 9), Limits { queue_messages: 7, ..old });
+    assert_eq!(rig.state().next_limits(&wanted, 10), wanted);
+    assert_eq!(State::default().next_limits(&wanted, 9), Limits { store_memory: MemoryLimit::None, ..wanted });
+}
