@@ -45,8 +45,10 @@ pub struct LogConfig {
     pub flush_every: Duration,
     /// The log growth that triggers a checkpoint, unless the encoded state is larger. At least 65,536.
     pub checkpoint_bytes: u64,
-    /// The limits that this node writes into each entry while it leads.
+    /// The limits that this node wants while it leads. See [`ciqadamq_session_state::State::next_limits`].
     pub limits: Limits,
+    /// Whether the leader derives a limit of the state's memory if `limits` has none.
+    pub derives_memory_limit: bool,
     /// The first value of [`crate::SessionLog::settings`], which a reload can change.
     pub settings: ClusterSettings,
     /// The memory limit of the process. The limits of the log's queues and of its payloads in memory follow it.
@@ -79,6 +81,7 @@ impl LogConfig {
             flush_every: Duration::from_secs(1),
             checkpoint_bytes: 64 << 20,
             limits,
+            derives_memory_limit: false,
             settings: ClusterSettings::default(),
             memory_bytes: u64::MAX,
             reserve_bytes: 64 << 20,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ciqadamq_consensus::RaftGauges;
 use ciqadamq_core::{ClusterPart, ClusterVersion, Health, MembersError, NodeId, RaftView};
-use ciqadamq_session_state::{ClusterSettings, Estimate, Millis, PayloadId, Process, SessionId, State};
+use ciqadamq_session_state::{ClusterSettings, Estimate, Limits, Millis, PayloadId, Process, SessionId, State};
 use parking_lot::{Mutex, RwLockReadGuard};
 use prometheus::Registry;
 use tokio::sync::watch;
@@ -141,7 +141,17 @@ impl SessionLog {
         self.group.replica.version()
     }
 
-    /// [`State::is_full`] under this node's limits. Takes no lock.
+    /// The bytes of [`State::charged`]. Takes no lock.
+    pub fn stored_bytes(&self) -> u64 {
+        self.group.replica.stored_bytes.load(SeqCst)
+    }
+
+    /// The limits in force in a state of this log. They can differ from the configured ones.
+    pub fn limits_in(&self, state: &State) -> Limits {
+        state.limits().unwrap_or(self.config().limits)
+    }
+
+    /// [`State::is_full`] under the limits in force. Takes no lock.
     pub fn is_full(&self) -> bool {
         self.group.replica.is_full()
     }

@@ -17,8 +17,6 @@ use crate::types::{Data, Lineage, Vote, encoded_size, transfer_time};
 
 /// A larger call is sent in parts.
 pub(crate) const WHOLE_CALL_BYTES_MAX: usize = INTERNAL_BODY_BYTES_MAX - 1024;
-/// The leader holds one part twice for each follower. Smaller parts would need more round trips.
-const PART_BYTES: usize = 2 << 20;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Call {
@@ -60,6 +58,8 @@ pub(crate) enum MemberCall {
     Fetch(Fetch),
     /// Asks for the [`Size`] of the replica.
     Size,
+    /// Asks for the node's memory limit. Needs cluster version 10.
+    Memory,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -133,6 +133,8 @@ pub(crate) enum Reply {
     Size(Size),
     Terms(Summary, Option<Report>, Load, Option<Terms>),
     Membership(Option<wire::MembersAt>),
+    /// In bytes. `u64::MAX` if the node knows no limit.
+    Memory(u64),
 }
 
 /// The size of a node's replica, from which another node can tell whether a copy would fit its disk.
@@ -170,6 +172,8 @@ pub(crate) struct Link {
     /// `None` on a single node, or before the store belongs to a group.
     pub(crate) from: Option<(Transport, Lineage)>,
     pub(crate) to: (NodeId, Incarnation),
+    /// The size of a large call's parts. The caller holds one part twice, and each takes a round trip.
+    pub(crate) part_bytes: usize,
 }
 
 impl Link {
@@ -186,12 +190,12 @@ impl Link {
         // Each part is encoded by itself, because a copy of the whole call for each follower would not fit a small node.
         let total = encoded_size(&(Call::VERSION, &call));
         let (transfer, mut reply) = (random(), Reply::Done);
-        for offset in (0..total).step_by(PART_BYTES) {
-            let end = total.min(offset + PART_BYTES);
+        for offset in (0..total).step_by(self.part_bytes) {
+            let end = total.min(offset + self.part_bytes);
             let bytes = encode_part(Call::VERSION, &call, offset..end);
             let bytes = Blob(bytes.map_err(|error| PeerError::Refused(error.to_string()))?.into());
             let part = Call::Part { transfer, offset: offset as u64, total: total as u64, bytes };
-            let awaited_bytes = if end == total { size } else { PART_BYTES };
+            let awaited_bytes = if end == total { size } else { self.part_bytes };
             reply = transport.call(node, incarnation, part, limit(awaited_bytes)).await?;
         }
         Ok(reply)

@@ -74,6 +74,8 @@ pub(crate) struct Replica {
     /// The results of the methods of [`State`] with these names, readable without the lock.
     is_full: AtomicBool,
     has_work: AtomicBool,
+    /// The bytes of [`State::charged`], likewise.
+    pub(crate) stored_bytes: AtomicU64,
     pub(crate) has_idempotency_keys: AtomicBool,
     version: AtomicU16,
     time: AtomicI64,
@@ -111,6 +113,7 @@ impl Replica {
             limits,
             is_full: AtomicBool::new(false),
             has_work: AtomicBool::new(false),
+            stored_bytes: AtomicU64::new(0),
             has_idempotency_keys: AtomicBool::new(false),
             version: AtomicU16::new(0),
             time: AtomicI64::new(Millis::MIN),
@@ -225,7 +228,8 @@ impl Replica {
         if let Some(value) = state.digest() {
             self.digests.lock().push(Digest { index: state.applied(), value });
         }
-        self.is_full.store(state.is_full(&self.limits), Relaxed);
+        self.is_full.store(state.is_full(&state.limits().unwrap_or(self.limits)), Relaxed);
+        self.stored_bytes.store(state.charged().bytes, Relaxed);
         self.has_work.store(state.has_work(), Relaxed);
         self.has_idempotency_keys.store(state.settings().idempotency_keys > 0, Relaxed);
         self.time.store(state.time().unwrap_or(Millis::MIN), Relaxed);

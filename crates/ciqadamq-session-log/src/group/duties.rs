@@ -11,7 +11,8 @@ const DEADLINES_PER_ENTRY: u32 = 500;
 const UNREADABLE_PER_ENTRY: usize = 10_000;
 
 impl Group {
-    /// Marks silent nodes down, acts on deadlines, drops unreadable messages, continues unfinished work and raises the cluster version.
+    /// Marks silent nodes down, acts on deadlines, drops unreadable messages, continues unfinished work, and changes the
+    /// cluster version and the limits.
     pub(super) async fn write_duties(&self) {
         if !self.leads() || !self.replica.lease.is_current() {
             return;
@@ -31,8 +32,8 @@ impl Group {
         if !unreadable.is_empty() {
             changes.push(Change::DropUnreadable(unreadable.clone()));
         }
-        let is_needed =
-            !changes.is_empty() || self.replica.has_work() || (self.can_upgrade() && self.fault().is_none());
+        let has_news = (self.can_upgrade() || self.has_new_limits()) && self.fault().is_none();
+        let is_needed = !changes.is_empty() || self.replica.has_work() || has_news;
         if is_needed && self.write(Changes::new(changes, false), 0).await.is_some() {
             silent.iter().for_each(|process| tracing::warn!(node = process.node, "node is marked down"));
             self.report_dropped(&unreadable);

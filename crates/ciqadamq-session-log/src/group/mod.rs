@@ -17,6 +17,7 @@ mod formation;
 mod host;
 mod install;
 mod lifecycle;
+pub(crate) mod limits;
 mod machine;
 mod maintenance;
 mod membership;
@@ -51,7 +52,7 @@ use ciqadamq_consensus::leadership::TICK;
 use ciqadamq_consensus::runtime::{blocking, inherit, random};
 use ciqadamq_consensus::tasks::{Signals, run_campaigns, run_handovers};
 use ciqadamq_consensus::{Incarnation, Membership, Metrics, Request, Transport};
-use ciqadamq_core::{Condition, Health, LogBudget, NodeId, watched};
+use ciqadamq_core::{Condition, Health, LogBudget, NodeId, scaled_limit, watched};
 use ciqadamq_session_state::{ClusterSettings, Millis, Process};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, watch};
@@ -60,7 +61,7 @@ use tokio::task::JoinSet;
 use crate::clock::Clock;
 use crate::error::is_damage;
 use crate::metrics::Counters;
-use crate::protocol::{Call, Link};
+use crate::protocol::{Call, Link, WHOLE_CALL_BYTES_MAX};
 use crate::replica::Replica;
 use crate::rewinds::Rewinds;
 use crate::stopwatch::Stopwatch;
@@ -111,6 +112,8 @@ pub(crate) struct Group {
     barrier: barrier::Barrier,
     parts: Mutex<service::Parts>,
     directory_voters: Mutex<BTreeSet<NodeId>>,
+    /// The memory of the smallest voter, while this node leads and all voters respond.
+    smallest_memory: Mutex<Option<u64>>,
     /// The leader that takes this node's proposals.
     pub(crate) leader: watch::Sender<Option<Leader>>,
     leader_changed: Notify,
@@ -176,6 +179,7 @@ impl Group {
             barrier: barrier::Barrier::default(),
             parts: Mutex::default(),
             directory_voters: Mutex::default(),
+            smallest_memory: Mutex::default(),
             leader: watch::Sender::default(),
             leader_changed: Notify::new(),
             problem: watch::Sender::default(),
@@ -205,6 +209,9 @@ impl Group {
             self.cluster.get_or_init(|| cluster).services.offer(Call::SERVICE, Arc::new(service));
             tasks.spawn(watched("the session log's members", inherit(self.clone().follow_directory())));
             tasks.spawn(watched("the session log's handovers", inherit(run_handovers(self.clone()))));
+            if self.config.derives_memory_limit {
+                tasks.spawn(watched("the session log's limit of memory", inherit(self.clone().survey_memory())));
+            }
         }
         tasks.spawn(watched("the session log's raft", inherit(self.clone().supervise())));
         tasks.spawn(watched("the session log's leases", inherit(monitor::run(self.clone()))));
@@ -299,7 +306,8 @@ impl Group {
     }
 
     fn link(&self, node: NodeId, incarnation: Incarnation) -> Link {
-        Link { from: self.transport().zip(self.store().identity().lineage), to: (node, incarnation) }
+        let part_bytes = scaled_limit(WHOLE_CALL_BYTES_MAX, self.config.memory_bytes);
+        Link { from: self.transport().zip(self.store().identity().lineage), to: (node, incarnation), part_bytes }
     }
 
     fn set_problem(&self, problem: Option<String>) {

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use super::appends::Appends;
 use super::{Group, TICK, transfer};
-use crate::protocol::Link;
+use crate::protocol::{Link, WHOLE_CALL_BYTES_MAX};
 use crate::types::Types;
 
 type CallError<E = Infallible> = RPCError<NodeId, Member, RaftError<NodeId, E>>;
@@ -37,7 +37,8 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, node: NodeId, member: &Member) -> PeerClient {
         let link = self.0.upgrade().map(|group| group.link(node, member.incarnation));
-        let link = link.unwrap_or(Link { from: None, to: (node, member.incarnation) });
+        let link =
+            link.unwrap_or(Link { from: None, to: (node, member.incarnation), part_bytes: WHOLE_CALL_BYTES_MAX });
         let appends = Mutex::new(Appends::new(link.clone(), self.0.clone()));
         PeerClient { link, group: self.0.clone(), appends }
     }

@@ -119,7 +119,7 @@ impl Group {
             version,
             leader: self.replica.process,
             time: self.now(),
-            limits: self.config.limits,
+            limits: self.next_limits(&self.replica.state.read(), version),
             changes,
         };
         let encode = move || PreparedEntry::encode(entry, GROUP, bytes).map(Arc::new).map_err(io::Error::other);

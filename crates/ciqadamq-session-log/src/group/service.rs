@@ -153,6 +153,7 @@ impl Service {
             }
             MemberCall::Fetch(fetch) => group.serve_fetch(fetch).await.map(Reply::Fetched).map_err(unavailable),
             MemberCall::Size => Ok(Reply::Size(group.size())),
+            MemberCall::Memory => Ok(Reply::Memory(group.config.memory_bytes)),
             // These run as tasks, because a caller that gives up cancels this future.
             MemberCall::Resign => {
                 spawn(group.resign()).await.map_err(unavailable)?.map(|()| Reply::Done).map_err(unavailable)

@@ -23,8 +23,14 @@ struct Builder;
 impl StoreBuilder<Types, Arc<Store>, Machine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, Arc<Store>, Machine), StorageError<NodeId>> {
         let dir = TempDir::new().unwrap();
-        let limits =
-            Limits { queue_messages: 1, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
+        let limits = Limits {
+            queue_messages: 1,
+            queue_bytes: 0,
+            store_messages: 0,
+            store_bytes: 0,
+            retained_per_user: 0,
+            store_memory: ciqadamq_session_state::MemoryLimit::None,
+        };
         let config = LogConfig { is_clustered: true, ..LogConfig::new(0, dir.path().join("raft"), limits) };
         let group = Group::open(config, Arc::default()).unwrap();
         let machine = Machine {

@@ -21,7 +21,14 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 const EIO: i32 = 5;
 
 pub fn config(node: u64, dir: &Path) -> LogConfig {
-    let limits = Limits { queue_messages: 10, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
+    let limits = Limits {
+        queue_messages: 10,
+        queue_bytes: 0,
+        store_messages: 0,
+        store_bytes: 0,
+        retained_per_user: 0,
+        store_memory: ciqadamq_session_state::MemoryLimit::None,
+    };
     LogConfig { checkpoint_bytes: 65_536, ..LogConfig::new(node, dir.join("raft"), limits) }
 }
 

@@ -26,8 +26,14 @@ use crate::run::Plan;
 
 const START_OF_TIME: i64 = 1_800_000_000_000;
 const POLL: Duration = Duration::from_millis(50);
-const LIMITS: Limits =
-    Limits { queue_messages: 100_000, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
+const LIMITS: Limits = Limits {
+    queue_messages: 100_000,
+    queue_bytes: 0,
+    store_messages: 0,
+    store_bytes: 0,
+    retained_per_user: 0,
+    store_memory: ciqadamq_session_state::MemoryLimit::None,
+};
 
 /// The parts of a node that outlive its process.
 pub struct Machine {
