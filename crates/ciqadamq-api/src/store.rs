@@ -14,6 +14,15 @@ pub struct Store {
     pub bytes: u64,
     /// `mqtt.msg_max_bytes`; 0 = no limit
     pub bytes_max: u64,
+    /// the memory that messages, sessions and idempotency keys are charged; absent before 2.9.0, as are the next two fields
+    #[serde(default)]
+    pub memory_bytes: u64,
+    /// the limit on `memory_bytes`; 0 = no limit
+    #[serde(default)]
+    pub memory_bytes_max: u64,
+    /// whether the leader has derived that limit, because `mqtt.msg_max_memory_bytes` is not set
+    #[serde(default)]
+    pub memory_limit_derived: bool,
     /// `mqtt.store_overflow`
     pub overflow: String,
     /// messages that the full store has dropped
@@ -102,6 +111,9 @@ impl From<StoreStatus> for Store {
             messages_max: status.messages_max,
             bytes: status.bytes,
             bytes_max: status.bytes_max,
+            memory_bytes: status.memory_bytes,
+            memory_bytes_max: status.memory_bytes_max,
+            memory_limit_derived: status.is_memory_limit_derived,
             overflow: if status.drops_oldest { "drop_oldest" } else { "refuse" }.into(),
             evicted: status.evicted,
             delayed: status.delayed,

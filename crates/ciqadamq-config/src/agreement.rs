@@ -25,6 +25,7 @@ const LEADERS: &[&str] = &[
     "mqtt.msg_queue_cap",
     "mqtt.msg_max_bytes",
     "mqtt.msg_max_msgs",
+    "mqtt.msg_max_memory_bytes",
     "mqtt.store_overflow",
     "mqtt.abandoned_after_secs",
     "mqtt.idempotency_keys",

@@ -158,6 +158,10 @@ pub fn session_log(config: &Config) -> LogConfig {
         queue_bytes: mqtt.max_mqueue_bytes.into(),
         store_messages: if is_kept { mqtt.msg_max_msgs } else { 0 },
         store_bytes: if is_kept { mqtt.msg_max_bytes } else { 0 },
+        store_memory: match mqtt.msg_max_memory_bytes {
+            bytes @ 1.. if is_kept => ciqadamq_session_state::MemoryLimit::Configured(bytes),
+            _ => ciqadamq_session_state::MemoryLimit::None,
+        },
         // The limit is a rule of the ACL.
         retained_per_user: if config.acl.enabled { config.limits.retained_per_user.try_into().unwrap_or(0) } else { 0 },
     };
@@ -170,6 +174,7 @@ pub fn session_log(config: &Config) -> LogConfig {
         },
         flush_every: Duration::from_secs(mqtt.msg_flush_secs.into()),
         checkpoint_bytes: mqtt.checkpoint_bytes,
+        derives_memory_limit: is_kept,
         version_max: config.cluster.version_max,
         settings: cluster_settings(config),
         erase_within: Duration::from_secs(mqtt.erase_within_secs.into()),

@@ -11,6 +11,12 @@ pub struct StoreStatus {
     pub bytes: u64,
     /// The limit on the bytes. 0 means none.
     pub bytes_max: u64,
+    /// The memory that the messages, the sessions and the idempotency keys are charged.
+    pub memory_bytes: u64,
+    /// The limit on that memory. 0 means none.
+    pub memory_bytes_max: u64,
+    /// Whether the leader has derived that limit. The store then drops nothing for it.
+    pub is_memory_limit_derived: bool,
     /// Whether a full store drops messages instead of refusing new ones.
     pub drops_oldest: bool,
     /// The messages that it has dropped for that reason.

@@ -41,15 +41,23 @@ export const accounts = (status) =>
   });
 
 /** @param {Schemas["Store"]} status */
-function usage({ messages, messages_max, bytes: used, bytes_max, overflow, evicted, delayed }) {
-  const ratio = Math.max(messages_max && messages / messages_max, bytes_max && used / bytes_max);
-  const whenFull = overflow === "drop_oldest" ? "drops the oldest messages" : "refuses new messages";
+function usage(status) {
+  const { messages, messages_max, bytes: used, bytes_max, evicted, delayed } = status;
+  const { memory_bytes = 0, memory_bytes_max = 0 } = status;
+  const ofMemory = memory_bytes_max && memory_bytes / memory_bytes_max;
+  const ratio = Math.max(messages_max && messages / messages_max, bytes_max && used / bytes_max, ofMemory);
+  const isAtLastResort = status.memory_limit_derived && ofMemory >= BUDGET;
+  const drops = status.overflow === "drop_oldest" && !isAtLastResort;
+  const whenFull = drops ? "drops the oldest messages" : "refuses new messages";
+  const oldestAt = status.oldest[0]?.oldest_at;
   return card(
     "Use",
     ratio >= BUDGET && notice(`The store is ${Math.round(ratio * 100)} % full. A full store ${whenFull}.`, "warning"),
     facts({
       Messages: part(messages, messages_max, number),
       Size: part(used, bytes_max, bytes),
+      Memory: part(memory_bytes, memory_bytes_max, bytes),
+      "Oldest message": oldestAt ? time(oldestAt) : "–",
       "When full": whenFull,
       "Dropped to make room": number(evicted),
       Delayed: link(number(delayed), "delayed"),

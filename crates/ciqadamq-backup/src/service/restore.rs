@@ -166,6 +166,7 @@ fn explain(error: std::io::Error) -> anyhow::Error {
     }
     anyhow!(
         "the backup does not fit into the session store; raise mqtt.msg_max_bytes and mqtt.msg_max_msgs on all nodes, \
+         and mqtt.msg_max_memory_bytes if it is set, \
          restart them, and run the restore again"
     )
 }

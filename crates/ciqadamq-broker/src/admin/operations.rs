@@ -229,7 +229,8 @@ impl Operations for Connections {
         let (mut nodes, unreachable) = self.responder.samples_of_others(since).await;
         nodes.push(self.responder.samples(since));
         nodes.sort_by_key(|(id, _)| *id);
-        let limits = self.sessions().replica().log.config().limits;
+        let replica = self.sessions().replica();
+        let limits = replica.read(|state| replica.log.limits_in(state));
         let mut timeline = Timeline::default();
         timeline.interval_secs = timeline::INTERVAL_SECS;
         timeline.store_bytes_max = limits.store_bytes;

@@ -129,11 +129,8 @@ impl Monitor {
         let env = &self.connections.env;
         let output_bytes = env.memory().output_bytes();
         let unreserved_bytes = env.memory().buffered_bytes().saturating_sub(output_bytes);
-        // The size matters only near the limit, and its lock may have to wait for an entry.
-        let is_half_used = usage.memory_bytes > usage.memory_bytes_max / 2;
-        let replica = self.connections.sessions.replica();
         Sample {
-            store_bytes: if is_half_used { replica.read(|state| state.charged().bytes) } else { 0 },
+            store_bytes: self.connections.sessions.replica().log.stored_bytes(),
             used_bytes: usage.memory_bytes,
             limit_bytes: usage.memory_bytes_max,
             own_bytes: own_bytes(resident_bytes().unwrap_or(usage.memory_bytes), usage.open_files),

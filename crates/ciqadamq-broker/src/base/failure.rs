@@ -9,7 +9,7 @@ use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{DiscardCause, Refusal};
 use thiserror::Error;
 
-use crate::base::limits::setting_of;
+use crate::base::limits::{MEMORY_KEY, setting_of};
 
 /// The longest wait for the log.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(30);
@@ -63,9 +63,11 @@ impl Failure {
     pub(crate) fn advice(&self) -> Option<&'static str> {
         match self {
             Self::Refused(Refusal::StoreFull) => Some(
-                "mqtt.msg_max_bytes, mqtt.msg_max_msgs, AMQP queues with x-overflow = reject-publish, and lines with \"limit reached\"",
+                "mqtt.msg_max_bytes, mqtt.msg_max_msgs, mqtt.msg_max_memory_bytes, AMQP queues with x-overflow = reject-publish, \
+                 and lines with \"limit reached\"",
             ),
             Self::Refused(Refusal::TooManyRetained) => Some("limits.retained_per_user"),
+            Self::Refused(Refusal::SessionsFull) => Some(MEMORY_KEY),
             Self::UserLimit(cause) => setting_of(*cause),
             _ => None,
         }
@@ -77,7 +79,7 @@ impl Failure {
             Self::Refused(Refusal::StoreFull | Refusal::TooManyRetained) | Self::Disk(Fault::DiskFull(_)) => {
                 code::QUOTA_EXCEEDED
             }
-            Self::UserLimit(_) => code::QUOTA_EXCEEDED,
+            Self::Refused(Refusal::SessionsFull) | Self::UserLimit(_) => code::QUOTA_EXCEEDED,
             Self::Refused(Refusal::Stale) => code::SESSION_TAKEN_OVER,
             _ => code::UNSPECIFIED_ERROR,
         }

@@ -8,13 +8,15 @@ pub(crate) mod members;
 mod significance;
 pub(crate) mod suspects;
 
-use ciqadamq_session_state::{DiscardCause, HolderKind, Limits, State, Thresholds};
+use ciqadamq_session_state::{DiscardCause, HolderKind, Limits, State, Thresholds, Usage};
 use serde::{Deserialize, Serialize};
 
 use crate::base::limits::holder::Holder;
 
 /// A limit counts as nearly reached once this fraction of it is used. The shipped alerts use the same value.
 pub(crate) const NEAR_LIMIT: f64 = 0.7;
+pub(crate) const MEMORY_KEY: &str = "mqtt.msg_max_memory_bytes";
+const STORE_KEYS: &str = "mqtt.msg_max_bytes, mqtt.msg_max_msgs, mqtt.msg_max_memory_bytes";
 
 /// A description of a limit for the operator. The order of the fields is the wire format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -45,7 +47,7 @@ impl Limit {
             DiscardCause::QueueFull if is_limited_by_store(state, limits, holder) => {
                 limit.text =
                     limit.text.map(|own| format!("the room that a crowded store leaves for a queue, or {own}"));
-                limit.setting = Some("mqtt.msg_max_bytes, mqtt.msg_max_msgs".into());
+                limit.setting = Some(STORE_KEYS.into());
             }
             DiscardCause::LengthLimit => limit.add_length(state, &holder.name),
             _ => {}
@@ -82,15 +84,21 @@ pub(crate) fn is_limited_by_store(state: &State, limits: &Limits, holder: &Holde
     let messages = large_queue.messages.max(session.map_or(0, |session| session.queued() as u64));
     let used = state.charged();
     let reaches = |amount: u64, threshold: u64| threshold > 0 && amount >= threshold;
-    reaches(used.messages + messages, crowded.messages) || reaches(used.bytes + large_queue.bytes, crowded.bytes)
+    reaches(used.messages + messages, crowded.messages)
+        || reaches(used.bytes + large_queue.bytes, crowded.bytes)
+        || reaches(used.memory + large_queue.memory, crowded.memory)
+}
+
+/// Nearly every store has a limit of memory, so the texts name it only when it matters.
+pub(crate) fn is_near_memory_limit(state: &State, limits: &Limits) -> bool {
+    let limit = limits.store_memory.bytes();
+    limit > 0 && state.memory_use().total() as f64 >= NEAR_LIMIT * limit as f64
 }
 
 pub(crate) fn setting_of(cause: DiscardCause) -> Option<&'static str> {
     Some(match cause {
         DiscardCause::QueueFull => "mqtt.max_mqueue_len, mqtt.max_mqueue_bytes",
-        DiscardCause::StoreFull | DiscardCause::BackendFull | DiscardCause::Outlived => {
-            "mqtt.msg_max_bytes, mqtt.msg_max_msgs"
-        }
+        DiscardCause::StoreFull | DiscardCause::BackendFull | DiscardCause::Outlived => STORE_KEYS,
         DiscardCause::Abandoned => "mqtt.abandoned_after_secs, mqtt.msg_max_bytes, mqtt.msg_max_msgs",
         DiscardCause::InputQuota => "limits.input_messages_per_user, limits.input_bytes_per_user",
         DiscardCause::AccountFull => "limits.account_bytes, limits.trusted_users",
@@ -103,15 +111,20 @@ pub(crate) fn setting_of(cause: DiscardCause) -> Option<&'static str> {
 
 pub(crate) fn text_of(state: &State, limits: &Limits, cause: DiscardCause) -> Option<String> {
     let both = |messages: u64, bytes: u64| amounts((messages > 0).then_some(messages), (bytes > 0).then_some(bytes));
-    let store = || both(limits.store_messages, limits.store_bytes);
+    let with_memory = |Usage { messages, bytes, memory }: Usage| {
+        let of_memory =
+            (memory > 0 && is_near_memory_limit(state, limits)).then(|| format!("{} of memory", size(memory)));
+        let others = Some(both(messages, bytes)).filter(|text| !text.is_empty());
+        others.into_iter().chain(of_memory).collect::<Vec<_>>().join(" or ")
+    };
+    let store = || with_memory(Usage { memory: limits.store_memory.bytes(), ..limits.of_store() });
     Some(match cause {
         DiscardCause::QueueFull => {
             format!("the queue limit of {}", both(limits.queue_messages.into(), limits.queue_bytes))
         }
         DiscardCause::StoreFull => format!("the store's limit of {}", store()),
         DiscardCause::BackendFull | DiscardCause::Abandoned | DiscardCause::Outlived => {
-            let share = limits.thresholds().backend_share;
-            format!("the backend's share of {}", both(share.messages, share.bytes))
+            format!("the backend's share of {}", with_memory(limits.thresholds().backend_share))
         }
         DiscardCause::InputQuota => {
             let quota = state.input_quota();

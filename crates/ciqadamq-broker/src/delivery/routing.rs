@@ -507,7 +507,7 @@ impl Found {
         !self.is_online_only
             && log.availability() == Availability::Leased
             && log.fault().is_none()
-            && !state.is_full(&log.config().limits)
+            && !state.is_full(&log.limits_in(state))
     }
 
     /// Counts the matching named queues. A named queue gets every message through the log, so it misses a QoS 0 message

@@ -18,7 +18,14 @@ pub async fn start(scx: &ServerContext, registry: &Registry) -> Arc<Connections>
 
 pub async fn register(scx: &ServerContext, registry: &Registry) -> Start {
     let settings = Settings { queue_bytes_max: 1 << 20, fires_offline_message: true, ..Settings::default() };
-    let limits = Limits { queue_messages: 10, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
+    let limits = Limits {
+        queue_messages: 10,
+        queue_bytes: 0,
+        store_messages: 0,
+        store_bytes: 0,
+        retained_per_user: 0,
+        store_memory: ciqadamq_session_state::MemoryLimit::None,
+    };
     let log = SessionLog::open(
         LogConfig { durability: Durability::Memory, ..LogConfig::new(0, "unused".into(), limits) },
         Arc::default(),

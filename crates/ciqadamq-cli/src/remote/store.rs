@@ -74,9 +74,12 @@ fn store_text(store: &Store) -> String {
         0 => format!("{used} (no limit)"),
         max => format!("{used} of {max} ({} %)", u128::from(used) * 100 / u128::from(max)),
     };
+    let derived = if store.memory_limit_derived { ", a last resort at which it refuses messages" } else { "" };
     let facts = [
         ("messages", part(store.messages, store.messages_max)),
         ("bytes", part(store.bytes, store.bytes_max)),
+        ("memory", part(store.memory_bytes, store.memory_bytes_max) + derived),
+        ("oldest message", time(store.oldest.first().and_then(|queue| queue.oldest_at))),
         ("when full", cell(&store.overflow)),
         ("dropped to make room", messages(store.evicted)),
         ("delayed", messages(store.delayed)),
@@ -92,7 +95,8 @@ fn store_text(store: &Store) -> String {
         lines.push("\naccounts:".into());
         lines.extend(account_table(store));
     }
-    let limits = [store.messages_max, store.bytes_max];
+    let limits =
+        [store.messages_max, store.bytes_max, if store.memory_limit_derived { 0 } else { store.memory_bytes_max }];
     let quota = [store.input_messages_max, store.input_bytes_max];
     lines.extend(thresholds::describe(limits, quota).map(|text| format!("\n{text}")));
     lines.join("\n")

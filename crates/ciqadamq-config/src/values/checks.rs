@@ -38,6 +38,7 @@ pub fn run(reading: &mut Reading, official: &[&str]) {
     listeners(reading);
     tls(reading);
     expiry(reading);
+    store_memory(reading);
     access_rules(reading);
     authentication(reading);
     anonymous_user(reading);
@@ -52,6 +53,19 @@ pub fn run(reading: &mut Reading, official: &[&str]) {
     automatic_subscription(reading);
     plugins(reading, official);
     super::cluster::check(reading);
+}
+
+/// The store cannot drop idempotency keys to make room, so they may take only a quarter of its memory.
+fn store_memory(reading: &mut Reading) {
+    let mqtt = &reading.config.mqtt;
+    let needed = 4 * u64::from(mqtt.idempotency_keys) * ciqadamq_session_state::KEY_MEMORY;
+    if (1..needed).contains(&mqtt.msg_max_memory_bytes) {
+        let text = format!(
+            "must be at least {}MB, which is four times the memory of mqtt.idempotency_keys; raise it, or lower that key",
+            needed.div_ceil(1 << 20)
+        );
+        reading.complain("mqtt.msg_max_memory_bytes", text);
+    }
 }
 
 /// The RabbitMQ settings need their plugin and the built-in users.

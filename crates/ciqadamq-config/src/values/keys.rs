@@ -142,6 +142,7 @@ keys! {
     mqtt.msg_queue_cap ("MSG_QUEUE_CAP") = Int::<usize>(0, QUEUE_MAX);
     mqtt.msg_max_bytes ("MSG_MAX_BYTES") = LargeSize(0, i64::MAX as u64);
     mqtt.msg_max_msgs ("MSG_MAX_MSGS") = Int::<u64>(0, 1_000_000_000);
+    mqtt.msg_max_memory_bytes ("MSG_MAX_MEMORY_BYTES") = LargeSize(0, i64::MAX as u64);
     mqtt.store_overflow = Choice(&[("refuse", Overflow::Refuse), ("drop_oldest", Overflow::DropOldest)]);
     mqtt.abandoned_after_secs = Secs::<u32>(0, u32::MAX);
     mqtt.idempotency_keys = Int::<u32>(0, 1_000_000_000);

@@ -156,6 +156,8 @@ pub struct Mqtt {
     pub msg_max_bytes: u64,
     /// The limit on the number of stored messages. 0 = no limit.
     pub msg_max_msgs: u64,
+    /// The limit on the memory of the stored messages, the sessions and the idempotency keys. 0 = the leader derives one.
+    pub msg_max_memory_bytes: u64,
     /// The growth of the session log that triggers a checkpoint.
     pub checkpoint_bytes: u64,
     /// The time within which a message or session that has ended leaves the session store's files. 0 = no limit.
@@ -218,6 +220,7 @@ impl Default for Mqtt {
             msg_queue_cap: 0,
             msg_max_bytes: 2 << 30,
             msg_max_msgs: 2_000_000,
+            msg_max_memory_bytes: 0,
             checkpoint_bytes: 64 << 20,
             erase_within_secs: 0,
         }

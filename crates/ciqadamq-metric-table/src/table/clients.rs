@@ -40,7 +40,7 @@ metrics! {
     AUTH_LOGINS_TOTAL: IntCounterVec = "ciqadamq_auth_logins_total" by "result";
     /// CONNECTs refused outside the check of the credentials: `invalid_packet`, `client_id_too_long`,
     /// `foreign_client_id`, `too_many_properties`, `retain_disabled`, `expired`, `invalid_token`, `logged_out`,
-    /// `banned`, `not_authenticated` (without `ciqadamq-auth`), `max_connections`, `memory`, `no_quorum`,
+    /// `banned`, `not_authenticated` (without `ciqadamq-auth`), `max_connections`, `memory`, `sessions_full`, `no_quorum`,
     /// `unavailable`.
     CONNECT_REFUSED_TOTAL: IntCounterVec = "ciqadamq_connect_refused_total" by "reason";
     /// Time from CONNECT until the login is accepted or refused: about 0.0001 from the cache or fast verifier, 0.02

@@ -8,8 +8,15 @@ metrics! {
     /// Messages refused for lack of space, or at a limit of the store or a queue. A user's limits count only in
     /// `ciqadamq_session_store_limit_reached_total`.
     SESSION_STORE_REFUSED_TOTAL: IntCounter = "ciqadamq_session_store_refused_total";
-    /// The used part of `mqtt.msg_max_bytes` or `mqtt.msg_max_msgs`, whichever is larger.
+    /// The store's limits in force. `unit` is `messages`, `bytes` or `memory_bytes`. 0 means no limit.
+    SESSION_STORE_LIMIT: GaugeVec = "ciqadamq_session_store_limit" by "unit";
+    /// The amount that counts against each of those limits.
+    SESSION_STORE_USED: GaugeVec = "ciqadamq_session_store_used" by "unit";
+    /// The used part of the limit that the store comes closest to.
     SESSION_STORE_USAGE_RATIO: Gauge = "ciqadamq_session_store_usage_ratio";
+    /// The age of the oldest queued message. In a full store with `"drop_oldest"`, a device that stays away for longer loses
+    /// messages.
+    SESSION_STORE_OLDEST_SECONDS: IntGauge = "ciqadamq_session_store_oldest_seconds";
     /// 1 with `mqtt.store_overflow = "drop_oldest"`, where a full store is normal.
     SESSION_STORE_DROPS_OLDEST: IntGauge = "ciqadamq_session_store_drops_oldest";
     /// The part of the store's limits that the largest queue uses.

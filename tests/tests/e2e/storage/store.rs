@@ -5,6 +5,7 @@ mod delayed;
 mod fleet;
 mod groups;
 mod losses;
+mod memory;
 mod problems;
 mod queues;
 mod rights;

@@ -38,6 +38,8 @@ pub(crate) struct Backlogs {
 #[derive(Default)]
 struct Memory {
     dates: HashMap<ShareId, Date>,
+    /// The store's oldest queued message, and when it was published.
+    oldest: Option<(PayloadId, Millis)>,
     holdings: Holdings,
     outages: Outages,
     drains: Drains,
@@ -54,6 +56,8 @@ pub(crate) struct Sample {
     pub(crate) object_limits: Vec<ObjectLimit>,
     /// Whether a full store drops messages to make room.
     pub(crate) drops_oldest: bool,
+    /// The age of the oldest message in any queue, or 0.
+    pub(crate) oldest_secs: u64,
     pub(crate) key_count: usize,
     /// See [`State::idempotency_key_secs`].
     pub(crate) key_secs: u32,
@@ -107,7 +111,7 @@ impl Backlogs {
     }
 
     pub(crate) async fn sample(&self, env: &Env, replica: &Replica) -> Arc<Sample> {
-        let Memory { dates, holdings, outages, drains } = &mut *self.memory.lock().await;
+        let Memory { dates, oldest, holdings, outages, drains } = &mut *self.memory.lock().await;
         let now = replica.log.now();
         let (mut sample, firsts) = replica.read(|state| {
             let all: Vec<_> = state.backend_queues().chain(untrusted_readers(state, env.settings().inputs())).collect();
@@ -129,12 +133,26 @@ impl Backlogs {
             let drops_oldest = state.settings().overflow == Overflow::DropOldest;
             let (key_count, key_secs) = (state.idempotency_key_count(), state.idempotency_key_secs(now));
             let senders = senders(state);
-            (Sample { queues, queue_count, senders, object_limits, drops_oldest, key_count, key_secs }, firsts)
+            (
+                Sample {
+                    queues,
+                    queue_count,
+                    senders,
+                    object_limits,
+                    drops_oldest,
+                    oldest_secs: 0,
+                    key_count,
+                    key_secs,
+                },
+                firsts,
+            )
         });
+        *oldest = date_oldest(replica, *oldest).await;
+        sample.oldest_secs = oldest.map_or(0, |(_, published_at)| secs_since(published_at, now));
         *dates = read_dates(firsts.iter().flatten(), dates, now).await;
         for (queue, first) in sample.queues.iter_mut().zip(&firsts) {
             let date = first.as_ref().and_then(|(id, _)| dates.get(id));
-            queue.oldest_secs = date.map_or(0, |date| u64::try_from(now - date.published_at).unwrap_or(0) / 1000);
+            queue.oldest_secs = date.map_or(0, |date| secs_since(date.published_at, now));
         }
         let sample = Arc::new(sample);
         *self.latest.lock() = sample.clone();
@@ -213,6 +231,19 @@ fn senders(state: &State) -> Vec<SenderNearQuota> {
         ratio: sender.ratio,
     })
     .collect()
+}
+
+fn secs_since(time: Millis, now: Millis) -> u64 {
+    u64::try_from(now - time).unwrap_or(0) / 1000
+}
+
+/// Returns the store's oldest queued message with its date. It reads the message only if that is not the `known` one.
+async fn date_oldest(replica: &Replica, known: Option<(PayloadId, Millis)>) -> Option<(PayloadId, Millis)> {
+    let first = replica.read(|state| Some(Stored::new(&replica.log, state.oldest_queues(1).next()?.oldest.clone())))?;
+    match known {
+        Some((payload, _)) if payload == first.delivery.payload => known,
+        _ => Some((first.delivery.payload, first.published_at().await?)),
+    }
 }
 
 /// Returns the date of each queue's first message. It reads up to [`READS_MAX`] changed messages, starting with the

@@ -40,6 +40,7 @@ pub(crate) struct Gauges {
     described: Vec<GaugeVec>,
     queue_count: IntGauge,
     drops_oldest: IntGauge,
+    oldest_secs: IntGauge,
     key_count: IntGauge,
     key_secs: IntGauge,
     users_near_limit: IntGaugeVec,
@@ -54,6 +55,7 @@ impl Gauges {
             described: QUEUE_GAUGES.iter().map(|(metric, _)| metric.create()).collect::<Result<_, _>>()?,
             queue_count: table::BACKEND_QUEUES.create()?,
             drops_oldest: table::SESSION_STORE_DROPS_OLDEST.create()?,
+            oldest_secs: table::SESSION_STORE_OLDEST_SECONDS.create()?,
             key_count: table::IDEMPOTENCY_KEYS.create()?,
             key_secs: table::IDEMPOTENCY_KEY_SECONDS.create()?,
             users_near_limit: table::SESSION_STORE_USERS_NEAR_LIMIT.create()?,
@@ -61,10 +63,11 @@ impl Gauges {
         })
     }
 
-    fn totals(&self) -> [&dyn Collector; 6] {
+    fn totals(&self) -> [&dyn Collector; 7] {
         [
             &self.queue_count,
             &self.drops_oldest,
+            &self.oldest_secs,
             &self.key_count,
             &self.key_secs,
             &self.users_near_limit,
@@ -85,6 +88,7 @@ impl Collector for Gauges {
         warnings.retain(|incident| incident.severity == Severity::Warning);
         self.queue_count.set(sample.queue_count as i64);
         self.drops_oldest.set(sample.drops_oldest.into());
+        self.oldest_secs.set(sample.oldest_secs as i64);
         self.key_count.set(sample.key_count as i64);
         self.key_secs.set(sample.key_secs.into());
         self.users_near_limit.with_label_values(&["input_quota"]).set(sample.senders.len() as i64);

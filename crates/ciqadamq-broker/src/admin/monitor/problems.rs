@@ -9,6 +9,7 @@ mod logins;
 mod members;
 mod queues;
 mod settings;
+mod store;
 mod words;
 mod work;
 mod workers;
@@ -35,7 +36,7 @@ use crate::sessions::access::owners::Owners;
 const PROBLEMS_MAX: usize = 100;
 
 /// Problems of the same severity keep this order.
-const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 20] = [
+const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 22] = [
     banned_backends,
     bridge_faults,
     workers::failing_members,
@@ -50,6 +51,8 @@ const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 20] = [
     members::at_qos_0,
     logins::locked_out,
     devices::stuck,
+    store::many_sessions,
+    store::waiting_limits,
     limits::filling_store,
     limits::filling_queues,
     limits::filling_quotas,
@@ -60,7 +63,9 @@ const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 20] = [
 
 struct Facts<'a> {
     state: &'a State,
+    /// The limits in force.
     limits: &'a Limits,
+    configured_limits: &'a Limits,
     now: Millis,
     /// See [`crate::Settings::old_backlog`].
     old_secs: u64,
@@ -109,10 +114,10 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
     let old_secs = connections.env().settings().old_backlog.as_secs();
     let sessions_max = connections.env().settings().sessions_per_user;
     let mut found: Vec<_> = replica.read(|state| {
-        let limits = &replica.log.config().limits;
         let facts = Facts {
             state,
-            limits,
+            limits: &replica.log.limits_in(state),
+            configured_limits: &replica.log.config().limits,
             now,
             old_secs,
             sessions_max,

@@ -5,7 +5,7 @@ use ciqadamq_core::{
     DelayedId, DelayedMessage, DelayedQuery, OperationError, Page, StoreAccount, StoreStatus, StoredQueue,
 };
 use ciqadamq_session_state::{
-    Account, Delayed, Operation, Overflow, PayloadId, QueueHolder, QueueSummary, Reply, State,
+    Account, Delayed, MemoryLimit, Operation, Overflow, PayloadId, QueueHolder, QueueSummary, Reply, State,
 };
 
 use crate::admin::connections::Connections;
@@ -15,12 +15,16 @@ use crate::replica::content::Stored;
 pub(super) async fn status(connections: &Connections, limit: usize) -> Result<StoreStatus, OperationError> {
     let replica = connections.started()?.replica();
     connections.calls().refresh().await;
-    let limits = replica.log.config().limits;
-    let mut status =
-        StoreStatus { messages_max: limits.store_messages, bytes_max: limits.store_bytes, ..StoreStatus::default() };
+    let mut status = StoreStatus::default();
     let (largest, oldest) = replica.read(|state| {
-        status.messages = state.charged().messages;
-        status.bytes = state.charged().bytes;
+        let (used, limits) = (state.charged(), replica.log.limits_in(state));
+        status.messages = used.messages;
+        status.messages_max = limits.store_messages;
+        status.bytes = used.bytes;
+        status.bytes_max = limits.store_bytes;
+        status.memory_bytes = used.memory;
+        status.memory_bytes_max = limits.store_memory.bytes();
+        status.is_memory_limit_derived = matches!(limits.store_memory, MemoryLimit::Derived(_));
         status.drops_oldest = state.settings().overflow == Overflow::DropOldest;
         status.evicted = state.evicted();
         status.delayed = state.delayed_count() as u64;

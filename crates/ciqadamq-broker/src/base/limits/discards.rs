@@ -62,6 +62,10 @@ impl Discards {
         [self.discarded.clone(), self.refused.clone(), self.lost.clone()]
     }
 
+    fn limits_in(&self, state: &State) -> Limits {
+        state.limits().unwrap_or(self.limits)
+    }
+
     /// The number of refusals since the start.
     pub(crate) fn refusals(&self) -> u64 {
         self.refusals.load(Ordering::Relaxed)
@@ -72,7 +76,7 @@ impl Discards {
         let kind = discard.holder.as_str();
         let reason = cause.as_str();
         self.discarded.with_label_values(&[kind, reason]).inc_by(*count);
-        match significance_of(state, &self.limits, discard) {
+        match significance_of(state, &self.limits_in(state), discard) {
             Significance::Routine => {
                 if let Some(suppressed) = self.routine_lines.spend() {
                     info!(holder = kind, name = excerpt(name), reason, count, suppressed, "messages discarded");
@@ -92,7 +96,12 @@ impl Discards {
             Significance::BackendLoss(holder) => {
                 self.warn_of_discard(state, discard);
                 // The devices' losses may have spent the log's budget, and must not hide this one.
-                self.list_backend_loss(&holder, reason, *count, Limit::describe(state, &self.limits, &holder, *cause));
+                self.list_backend_loss(
+                    &holder,
+                    reason,
+                    *count,
+                    Limit::describe(state, &self.limits_in(state), &holder, *cause),
+                );
             }
         }
     }
@@ -117,7 +126,7 @@ impl Discards {
         self.refused.with_label_values(&[kind, reason]).inc();
         self.refusals.fetch_add(1, Ordering::Relaxed);
         let limit = self.lines.spend_about((kind, reason), &holder.name).map(|suppressed| {
-            let limit = Limit::describe(state, &self.limits, holder, cause);
+            let limit = Limit::describe(state, &self.limits_in(state), holder, cause);
             warn!(
                 holder = kind,
                 name = excerpt(&limit.known_name),
@@ -136,7 +145,7 @@ impl Discards {
     /// Warns that a limit will soon refuse a user for this cause.
     pub(crate) fn note_near_limit(&self, state: &State, user: &Holder, cause: DiscardCause) {
         let limit = self.lines.spend_about(cause.as_str(), &user.name).map(|suppressed| {
-            let limit = Limit::describe(state, &self.limits, user, cause);
+            let limit = Limit::describe(state, &self.limits_in(state), user, cause);
             let name = excerpt(&limit.known_name);
             warn!(
                 holder = user.kind,
@@ -160,7 +169,8 @@ impl Discards {
     fn warn_of_discard(&self, state: &State, discard: &Discard) -> Option<Limit> {
         let (kind, reason) = (discard.holder.as_str(), discard.cause.as_str());
         let suppressed = self.lines.spend_about((kind, reason), &discard.name)?;
-        let limit = Limit::describe(state, &self.limits, &Holder::new(discard.holder, &discard.name), discard.cause);
+        let limit =
+            Limit::describe(state, &self.limits_in(state), &Holder::new(discard.holder, &discard.name), discard.cause);
         warn!(
             holder = kind,
             name = excerpt(&limit.known_name),

@@ -6,7 +6,7 @@ use ciqadamq_metric_table::{self as table, Metric};
 use ciqadamq_session_state::Usage;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{Gauge, IntCounter, IntCounterVec, IntGauge};
+use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge};
 
 use crate::base::metrics::Metrics;
 use crate::sessions::Sessions;
@@ -39,6 +39,8 @@ pub(super) struct StoreGauges {
     sessions: Arc<Sessions>,
     gauges: Vec<IntGauge>,
     ratios: Vec<Gauge>,
+    used: GaugeVec,
+    limits: GaugeVec,
     counters: Vec<IntCounter>,
     by_reason: [IntCounterVec; 3],
 }
@@ -70,14 +72,20 @@ impl StoreGauges {
             counters.push(metrics.retained_cleared.clone());
         }
         let ratios = RATIOS.iter().map(Metric::create).collect::<Result<_, _>>()?;
-        Ok(Self { sessions, gauges, ratios, counters, by_reason: metrics.discards.counters() })
+        let (used, limits) = (table::SESSION_STORE_USED.create()?, table::SESSION_STORE_LIMIT.create()?);
+        Ok(Self { sessions, gauges, ratios, used, limits, counters, by_reason: metrics.discards.counters() })
     }
 
     fn all(&self) -> impl Iterator<Item = &dyn Collector> {
         let gauges = self.gauges.iter().map(|gauge| gauge as &dyn Collector);
         let ratios = self.ratios.iter().map(|ratio| ratio as &dyn Collector);
         let counters = self.counters.iter().map(|counter| counter as &dyn Collector);
-        gauges.chain(ratios).chain(counters).chain(self.by_reason.iter().map(|counters| counters as &dyn Collector))
+        let amounts = [&self.used as &dyn Collector, &self.limits];
+        gauges
+            .chain(ratios)
+            .chain(amounts)
+            .chain(counters)
+            .chain(self.by_reason.iter().map(|counters| counters as &dyn Collector))
     }
 }
 
@@ -90,16 +98,30 @@ impl Collector for StoreGauges {
         let Totals { sessions, queued, retained, owned, usage } = Totals::of(&self.sessions);
         let log = &self.sessions.replica().log;
         let status = log.status();
-        let (delayed, evicted, loads) = self.sessions.replica().read(|state| {
+        let (delayed, evicted, limits, loads) = self.sessions.replica().read(|state| {
             let largest = state.largest_queues().next().map(|queue| queue.load).unwrap_or_default();
-            (state.delayed_count() as u64, state.evicted(), [state.charged(), largest, state.backend_load()])
+            (
+                state.delayed_count() as u64,
+                state.evicted(),
+                log.limits_in(state),
+                [state.charged(), largest, state.backend_load()],
+            )
         });
         let messages = usage.messages.saturating_sub(retained);
         let is_writable = log.fault().is_none().into();
         let values =
             [sessions, queued, messages, retained, usage.bytes, status.disk_bytes, is_writable, delayed, owned];
         self.gauges.iter().zip(values).for_each(|(gauge, value)| gauge.set(value as i64));
-        self.ratios.iter().zip(loads).for_each(|(gauge, load)| gauge.set(load.ratio(&log.config().limits)));
+        self.ratios.iter().zip(loads).for_each(|(gauge, load)| gauge.set(load.ratio(&limits)));
+        let [used, ..] = loads;
+        for (label, used, limit) in [
+            ("messages", used.messages, limits.store_messages),
+            ("bytes", used.bytes, limits.store_bytes),
+            ("memory_bytes", used.memory, limits.store_memory.bytes()),
+        ] {
+            self.used.with_label_values(&[label]).set(used as f64);
+            self.limits.with_label_values(&[label]).set(limit as f64);
+        }
         for (counter, value) in self.counters.iter().zip([status.commits, status.checkpoints, evicted]) {
             counter.inc_by(value.saturating_sub(counter.get()));
         }

@@ -5,7 +5,7 @@
 //! proposes another.
 
 use ciqadamq_core::{PolicyValue, QueueStatus};
-use ciqadamq_session_state::{Overflow, State, Usage};
+use ciqadamq_session_state::{MemoryLimit, Overflow, State, Usage};
 
 use crate::replica::Replica;
 
@@ -15,28 +15,34 @@ use crate::replica::Replica;
 const BACKEND_PERCENT: u64 = 45;
 const STORE_PERCENT: u64 = 70;
 
-/// The messages and bytes that the store is expected to accept.
+/// The amount that the store is expected to accept.
 #[derive(Default)]
 pub(super) struct Headroom(Usage);
 
 impl Headroom {
     pub(super) fn of(replica: &Replica) -> Self {
-        let limits = &replica.log.config().limits;
         replica.read(|state| {
+            let limits = replica.log.limits_in(state);
             let (store, backend) = (state.charged(), state.backend_load());
             let refuses = state.settings().overflow == Overflow::Refuse;
             Self(Usage {
                 messages: left(limits.store_messages, store.messages, backend.messages, refuses),
                 bytes: left(limits.store_bytes, store.bytes, backend.bytes, refuses),
+                memory: match limits.store_memory {
+                    MemoryLimit::Derived(limit) => limit.saturating_sub(store.memory),
+                    limit => left(limit.bytes(), store.memory, backend.memory, refuses),
+                },
             })
         })
     }
 
     /// Subtracts a message of this size, and returns whether there was room for it.
     pub(super) fn spend(&mut self, bytes: usize) -> bool {
-        let left = self.0.messages.checked_sub(1).zip(self.0.bytes.checked_sub(bytes as u64));
-        self.0 = left.map(|(messages, bytes)| Usage { messages, bytes }).unwrap_or_default();
-        left.is_some()
+        let (left, message) = (self.0, Usage::new(1, bytes as u64));
+        let has_room =
+            left.messages >= message.messages && left.bytes >= message.bytes && left.memory >= message.memory;
+        self.0 = if has_room { left - message } else { Usage::default() };
+        has_room
     }
 }
 

@@ -184,7 +184,7 @@ impl BridgePublisher {
                 may_be_refused = may_be_refused
                     || !headroom.spend(message.size())
                     || has_nearly_full_queue(broker.replica(), &topic, ahead);
-                ahead += Usage { messages: 1, bytes: message.size() as u64 };
+                ahead += Usage::new(1, message.size() as u64);
             }
             if let Err(failure) = self.stage(&broker, &session, &message, list.as_ref(), permit).await {
                 return self.complete(&broker, published).await.and(Err(failure));

@@ -43,7 +43,7 @@ impl Width<'_> {
         }
         let part = |limit: u64, divisor: u64| if limit == 0 { u64::MAX } else { limit / divisor };
         let of_length = part(self.limits.messages_max.map_or(0, Into::into), LENGTH_DIVISOR);
-        let of_messages = part(self.store.store_messages, STORE_DIVISOR);
+        let of_messages = part(self.store.messages_max(), STORE_DIVISOR);
         let of_bytes = part(self.store.store_bytes, STORE_DIVISOR * USUAL_BYTES);
         of_length.min(of_messages).min(of_bytes)
     }
@@ -55,8 +55,14 @@ mod tests {
 
     use super::*;
 
-    const NO_LIMITS: Limits =
-        Limits { queue_messages: 0, queue_bytes: 0, store_messages: 0, store_bytes: 0, retained_per_user: 0 };
+    const NO_LIMITS: Limits = Limits {
+        queue_messages: 0,
+        queue_bytes: 0,
+        store_messages: 0,
+        store_bytes: 0,
+        retained_per_user: 0,
+        store_memory: ciqadamq_session_state::MemoryLimit::None,
+    };
 
     fn window(filter: &str, is_ordered: bool, messages_max: u64, store: Limits) -> u16 {
         let work = WorkSettings { is_ordered, fixed_window: NonZeroU16::new(3200), ..WorkSettings::default() };

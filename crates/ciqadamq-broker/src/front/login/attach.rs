@@ -445,6 +445,9 @@ impl Attempt<'_> {
                 }
                 Denial::audited(code::QUOTA_EXCEEDED)
             }
+            Failure::Refused(Refusal::SessionsFull) => {
+                Denial::new(code::QUOTA_EXCEEDED, "sessions_full", failure.to_string())
+            }
             _ => Denial::unavailable(failure.to_string()),
         }
     }

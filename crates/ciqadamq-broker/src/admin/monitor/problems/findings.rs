@@ -24,6 +24,8 @@ pub(super) enum Kind {
     Discarded,
     Refused,
     NearLimit,
+    ManySessions,
+    LimitWaits,
     Qos0Member,
     NoSubscriber,
     TooManySessions,
@@ -60,6 +62,8 @@ impl Kind {
             Self::Discarded => "discarded",
             Self::Refused => "refused",
             Self::NearLimit => "near_limit",
+            Self::ManySessions => "many_sessions",
+            Self::LimitWaits => "limit_waits",
             Self::Qos0Member => "qos_0_member",
             Self::NoSubscriber => "no_subscriber",
             Self::TooManySessions => "too_many_sessions",
@@ -84,6 +88,8 @@ impl Kind {
             | Self::Parked
             | Self::OldBacklog
             | Self::NearLimit
+            | Self::ManySessions
+            | Self::LimitWaits
             | Self::Qos0Member
             | Self::NoSubscriber
             | Self::TooManySessions

@@ -7,7 +7,7 @@ use super::findings::{Finding, Kind};
 use super::queues::is_neglected;
 use super::words::{ADD_CONSUMERS, CHECK_SENDER, SERVE_LARGEST, label, percent, place};
 use crate::base::limits::holder::Holder;
-use crate::base::limits::{Limit, NEAR_LIMIT, longest_backend_queue, setting_of, size, text_of};
+use crate::base::limits::{Limit, NEAR_LIMIT, is_near_memory_limit, longest_backend_queue, setting_of, size, text_of};
 
 /// The backend's queues are reported once they hold this fraction of the store. The shipped alert uses the same value.
 const BACKEND_RATIO: f64 = 0.35;
@@ -20,10 +20,16 @@ pub(super) fn filling_store(facts: &Facts<'_>) -> Vec<Finding> {
     if (used < NEAR_LIMIT || makes_room) && by_backend < BACKEND_RATIO {
         return Vec::new();
     }
+    let charged = facts.state.charged();
+    let of_memory = if is_near_memory_limit(facts.state, facts.limits) {
+        format!(" and {} of memory", size(charged.memory))
+    } else {
+        String::new()
+    };
     let fact = format!(
-        "The store is {} full with {}, and the backend's queues hold {} of it.",
+        "The store is {} full with {}{of_memory}, and the backend's queues hold {} of it.",
         percent(used),
-        size(facts.state.charged().bytes),
+        size(charged.bytes),
         percent(by_backend.min(used))
     );
     let finding = Finding::new(Kind::NearLimit, &filler_of_store(facts), fact, SERVE_LARGEST);
