@@ -92,7 +92,7 @@ pub(crate) fn is_limited_by_store(state: &State, limits: &Limits, holder: &Holde
 /// Nearly every store has a limit of memory, so the texts name it only when it matters.
 pub(crate) fn is_near_memory_limit(state: &State, limits: &Limits) -> bool {
     let limit = limits.store_memory.bytes();
-    limit > 0 && state.memory_use().total() as f64 >= NEAR_LIMIT * limit as f64
+    limit > 0 && state.charged().memory as f64 >= NEAR_LIMIT * limit as f64
 }
 
 pub(crate) fn setting_of(cause: DiscardCause) -> Option<&'static str> {

@@ -86,7 +86,8 @@ pub(crate) fn admit(cx: &mut Apply<'_>, demand: &Demand) -> Result<(), Refusal> 
 /// This limit is apart from [`fits`], because the store drops nothing for it.
 fn fits_derived_limit(cx: &Apply<'_>, demand: &Demand) -> bool {
     let MemoryLimit::Derived(limit) = cx.limits.store_memory else { return true };
-    fits_limit(cx.index.memory_use(cx.data).total(), demand.usage.memory, with_reserve(limit, demand.reserve_tenths()))
+    let used = cx.index.memory_use(cx.data).against(cx.limits.store_memory);
+    fits_limit(used, demand.usage.memory, with_reserve(limit, demand.reserve_tenths()))
 }
 
 fn fits_limit(used: u64, added: u64, limit: u64) -> bool {

@@ -44,7 +44,10 @@ impl State {
         if !self.must_wait_for_memory(old.store_memory, wanted.store_memory) {
             return Limits { store_messages, store_bytes, ..wanted };
         }
-        // Until the new limit protects the memory, the other two must go on doing that.
+        if wanted.store_memory.configured_bytes() == 0 {
+            return Limits { store_messages, store_bytes, store_memory: old.store_memory, ..wanted };
+        }
+        // Until the operator's new limit protects the memory, the other two must go on doing that.
         Limits {
             store_messages: lower(store_messages, old.store_messages),
             store_bytes: lower(store_bytes, old.store_bytes),
@@ -55,7 +58,7 @@ impl State {
 
     fn must_wait_for_memory(&self, old: MemoryLimit, new: MemoryLimit) -> bool {
         let used = self.memory_use();
-        let MemoryLimit::Configured(new) = new else { return must_wait(old.bytes(), new.bytes(), used.total()) };
+        let MemoryLimit::Configured(new) = new else { return must_wait(old.bytes(), new.bytes(), used.against(new)) };
         let old = old.configured_bytes();
         let has_many_sessions = must_wait(new_sessions_max(old), new_sessions_max(new), used.sessions);
         must_wait(old, new, used.total()) || has_many_sessions

@@ -92,6 +92,15 @@ impl MemoryUse {
     pub fn total(self) -> u64 {
         self.messages + self.sessions + self.keys
     }
+
+    /// The amount that counts against a limit. Nothing stops the sessions under a derived one, so they count only up to half
+    /// of it. Many sessions would otherwise get every message refused.
+    pub(crate) fn against(self, limit: MemoryLimit) -> u64 {
+        match limit {
+            MemoryLimit::Derived(bytes) => self.messages + (self.sessions + self.keys).min(bytes / 2),
+            MemoryLimit::None | MemoryLimit::Configured(_) => self.total(),
+        }
+    }
 }
 
 impl State {

@@ -75,9 +75,10 @@ impl State {
     }
 
     /// [`Self::usage`] as the limits count it. From version 3 on, each further queue that holds a message adds some
-    /// bytes. The memory is that of [`Self::memory_use`].
+    /// bytes. The memory includes that of the sessions and the keys.
     pub fn charged(&self) -> Usage {
-        self.index.charged(&self.data)
+        let memory = self.memory_use().against(self.data.limits.unwrap_or_default().store_memory);
+        Usage { memory, ..self.index.charged_size(&self.data) }
     }
 
     /// Whether the store has reached a quota and refuses messages for offline sessions.
@@ -169,8 +170,19 @@ impl Share {
 }
 
 impl Index {
+    /// [`State::charged`] for an entry, which needs the whole memory only under a configured limit.
     pub(crate) fn charged(&self, data: &Data) -> Usage {
+        let size = self.charged_size(data);
+        match data.limits {
+            Some(Limits { store_memory: MemoryLimit::Configured(_), .. }) => {
+                Usage { memory: self.memory_use(data).total(), ..size }
+            }
+            _ => size,
+        }
+    }
+
+    fn charged_size(&self, data: &Data) -> Usage {
         let copies = if data.rules.charges_copies { self.payloads.copies() + data.replays.reserved() } else { 0 };
-        Usage { memory: self.memory_use(data).total(), ..self.payloads.usage() + Usage::of_copies(copies) }
+        self.payloads.usage() + Usage::of_copies(copies)
     }
 }

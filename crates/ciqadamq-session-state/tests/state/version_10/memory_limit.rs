@@ -65,6 +65,25 @@ fn a_store_that_may_not_drop_refuses_at_its_memory() {
 }
 
 #[test]
+fn many_sessions_leave_the_messages_half_of_a_derived_limit() {
+    let derived = Limits { store_memory: MemoryLimit::Derived(LIMIT), ..ROOMY };
+    let mut rig = unchecked(Overflow::DropOldest, derived);
+    (0..200).for_each(|number| load_page(&mut rig, "ann", number).unwrap());
+    assert!(memory(&rig) > LIMIT && !rig.state().is_full(&derived));
+    assert_eq!(send_texts(&mut rig, 6000) as u64, LIMIT / 2 / MESSAGE_MEMORY);
+}
+
+#[test]
+fn a_derived_limit_that_waits_delays_no_other() {
+    let old = Limits { store_messages: 10_000, ..ROOMY };
+    let mut rig = unchecked(Overflow::DropOldest, old);
+    send_texts(&mut rig, 3000);
+    let raised = Limits { store_messages: 20_000, ..old };
+    let wanted = Limits { store_memory: MemoryLimit::Derived(LIMIT), ..raised };
+    assert_eq!(rig.state().next_limits(&wanted, LATEST_VERSION), raised);
+}
+
+#[test]
 fn the_unread_events_of_a_room_leave_the_private_texts_their_memory() {
     let limits = Limits { store_memory: MemoryLimit::Configured(2_000_000), ..ROOMY };
     let mut rig = unchecked(Overflow::DropOldest, limits);

@@ -1,6 +1,6 @@
 //! Finds the limits that are nearly reached.
 
-use ciqadamq_session_state::{DiscardCause, HolderKind, Overflow};
+use ciqadamq_session_state::{DiscardCause, HolderKind, MemoryLimit, Overflow};
 
 use super::Facts;
 use super::findings::{Finding, Kind};
@@ -16,7 +16,10 @@ pub(super) fn filling_store(facts: &Facts<'_>) -> Vec<Finding> {
     let used = facts.state.charged().ratio(facts.limits);
     let by_backend = facts.state.backend_load().ratio(facts.limits);
     // With `drop_oldest`, a full store is the normal state, for as long as it has messages that it may drop.
-    let makes_room = facts.state.settings().overflow == Overflow::DropOldest && !facts.state.is_full(facts.limits);
+    let is_derived = matches!(facts.limits.store_memory, MemoryLimit::Derived(_));
+    let will_refuse =
+        facts.state.is_full(facts.limits) || is_derived && is_near_memory_limit(facts.state, facts.limits);
+    let makes_room = facts.state.settings().overflow == Overflow::DropOldest && !will_refuse;
     if (used < NEAR_LIMIT || makes_room) && by_backend < BACKEND_RATIO {
         return Vec::new();
     }
