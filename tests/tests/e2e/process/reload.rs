@@ -81,8 +81,13 @@ fn status_names_the_keys_that_wait_for_a_restart_until_they_are_undone_or_applie
     assert_eq!(run(&broker, "status", 0).trim(), "no problems");
 
     reload(&broker, &[("1GB", "2GB")], "configuration reloaded");
-    broker.sigterm();
-    broker.start_again();
+    broker.restart();
+    let status = run(&broker, "status", 1);
+    assert!(status.contains("below cluster version 10") && !status.contains("need a restart"), "{status}");
+
+    broker.set("cluster.version_max", 10);
+    broker.set("preset.memory", "2GB");
+    broker.restart();
     assert_eq!(run(&broker, "status", 0).trim(), "no problems");
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{BrokerOptions, Random, Role};
 
-use super::{Step, jobs, operator, phones, store};
+use super::{Step, jobs, operator, phones};
 use crate::actor::{Actor, Mode};
 use crate::violations::Kind;
 use crate::week::example::COPIES;
@@ -161,9 +161,9 @@ fn fail_node(week: &mut Week, node: u8, outage: impl FnOnce(&mut Week)) {
 
 /// Waits until the backend has handled all events too.
 fn wait_for_empty_store(week: &Week) {
-    week.expect(Kind::Stuck, || match week.site.any_node().rest.metric(store::USAGE, &[]) {
-        ..0.0001 => Ok(()),
-        usage => Err(format!("the store's usage stays at {usage}")),
+    week.expect(Kind::Stuck, || match week.site.any_node().rest.metric("ciqadamq_session_store_messages", &[]) {
+        0.0 => Ok(()),
+        messages => Err(format!("the store keeps {messages} messages")),
     });
 }
 

@@ -11,7 +11,7 @@ use crate::week::site::STORE_MESSAGES;
 const EXCESS: usize = 90;
 /// If each member's copy counted as a message, an archive of so many would take over half of the store.
 const ROOM_LETTERS: usize = 60;
-pub const USAGE: &str = "ciqadamq_session_store_usage_ratio";
+const USAGE: &str = "ciqadamq_session_store_usage_ratio";
 
 /// The backend sends reminders to the lost phones.
 pub fn fill(week: &mut Week) {
