@@ -46,6 +46,11 @@ pub(super) fn tokens(
     });
     if !secrets.is_known(SecretName::ReplToken) {
         tokens.close_replication();
+    } else if config.cluster.enabled && secrets.current(SecretName::ReplToken).is_none() {
+        tracing::warn!(
+            "/internal/ accepts the management token, whose holders can therefore act as a node; set api.repl_token \
+             or the vault's ciqada/repl-token"
+        );
     }
     let overlap = Duration::from_secs(config.api.token_overlap_secs.into());
     let following = tokens.clone();

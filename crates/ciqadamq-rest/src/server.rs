@@ -141,12 +141,6 @@ impl Server {
             tracing::info!(%addr, "internal REST API listens");
         }
         tracing::info!(addr = %local_addr, "REST API listens");
-        if app.deps.tokens.management_opens_internal() {
-            tracing::warn!(
-                "/internal/ accepts the management token, which therefore gives access to password hashes; set \
-                 api.repl_token or the vault's ciqada/repl-token"
-            );
-        }
         Ok(Self { app, local_addr, stop, task: Some(task), internal })
     }
 

@@ -193,7 +193,7 @@ fn the_internal_api_accepts_the_management_token_if_the_vault_has_no_replication
     let vault = Hyperion::start(&[(API, &api)]);
     let broker = Broker::start(options(&vault, &api));
     assert_eq!(status_at(broker.rest.addr, "/internal/users-full", &api), 200);
-    assert!(broker.log().contains("/internal/ accepts the management token"));
+    assert!(!broker.log().contains("/internal/ accepts the management token"), "a single node needs no other");
     assert_eq!(degraded(broker.rest.addr), "");
 }
 
