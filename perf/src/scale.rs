@@ -7,7 +7,6 @@ mod backend;
 mod broadcast;
 mod chat;
 mod device;
-mod estimate;
 mod expiry;
 mod failover;
 mod fill;

@@ -121,17 +121,6 @@ fn a_list_stores_and_replicates_its_payload_once() {
 }
 
 #[test]
-fn rooms_fill_a_small_store_beside_the_figure_of_check_config() {
-    let dir = tempfile::tempdir().unwrap();
-    measure("perf-rooms", &["--fill", "0.0001", "--rooms", "2", "--members", "100"], dir.path());
-    let rows = rows(&dir.path().join("perf-rooms.csv"));
-    let figure = |name: &str| cell(rows.iter().rfind(|row| cell(row, "figure") == name).unwrap(), "value");
-    assert!(figure("stored_mb").starts_with("1.0"), "{}", figure("stored_mb"));
-    assert_eq!(figure("allowed_mb"), "102.600");
-    assert!(figure("peak_of_allowed_percent").parse::<f64>().unwrap() > 0.0);
-}
-
-#[test]
 fn a_small_store_survives_an_absence_a_lost_disk_and_a_purge() {
     let dir = tempfile::tempdir().unwrap();
     measure("perf-storage", &["--stored-mb", "2", "--rate", "100", "--away-secs", "1"], dir.path());

@@ -20,7 +20,6 @@ fn work_queues_and_keys_are_compared_with_a_plain_group() {
         assert!((value([scenario, variant, "rate_ratio"]) - ratio).abs() < 0.01, "{scenario}");
         assert!(value([scenario, variant, "cpu_us"]) > 0.0, "{scenario}");
     }
-    assert!(value(["backlog", "work-queue", "allowed_mb"]) > value(["backlog", "plain", "allowed_mb"]));
     assert!(value(["backlog", "work-queue", "peak_mb"]) > 0.0);
     assert!(value(["key_memory", "keys", "added_bytes_each"]).is_finite());
     assert!(value(["broken", "work-queue", "broken_percent"]) > 0.0);

@@ -31,7 +31,6 @@ const UNMEASURED_KEYS: [&str; 5] = [
     "replace_control_characters",
 ];
 const NODES: u8 = 3;
-const DEFAULT_CHECKPOINT_BYTES: u64 = 64 << 20;
 /// The size of every message.
 const TEXT_BYTES: usize = 600;
 
@@ -61,37 +60,27 @@ pub struct Args {
     fleet_messages: usize,
 }
 
-/// Nodes with `configs/chat.toml`.
-pub(super) struct ChatSite {
-    pub nodes: u8,
-    pub users: usize,
-    pub userid: fn(usize) -> String,
-    /// The factor for the store's limits.
-    pub store_part: f64,
-}
-
 /// Runs the rehearsal, and writes `perf-rehearsal.csv`.
 pub async fn run(args: &Args) -> anyhow::Result<()> {
     let work = async |site: &mut Site, results: &mut Results| rehearse(args, site, results).await;
-    on_chat_site("perf-rehearsal", &args.binary, &args.out, ChatSite::cluster(args.fleet_user() + 1), work).await
+    on_chat_site("perf-rehearsal", &args.binary, &args.out, args.fleet_user() + 1, work).await
 }
 
-/// Runs `work`, and writes `TASK.csv` to `out`.
+/// Runs `work` on nodes with `configs/chat.toml`, and writes `TASK.csv` to `out`.
 pub(super) async fn on_chat_site(
     task: &str,
     binary: &Path,
     out: &Path,
-    chat: ChatSite,
+    users: usize,
     work: impl AsyncFnOnce(&mut Site, &mut Results) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     ensure!(cfg!(target_os = "linux"), "{task} needs Linux");
     let binary = binary.canonicalize().with_context(|| format!("cannot find `{}`", binary.display()))?;
-    let ChatSite { nodes, users, userid, .. } = chat;
     let env = vec![("RUST_LOG".into(), "warn,ciqadamq_session_log=info".into())];
-    let setup = Setup { own: Some(binary), nodes, mqtt: chat.settings()?, has_amqp: true, env, ..Setup::of(0) };
+    let setup = Setup { own: Some(binary), nodes: NODES, mqtt: chat_settings()?, has_amqp: true, env, ..Setup::of(0) };
     let progress = bar(1)?;
     let mut results = Results::create(out, task, progress.clone())?;
-    let size = Size { sessions: users, nodes };
+    let size = Size { sessions: users, nodes: NODES };
     results.begin(Subject { broker: "ciqadamq", version: String::new(), size });
     let mut site = Site::start(&setup, users * DEVICES, userid, &mut results).await?;
     if let Err(error) = work(&mut site, &mut results).await {
@@ -111,27 +100,11 @@ async fn rehearse(args: &Args, site: &mut Site, results: &mut Results) -> anyhow
     results.record("disk_mb", site.disk_bytes()? / MB)
 }
 
-impl ChatSite {
-    pub fn cluster(users: usize) -> Self {
-        Self { nodes: NODES, users, userid, store_part: 1.0 }
-    }
-
-    /// The file from the first key of `[mqtt]` on. The nodes' addresses are added in front of it.
-    fn settings(&self) -> anyhow::Result<String> {
-        let (_, settings) = CHAT_CONFIG.split_once("\n[mqtt]\n").context("configs/chat.toml has no [mqtt]")?;
-        let scaled = |line: &str| {
-            let Some((key @ ("msg_max_msgs" | "msg_max_bytes"), value)) = line.split_once(" = ") else {
-                return Ok(format!("{line}\n"));
-            };
-            let (number, unit) = value.trim_matches('"').strip_suffix("GB").map_or((value, 1), |gb| (gb, 1 << 30));
-            let limit = (number.parse::<f64>()? * f64::from(unit) * self.store_part) as u64;
-            // A tiny store would otherwise spend most of its run waiting for a checkpoint.
-            let is_tiny = key == "msg_max_bytes" && limit < DEFAULT_CHECKPOINT_BYTES;
-            Ok(format!("{key} = {limit}\n{}", if is_tiny { "checkpoint_bytes = 1000000\n" } else { "" }))
-        };
-        let is_needed = |line: &&str| !UNMEASURED_KEYS.iter().any(|key| line.starts_with(key));
-        settings.lines().filter(is_needed).map(scaled).collect()
-    }
+/// The file from the first key of `[mqtt]` on. The nodes' addresses are added in front of it.
+fn chat_settings() -> anyhow::Result<String> {
+    let (_, settings) = CHAT_CONFIG.split_once("\n[mqtt]\n").context("configs/chat.toml has no [mqtt]")?;
+    let is_needed = |line: &&str| !UNMEASURED_KEYS.iter().any(|key| line.starts_with(key));
+    Ok(settings.split_inclusive('\n').filter(is_needed).collect())
 }
 
 impl Args {

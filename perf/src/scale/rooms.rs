@@ -1,7 +1,5 @@
 //! `cargo xtask perf-rooms`: one message for a list of users, beside a separate publish for each of them.
 
-mod fill;
-
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -13,7 +11,7 @@ use super::backend::{Backend, Message};
 use super::chat::beside;
 use super::device::{Device, consume};
 use super::ledger::{join_group, wait_for_all};
-use super::rehearsal::{ChatSite, on_chat_site};
+use super::rehearsal::on_chat_site;
 use super::results::Results;
 use super::site::{DEVICES, Site, userid};
 
@@ -34,21 +32,12 @@ pub struct Args {
     /// Where the results go
     #[arg(long, default_value = ".")]
     out: PathBuf,
-    /// Members of a room, each with two offline devices, or one with --fill
+    /// Members of a room, each with two offline devices
     #[arg(long, default_value_t = 500, value_parser = value_parser!(u16).range(1..=1000))]
     members: u16,
     /// Messages to the room in each scenario
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(1..=1000))]
     messages: u32,
-    /// Instead, fill this part of chat.toml's store on one node, such as 0.1, and compare its memory with check-config's figure
-    #[arg(long, value_name = "PART")]
-    fill: Option<f64>,
-    /// Rooms that fill the store
-    #[arg(long, default_value_t = 40, requires = "fill", value_parser = value_parser!(u16).range(1..))]
-    rooms: u16,
-    /// Fill the store without the push worker, so that it holds twice as many copies and pending receipts
-    #[arg(long, requires = "fill")]
-    no_push_events: bool,
 }
 
 /// How the backend addresses the members.
@@ -69,11 +58,8 @@ struct Room<'a> {
 
 /// Runs the scenarios, and writes `perf-rooms.csv`.
 pub async fn run(args: &Args) -> anyhow::Result<()> {
-    if let Some(store_part) = args.fill {
-        return fill::run(args, store_part).await;
-    }
     let work = async |site: &mut Site, results: &mut Results| compare(args, site, results).await;
-    on_chat_site("perf-rooms", &args.binary, &args.out, ChatSite::cluster(args.members.into()), work).await
+    on_chat_site("perf-rooms", &args.binary, &args.out, args.members.into(), work).await
 }
 
 async fn compare(args: &Args, site: &Site, results: &mut Results) -> anyhow::Result<()> {

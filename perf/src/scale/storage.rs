@@ -15,7 +15,7 @@ use super::backend::{Backend, Message};
 use super::chat::{Chat, beside};
 use super::device::consume;
 use super::ledger::{Ledger, join_group, resume_worker, wait_for_all};
-use super::rehearsal::{ChatSite, on_chat_site};
+use super::rehearsal::on_chat_site;
 use super::results::Results;
 use super::site::{MB, PATIENCE, Site};
 
@@ -61,7 +61,7 @@ struct Writer {
 /// Runs the benchmark, and writes `perf-storage.csv`.
 pub async fn run(args: &Args) -> anyhow::Result<()> {
     let work = async |site: &mut Site, results: &mut Results| measure(args, site, results).await;
-    on_chat_site("perf-storage", &args.binary, &args.out, ChatSite::cluster(1), work).await
+    on_chat_site("perf-storage", &args.binary, &args.out, 1, work).await
 }
 
 async fn measure(args: &Args, site: &mut Site, results: &mut Results) -> anyhow::Result<()> {

@@ -191,11 +191,7 @@ impl Series {
                 Scenario::Repair => failures::time_to_drain(&own, args).await,
                 _ => load::measure(&mut own, args, scenario, results).await,
             };
-            let mut figures = measured.inspect_err(|_| results.print(&own.site.broker.last_log_lines()))?;
-            if scenario == Scenario::Backlog {
-                figures.insert("allowed_mb", own.allowed_bytes(args)? / MB);
-            }
-            figures
+            measured.inspect_err(|_| results.print(&own.site.broker.last_log_lines()))?
         };
         results.note(&format!("round {}: {figures:.1?}", self.rounds.len() + 1));
         self.rounds.push(figures);

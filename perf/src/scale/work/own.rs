@@ -13,7 +13,6 @@ use crate::broker::Setup;
 use crate::mqtt::{Connection, Session};
 use crate::scale::backend::{Backend, Message};
 use crate::scale::device::consume;
-use crate::scale::estimate::Estimate;
 use crate::scale::results::Results;
 use crate::scale::site::{DEVICES, Site, userid};
 use crate::transport::Transport;
@@ -44,7 +43,7 @@ impl Own {
         results: &mut Results,
     ) -> anyhow::Result<Self> {
         let binary = args.binary.canonicalize().with_context(|| format!("cannot find `{}`", args.binary.display()))?;
-        // A group may fill three quarters of the store. A larger store would flatter the estimate of its memory.
+        // A group may fill three quarters of the store.
         let store_messages = if scenario == Scenario::Backlog { args.messages * 7 / 5 } else { LARGE_STORE_MESSAGES };
         let keys = if variant.has_keys { args.messages } else { 0 };
         let mut mqtt = format!(
@@ -63,14 +62,6 @@ impl Own {
             own.call_group("PUT", "", if variant.queue == Queue::Work { r#"{"work": {}}"# } else { "{}" }).await?;
         }
         Ok(own)
-    }
-
-    /// The memory that `check-config` gives for this store, its clients and its backlog.
-    pub fn allowed_bytes(&self, args: &Args) -> anyhow::Result<f64> {
-        let estimate = Estimate::of(&self.site)?;
-        let clients = usize::from(args.senders) + usize::from(args.workers);
-        let in_work_queue = if self.variant.queue == Queue::Work { args.messages } else { 0 };
-        Ok(estimate.usual_store()? + estimate.node(clients, clients)? + estimate.work_queue(in_work_queue)?)
     }
 
     async fn call_group(&self, method: &str, below: &str, body: &str) -> anyhow::Result<Value> {
