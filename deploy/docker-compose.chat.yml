@@ -4,7 +4,7 @@
 # Only HAProxy's TLS ports are public. The plain ports are published on 127.0.0.1 unless you set PLAIN_PUBLISH_ADDR.
 
 x-node: &node
-  # The store's limits follow from the two sizes, so no release may change their defaults.
+  # The store's limits follow from the two sizes.
   mem_limit: ${PRESET_MEMORY:-4GB}
   environment:
     CIQADAMQ_CONFIG: /etc/ciqadamq/deploy/preset-chat.toml

@@ -27,6 +27,8 @@ x-configuration: &configuration ./:/etc/ciqadamq/deploy:ro
 
 x-node: &node
   image: ${CIQADAMQ_IMAGE:-ciqadamq}
+  # Passes on the further secrets in .env, such as a named token.
+  env_file: [.env]
   restart: unless-stopped
   # Longer than a drain takes; see docs/operating/deploy.md.
   stop_grace_period: 90s

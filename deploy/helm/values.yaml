@@ -8,8 +8,8 @@ image:
   # Names of Secrets for a private registry. The jobs do not get those of the service account `default`.
   pullSecrets: []
 
-# "chat" is recommended for a new site. It gives the settings of a chat service, and limits that follow from `memory` and
-# `volume.size`. Before you set it for a running site, read docs/operating/upgrade.md.
+# "chat" is recommended for a new site. It gives the settings of a chat service.
+# Before you set it for a running site, read docs/operating/upgrade.md.
 preset: ""
 # With the preset, the broker posts messages and events here, as in http://backend.chat.svc:3000/events.
 # Give a URL with a query as the variable PRESET_BACKEND_URL in `extraEnv`, from a Secret.
@@ -21,7 +21,8 @@ awaitRestore: false
 # 1, 3 or 5 nodes. Before you lower it, remove the nodes from the cluster.
 replicas: 3
 
-# Each node's memory, in Mi or Gi and at least 256Mi. It is both the request and the limit.
+# Each node's memory, in Mi, Gi, MB or GB and at least 256Mi. It is both the request and the limit.
+# The store's limits follow from it and from `volume.size`.
 memory: 4Gi
 # Each node's CPU request.
 cpu: "1"
@@ -29,19 +30,19 @@ cpu: "1"
 cpuLimit: ""
 
 volume:
-  # Each node's volume, in Gi or Ti.
+  # Each node's volume, in Gi, Ti, GB or TB. All units are powers of 1,024.
   size: 20Gi
   # Empty: the cluster's default class.
   storageClass: ""
 
 # The broker's configuration as TOML, as in `--set-file config=configs/chat.toml`. The chart adds the nodes, the
-# listeners and the store's limits. These keys override the preset. This text is an annotation of each pod, so keep
+# listeners and the node's size. These keys override the preset. This text is an annotation of each pod, so keep
 # secrets out of it.
 config: ""
-# Refuse `mqtt.msg_max_bytes` and `mqtt.msg_max_msgs` in `config` if a full store might exceed the memory or the volume.
+# Refuse limits in `config` with which a full store might exceed the memory or the volume.
 checkStoreLimits: true
-# Apply limits that are too small for the stored messages. The store then refuses or deletes messages, as
-# `mqtt.store_overflow` says. Give it with --set, for one upgrade.
+# Apply a `memory` that is too small for the stored sessions and messages. The pods may then be killed at each start.
+# Give it with --set, for one upgrade.
 allowStoreOverflow: false
 
 # A Secret of your own with the keys api-token, repl-token and pepper, and api-token-prometheus for `prometheus`.

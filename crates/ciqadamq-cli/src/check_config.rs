@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use ciqadamq_config::{
-    capacity, data_directory, effective_with_sources, load_strictly, lowered_alarm, plugins, settings, thresholds,
+    capacity, data_directory, effective_with_sources, load_strictly, lowered_alarm, plugins, thresholds,
 };
 use clap::Args;
 
@@ -44,8 +44,8 @@ pub fn run(global: &Global, args: &CheckConfigArgs) -> ExitCode {
     for warning in loaded.warnings.iter().chain(&of_directory) {
         text += &format!("\nwarning: {warning}");
     }
-    if let Some(capacity) = capacity::describe(&settings::session_log(&loaded.config), loaded.config.keeps_sessions()) {
-        text += &format!("\n{capacity}\n{}", capacity::describe_additions(&loaded.config));
+    if let Some(capacity) = capacity::describe(&loaded.config) {
+        text += &format!("\n{capacity}");
     }
     if loaded.config.preset.name.is_some() {
         text += &format!("\n{}", capacity::describe_users(&loaded.config));

@@ -1,7 +1,7 @@
 //! `check-config --production`: finds the risks of a configuration, and sets aside those that the operator accepts.
 
 use anyhow::bail;
-use ciqadamq_config::production::{Risk, machine_risks, risks};
+use ciqadamq_config::production::{Risk, machine_risks, risks, root_only_secrets};
 use ciqadamq_config::{Config, SecretsProvider};
 use ciqadamq_core::SecretName;
 use ciqadamq_secrets::{Duplicate, Finding, SecretId, State};
@@ -12,7 +12,7 @@ use crate::secrets_check;
 /// each secret once.
 pub fn check(config: &Config, accepted: &[String]) -> anyhow::Result<Vec<Risk>> {
     let secrets = secrets_check::look(config)?;
-    let mut found = [risks(config), machine_risks(config)].concat();
+    let mut found = [risks(config), machine_risks(config), root_only_secrets(config)].concat();
     found.extend(secrets.findings.iter().filter_map(|finding| match finding.id {
         SecretId::Node(name) => node_secret(config, name, finding),
         _ => named_secret(config, finding),

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use ciqadamq_config::production::root_only_secrets;
 use ciqadamq_config::{Config, SecretsProvider, load, settings};
 use ciqadamq_core::SecretName;
 use ciqadamq_secrets::{Duplicate, Examination, Finding, SecretId, State, examine};
@@ -22,8 +23,10 @@ pub fn run(global: &Global) -> ExitCode {
         Ok(Examination { findings, warnings }) => {
             let mut text: Vec<_> = findings.iter().map(|finding| line(&config, finding)).collect();
             text.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+            let unreadable = root_only_secrets(&config);
+            text.extend(unreadable.iter().map(|risk| format!("FAILED: {}", risk.text)));
             match say(&text.join("\n")) {
-                Ok(()) => ExitCode::from(code(&config, &findings)),
+                Ok(()) => ExitCode::from(code(&config, &findings).max((!unreadable.is_empty()).into())),
                 Err(_) => ExitCode::FAILURE,
             }
         }

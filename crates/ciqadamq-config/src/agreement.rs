@@ -75,6 +75,7 @@ const LOCAL: &[&str] = &[
     "limits.unauthenticated",
     "limits.unauthenticated_per_address",
     "limits.memory_bytes",
+    "limits.disk_bytes",
     "auth.disabled_allow_remote",
     "auth.cache_ttl_secs",
     "auth.hash_concurrency",

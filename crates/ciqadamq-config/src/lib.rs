@@ -24,7 +24,7 @@ pub use system_limits::{connection_limit, lowered_alarm, memory_limit};
 pub use values::{
     CertificateFile, Config, Durability, FILE_BYTES_MAX, Loaded, LogFilter, Mqtt, Overrides, PeerRefusal, PeerTrust,
     Problems, SecretsProvider, Source, changed_keys, effective, effective_with_sources, parse_size, preset, salvage,
-    show_large_size, show_secs, variables,
+    show_large_size, show_secs, sizing, variables,
 };
 
 /// Reads and checks the configuration, the files that it names, and the settings of the official plugins.

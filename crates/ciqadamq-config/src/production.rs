@@ -10,7 +10,7 @@ mod storage;
 
 use std::fmt;
 
-pub use self::machine::{machine_risks, memory_risk};
+pub use self::machine::{machine_risks, memory_risk, root_only_secrets};
 pub use self::network::plain_ports;
 use crate::Config;
 

@@ -56,7 +56,7 @@ pub use sessions::{
 };
 pub use state::{BEAT_SECS, Outstanding, SenderLoad, SharedQueue, State, Unacknowledged, Violation};
 pub use store::{
-    Account, KEY_MEMORY, MESSAGE_MEMORY, MemoryLimit, MemoryUse, QueueHolder, QueueSummary, RoutingHeaders,
+    Account, COPY_BYTES, KEY_MEMORY, MESSAGE_MEMORY, MemoryLimit, MemoryUse, QueueHolder, QueueSummary, RoutingHeaders,
     SavedCreation, Thresholds, Totals, Usage,
 };
 pub use streams::{Broadcast, StreamNotice};

@@ -38,8 +38,8 @@ pub(crate) use self::ranking::{Holding, Ranking};
 pub(crate) use self::room::{FAIR_SHARE, QueueKind, Room, window_max};
 pub use self::totals::Totals;
 pub(crate) use self::totals::{Counts, Tally};
-pub use self::usage::Usage;
-pub(crate) use self::usage::{COPY_BYTES, WHOLE};
+pub(crate) use self::usage::WHOLE;
+pub use self::usage::{COPY_BYTES, Usage};
 use crate::collections::{Owned, owner};
 
 owner!(ByStore);

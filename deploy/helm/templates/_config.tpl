@@ -15,9 +15,8 @@
   {{- $_ := set $config "preset" (include "ciqadamq.preset" . | fromYaml) -}}
   {{- with .Values.backendUrl }}{{ $_ := set $config.preset "backend_url" . }}{{ end -}}
 {{- else -}}
-  {{- $store := include "ciqadamq.store" . | fromYaml -}}
-  {{- $_ := set $mqtt "msg_max_bytes" (int64 $store.bytes) -}}
-  {{- $_ := set $mqtt "msg_max_msgs" (int64 $store.messages) -}}
+  {{- /* The broker derives the store's limits from this and from the variable LIMITS_DISK_BYTES. */ -}}
+  {{- $_ := set $config "limits" (dict "memory_bytes" .Values.memory) -}}
 {{- end -}}
 {{- if .Values.awaitRestore }}{{ $_ := set $config "await_restore" true }}{{ end -}}
 
@@ -57,14 +56,18 @@
 
 {{/* Refuses the values that the schema cannot judge, or for which it could show only a pattern. */}}
 {{- define "ciqadamq.checkValues" -}}
-{{- if not (regexMatch "^[1-9][0-9]*[MG]i$" .Values.memory) -}}
-  {{- fail "memory must be a whole number of Mi or Gi, such as 1536Mi or 12Gi" -}}
-{{- else if not (regexMatch "^[1-9][0-9]*[GT]i$" .Values.volume.size) -}}
-  {{- fail "volume.size must be a whole number of Gi or Ti, such as 50Gi" -}}
+{{- $ownLimits := pick ((fromToml .Values.config).mqtt | default dict) "msg_max_msgs" "msg_max_bytes" -}}
+{{- $hasLimits := or .Values.preset (eq (len $ownLimits) 2) -}}
+{{- if not (regexMatch "^[1-9][0-9]*[MG](i|i?B)$" .Values.memory) -}}
+  {{- fail "memory must be a whole number of Mi, Gi, MB or GB, such as 1536Mi or 12Gi" -}}
+{{- else if not (regexMatch "^[1-9][0-9]*[GT](i|i?B)$" .Values.volume.size) -}}
+  {{- fail "volume.size must be a whole number of Gi, Ti, GB or TB, such as 50Gi" -}}
 {{- else if lt (include "ciqadamq.bytes" .Values.memory | int64) (mul 256 1024 1024) -}}
   {{- fail "memory must be at least 256Mi, because the node needs 100 MB before it stores a message" -}}
 {{- else if regexMatch `^v?2\.[0-7]([.-]|$)` (toString .Values.image.tag) -}}
   {{- fail (printf "this chart needs an image of 2.8.0 or later, but image.tag is %v; upgrade to 2.8.0 with that release's chart first" .Values.image.tag) -}}
+{{- else if and (regexMatch `^v?2\.8([.-]|$)` (toString .Values.image.tag)) (not $hasLimits) -}}
+  {{- fail "an image of 2.8 cannot derive the store's limits; use a later image, or set mqtt.msg_max_bytes and mqtt.msg_max_msgs in config to the values that `ciqadamq check-config --print` shows in a pod" -}}
 {{- else if and .Values.backendUrl (not .Values.preset) -}}
   {{- fail "backendUrl has no effect without a preset; set preset to chat, or remove it" -}}
 {{- else if regexMatch `\?|//[^/]*@` (.Values.backendUrl | default "") -}}
@@ -98,7 +101,7 @@
   "the chart derives it from replicas" (list "cluster.enabled" "cluster.node_id" "cluster.leader_id"
     "cluster.node_grpc_addrs" "cluster.raft_peer_addrs" "cluster.node_api_addrs")
   "the chart derives it from preset, memory, volume.size and backendUrl" (list "preset.name" "preset.memory"
-    "preset.disk" "preset.backend_url")
+    "preset.disk" "preset.backend_url" "limits.disk_bytes")
   "the data belongs on the pod's volume" (list "db.url")
   "the secrets come from a Secret; see existingSecret" (list "api.token" "api.read_token" "api.repl_token" "auth.pepper"
     "secrets.provider" "secrets.dir")

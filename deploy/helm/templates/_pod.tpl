@@ -55,6 +55,10 @@ securityContext:
 {{- define "ciqadamq.env" -}}
 - {name: SECRETS_PROVIDER, value: files}
 - {name: SECRETS_DIR, value: /run/secrets/ciqadamq}
+{{- if not .Values.preset }}
+{{- /* This is no key in the configuration, because an image of 2.8 would refuse that. */}}
+- {name: LIMITS_DISK_BYTES, value: {{ .Values.volume.size }}}
+{{- end }}
 {{- with .Values.extraEnv }}
 {{ toYaml . }}
 {{- end }}

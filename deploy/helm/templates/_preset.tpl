@@ -1,15 +1,9 @@
-{{/* The parts of a release with a preset. The broker derives its limits, so the chart does not know them. */}}
+{{/* The parts of a release with a preset. */}}
 
 {{- define "ciqadamq.preset" -}}
 name: {{ .Values.preset }}
 memory: {{ .Values.memory }}
 disk: {{ .Values.volume.size }}
-{{- end }}
-
-{{/* The keys from which the broker derives the store's limits, as TOML. */}}
-{{- define "ciqadamq.storeSettings" -}}
-{{- $limits := pick ((fromToml .Values.config).mqtt | default dict) "msg_max_msgs" "msg_max_bytes" -}}
-{{- dict "preset" (include "ciqadamq.preset" . | fromYaml) "mqtt" $limits | toToml -}}
 {{- end }}
 
 {{/* Empty if the preset turns the routing plugin off. */}}

@@ -2,7 +2,7 @@
 {{- define "ciqadamq.checkVolumes" -}}
 {{- $name := include "ciqadamq.name" . -}}
 {{- $kubectl := print "kubectl -n " .Release.Namespace -}}
-{{- $size := .Values.volume.size -}}
+{{- $size := include "ciqadamq.quantity" .Values.volume.size -}}
 {{- $bytes := include "ciqadamq.bytes" $size | int64 -}}
 
 {{- /* No pod runs at an installation, so the job in check.yaml cannot ask for the members. */ -}}

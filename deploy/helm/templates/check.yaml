@@ -1,10 +1,8 @@
 {{- /*
 Runs before Helm changes anything. It stops an image that does not start, a configuration that this image refuses, a store
-that is too small for its messages or too large for its pod, and a number of replicas that leaves a member without a pod.
+that does not fit its pod, and a number of replicas that leaves a member without a pod.
 */ -}}
 {{- $name := include "ciqadamq.name" . -}}
-{{- $claims := list -}}
-{{- range $id := untilStep 1 (add1 .Values.replicas | int) 1 }}{{ $claims = append $claims (print "data-" $name "-" $id) }}{{ end -}}
 {{- define "ciqadamq.checkHook" -}}
 helm.sh/hook: pre-install,pre-upgrade,pre-rollback
 helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -15,7 +13,7 @@ metadata:
   name: {{ $name }}-check
   annotations: {{- include "ciqadamq.checkHook" . | nindent 4 }}
 ---
-# If no broker responds, the job asks Kubernetes whether the cluster is down, and whether it has data.
+# If no broker responds, the job asks Kubernetes whether the cluster is down.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -23,7 +21,6 @@ metadata:
   annotations: {{- include "ciqadamq.checkHook" . | nindent 4 }}
 rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get]}
-  - {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: {{ toJson $claims }}, verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -65,7 +62,7 @@ spec:
             {{- if .Values.allowStoreOverflow }}
             - --allow-store-overflow
             {{- end }}
-            {{- if and .Values.preset (not .Values.checkStoreLimits) }}
+            {{- if not .Values.checkStoreLimits }}
             - --allow-large-store
             {{- end }}
             {{- include "ciqadamq.apiArgs" . | nindent 12 }}

@@ -7,14 +7,6 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "ciqadamq.labels" . | nindent 4 }}
-  annotations:
-    # The next check compares its limits with these if no broker responds.
-    {{- if .Values.preset }}
-    ciqadamq/store-settings: {{ include "ciqadamq.storeSettings" . | quote }}
-    {{- else }}
-    {{- $store := include "ciqadamq.store" . | fromYaml }}
-    ciqadamq/store-limits: "[{{ int64 $store.messages }}, {{ int64 $store.bytes }}]"
-    {{- end }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ .Values.replicas }}
@@ -88,9 +80,9 @@ spec:
             periodSeconds: 2
             failureThreshold: 2
           resources:
-            requests: {cpu: {{ quote .Values.cpu }}, memory: {{ .Values.memory }}}
+            requests: {cpu: {{ quote .Values.cpu }}, memory: {{ include "ciqadamq.quantity" .Values.memory }}}
             limits:
-              memory: {{ .Values.memory }}
+              memory: {{ include "ciqadamq.quantity" .Values.memory }}
               {{- with .Values.cpuLimit }}
               cpu: {{ quote . }}
               {{- end }}
@@ -106,7 +98,7 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.volume.size }}
+            storage: {{ include "ciqadamq.quantity" .Values.volume.size }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -38,7 +38,7 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub memory: Option<u64>,
     /// The disk space for each node's data, such as 50GB [default: what is free on this machine]
-    #[arg(long, value_name = "SIZE", value_parser = size, requires = "preset")]
+    #[arg(long, value_name = "SIZE", value_parser = size)]
     pub disk: Option<u64>,
     /// The directory for the stored data [default: `data` in DIR]
     #[arg(long, value_name = "PATH")]

@@ -3,14 +3,12 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use ciqadamq_config::preset::{
-    BACKEND, BACKEND_FILTERS, BACKEND_SCOPES, CHAT_SETTINGS, INPUT_TOPIC, Sizing, USERID_PATTERN,
-};
+use ciqadamq_config::preset::{BACKEND, BACKEND_FILTERS, BACKEND_SCOPES, CHAT_SETTINGS, INPUT_TOPIC, USERID_PATTERN};
 use ciqadamq_config::show_large_size;
+use ciqadamq_config::sizing::Sizing;
 use toml_edit::{DocumentMut, Item, Table, Value};
 
 use super::site::{API_PORT, INTERNAL_PORT, LINK_PORT, MQTT_PORT, MQTT_TLS_PORT, Node, Site, WS_PORT, WSS_PORT};
-use super::size::Limits;
 
 const HEADER: &str = "# Written by `ciqadamq init`. The manual's configuration reference describes every key.\n\
     # After an edit, run `ciqadamq check-config --production` with this file.\n\n";
@@ -20,9 +18,9 @@ const PRESET_HEADER: &str = "# Written by `ciqadamq init`. The manual's configur
 
 /// Returns all settings of the node.
 pub(crate) fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<DocumentMut> {
-    let mut document = match &site.size.limits {
-        Limits::Preset { disk } => preset(site, *disk),
-        Limits::Listed(limits) => chat_settings(site, limits)?,
+    let mut document = match &site.size.listed {
+        None => preset(site),
+        Some(limits) => chat_settings(site, limits)?,
     };
     let mut root = Section(document.as_table_mut());
     production(&mut root, site);
@@ -35,15 +33,15 @@ pub(crate) fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<DocumentMut
     Ok(document)
 }
 
-fn preset(site: &Site<'_>, disk: u64) -> DocumentMut {
+fn preset(site: &Site<'_>) -> DocumentMut {
     let mut document = DocumentMut::new();
     let mut root = Section(document.as_table_mut());
     let mut preset = root.section("preset");
     preset.0.decor_mut().set_prefix(PRESET_HEADER);
     preset.set("name", site.args.preset.as_deref().unwrap_or_default());
-    let comment = "The limits follow from each node's memory and disk. Lowering either can drop stored messages.";
+    let comment = "The limits follow from each node's memory and disk. The store can grow to fill that disk.";
     preset.explain("memory", show_large_size(site.size.memory), comment);
-    preset.set("disk", show_large_size(disk));
+    preset.set("disk", show_large_size(site.size.disk));
     if let Some(url) = &site.args.backend {
         let comment = r#"The broker posts lists of messages and events here, and needs the response {"done": [ids]}."#;
         preset.explain("backend_url", url, comment);
@@ -70,10 +68,13 @@ fn chat_settings(site: &Site<'_>, limits: &Sizing) -> anyhow::Result<DocumentMut
 
 fn listed_limits(root: &mut Section<'_>, site: &Site<'_>, sizing: &Sizing) {
     let memory = megabytes(site.size.memory);
-    let comment = format!("The limits suit {memory} of memory. `check-config` shows what they take.");
+    let disk = megabytes(site.size.disk);
+    let comment =
+        format!("The limits suit {memory} of memory and {disk} of disk. `check-config` shows what they take.");
     let mut mqtt = root.section("mqtt");
     mqtt.explain("msg_max_msgs", integer(sizing.store_messages), &comment);
     mqtt.set("msg_max_bytes", megabytes(sizing.store_bytes));
+    mqtt.set("msg_max_memory_bytes", megabytes(sizing.store_memory));
     let comment = "The backend can repeat a publish until it has made this many newer ones.";
     mqtt.explain("idempotency_keys", integer(sizing.idempotency_keys), comment);
     mqtt.explain("max_connections", integer(sizing.connections), "These fit beside a full store.");

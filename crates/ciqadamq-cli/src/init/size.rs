@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use ciqadamq_config::preset::{DISK_MIN, MEMORY_MIN, Sizing};
+use ciqadamq_config::sizing::{DISK_MIN, MEMORY_MIN, Sizing};
 use ciqadamq_config::{Config, connection_limit, memory_limit, show_large_size};
 
 use super::InitArgs;
@@ -11,17 +11,11 @@ use super::host::Host;
 
 /// The size of each node.
 pub struct Size {
-    /// In bytes.
+    /// In bytes, as is the disk.
     pub memory: u64,
-    pub limits: Limits,
-}
-
-/// The source of a site's limits.
-pub enum Limits {
-    /// The preset derives them from the memory, and from this many bytes of disk.
-    Preset { disk: u64 },
-    /// The files list them, beside each of the chat settings.
-    Listed(Sizing),
+    pub disk: u64,
+    /// The limits that the files list, beside each of the chat settings. `None` with a preset, which derives them.
+    pub listed: Option<Sizing>,
 }
 
 impl Size {
@@ -29,11 +23,9 @@ impl Size {
     pub fn plan(args: &InitArgs, hosts: &[Host], data_dir: &Path, warnings: &mut Vec<String>) -> anyhow::Result<Self> {
         let nodes_here = hosts.iter().filter(|host| host.is_loopback()).count().max(1) as u64;
         let memory = memory(args, nodes_here)?;
-        let limits = match args.preset.as_deref() {
-            Some(_) => Limits::Preset { disk: disk(args, data_dir, nodes_here)? },
-            None => Limits::Listed(listed_limits(memory, warnings)),
-        };
-        Ok(Self { memory, limits })
+        let disk = disk(args, data_dir, nodes_here)?;
+        let listed = args.preset.is_none().then(|| listed_limits(args, memory, disk, warnings));
+        Ok(Self { memory, disk, listed })
     }
 }
 
@@ -63,9 +55,13 @@ fn disk(args: &InitArgs, data_dir: &Path, nodes_here: u64) -> anyhow::Result<u64
     Ok(disk)
 }
 
-/// These limits ignore the disk, and keep the connections within this process's open file limit.
-fn listed_limits(memory: u64, warnings: &mut Vec<String>) -> Sizing {
-    let mut limits = Sizing::new(memory, u64::MAX);
+/// These limits keep the connections within this process's open file limit.
+fn listed_limits(args: &InitArgs, memory: u64, disk: u64, warnings: &mut Vec<String>) -> Sizing {
+    let mut own = Config::default();
+    if args.tls_cert.is_some() {
+        own.mqtt.tls_addr = own.mqtt.tcp_addr.take();
+    }
+    let mut limits = Sizing::new(memory, disk, &own);
     if let Some(allowed) = connection_limit().filter(|allowed| *allowed < limits.connections) {
         warnings.push(format!(
             "the open file limit allows {allowed} connections, and the memory {}; for more, raise that limit \

@@ -4,7 +4,7 @@ use std::env;
 use std::path::PathBuf;
 
 use ciqadamq_config::production::Risk;
-use ciqadamq_config::{Config, capacity, settings};
+use ciqadamq_config::{Config, capacity};
 use reqwest::Url;
 
 use ciqadamq_core::{shell_path, shell_word};
@@ -47,9 +47,8 @@ fn summary(site: &Site<'_>, config: &Config) -> String {
     }
     lines.push(format!("token for the console: in {}", site.secrets_dir().join("api-token").display()));
     lines.extend(site.shared_file().map(|path| format!("settings for all nodes: in {}", path.display())));
-    let connections = config.mqtt.max_connections;
-    lines.push(format!("connections: up to {connections} on a node with {}MB", site.size.memory >> 20));
-    lines.extend(capacity::describe(&settings::session_log(config), true));
+    lines.push(format!("each node: {}MB of memory, and {}MB of disk", site.size.memory >> 20, site.size.disk >> 20));
+    lines.extend(capacity::describe(config));
     lines.push(capacity::describe_users(config));
     lines.join("\n")
 }

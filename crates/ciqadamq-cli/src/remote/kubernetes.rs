@@ -20,7 +20,6 @@ use tokio::time::{Instant, sleep};
 use self::api_server::ApiServer;
 use self::members::Members;
 use self::plan::Step;
-use self::store::NewStore;
 use super::api::{Api, read};
 use super::cluster::MEMBERS;
 use super::{Done, Failure};
@@ -36,17 +35,17 @@ const REFUSAL_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KubernetesCommand {
-    /// Exit with 1 if the configuration is invalid, its store is too small for the stored messages, or a member might be
+    /// Exit with 1 if the configuration is invalid, its memory is too small for the stored state, or a member might be
     /// left without a pod; runs in a pod
     Check {
         /// The StatefulSet, in the namespace of this pod
         name: String,
         /// The intended number of pods
         replicas: u16,
-        /// Accept a store that is too small, although it may then refuse or delete messages
+        /// Accept a memory that is too small for the stored sessions and messages, although the pods may then be killed
         #[arg(long)]
         allow_store_overflow: bool,
-        /// Accept limits that override a preset, although a full store may then exceed its memory or its disk
+        /// Accept the configuration's own limits, although a full store may then exceed the memory or the disk
         #[arg(long)]
         allow_large_store: bool,
     },
@@ -73,8 +72,8 @@ pub(super) async fn run(global: &Global, args: &ApiArgs, command: &KubernetesCom
             if !allow_large_store {
                 store::check_size(&loaded.config).map_err(|problem| Failure::Refused(problem.to_string()))?;
             }
-            let store = (!allow_store_overflow).then(|| NewStore::of(&loaded.config));
-            check(&cluster, &Change { name, replicas: u64::from(*replicas), store }).await
+            let memory_bytes = store::memory_bytes(&loaded.config).filter(|_| !allow_store_overflow);
+            check(&cluster, &Change { name, replicas: u64::from(*replicas), memory_bytes }).await
         }
         KubernetesCommand::Rollout { name, timeout_secs } => {
             roll_out(&cluster, name, Duration::from_secs(u64::from(*timeout_secs))).await
@@ -116,8 +115,8 @@ impl Cluster<'_> {
 struct Change<'a> {
     name: &'a str,
     replicas: u64,
-    /// `None` if the store may overflow.
-    store: Option<NewStore>,
+    /// The memory of a pod. `None` if the stored state need not fit it.
+    memory_bytes: Option<u64>,
 }
 
 impl Change<'_> {
@@ -125,26 +124,20 @@ impl Change<'_> {
         if let Some(problem) = members.beyond(self.replicas) {
             bail!(problem);
         }
-        if let Some(store) = &self.store {
-            store.check_usage(running)?;
+        if let Some(memory_bytes) = self.memory_bytes {
+            store::check_usage(memory_bytes, running)?;
         }
         Ok("every member keeps its pod")
     }
 
     async fn check_without_brokers(&self, server: &ApiServer) -> anyhow::Result<&'static str> {
         let verdict = server.scale(self.name).await.and_then(|scale| scale.check_change(self.replicas));
-        let reason = verdict.map_err(|problem| {
+        verdict.map_err(|problem| {
             anyhow!(
                 "cannot tell whether every member keeps its pod: {problem:#}. Let this job reach the brokers' API and \
                  Kubernetes' API server"
             )
-        })?;
-        if let Some(store) = &self.store
-            && server.has_volume(self.name, self.replicas).await?
-        {
-            store.check_limits(server.store_limits(self.name).await?)?;
-        }
-        Ok(reason)
+        })
     }
 }
 

@@ -7,14 +7,16 @@ use ciqadamq_os::permissions::privacy_remedy;
 use ciqadamq_os::resources::files;
 
 use super::Risk;
-use crate::capacity::{most_node_memory, show_bytes};
-use crate::system_limits::{file_warning, memory_keys};
+use crate::capacity::{most_memory, show_bytes};
+use crate::sizing::Sizing;
+use crate::system_limits::{disk_warning, file_warning, memory_keys};
 use crate::{Config, SecretsProvider, memory_limit};
 
 /// The risks of running this configuration on this machine.
 pub fn machine_risks(config: &Config) -> Vec<Risk> {
     let open_files = files::limits().and_then(|limits| file_warning(promised_connections(config), limits.hard));
     let mut risks = Vec::from_iter(memory_limit(config).and_then(|limit| memory_risk(config, limit)));
+    risks.extend(disk_warning(config).map(|(key, text)| Risk::new(key, text)));
     risks.extend(open_files.map(|text| Risk::new("mqtt.max_connections", text)));
     for (key, path) in secret_files(config).into_iter().filter(|(_, path)| is_readable_by_all(path)) {
         risks.push(Risk::new(key, format!("all users can read `{}`; {}", path.display(), privacy_remedy(&path))));
@@ -25,13 +27,15 @@ pub fn machine_risks(config: &Config) -> Vec<Risk> {
 /// A preset's limit only protects the memory, and says nothing of the devices that the site expects.
 fn promised_connections(config: &Config) -> usize {
     let limit = config.mqtt.max_connections;
-    if config.preset.sizing().is_some_and(|sizing| sizing.connections == limit as u64) { 0 } else { limit }
+    let sizing = config.preset.name.and(Sizing::of(config));
+    let is_the_presets = sizing.is_some_and(|sizing| sizing.connections == limit as u64);
+    if is_the_presets { 0 } else { limit }
 }
 
 /// The risk of a full store on a node with this much memory.
 pub fn memory_risk(config: &Config, limit_bytes: u64) -> Option<Risk> {
     let limit = limit_bytes as f64;
-    let needed = most_node_memory(config);
+    let needed = most_memory(config);
     let text = format!(
         "the node has {}, but takes up to {} with a full store; add memory, or lower {}",
         show_bytes(limit),
@@ -39,6 +43,32 @@ pub fn memory_risk(config: &Config, limit_bytes: u64) -> Option<Risk> {
         memory_keys(config)
     );
     (needed > limit).then(|| Risk::new("limits.memory_bytes", text))
+}
+
+/// The secrets' files that only root can read, if the data directory belongs to another user. Root's own check reads
+/// them, although the node cannot.
+#[cfg(unix)]
+pub fn root_only_secrets(config: &Config) -> Vec<Risk> {
+    use std::os::unix::fs::MetadataExt as _;
+
+    const ROOT: u32 = 0;
+    const READ_BY_OTHERS: u32 = 0o044;
+    let owner = config.db.data_dir().metadata().ok().map(|metadata| metadata.uid());
+    let Some(user) = owner.filter(|user| *user != ROOT) else { return Vec::new() };
+    let is_roots = |path: &Path| {
+        path.metadata().is_ok_and(|file| file.is_file() && file.uid() == ROOT && file.mode() & READ_BY_OTHERS == 0)
+    };
+    let risk = |(key, path): (&str, PathBuf)| {
+        let file = ciqadamq_core::shell_path(&path);
+        Risk::new(key, format!("only root can read {file}, but user {user} owns the data; run `chown {user} {file}`"))
+    };
+    secret_files(config).into_iter().filter(|(_, path)| is_roots(path)).map(risk).collect()
+}
+
+/// Other systems have no such owners.
+#[cfg(not(unix))]
+pub fn root_only_secrets(_: &Config) -> Vec<Risk> {
+    Vec::new()
 }
 
 fn secret_files(config: &Config) -> Vec<(&'static str, PathBuf)> {

@@ -1,7 +1,7 @@
 //! Settings that lose acknowledged messages, or let one failure stop the site.
 
 use super::{Risk, matching};
-use crate::capacity::{most_disk, show_bytes};
+use crate::capacity::{most_disk, show_bytes, stated_disk};
 use crate::values::early_expiry;
 use crate::{Config, Durability};
 
@@ -45,14 +45,14 @@ pub(super) fn risks(config: &Config) -> Vec<Risk> {
     risks
 }
 
-/// Only a preset states the size of the disk.
 fn disk(config: &Config) -> Option<Risk> {
-    let available = config.preset.disk? as f64;
+    let (key, available) = stated_disk(config)?;
+    let available = available as f64;
     let needed = most_disk(config);
     let text = format!(
-        "is {}, but a full store takes up to {}; add disk space, or remove the keys that override the preset's limits",
+        "is {}, but a full store takes up to {}; add disk space, or lower mqtt.msg_max_bytes",
         show_bytes(available),
         show_bytes(needed)
     );
-    (needed > available).then(|| Risk::new("preset.disk", text))
+    (needed > available).then(|| Risk::new(key, text))
 }

@@ -35,6 +35,7 @@ pub(crate) const OTHER_AUTHENTICATION: &[&str] = &["rmqtt-auth-http", "rmqtt-aut
 /// All checks; `official` are the names of the official plugins that are compiled in.
 pub fn run(reading: &mut Reading, official: &[&str]) {
     super::preset::check(reading);
+    super::sizing::check(reading);
     listeners(reading);
     tls(reading);
     expiry(reading);
@@ -58,7 +59,8 @@ pub fn run(reading: &mut Reading, official: &[&str]) {
 /// The store cannot drop idempotency keys to make room, so they may take only a quarter of its memory.
 fn store_memory(reading: &mut Reading) {
     let mqtt = &reading.config.mqtt;
-    let needed = 4 * u64::from(mqtt.idempotency_keys) * ciqadamq_session_state::KEY_MEMORY;
+    let needed =
+        super::sizing::MEMORY_PER_KEY_BYTE * u64::from(mqtt.idempotency_keys) * ciqadamq_session_state::KEY_MEMORY;
     if (1..needed).contains(&mqtt.msg_max_memory_bytes) {
         let text = format!(
             "must be at least {}MB, which is four times the memory of mqtt.idempotency_keys; raise it, or lower that key",

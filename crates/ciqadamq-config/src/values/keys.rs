@@ -22,6 +22,7 @@ use super::model::{Config, Durability, OnDeny, RetainFor, SecretsProvider, Vault
 use super::oidc::{Audiences, RequiredClaims, check_claim, check_url};
 use super::preset;
 use super::size::{LargeSize, NodeSize, Size};
+use super::sizing;
 
 /// One key.
 pub(crate) struct Key {
@@ -90,8 +91,8 @@ keys! {
     http_groups = HttpGroups;
 
     preset.name = Opt(Choice(&[(preset::CHAT, preset::CHAT)]));
-    preset.memory ("PRESET_MEMORY") = Opt(NodeSize(preset::MEMORY_MIN));
-    preset.disk ("PRESET_DISK") = Opt(NodeSize(preset::DISK_MIN));
+    preset.memory ("PRESET_MEMORY") = Opt(NodeSize(sizing::MEMORY_MIN));
+    preset.disk ("PRESET_DISK") = Opt(NodeSize(sizing::DISK_MIN));
     preset.backend_url ("PRESET_BACKEND_URL") = Opt(TargetUrl);
 
     production.tls_at_proxy = Bool;
@@ -198,6 +199,7 @@ keys! {
     limits.unauthenticated_per_address = Int::<usize>(0, 10_000_000);
     limits.lag_secs = Secs::<u32>(0, 3600);
     limits.memory_bytes = LargeSize(0, i64::MAX as u64);
+    limits.disk_bytes ("LIMITS_DISK_BYTES") = Opt(NodeSize(sizing::DISK_MIN));
 
     auth.cache_ttl_secs ("AUTH_CACHE_TTL_SECS") = Secs::<u64>(0, YEAR_SECS);
     auth.hash_concurrency ("AUTH_HASH_CONCURRENCY") = Int::<usize>(1, 1024);

@@ -29,6 +29,7 @@ mod read;
 mod reference;
 mod salvage;
 mod size;
+pub mod sizing;
 #[cfg(test)]
 mod tests;
 

@@ -544,6 +544,8 @@ pub struct Limits {
     pub lag_secs: u32,
     /// The memory that the node keeps within; 0 = that of its cgroup or machine.
     pub memory_bytes: u64,
+    /// The disk space of a node without a preset. The store's limits then follow from it and from `memory_bytes`.
+    pub disk_bytes: Option<u64>,
 }
 
 impl Default for Limits {
@@ -567,6 +569,7 @@ impl Default for Limits {
             unauthenticated_per_address: 256,
             lag_secs: 20,
             memory_bytes: 0,
+            disk_bytes: None,
         }
     }
 }

@@ -1,18 +1,15 @@
 //! `[preset]`: a named set of settings, which lies below the files and the environment.
-//!
-//! A released preset is frozen, with its formula. The tests hold every value that it gives.
 
-mod sizing;
 #[cfg(test)]
 mod tests;
 
 use toml_edit::Value;
 
-pub use self::sizing::{DISK_MIN, MEMORY_MIN, Sizing};
 use super::cluster::ROUTING_PLUGIN;
 use super::http_groups::Target;
 use super::problem::Place;
 use super::read::Reading;
+use super::sizing::Sizing;
 
 /// The name of the only preset.
 pub const CHAT: &str = "chat";
@@ -29,8 +26,6 @@ pub const BACKEND_FILTERS: [&str; 5] =
     ["chatsync/+", "$events/offline/+", "$events/delivered/+", "$events/presence/+", "$events/dropped/+"];
 /// The topic on which devices write to the backend.
 pub const INPUT_TOPIC: &str = "chatsync/{userid}";
-/// The most connections that we have measured on one node.
-const CONNECTIONS_MAX: u64 = 1_000_000;
 
 /// `[preset]`
 #[derive(Debug, Clone, Default)]
@@ -46,17 +41,11 @@ pub struct Preset {
 }
 
 impl Preset {
-    /// The limits that the preset gives, if there is one and it has both sizes.
-    pub(crate) fn sizing(&self) -> Option<Sizing> {
-        self.name?;
-        let sizing = Sizing::new(self.memory?, self.disk?);
-        Some(Sizing { connections: sizing.connections.min(CONNECTIONS_MAX), ..sizing })
-    }
-
     /// The preset's settings as TOML texts, of which a later one overrides an earlier one.
-    pub(super) fn layers(&self) -> Vec<String> {
+    pub(super) fn layers(&self, sizing: Option<Sizing>) -> Vec<String> {
         let mut layers = vec![CHAT_SETTINGS.to_owned(), access()];
-        layers.extend(self.sizing().zip(self.memory).map(|(sizing, memory)| limits(&sizing, memory)));
+        layers.extend(sizing.as_ref().map(Sizing::store_layer));
+        layers.extend(sizing.zip(self.memory).map(|(sizing, memory)| limits(&sizing, memory)));
         layers.extend(self.backend_url.as_ref().map(http_group));
         layers
     }
@@ -111,8 +100,6 @@ fn access() -> String {
 
 fn limits(sizing: &Sizing, memory: u64) -> String {
     let values = [
-        ("mqtt.msg_max_msgs", sizing.store_messages),
-        ("mqtt.msg_max_bytes", sizing.store_bytes),
         ("mqtt.idempotency_keys", sizing.idempotency_keys),
         ("mqtt.max_connections", sizing.connections),
         ("limits.input_messages_per_user", sizing.input_messages),

@@ -42,6 +42,6 @@ fn source(place: &Place) -> String {
         // A comment cannot hold a control character.
         Place::File { path, line, .. } => format!("{}:{line}", path.display()).replace(char::is_control, "?"),
         Place::Env(name) => format!("the variable {name}"),
-        Place::CommandLine | Place::Preset(_) | Place::Default => format!("the {place}"),
+        Place::CommandLine | Place::Preset(_) | Place::Size | Place::Default => format!("the {place}"),
     }
 }

@@ -21,6 +21,8 @@ pub enum Place {
     CommandLine,
     /// The preset with this name.
     Preset(&'static str),
+    /// The formula, from `limits.memory_bytes` and `limits.disk_bytes`.
+    Size,
     /// The built-in default.
     Default,
 }
@@ -32,6 +34,7 @@ impl fmt::Display for Place {
             Self::Env(_) => f.write_str("environment"),
             Self::CommandLine => f.write_str("command line"),
             Self::Preset(name) => write!(f, "preset {name}"),
+            Self::Size => f.write_str("node's size"),
             Self::Default => f.write_str("default"),
         }
     }

@@ -14,6 +14,7 @@ use super::kinds::Input;
 use super::model::Config;
 use super::preset;
 use super::problem::{Place, Problem};
+use super::sizing::Sizing;
 
 /// For each key that was set, the places that gave its value, lowest layer first. Only a merged value has several.
 pub(crate) type Places = HashMap<&'static str, Vec<Place>>;
@@ -42,11 +43,16 @@ pub struct File {
 impl Reading {
     /// Reads the preset, the files and the environment. Each of these layers overrides those before it.
     pub fn of(files: &[File], lookup: impl Fn(&str) -> Option<OsString>) -> Self {
-        // The higher layers choose the preset, so they are read twice.
-        let without_preset = Self::default().with(files, &lookup);
-        let Some(name) = without_preset.config.preset.name else { return without_preset };
+        // The higher layers choose the preset and give the node's size, so they are read twice.
+        let own = Self::default().with(files, &lookup);
+        let sizing = Sizing::of(&own.config);
         let mut reading = Self::default();
-        for text in without_preset.config.preset.layers() {
+        let Some(name) = own.config.preset.name else {
+            let Some(sizing) = sizing else { return own };
+            reading.text(&sizing.store_layer(), &|_| Place::Size);
+            return reading.with(files, &lookup);
+        };
+        for text in own.config.preset.layers(sizing) {
             reading.text(&text, &|_| Place::Preset(name));
         }
         let mut reading = reading.with(files, &lookup);

@@ -656,6 +656,7 @@ fn the_sample_still_passes_with_every_default_written_out() {
         "#name =",
         "#memory =",
         "#disk =",
+        "#disk_bytes",
         "#backend_url",
         "#account_bytes",
         "#namespace",

@@ -9,7 +9,7 @@ use crate::Limits;
 use crate::queue::MESSAGE_OVERHEAD;
 
 /// The bytes that each further queue adds to a message.
-pub(crate) const COPY_BYTES: u64 = 48;
+pub const COPY_BYTES: u64 = 48;
 
 /// The whole store, in the unit of [`Usage::share`].
 pub(crate) const WHOLE: u64 = 1 << 24;

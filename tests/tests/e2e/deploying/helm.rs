@@ -60,9 +60,9 @@ fn a_mistake_in_the_values_is_refused_with_its_place() {
             "ingress needs the listener",
         ),
         (json!({"replicas": 2}), "must be one of 1, 3, 5"),
-        (json!({"memory": "1.5Gi"}), "memory must be a whole number of Mi or Gi"),
+        (json!({"memory": "1.5Gi"}), "memory must be a whole number of Mi, Gi"),
         (json!({"memory": "255Mi"}), "memory must be at least 256Mi"),
-        (json!({"volume": {"size": "500Mi"}}), "volume.size must be a whole number of Gi or Ti"),
+        (json!({"volume": {"size": "500Mi"}}), "volume.size must be a whole number of Gi, Ti"),
         (json!({"image": {"repository": ""}}), "set image.repository"),
         (json!({"existingSecret": ""}), "each run would replace the tokens"),
         (json!({"loadBalancer": {"enabled": true}}), "loadBalancer needs tls.secretName"),
@@ -81,9 +81,6 @@ fn a_mistake_in_the_values_is_refused_with_its_place() {
         (json!({"preset": "chat", "backendUrl": "https://a/?key=1"}), "PRESET_BACKEND_URL in extraEnv"),
         (json!({"preset": "chat", "backendUrl": "https://user:word@a/"}), "PRESET_BACKEND_URL in extraEnv"),
         (json!({"config": "preset.name = 'chat'"}), "remove preset.name from config"),
-        (json!({"config": "mqtt.msg_max_bytes = 0"}), "lets the store fill the volume"),
-        (json!({"config": "mqtt.msg_max_bytes = 'large'"}), "`large` is not a size"),
-        (json!({"config": "mqtt.max_connections = 500000"}), "of memory; raise memory"),
     ] {
         let refusal = refusal(&values);
         assert!(refusal.contains(expected), "{values}: {refusal}");
@@ -303,6 +300,11 @@ pub fn configuration(objects: &Objects) -> &str {
 /// The output of `check-config --print` in pod 1.
 #[track_caller]
 fn check_config(config: &str) -> String {
+    check_config_with(config, "")
+}
+
+#[track_caller]
+fn check_config_with(config: &str, disk: &str) -> String {
     let dir = TempDir::new().unwrap();
     let certified = rcgen::generate_simple_self_signed(["mqtt.example".to_owned()]).unwrap();
     for (name, content) in [
@@ -317,7 +319,7 @@ fn check_config(config: &str) -> String {
     }
     let mut check = ciqadamq_tests::command(dir.path());
     check.envs([("NODE_ID", "1"), ("SECRETS_PROVIDER", "files"), ("SECRETS_DIR", "/run/secrets/ciqadamq")]);
-    let output = check.args(["check-config", "--print"]).output().unwrap();
+    let output = check.env("LIMITS_DISK_BYTES", disk).args(["check-config", "--print"]).output().unwrap();
     assert!(output.status.success(), "{}", text(&output));
     text(&output)
 }

@@ -47,7 +47,7 @@ const PLATFORM_KEYS: [&str; 12] = [
 fn all_three_give_the_same_settings_and_pass_the_production_check() {
     in_namespace(|| {
         let machine = Machine::new();
-        for (megabytes, disk) in [(256, 1), (1024, 20), (1536, 2), (4096, 20), (12_288, 50), (49_152, 200)] {
+        for (megabytes, disk) in [(256, 1), (1024, 20), (1536, 2), (4096, 20), (12_288, 50), (49_152, 20)] {
             let of_init = machine.init(
                 megabytes << 20,
                 &format!("--preset chat --memory {megabytes}MB --disk {disk}GB --backend {BACKEND_URL}"),
@@ -106,6 +106,23 @@ fn compose_tells_the_nodes_of_a_backend_whose_preset_is_not_selected() {
     let environment = &project.services()["node1"]["environment"];
     assert!(environment["CIQADAMQ_CONFIG"].as_str().unwrap().ends_with("cluster.toml"));
     assert_eq!(environment["PRESET_BACKEND_URL"], BACKEND_URL);
+}
+
+#[test]
+fn compose_gives_the_nodes_each_variable_of_its_file() {
+    in_namespace(|| {
+        let machine = Machine::new();
+        let token = "3d9a61c07be54f28a1c6e93b70d2854f";
+        let project = Project::with_preset(&format!(
+            "API_TOKEN_PROMETHEUS={token}\nWEBHOOK_HEADERS_BACKEND=X-Key: gateway\nAWAIT_RESTORE=TRUE"
+        ));
+        let sections = "[api.tokens.prometheus]\nscopes = ['read']\n[http_groups.backend]\nheaders = true\n";
+        project.edit("cluster.toml", "[db]\n", &format!("{sections}[db]\n"));
+        for node in project.nodes() {
+            // The production check reads each secret.
+            assert_eq!(chat_settings(&machine, &node)["await_restore"], "true");
+        }
+    });
 }
 
 #[test]

@@ -102,6 +102,21 @@ fn the_command_for_an_unusable_file_lets_the_node_start() {
 }
 
 #[test]
+fn roots_check_names_a_secret_that_the_node_cannot_read() {
+    let mounts = Mounts::new();
+    fs::write(mounts.path("config.toml"), "auth.pepper_file = 'pepper'").unwrap();
+    mounts.set("pepper", 0, 0o600);
+    let check = || command(mounts.0.path()).args(["secrets", "check"]).output().unwrap();
+    let refusal = check();
+    let said = String::from_utf8(refusal.stdout).unwrap();
+    assert_eq!(refusal.status.code(), Some(1), "{said}");
+    let remedy = said.split_once("only root can read").unwrap().1.split('`').nth(1).unwrap();
+    assert!(Command::new("sh").args(["-c", remedy]).current_dir(mounts.0.path()).status().unwrap().success());
+    assert!(check().status.success());
+    assert_eq!(mounts.start(IMAGE_USER), Ok(()));
+}
+
+#[test]
 fn the_command_for_a_closed_directory_keeps_other_users_out_or_says_that_it_does_not() {
     const NOBODY: u32 = 65_534;
     let mounts = Mounts::new();

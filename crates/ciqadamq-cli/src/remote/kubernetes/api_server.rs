@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 
 use super::plan::{Pod, StatefulSet};
 use super::scale::Scale;
-use super::store::noted_limits;
 use crate::remote::Failure;
 use crate::remote::api::encode;
 
@@ -56,24 +55,6 @@ impl ApiServer {
         let set = self.get_stateful_set(name).await?.unwrap_or_default();
         let count = |value: &Value| value.as_u64().unwrap_or(0);
         Ok(Scale { replicas: count(&set["spec"]["replicas"]), ready: count(&set["status"]["readyReplicas"]) })
-    }
-
-    /// The limits in messages and bytes that the chart has noted on the StatefulSet, if that exists.
-    pub(crate) async fn store_limits(&self, name: &str) -> anyhow::Result<Option<[u64; 2]>> {
-        let set = self.get_stateful_set(name).await?.unwrap_or_default();
-        Ok(noted_limits(&set["metadata"]["annotations"]))
-    }
-
-    /// Whether any of these pods has a volume claim. The claims outlive the StatefulSet.
-    pub(crate) async fn has_volume(&self, name: &str, replicas: u64) -> anyhow::Result<bool> {
-        for id in 1..=replicas {
-            let path =
-                format!("api/v1/namespaces/{}/persistentvolumeclaims/data-{}-{id}", self.namespace, encode(name));
-            if self.call(Method::GET, &path, None).await?.is_some() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     pub(crate) async fn evict(&self, pod: &Pod) -> anyhow::Result<()> {

@@ -1,96 +1,47 @@
-//! Judges new limits of the store by the messages that it holds, and by the size of a node.
+//! Judges a node's size by the limits of its store, and by the state that the cluster holds.
 //!
-//! The chart or a preset derives the limits from other values, so they can fall without the operator's intent. A store above its
-//! limits refuses publishers, or with `drop_oldest` deletes acknowledged messages.
+//! Lower limits need no check, because they wait until the store fits them. A smaller pod takes effect at once.
 
 #[cfg(test)]
 mod tests;
 
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, ensure};
 use ciqadamq_api::Store;
+use ciqadamq_config::Config;
+use ciqadamq_config::capacity::{memory_with_store, show_bytes};
 use ciqadamq_config::production::{memory_risk, risks};
-use ciqadamq_config::{Config, from_text, settings};
-use serde_json::Value;
 
-const KEYS: [&str; 2] = ["mqtt.msg_max_msgs", "mqtt.msg_max_bytes"];
+const DISK_KEYS: [&str; 3] = ["preset.disk", "limits.disk_bytes", "mqtt.msg_max_bytes"];
 
-/// The store of the new configuration.
-#[derive(Debug)]
-pub(super) struct NewStore {
-    /// Messages and bytes. 0 means no limit.
-    limits: [u64; 2],
-    drops_oldest: bool,
+/// The memory of a pod. `None` if the configuration does not state it.
+pub(super) fn memory_bytes(config: &Config) -> Option<u64> {
+    let stated = [config.preset.memory.unwrap_or(0), config.limits.memory_bytes];
+    stated.into_iter().filter(|bytes| *bytes > 0).min()
 }
 
-impl NewStore {
-    pub fn of(config: &Config) -> Self {
-        let limits = settings::session_log(config).limits;
-        // The default is to refuse.
-        let drops_oldest = config.mqtt.store_overflow != Config::default().mqtt.store_overflow;
-        Self { limits: [limits.store_messages, limits.store_bytes], drops_oldest }
-    }
-
-    /// Refuses a change that leaves too little room for the messages of the running store.
-    pub(crate) fn check_usage(&self, store: &Store) -> anyhow::Result<()> {
-        let starts_dropping = self.drops_oldest && store.overflow != "drop_oldest";
-        let running = [(store.messages, store.messages_max), (store.bytes, store.bytes_max)];
-        for ((key, new), (used, old)) in KEYS.into_iter().zip(self.limits).zip(running) {
-            // Large queues stop growing at three quarters. The rest is also room for the traffic during the rollout.
-            let problem = if falls(old, new) && used > new - new / 4 {
-                format!("{key} falls to {new}, and the store holds {used}, which is more than three quarters of that")
-            } else if starts_dropping && new != 0 && used > new {
-                format!("{key} is {new}, and the store holds {used}")
-            } else {
-                continue;
-            };
-            let result = if self.drops_oldest { "delete acknowledged messages" } else { "refuse publishers" };
-            return Err(anyhow!(
-                "{problem}, so it could {result}. The limit follows memory, volume.size and preset, or without a \
-                 preset also mqtt.max_connections, unless config sets it. Raise it, wait until the queues are shorter, or set allowStoreOverflow=true"
-            ));
-        }
-        Ok(())
-    }
-
-    /// Judges the change for a store whose usage is unknown, by its previous limits if those are known.
-    pub(crate) fn check_limits(&self, previous: Option<[u64; 2]>) -> anyhow::Result<()> {
-        let may_fall = previous.unwrap_or_default().into_iter().zip(self.limits).any(|(old, new)| falls(old, new));
-        // A store that refuses messages loses none, and the change may be the repair.
-        if may_fall && self.drops_oldest {
-            bail!(
-                "no broker reports the store's usage, and the volumes may hold more than the new limits, so \
-                 the store could delete acknowledged messages. Use mqtt.store_overflow = \"refuse\" until the cluster \
-                 runs, or set allowStoreOverflow=true"
-            );
-        }
-        Ok(())
-    }
+/// Refuses a pod that the running store does not fit into.
+pub(super) fn check_usage(memory_bytes: u64, store: &Store) -> anyhow::Result<()> {
+    let needed = memory_with_store(store.memory_bytes, store.messages);
+    ensure!(
+        needed <= memory_bytes as f64,
+        "a pod would have {} of memory, but takes up to {} with the stored sessions and messages. Raise memory, wait \
+         until the queues are shorter, or set allowStoreOverflow=true",
+        show_bytes(memory_bytes as f64),
+        show_bytes(needed)
+    );
+    Ok(())
 }
 
-/// Refuses limits that override a preset and do not fit its sizes. Without a preset, the chart's template checks them.
+/// Refuses the site's own limits if a full store would not fit the memory or the volume.
 pub(super) fn check_size(config: &Config) -> anyhow::Result<()> {
-    let Some(of_pod) = config.preset.memory else { return Ok(()) };
-    let memory = Some(config.limits.memory_bytes).filter(|bytes| *bytes > 0).map_or(of_pod, |bytes| bytes.min(of_pod));
-    let of_disk = risks(config).into_iter().filter(|risk| ["preset.disk", "mqtt.msg_max_bytes"].contains(&&*risk.key));
+    let Some(memory) = memory_bytes(config) else { return Ok(()) };
+    let of_disk = risks(config).into_iter().filter(|risk| DISK_KEYS.contains(&&*risk.key));
     let mut found = memory_risk(config, memory).into_iter().chain(of_disk);
     match found.find(|risk| !config.production.accept.contains(&risk.key)) {
         Some(risk) => Err(anyhow!(
-            "{risk}. The values memory and volume.size give the preset's sizes. To keep these limits, set \
+            "{risk}. The values memory and volume.size give the node's sizes. To keep these limits, set \
              checkStoreLimits=false"
         )),
         None => Ok(()),
     }
-}
-
-/// The limits in messages and bytes, from the annotations of the chart's StatefulSet. With a preset, the chart notes
-/// only the settings from which they follow.
-pub(super) fn noted_limits(annotations: &Value) -> Option<[u64; 2]> {
-    match annotations["ciqadamq/store-settings"].as_str() {
-        Some(settings) => Some(NewStore::of(&from_text(settings).ok()?).limits),
-        None => serde_json::from_str(annotations["ciqadamq/store-limits"].as_str()?).ok(),
-    }
-}
-
-fn falls(old: u64, new: u64) -> bool {
-    new != 0 && (old == 0 || new < old)
 }

@@ -95,19 +95,6 @@ fn the_key_headers_and_its_variable_need_each_other() {
 }
 
 #[test]
-fn the_memory_of_the_readers_follows_their_limits() {
-    let events = VALID.replace("chatsync", "$events/offline");
-    for (section, megabytes) in [
-        (VALID.to_owned(), 20),
-        (VALID.replace("'chatsync/+'", "'a', 'b'") + "max_requests = 1024", 40),
-        (events + "max_requests = 5\n[events]\nmax_bytes = 3000", 4),
-    ] {
-        let said = check(&section).unwrap();
-        assert!(said.contains(&format!("add up to {megabytes} MB for the messages that HTTP groups")), "{said}");
-    }
-}
-
-#[test]
 fn a_reload_turns_batches_on_and_off() {
     let app = Application::start();
     app.respond(|_| Some(500));

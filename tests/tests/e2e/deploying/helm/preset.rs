@@ -20,9 +20,6 @@ fn own_keys_override_the_preset_and_the_chart_adds_no_limit() {
     {
         assert!(said.contains(expected), "{expected}: {said}");
     }
-    let noted = objects["StatefulSet/ciqadamq"]["metadata"]["annotations"]["ciqadamq/store-settings"].as_str().unwrap();
-    let store = |said: &str| Vec::from_iter(said.lines().filter(|line| line.starts_with("msg_max_")).map(String::from));
-    assert_eq!(store(&check_config(noted)), store(&said));
 }
 
 #[test]
@@ -46,8 +43,7 @@ fn the_check_job_judges_own_limits_unless_that_is_turned_off() {
     for (values, is_off) in [
         (json!({"preset": "chat"}), false),
         (json!({"preset": "chat", "checkStoreLimits": false}), true),
-        // An older image would refuse the option.
-        (json!({"checkStoreLimits": false}), false),
+        (json!({"checkStoreLimits": false}), true),
     ] {
         assert_eq!(render(&values)["Job/ciqadamq-check"].to_string().contains("--allow-large-store"), is_off);
     }
@@ -65,16 +61,6 @@ fn the_notes_name_only_the_secrets_that_the_site_needs() {
     ] {
         let notes = notes(&values);
         assert_eq!(["api-token-backend", "webhook-secret-backend"].map(|key| notes.contains(key)), expected, "{notes}");
-    }
-}
-
-#[test]
-fn a_release_without_a_preset_is_told_if_an_http_group_can_exceed_its_memory() {
-    let group = "http_groups.app = {url = 'https://a', filters = ['chatsync']}\n";
-    let said = notes(&json!({"config": group}));
-    assert!(said.contains("holds up to 2213 MB") && said.contains("a node takes up to 4.8 GB"), "{said}");
-    for config in [String::new(), format!("{group}mqtt.msg_max_bytes = '1GB'")] {
-        assert!(!notes(&json!({"config": config})).contains("HTTP groups"), "{config}");
     }
 }
 

@@ -7,14 +7,14 @@ const SIZING: &str = include_str!("../../../../../docs/operating/sizing.md");
 #[test]
 fn the_preset_adds_only_batches_and_two_keys_to_the_listed_settings() {
     let operator = Operator::new();
-    let options = "--memory 1GB --data-dir data --backend http://localhost:3000";
+    let options = "--memory 1GB --disk 20GB --data-dir data --backend http://localhost:3000";
     let listed = operator.check(&operator.run(&format!("init listed {options}"))).remove(0);
-    let named = operator.check(&operator.run(&format!("init named {options} --preset chat --disk 20GB"))).remove(0);
+    let named = operator.check(&operator.run(&format!("init named {options} --preset chat"))).remove(0);
     let listed = listed.replace("/listed/", "/named/").replace("batches = false", "batches = true");
     let is_new = |line: &&str| !line.starts_with('#') && !listed.lines().any(|old| old == *line);
     let keys: Vec<_> = named.lines().filter(is_new).filter_map(|line| line.split(' ').next()).collect();
     assert_eq!(keys, ["name", "memory", "disk", "backend_url", "max_topic_aliases", "tcp_nodelay"]);
-    assert!(named.contains("# from the preset chat\nmsg_max_msgs = 555000\n"), "{named}");
+    assert!(named.contains("# from the preset chat\nmsg_max_msgs = 7046000\n"), "{named}");
 }
 
 #[test]
@@ -53,19 +53,19 @@ fn a_site_behind_a_proxy_passes_the_check_without_options() {
 }
 
 #[test]
-fn init_prints_the_users_and_texts_that_the_manual_lists() {
-    let operator = Operator::new();
+fn init_prints_the_users_that_the_manual_lists() {
+    let operator = Operator::with_certificate("localhost");
     let table = SIZING.lines().skip_while(|line| !line.starts_with("| memory | disk |")).skip(2);
     let rows: Vec<_> = table.take_while(|line| line.starts_with('|')).map(|line| line.replace(',', "")).collect();
     assert!(rows.len() >= 4, "{rows:?}");
     for row in rows {
         let cells: Vec<_> = row.split('|').map(str::trim).collect();
-        let [_, memory, disk, messages, connections, users, texts, _] = cells[..] else { panic!("{row}") };
-        let printed = operator.run(&format!("init {memory} --preset chat --memory {memory} --disk {disk}"));
+        let [_, memory, disk, messages, connections, users, _] = cells[..] else { panic!("{row}") };
+        let printed = operator.run(&format!("init {memory} {TLS} --preset chat --memory {memory} --disk {disk}"));
         for part in [
             format!("store: up to {messages} messages"),
-            format!("connections: up to {connections} on"),
-            format!("users: {users}, with {texts} texts a second"),
+            format!("connections: up to {connections}, at 19 kB"),
+            format!("users: {users}, before"),
         ] {
             assert!(printed.contains(&part), "no `{part}` in:\n{printed}");
         }

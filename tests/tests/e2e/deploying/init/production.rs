@@ -66,7 +66,7 @@ const CASES: &[(&str, &str)] = &[
     ),
     ("mqtt.max_session_expiry_secs = '30d'", "mqtt.message_expiry_secs"),
     ("mqtt.msg_max_bytes = 0", "mqtt.msg_max_bytes"),
-    ("mqtt.msg_max_bytes = '2GB'; limits.memory_bytes = '1GB'", "limits.memory_bytes"),
+    ("mqtt.msg_max_memory_bytes = '1GB'; limits.memory_bytes = '1GB'", "limits.memory_bytes"),
     (
         CLUSTER,
         "cluster.grpc_laddr cluster.raft_laddr cluster.node_grpc_addrs cluster.ack_without_quorum api.repl_token",

@@ -51,15 +51,16 @@ fn the_secrets_are_private_and_differ() {
 }
 
 #[test]
-fn the_store_follows_the_memory_up_to_the_chat_settings() {
+fn the_listed_limits_follow_the_memory_and_the_disk() {
     let operator = Operator::new();
-    let small = operator.check(&operator.run("init small --memory 256MB --backend http://localhost:3000")).remove(0);
+    let small =
+        operator.check(&operator.run("init small --memory 256MB --disk 1GB --backend http://localhost:3000")).remove(0);
     assert_has_lines(&small, &["memory_bytes = 268435456"]);
-    let limits = [r#"msg_max_bytes = "27MB""#, r#"input_bytes_per_user = "1MB""#, "idempotency_keys = 140000"];
+    let limits = [r#"msg_max_bytes = "152MB""#, r#"msg_max_memory_bytes = "48MB""#, "idempotency_keys = 140000"];
     assert_has_lines(&operator.read("small/ciqadamq.toml"), &limits);
 
-    operator.run("init large --memory 64GB --backend http://localhost:3000");
-    let sample = CHAT.replace("10GB", "10240MB").replace(r#", "chatsync"]"#, "]");
+    operator.run("init large --memory 64GB --disk 50GB --backend http://localhost:3000");
+    let sample = CHAT.replace("10GB", "11001MB").replace("30000000", "50000000").replace(r#", "chatsync"]"#, "]");
     let is_newer = |line: &str| ["batches", "tcp_nodelay", "max_topic_aliases"].iter().any(|key| line.starts_with(key));
     let settings: Vec<_> = sample.lines().filter(|line| !line.starts_with('#') && !is_newer(line)).collect();
     let file = operator.read("large/ciqadamq.toml");

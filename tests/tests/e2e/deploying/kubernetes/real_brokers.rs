@@ -73,13 +73,12 @@ fn the_chart_loses_no_message_through_changes_rotation_a_drain_and_growth() {
 
 #[test]
 #[ignore = "takes two minutes"]
-fn no_change_of_the_chart_shrinks_the_store_below_its_messages() {
+fn no_change_of_the_chart_deletes_a_stored_message() {
     in_namespace(|| {
         let site = Site::start();
         let config = "[mqtt]\nstore_overflow = 'drop_oldest'\n";
         let large = json!({"image": {"repository": "ciqadamq"}, "replicas": 1, "memory": "256Mi", "config": config});
-        // The derived limit is 11 MB instead of 71 MB.
-        let small = with(&large, "config", format!("{config}max_connections = 8000").into());
+        let small = with(&large, "config", format!("{config}msg_max_bytes = '11MB'").into());
         site.upgrade(&small).unwrap();
         site.upgrade(&large).unwrap();
 
@@ -97,20 +96,17 @@ fn no_change_of_the_chart_shrinks_the_store_below_its_messages() {
         }
         publisher.disconnect();
 
-        let assert_refused = |outcome: Result<String, String>, expected: &str| {
-            let refusal = outcome.unwrap_err();
-            assert!(refusal.contains(expected), "{refusal}");
-        };
-        assert_refused(site.upgrade(&small), "mqtt.msg_max_bytes falls to");
-        site.plane.run(&["-n", "mqtt", "delete", "service", "ciqadamq-api"], "");
-        assert_refused(site.upgrade(&small), "no broker reports the store's usage");
+        let assert_kept = || assert_eq!(node.rest.get("/api/v1/store").json()["messages"], 150);
+        site.upgrade(&small).unwrap();
+        assert_kept();
         site.upgrade(&large).unwrap();
-        assert_refused(site.helm(&["rollback", "ciqadamq", "1"]), "mqtt.msg_max_bytes falls to");
+        site.helm(&["rollback", "ciqadamq", "1"]).unwrap();
+        assert_kept();
         site.helm(&["uninstall", "ciqadamq", "--cascade=foreground", "--wait"]).unwrap();
-        assert_refused(site.upgrade(&small), "no broker reports the store's usage");
-        site.upgrade(&with(&large, "allowStoreOverflow", true.into())).unwrap();
-        assert_eq!(node.rest.get("/api/v1/store").json()["messages"], 150);
-        println!("an upgrade, a rollback and an installation with a smaller store are refused: 150 messages are kept");
+        site.upgrade_with(&["--wait"], &small).unwrap();
+        assert_kept();
+        assert!(node.rest.get("/api/v1/problems").text().contains("limit_waits"));
+        println!("an upgrade, a rollback and an installation with a smaller store keep all 150 messages");
     });
 }
 

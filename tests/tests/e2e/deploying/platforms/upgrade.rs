@@ -1,4 +1,4 @@
-//! Sites of earlier releases with their own edits keep their settings through an upgrade.
+//! Sites of earlier releases with their own edits keep their settings through an upgrade. Their limits may rise.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,6 +15,15 @@ use super::{BACKEND_URL, chart, differences, settings};
 use crate::clustering::middleboxes::in_namespace;
 
 const GROUP: &str = "[http_groups.app]\nurl = 'https://app.example/events'\nfilters = ['chatsync']\n";
+const FROM_THE_FORMULA: [&str; 7] = [
+    "mqtt.msg_max_msgs",
+    "mqtt.msg_max_bytes",
+    "mqtt.msg_max_memory_bytes",
+    "mqtt.max_connections",
+    "limits.input_bytes_per_user",
+    "limits.memory_bytes",
+    "limits.disk_bytes",
+];
 const OVERRIDE: &str = "services: {node1: {mem_limit: 3g, environment: {MSG_MAX_MSGS: '500000'}}}";
 
 #[test]
@@ -23,7 +32,7 @@ fn the_new_chart_and_compose_files_give_the_settings_of_the_released_ones() {
         let machine = Machine::new();
         for release in Release::V2_7.and_later() {
             compare_sites(release, &machine, |old, new| {
-                assert_eq!(differences(&effective(&machine, old), &effective(&machine, new)), [""; 0], "{release:?}");
+                assert_eq!(changes(effective(&machine, old), effective(&machine, new)), [""; 0], "{release:?}");
             });
         }
     });
@@ -44,7 +53,7 @@ fn binary_of_2_8_has_the_same_settings_as_each_upgraded_site() {
             machine.binary.replace(released);
             // New keys have their defaults, which another test holds.
             after.retain(|key, _| before.contains_key(key));
-            assert_eq!(differences(&before, &after), [""; 0]);
+            assert_eq!(changes(before, after), [""; 0]);
         };
         compare_sites(Release::V2_8, &machine, compare);
 
@@ -57,6 +66,17 @@ fn binary_of_2_8_has_the_same_settings_as_each_upgraded_site() {
         assert_eq!(effective(&machine, &node)["mqtt.max_mqueue_len"], "123");
         compare(&node, &node);
     });
+}
+
+/// The differences, apart from the limits that the formula has raised or added.
+fn changes(mut before: BTreeMap<String, String>, mut after: BTreeMap<String, String>) -> Vec<String> {
+    for key in FROM_THE_FORMULA {
+        let [old, new] = [&mut before, &mut after].map(|settings| settings.remove(key).map(|text| text.parse::<u64>()));
+        if let (Some(Ok(old)), Some(Ok(new))) = (old, new) {
+            assert!(new >= old, "{key} falls from {old} to {new}");
+        }
+    }
+    differences(&before, &after)
 }
 
 /// Calls `compare` with a node of each site, before and after the upgrade.

@@ -24,8 +24,8 @@ fn the_chart_adopts_the_preset_under_traffic() {
         for command in refusal.lines().filter(|line| line.starts_with("  echo ")) {
             site.shell(command).unwrap();
         }
-        let old_limits = format!("{CONFIG}msg_max_msgs = 1250517\nmsg_max_bytes = 500206641\n");
-        let refusal = site.upgrade(&with(&values, "config", old_limits.into())).unwrap_err();
+        let large_store = format!("{CONFIG}msg_max_memory_bytes = '1GB'\n");
+        let refusal = site.upgrade(&with(&values, "config", large_store.into())).unwrap_err();
         assert!(refusal.contains("limits.memory_bytes: the node has 1.1 GB"), "{refusal}");
 
         site.upgrade(&with(&values, "memory", "3Gi".into())).unwrap();
@@ -55,9 +55,6 @@ fn the_chart_awaits_a_restore() {
         let awaiting = with(&values, "awaitRestore", true.into());
         let said = site.upgrade_with(&[], &awaiting).unwrap();
         assert!(said.contains("all pods await a restore"), "{said}");
-        // No broker reports the store's usage now, so the check compares the limits with the noted ones.
-        let refusal = site.upgrade_with(&[], &with(&awaiting, "memory", "512Mi".into())).unwrap_err();
-        assert!(refusal.contains("no broker reports the store's usage"), "{refusal}");
         let notes = site.upgrade_with(&[], &awaiting).unwrap();
 
         // The stand-in for `kubectl exec` always passes its input on.
