@@ -4,6 +4,8 @@
 mod await_restore;
 #[cfg(unix)]
 pub mod backup;
+#[cfg(target_os = "linux")]
+mod capacity;
 mod commits;
 mod crash;
 #[cfg(unix)]
