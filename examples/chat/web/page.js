@@ -66,7 +66,7 @@ class Device {
   /** @param {AbortSignal} signal */
   async reloadHistory(signal) {
     await this.thawed;
-    for await (const texts of fetchHistory(this.login)) {
+    for await (const texts of fetchHistory(this.login, signal)) {
       signal.throwIfAborted();
       await this.save(texts);
     }

@@ -3,6 +3,7 @@
 const http = require("node:http");
 const https = require("node:https");
 const { json } = require("node:stream/consumers");
+const { setTimeout: sleep } = require("node:timers/promises");
 
 /** Yields the texts of each page, newest first. */
 async function* historyPages({ historyUrl, username, password }) {
@@ -16,14 +17,16 @@ async function* historyPages({ historyUrl, username, password }) {
   }
 }
 
+/** A busy backend says when to ask for the same page again. */
 async function getJson(url, options) {
   const { get } = url.startsWith("https:") ? https : http;
   const response = await new Promise((resolve, reject) => get(url, options, resolve).on("error", reject));
-  if (response.statusCode !== 200) {
-    response.resume();
-    throw new Error(`the history's status is ${response.statusCode}`);
-  }
-  return json(response);
+  if (response.statusCode === 200) return json(response);
+  response.resume();
+  const waitSecs = response.headers["retry-after"];
+  if (waitSecs === undefined) throw new Error(`the history's status is ${response.statusCode}`);
+  await sleep(Number(waitSecs) * 1000);
+  return getJson(url, options);
 }
 
 module.exports = { historyPages };

@@ -1,6 +1,7 @@
 """A configuration file for gunicorn, which changes examples/chat-http for its tests. The example must be on PYTHONPATH.
 
 The variable ROOMS has further rooms in JSON. The push service hangs for a user while the file `hang-USERID` exists.
+Each query of the history hangs while the file `slow-history` exists.
 """
 
 import json
@@ -21,6 +22,7 @@ control_socket_disable = True
 post = Broker.post
 handle = chat.handle
 call_push_service = push.call_push_service
+history = Database.history
 
 
 def post_aloud(broker: Broker, path: str, body: Json) -> Json:
@@ -46,7 +48,14 @@ def hang_and_push(userid: str, reason: str, line: str) -> None:
     call_push_service(userid, reason, line)
 
 
+def hang_and_read(database: Database, userid: str, before: int, limit: int) -> list[Json]:
+    while Path("slow-history").exists():
+        time.sleep(0.1)
+    return history(database, userid, before, limit)
+
+
 people.ROOMS.update(json.loads(os.environ["ROOMS"]))
 Broker.post = post_aloud
 chat.handle = handle_aloud
 push.call_push_service = hang_and_push
+Database.history = hang_and_read

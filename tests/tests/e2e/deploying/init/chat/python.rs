@@ -1,5 +1,7 @@
 //! The behaviour of `examples/chat-http`. A test posts a list itself if it must choose the list's items.
 
+mod reloads;
+
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;

@@ -27,7 +27,7 @@ const START: Duration = Duration::from_secs(60);
 pub struct Trial<'a> {
     pub broker: Broker,
     operator: &'a Operator,
-    backend_addr: SocketAddr,
+    pub backend_addr: SocketAddr,
     backend: Option<Server>,
     _node: Node<'a>,
 }
