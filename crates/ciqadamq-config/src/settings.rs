@@ -178,6 +178,7 @@ pub fn session_log(config: &Config) -> LogConfig {
         version_max: config.cluster.version_max,
         settings: cluster_settings(config),
         erase_within: Duration::from_secs(mqtt.erase_within_secs.into()),
+        long_stop: Duration::from_secs(mqtt.long_stop_secs.into()),
         ..LogConfig::new(config.cluster.node_id.into(), config.db.data_dir().join("sessions/raft"), limits)
     }
 }

@@ -62,6 +62,9 @@ pub struct LogConfig {
     /// The bytes of a message or session leave the store's files within this time after it has ended. The health
     /// condition `session-erasure` says if the node cannot keep that. With zero, only sizes decide when they leave.
     pub erase_within: Duration,
+    /// If no voter has run for longer than this when a majority starts, the log reports a
+    /// [`crate::SessionLog::rewind`], because the disks may be older copies. Zero turns that off.
+    pub long_stop: Duration,
     /// The system's clock, except in tests.
     pub wall_clock: WallClock,
     /// Injects faults in tests.
@@ -88,6 +91,7 @@ impl LogConfig {
             idle_after: Duration::from_secs(3),
             scrub_every: Duration::from_secs(6 * 3600),
             erase_within: Duration::ZERO,
+            long_stop: Duration::ZERO,
             wall_clock: Arc::new(|| millis(UNIX_EPOCH.elapsed().unwrap_or_default())),
             disk_hook: None,
         }

@@ -18,6 +18,7 @@ use crate::copies::{CLUSTER_WAIT_MAX, WAIT_MAX};
 use crate::group::Group;
 use crate::group::flush::Level;
 use crate::rewinds::Rewind;
+use crate::stops::LongStop;
 use crate::{Availability, ClusterDeps, Driver, Durability, Fault, LogConfig, OpenError, Payload};
 
 /// The time limit of [`SessionLog::settled`]. It is longer than it takes to detect the loss of the quorum.
@@ -271,7 +272,8 @@ impl SessionLog {
         registry.register(Box::new(RaftGauges::new("sessions", self.clone())?))
     }
 
-    /// `Some` if the log may have lost entries that this node had applied, as after a salvage or a divergence.
+    /// `Some` if the log may have lost entries that this node had applied, as after a salvage, a divergence or a
+    /// stop that exceeds [`LogConfig::long_stop`].
     ///
     /// It stays so across restarts, until the driver has dealt with it and calls [`Self::forget_rewind`].
     pub fn rewind(&self) -> Option<Rewind> {
@@ -284,6 +286,11 @@ impl SessionLog {
         if let Err(error) = ciqadamq_consensus::runtime::blocking(move || rewinds.forget(rewind)).await {
             tracing::warn!(%error, "the mark of a rewound session log stays, so the next start renews the epochs again");
         }
+    }
+
+    /// The last stop of the whole site that has caused a [`Self::rewind`], once the driver has dealt with that.
+    pub fn long_stop(&self) -> Option<LongStop> {
+        self.group.stops.standing().long_stop()
     }
 
     /// Prepares a stop: this node no longer stands for election, and hands over the leadership if it leads. Takes at

@@ -11,6 +11,7 @@ use ciqadamq_session_state::{Blob, PayloadId, Process};
 use serde::{Deserialize, Serialize};
 
 use crate::status::{Load, Report, Summary};
+use crate::stops::Standing;
 use crate::store::checkpoint::Coverage;
 use crate::terms::Terms;
 use crate::types::{Data, Lineage, Vote, encoded_size, transfer_time};
@@ -36,6 +37,8 @@ pub(crate) enum Call {
     Terms { lease_for: Option<Process> },
     /// Asks a leader in conflict for its members.
     Membership,
+    /// Asks what the node knows of its last stop. Needs cluster version 10.
+    Standing,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -135,6 +138,7 @@ pub(crate) enum Reply {
     Membership(Option<wire::MembersAt>),
     /// In bytes. `u64::MAX` if the node knows no limit.
     Memory(u64),
+    Standing(Standing),
 }
 
 /// The size of a node's replica, from which another node can tell whether a copy would fit its disk.

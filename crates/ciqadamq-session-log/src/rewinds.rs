@@ -53,6 +53,11 @@ impl Rewinds {
         marks.is_pending.then_some(Rewind(marks.count))
     }
 
+    /// Whether no rewind is pending. `false` also while a mark is being written, so this never blocks.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.marks.try_lock().is_some_and(|marks| !marks.is_pending)
+    }
+
     /// Call it before the entries are given up.
     pub(crate) fn note(&self) -> io::Result<()> {
         let mut marks = self.marks.lock();
@@ -101,11 +106,11 @@ fn remove(store: &Path, mark: &str) -> io::Result<()> {
 }
 
 /// A name with a dot would look like a store that was set aside.
-fn path_of(store: &Path, mark: &str) -> PathBuf {
+pub(crate) fn path_of(store: &Path, mark: &str) -> PathBuf {
     store.with_file_name(format!("{}-{mark}", store.file_name().unwrap_or_default().display()))
 }
 
-fn unless_missing(result: io::Result<()>) -> io::Result<()> {
+pub(crate) fn unless_missing(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         result => result,

@@ -150,6 +150,7 @@ keys! {
     mqtt.stream_subscribers = Int::<u32>(2, 10_000);
     mqtt.checkpoint_bytes = LargeSize(65_536, 1 << 34);
     mqtt.erase_within_secs = Secs::<u32>(0, u32::MAX);
+    mqtt.long_stop_secs = Secs::<u32>(0, u32::MAX);
 
     api.addr = Addr;
     api.internal_addr = Opt(Addr);

@@ -162,6 +162,8 @@ pub struct Mqtt {
     pub checkpoint_bytes: u64,
     /// The time within which a message or session that has ended leaves the session store's files. 0 = no limit.
     pub erase_within_secs: u32,
+    /// All sessions get new epochs if no node has run for longer than this. 0 = never.
+    pub long_stop_secs: u32,
 }
 
 /// Where a message is when it is acknowledged.
@@ -223,6 +225,7 @@ impl Default for Mqtt {
             msg_max_memory_bytes: 0,
             checkpoint_bytes: 64 << 20,
             erase_within_secs: 0,
+            long_stop_secs: 300,
         }
     }
 }

@@ -33,6 +33,7 @@ mod reserve;
 mod retention;
 mod sequencer;
 mod service;
+mod stops;
 #[cfg(test)]
 mod storage_suite;
 mod timekeeping;
@@ -86,6 +87,7 @@ pub(crate) struct Group {
     pub(crate) clock: Clock,
     pub(crate) counters: Counters,
     pub(crate) rewinds: Arc<Rewinds>,
+    pub(crate) stops: stops::Stops,
     /// This node's settings. They start as those of `config`, and a reload can change them.
     settings: Mutex<Arc<ClusterSettings>>,
     health: Arc<Health>,
@@ -141,6 +143,7 @@ pub(crate) struct Group {
 impl Group {
     pub(crate) fn open(config: LogConfig, health: Arc<Health>) -> io::Result<Self> {
         let counters = Counters::new().map_err(io::Error::other)?;
+        let started_at = (config.wall_clock)();
         let opening = opening(&config);
         let (store, image) = match Store::open(&config, opening) {
             Err(error) if is_damage(&error) && opening == Opening::Replicated => {
@@ -151,6 +154,7 @@ impl Group {
             opened => opened?,
         };
         let rewinds = Arc::new(Rewinds::open(&config)?);
+        let stops = stops::Stops::open(&config, started_at)?;
         let clock = Clock::new(config.wall_clock.clone());
         if !config.is_clustered {
             clock.advance_to(clock.wall());
@@ -163,6 +167,7 @@ impl Group {
             clock,
             counters,
             rewinds,
+            stops,
             health,
             store: RwLock::new(store),
             cluster: OnceLock::new(),
@@ -222,6 +227,9 @@ impl Group {
         tasks.spawn(watched("checkpoints", inherit(self.clone().take_checkpoints())));
         tasks.spawn(watched("the checksums of messages", inherit(self.clone().scrub())));
         tasks.spawn(watched("the repair of messages", inherit(self.clone().repair_payloads())));
+        if self.stops.keeps_record() {
+            tasks.spawn(watched("the record of this node's run", inherit(self.clone().watch_stops())));
+        }
         tasks
     }
 
@@ -232,6 +240,7 @@ impl Group {
         self.replica.lease.changed.notify_waiters();
         let (_stopped, store) = (self.stop_raft().await, self.store());
         self.replica.driver.write().take();
+        self.record_last_run().await;
         let rewinds = self.rewinds.clone();
         if let Err(error) = blocking(move || store.close().and_then(|()| rewinds.set_unsynced(false))).await {
             tracing::error!(%error, "the session log could not be synced before it closed");

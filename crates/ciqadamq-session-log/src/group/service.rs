@@ -60,6 +60,7 @@ impl InternalService for Service {
             Call::Membership => {
                 Reply::Membership(group.metrics().map(|metrics| (*metrics.membership_config).clone().into()))
             }
+            Call::Standing => Reply::Standing(group.stops.standing()),
             Call::Terms { lease_for } => {
                 let mut status = group.probed_by(from, lease_for);
                 let (load, terms) = (status.details.load, status.details.terms.take());

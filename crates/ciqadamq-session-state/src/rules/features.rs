@@ -63,6 +63,8 @@ pub enum Feature {
     BudgetedReplays,
     /// The store limits its memory, and a lower limit waits.
     MemoryLimit,
+    /// The nodes record when they run, and tell each other of a long stop.
+    LongStops,
 }
 
 impl Feature {
@@ -83,7 +85,7 @@ impl Feature {
             Self::DeclaredGroups | Self::ExpiryBySource => 7,
             Self::WorkQueues | Self::IdempotencyKeys | Self::SessionEpochs => 8,
             Self::LaneChanges | Self::EpochRenewal | Self::Purposes => 9,
-            Self::BudgetedReplays | Self::MemoryLimit => 10,
+            Self::BudgetedReplays | Self::MemoryLimit | Self::LongStops => 10,
         }
     }
 

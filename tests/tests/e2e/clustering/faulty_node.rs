@@ -6,6 +6,7 @@ mod clock;
 mod damaged_files;
 mod forgotten_entry;
 mod leadership;
+mod long_stop;
 mod lost_users;
 mod measurement;
 mod mixed_versions;

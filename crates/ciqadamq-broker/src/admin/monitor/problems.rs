@@ -9,6 +9,7 @@ mod logins;
 mod members;
 mod queues;
 mod settings;
+mod stops;
 mod store;
 mod words;
 mod work;
@@ -18,6 +19,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
 use ciqadamq_core::{OperationError, Problems, StuckDevices, UserId, excerpt};
+use ciqadamq_session_log::LongStop;
 use ciqadamq_session_state::{HolderKind, Limits, Millis, State};
 use futures::future::{join3, join4};
 
@@ -36,7 +38,7 @@ use crate::sessions::access::owners::Owners;
 const PROBLEMS_MAX: usize = 100;
 
 /// Problems of the same severity keep this order.
-const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 22] = [
+const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 23] = [
     banned_backends,
     bridge_faults,
     workers::failing_members,
@@ -53,6 +55,7 @@ const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 22] = [
     devices::stuck,
     store::many_sessions,
     store::waiting_limits,
+    stops::long_stop,
     limits::filling_store,
     limits::filling_queues,
     limits::filling_quotas,
@@ -86,6 +89,7 @@ struct Facts<'a> {
     /// The publishers of all nodes.
     publishers: &'a PublisherSample,
     differences: &'a [Difference],
+    long_stop: Option<LongStop>,
 }
 
 pub(crate) async fn list(connections: &Connections) -> Result<Problems, OperationError> {
@@ -130,6 +134,7 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
             stuck: &stuck,
             publishers: &publishers,
             differences: &differences,
+            long_stop: replica.log.long_stop(),
         };
         FINDERS.iter().flat_map(|find| find(&facts)).collect()
     });

@@ -26,6 +26,7 @@ pub(super) enum Kind {
     NearLimit,
     ManySessions,
     LimitWaits,
+    LongStop,
     Qos0Member,
     NoSubscriber,
     TooManySessions,
@@ -64,6 +65,7 @@ impl Kind {
             Self::NearLimit => "near_limit",
             Self::ManySessions => "many_sessions",
             Self::LimitWaits => "limit_waits",
+            Self::LongStop => "long_stop",
             Self::Qos0Member => "qos_0_member",
             Self::NoSubscriber => "no_subscriber",
             Self::TooManySessions => "too_many_sessions",
@@ -90,6 +92,7 @@ impl Kind {
             | Self::NearLimit
             | Self::ManySessions
             | Self::LimitWaits
+            | Self::LongStop
             | Self::Qos0Member
             | Self::NoSubscriber
             | Self::TooManySessions
