@@ -5,6 +5,7 @@
 
 mod device_faults;
 pub mod faults;
+mod old_disks;
 mod proxy_faults;
 
 use std::fs;

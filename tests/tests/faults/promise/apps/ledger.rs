@@ -1,8 +1,11 @@
 //! Judges the apps by their own files.
 //!
 //! A letter is due when its `send` has resolved. It must then reach the storage of each device of its recipients and
-//! of its sender. A copy from the history would hide a loss, so it counts only for a letter that is older than a purge
-//! or a tab's new session. The rules for the client's [`calls`] and the stored [`texts`] have their own files.
+//! of its sender. A copy from the history would hide a loss, so it counts only for a letter that is older than a purge,
+//! a tab's new session, or the nodes' return on old copies of their disks. That return excuses the letters which were
+//! acknowledged after the copy, unless the backend has stored them.
+//!
+//! The rules for the client's [`calls`] and the stored [`texts`] have their own files.
 
 mod calls;
 mod device;
@@ -10,7 +13,7 @@ mod letters;
 mod tail;
 mod texts;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -97,6 +100,42 @@ impl Ledger {
         books.devices.get_mut(name).unwrap().calls.expect_gap(books.common.letters.len());
     }
 
+    /// The numbers of the letters that the nodes have acknowledged.
+    pub fn acknowledged(&self) -> BTreeSet<usize> {
+        self.read().common.letters.acknowledged()
+    }
+
+    /// Announces that the nodes return on copies which have only these letters. Every device must reload the history.
+    pub fn begin_rewind(&self, in_copies: &BTreeSet<usize>) {
+        let Books { devices, common } = &mut *self.read();
+        common.letters.forget_except(in_copies);
+        for device in devices.values_mut() {
+            device.calls.expect_rewind(common.letters.len());
+            device.texts.handled.restart_order();
+        }
+    }
+
+    /// From now on, a further `onGap` is a violation again.
+    pub fn end_rewind(&self) {
+        self.read().devices.values_mut().for_each(|device| device.calls.is_rewound = false);
+    }
+
+    /// Makes these texts of the backend's database due, whatever their senders have learnt.
+    pub fn require(&self, stored: &[String]) {
+        let letters = &mut self.read().common.letters;
+        for text in stored {
+            // An invalid message is no letter.
+            if let Some(entry) = letters.find(text) {
+                entry.is_stored = true;
+            }
+        }
+    }
+
+    /// The number of letters that were acknowledged, and need not arrive.
+    pub fn excused(&self) -> usize {
+        self.read().common.letters.excused().count()
+    }
+
     pub fn count(&self, fault: Fault) {
         self.books().common.count(fault);
     }
@@ -166,9 +205,10 @@ impl Ledger {
         let Books { devices, common } = &*self.read();
         let sum = |count: fn(&Device) -> usize| devices.values().map(count).sum::<usize>();
         format!(
-            "{} letters, {} of them resolved, {} copies from handlers, {} from the history, {} repeats\nfaults: {:?}",
+            "{} letters, {} of them due and {} excused, {} copies from handlers, {} from the history, {} repeats\nfaults: {:?}",
             common.letters.len(),
             common.letters.due().count(),
+            common.letters.excused().count(),
             sum(|device| device.texts.handled.len()),
             sum(Device::recovered),
             sum(|device| device.texts.repeats),

@@ -139,7 +139,7 @@ fn delay_connect(run: &mut Run<Example>, give_up: fn(&App)) {
 }
 
 /// Pauses the phone, and returns when its session has these letters of the other users.
-fn queue_letters(run: &mut Run<Example>, phone: &App, count: usize) {
+pub fn queue_letters(run: &mut Run<Example>, phone: &App, count: usize) {
     pause(run, phone);
     let senders: Vec<_> = userids().into_iter().filter(|userid| userid != phone.userid).collect();
     for sender in senders.iter().cycle().take(count) {
@@ -163,11 +163,11 @@ fn kill_soon(run: &mut Run<Example>, app: &App) {
     run.devices.ledger.count(Fault::Kill);
 }
 
-fn reconnect(app: &App) {
+pub fn reconnect(app: &App) {
     app.order(Order::Pause);
     app.order(Order::Resume);
 }
 
-fn is_phone(app: &App) -> bool {
+pub fn is_phone(app: &App) -> bool {
     app.form == Form::Phone
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ciqadamq_tests::{Random, Signal};
 use serde_json::json;
 
-use super::{Example, device_faults, proxy_faults};
+use super::{Example, device_faults, old_disks, proxy_faults};
 use crate::promise::steps::{self, Step, chat, chat_for_a_moment, choose_node, wait_until};
 use crate::promise::{Run, runs_without};
 use crate::violations::Kind;
@@ -25,6 +25,7 @@ const FAULTS: &[Step<Example>] = &[
     ("the backend is killed", kill_backend),
     ("the backend is paused", pause_backend),
     ("the backend and all nodes are killed", kill_all),
+    ("all nodes return on old copies of their disks", old_disks::restore),
     ("the node that posts is killed", kill_posting_node),
     ("the leader is killed", steps::kill_leader),
     ("a node is paused", steps::pause_node),

@@ -2,7 +2,7 @@
 //!
 //! - The handler's calls never overlap, and its first calls have each sender's order.
 //! - A letter repeats only on a later connection. Otherwise the backend has published it twice.
-//! - `onGap` is called when the session is new or the run has purged it, and at no other time.
+//! - `onGap` is called when the session is new, the run has purged it or the nodes are on old disks, and at no other time.
 //! - No letter is refused, and no client stops with `taken-over`, because the run gives no cause for either.
 
 use std::collections::BTreeSet;
@@ -21,6 +21,9 @@ pub struct Calls {
     pub confirmed: u64,
     /// The history counts for the letters below this number.
     pub excused_below: usize,
+    /// The nodes are on old copies of their disks. A session that is newer than those is lost first, and gets a new
+    /// epoch afterwards, so `onGap` may come more than once.
+    pub is_rewound: bool,
     name: String,
     userid: String,
     form: Form,
@@ -47,6 +50,7 @@ impl Calls {
         Self {
             confirmed: 0,
             excused_below: 0,
+            is_rewound: false,
             name: name.into(),
             userid: userid.into(),
             form,
@@ -61,6 +65,13 @@ impl Calls {
     pub fn expect_gap(&mut self, letters_so_far: usize) {
         self.gap = Gap::Purged;
         self.excused_below = letters_so_far;
+    }
+
+    /// The nodes send letters again that the device may know only from the history.
+    pub fn expect_rewind(&mut self, letters_so_far: usize) {
+        self.expect_gap(letters_so_far);
+        self.is_rewound = true;
+        self.first_calls.restart_order();
     }
 
     pub fn is_paused(&self) -> bool {
@@ -151,6 +162,7 @@ impl Calls {
 
     fn begin_reload(&mut self, time_ms: u64, common: &Common) {
         match self.gap {
+            Gap::None if self.is_rewound => {}
             Gap::None => {
                 common.violations.add(Kind::WrongEpoch, format!("{} has an `onGap` without a cause", self.name))
             }

@@ -98,7 +98,8 @@ impl Device {
     }
 
     fn pending<'a>(&self, letters: &'a Letters) -> Vec<&'a Letter> {
-        let own = letters.due().filter(|entry| !entry.is_settled && entry.letter.sender == self.userid);
+        let own =
+            letters.due().filter(|entry| entry.is_resolved && !entry.is_settled && entry.letter.sender == self.userid);
         own.map(|entry| &entry.letter).filter(|letter| !self.written_off.contains(&letter.number)).collect()
     }
 

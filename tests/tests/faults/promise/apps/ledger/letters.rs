@@ -18,6 +18,10 @@ pub struct Entry {
     pub is_rejected: bool,
     /// The app has got the status `sent` or `refused`.
     pub is_settled: bool,
+    /// The run has found it in the backend's database.
+    pub is_stored: bool,
+    /// The nodes acknowledged it after the copy of their disks on which they then returned.
+    pub is_forgotten: bool,
     text: String,
     written_at_ms: u64,
 }
@@ -44,7 +48,16 @@ impl Letters {
         let mut body = letter.body();
         body["text"] = text.as_str().into();
         let written_at_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
-        let entry = Entry { letter, is_resolved: false, is_rejected: false, is_settled: false, text, written_at_ms };
+        let entry = Entry {
+            letter,
+            is_resolved: false,
+            is_rejected: false,
+            is_settled: false,
+            is_stored: false,
+            is_forgotten: false,
+            text,
+            written_at_ms,
+        };
         self.0.push(entry);
         body
     }
@@ -65,7 +78,23 @@ impl Letters {
     }
 
     pub fn due(&self) -> impl Iterator<Item = &Entry> {
-        self.0.iter().filter(|entry| entry.is_resolved)
+        self.0.iter().filter(|entry| entry.is_stored || (entry.is_resolved && !entry.is_forgotten))
+    }
+
+    /// The letters that only the nodes had when they returned on old copies of their disks.
+    pub fn excused(&self) -> impl Iterator<Item = &Entry> {
+        self.0.iter().filter(|entry| entry.is_forgotten && !entry.is_stored)
+    }
+
+    /// The numbers of the letters that the nodes have acknowledged.
+    pub fn acknowledged(&self) -> BTreeSet<usize> {
+        self.0.iter().filter(|entry| entry.is_settled).map(|entry| entry.letter.number).collect()
+    }
+
+    /// Marks all acknowledged letters except those in `kept`.
+    pub fn forget_except(&mut self, kept: &BTreeSet<usize>) {
+        let later = self.0.iter_mut().filter(|entry| entry.is_settled && !kept.contains(&entry.letter.number));
+        later.for_each(|entry| entry.is_forgotten = true);
     }
 }
 
@@ -90,6 +119,11 @@ impl Arrivals {
         }
         *latest = letter.number;
         Arrival::InOrder
+    }
+
+    /// The next letters may be older than those so far, but must have their order among themselves.
+    pub fn restart_order(&mut self) {
+        self.latest.clear();
     }
 
     pub fn contains(&self, number: usize) -> bool {
