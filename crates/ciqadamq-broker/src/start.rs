@@ -281,7 +281,8 @@ impl Start {
         let maintenance =
             Arc::new(Maintenance::new(env.clone(), sessions.clone(), dispatcher.clone(), broker.parked().clone()));
         tasks.spawn("acknowledgements", replica.clone().send_deferred());
-        tasks.spawn("the hooks of sessions", Reports::new(env.clone(), sessions.clone()).fire_reports());
+        let reports = Reports::new(env.clone(), sessions.clone(), broker.unused_hooks());
+        tasks.spawn("the hooks of sessions", reports.fire_reports());
         tasks.spawn("the hooks of broadcasts", stream_hooks::fire_offline_hooks(env.clone(), sessions.clone()));
         tasks.spawn("the session storage plugin", broker.subscriptions().rewrites().clone().run());
         tasks.spawn("delayed messages", broker.delays().clone().run());

@@ -11,6 +11,7 @@ use tracing::info;
 use crate::base::env::{Env, guarded};
 use crate::base::mailbox::queue::BATCH;
 use crate::base::message::DropCause;
+use crate::publish::shortcuts::UnusedHooks;
 use crate::replica::notices::{BUSY, Report, end_reason};
 use crate::sessions::Sessions;
 use crate::sessions::table::DISCONNECT_GRACE;
@@ -19,11 +20,12 @@ use crate::sessions::table::DISCONNECT_GRACE;
 pub(crate) struct Reports {
     env: Arc<Env>,
     sessions: Arc<Sessions>,
+    unused: UnusedHooks,
 }
 
 impl Reports {
-    pub(crate) fn new(env: Arc<Env>, sessions: Arc<Sessions>) -> Self {
-        Self { env, sessions }
+    pub(crate) fn new(env: Arc<Env>, sessions: Arc<Sessions>, unused: UnusedHooks) -> Self {
+        Self { env, sessions, unused }
     }
 
     /// Fires the hooks for each report. Runs until it is cancelled.
@@ -53,7 +55,11 @@ impl Reports {
                 }
             }
             Report::Dropped(view, stored, reason) => {
-                let (from, publish) = self.sessions.contents().for_hooks(stored).await;
+                // A full store drops an old message for each new one, and reading it would take a trip to the disk.
+                let (from, publish) = match self.unused.undelivered {
+                    true => stored.empty_for_hooks(),
+                    false => self.sessions.contents().for_hooks(stored).await,
+                };
                 let to = view
                     .as_ref()
                     .map(|view| view.id())

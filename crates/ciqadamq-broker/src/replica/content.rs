@@ -109,6 +109,11 @@ impl Stored {
         }
     }
 
+    /// An empty message that stands for this one. It needs no read.
+    pub(crate) fn empty_for_hooks(&self) -> (From, Publish) {
+        self.with(Arc::new(Message::placeholder())).to_publish(None)
+    }
+
     /// Decodes the message that the recipient gets. For an event, that is the event and not the message in `content`.
     pub(crate) fn decode(&self, content: &Blob) -> Option<Message> {
         decode(&content.0).map(|message| self.derive(&message).unwrap_or(message))
@@ -250,7 +255,7 @@ impl Contents {
     /// The message, or an empty one if it cannot be read.
     pub(crate) async fn for_hooks(&self, stored: &Stored) -> (From, Publish) {
         let loaded = self.load(std::slice::from_ref(stored)).await.ok().and_then(|mut all| all.pop());
-        loaded.unwrap_or_else(|| stored.with(Arc::new(Message::placeholder()))).to_publish(None)
+        loaded.map_or_else(|| stored.empty_for_hooks(), |delivery| delivery.to_publish(None))
     }
 
     /// Loads a small message that needs no trip to the disk.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use ciqadamq_broker::Plugins;
 use ciqadamq_tests::{Client, Connect, Link, Version, eventually, free_addresses};
 use parking_lot::Mutex;
 use prometheus::Registry;
@@ -72,5 +73,33 @@ fn hooks_get_the_acknowledged_and_the_unacknowledged_messages() {
         eventually("both hooks have fired", || (recorder.0.lock().len() >= 2).then_some(()));
         let seen = std::mem::take(&mut *recorder.0.lock());
         assert_eq!(seen, [(Type::MessageAcked, "read".into(), read.packet_id), last]);
+    }
+}
+
+#[test]
+fn a_dropped_message_is_read_from_the_log_only_if_a_plugin_may_need_it() {
+    for (is_unused, payload) in [(false, "0"), (true, "")] {
+        let (runtime, recorder, registry) = (Runtime::new().unwrap(), Recorder::default(), Registry::new());
+        let [addr] = free_addresses();
+        let _gate = runtime.block_on(async {
+            let scx = ServerContext::new().busy_check_enable(false).build().await;
+            let register = scx.extends.hook_mgr().register();
+            register.add(Type::MessageDropped, Box::new(recorder.clone())).await;
+            register.start().await;
+            let mut plugins = Plugins::default();
+            plugins.shortcuts.unused.undelivered = is_unused;
+            let connections = support::restore(&scx, support::register(&scx, &registry).await, plugins).await;
+            (connections.serve(support::gate(addr, &registry)), connections)
+        });
+        let connect = |client_id: &str| Connect::new(Version::V5, Link::Tcp, client_id).login("user", "password");
+        let (mut backend, _) = Client::connect(&connect("backend"), addr).accepted();
+        let (mut phone, _) = Client::connect(&connect("phone").persistent(600), addr).accepted();
+        phone.subscribe(&["inbox"]);
+        phone.disconnect();
+
+        // The queue holds ten messages.
+        (0..=10).for_each(|number| backend.publish_ok("inbox", &number.to_string(), 1));
+        let seen = eventually("the hook has fired", || recorder.0.lock().first().cloned());
+        assert_eq!(seen, (Type::MessageDropped, payload.into(), None));
     }
 }

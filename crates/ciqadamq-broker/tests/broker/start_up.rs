@@ -28,6 +28,6 @@ fn a_client_that_comes_before_the_restore_is_served_after_it() {
         let metrics = TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
         metrics.contains("ciqadamq_gate_connections{listener=\"tcp\"} 1").then_some(())
     });
-    let _connections = runtime.block_on(support::restore(&scx, start));
+    let _connections = runtime.block_on(support::restore(&scx, start, Default::default()));
     client.join().unwrap();
 }

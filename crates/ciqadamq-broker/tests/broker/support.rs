@@ -13,7 +13,7 @@ use rmqtt::context::ServerContext;
 
 /// A broker that serves.
 pub async fn start(scx: &ServerContext, registry: &Registry) -> Arc<Connections> {
-    restore(scx, register(scx, registry).await).await
+    restore(scx, register(scx, registry).await, Plugins::default()).await
 }
 
 pub async fn register(scx: &ServerContext, registry: &Registry) -> Start {
@@ -37,11 +37,11 @@ pub async fn register(scx: &ServerContext, registry: &Registry) -> Start {
     Start::register(scx, settings, deps, registry).await.unwrap()
 }
 
-pub async fn restore(scx: &ServerContext, start: Start) -> Arc<Connections> {
+pub async fn restore(scx: &ServerContext, start: Start, plugins: Plugins) -> Arc<Connections> {
     let connections = start.connections().clone();
     let membership = start.alone().unwrap();
     let store = start.register_store(StoragePlugins::adapt(scx).await, None, &Registry::new()).await.unwrap();
-    start.restore(membership, store, Plugins::default(), None).await.unwrap();
+    start.restore(membership, store, plugins, None).await.unwrap();
     connections
 }
 

@@ -75,12 +75,11 @@ pub(crate) fn admit(cx: &mut Apply<'_>, demand: &Demand) -> Result<(), Refusal> 
     }
     let reserve = demand.reserve_tenths();
     drop_outlived_events(cx, demand);
-    if cx.data.settings.overflow == Overflow::DropOldest && could_fit(cx, demand) {
-        // A new message that will wait for a long time drops older ones, and leaves the reserve free.
-        let is_lasting = !demand.is_for_online && (demand.quota.has_publisher() || demand.quota == Quota::Will);
-        evict_for(cx, demand, if is_lasting { 0 } else { reserve });
-    }
-    if fits(cx, demand, reserve) && fits_derived_limit(cx, demand) { Ok(()) } else { Err(Refusal::StoreFull) }
+    // A new message that will wait for a long time drops older ones, and leaves the reserve free.
+    let is_lasting = !demand.is_for_online && (demand.quota.has_publisher() || demand.quota == Quota::Will);
+    let preferred = if is_lasting { 0 } else { reserve };
+    let has_room = fits(cx, demand, preferred) || evict_for(cx, demand, preferred) || fits(cx, demand, reserve);
+    if has_room && fits_derived_limit(cx, demand) { Ok(()) } else { Err(Refusal::StoreFull) }
 }
 
 /// This limit is apart from [`fits`], because the store drops nothing for it.

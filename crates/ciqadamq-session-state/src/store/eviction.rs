@@ -3,29 +3,33 @@
 //! A push event or a receipt holds the payload of its message, so the store frees nothing until both are gone. The events
 //! that wait in the backend's queues are therefore dropped with their messages, or by age.
 
-use super::admission::{Demand, fits};
+use super::admission::{Demand, could_fit, fits};
 use super::purged::release_one_purged;
 use super::ranking::QueueId;
 use crate::apply::Apply;
 use crate::queue::{Backlog, Class};
 use crate::sessions::Victim;
-use crate::{DiscardCause, PayloadId, ShareId, sessions, streams};
+use crate::{DiscardCause, Overflow, PayloadId, ShareId, sessions, streams};
 
 /// The most messages that are dropped for one new message.
 pub(super) const DROPS_MAX: usize = 50_000;
 
-pub(super) fn evict_for(cx: &mut Apply<'_>, demand: &Demand, reserve_tenths: u64) {
-    for _ in 0..DROPS_MAX {
-        if fits(cx, demand, reserve_tenths) {
-            return;
+/// Drops messages for a demand that does not fit, if the policy allows that. Returns whether the demand now fits.
+pub(super) fn evict_for(cx: &mut Apply<'_>, demand: &Demand, reserve_tenths: u64) -> bool {
+    if cx.data.settings.overflow != Overflow::DropOldest || !could_fit(cx, demand) {
+        return false;
+    }
+    // The messages that this change has dropped so far may be enough.
+    cx.settle();
+    let mut drops = 0;
+    while !fits(cx, demand, reserve_tenths) {
+        if drops == DROPS_MAX || !release_one_purged(cx) && !evict_one(cx) {
+            return false;
         }
-        // The messages that this change has dropped so far may be enough.
-        cx.settle();
-        if fits(cx, demand, reserve_tenths) || !release_one_purged(cx) && !evict_one(cx) {
-            return;
-        }
+        drops += 1;
         cx.settle();
     }
+    true
 }
 
 /// Returns `false` if nothing may be dropped.
@@ -96,6 +100,9 @@ fn oldest_event(cx: &Apply<'_>) -> Option<WaitingEvent> {
 /// The search finds the events that were published with their messages. The others stay until [`oldest_event`] names
 /// them.
 pub(crate) fn drop_events_of_dropped(cx: &mut Apply<'_>) {
+    if cx.index.counts.ranking.event_queues.is_empty() {
+        return cx.out.dropped.clear();
+    }
     for payload in std::mem::take(&mut cx.out.dropped) {
         let references = cx.index.payloads.references(payload);
         if references == 0 || cx.budgets.event_searches == 0 {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::differences::{read, write};
+use super::differences::{read, remove_first, write};
 use super::row::{Numbers, Row, TEMPLATE};
 use super::sums::Neighbours;
 use crate::amqp::Order;
@@ -104,20 +104,10 @@ impl Chunk {
 
     pub(super) fn pop(&mut self) -> Option<Delivery> {
         let body = Arc::make_mut(&mut self.body);
-        let mut rest = body.bytes.as_slice();
-        let mut first = Numbers::default();
-        read(&mut rest, &mut first)?;
-        let mut second = first;
-        let has_second = read(&mut rest, &mut second).is_some();
-        let mut head = Vec::new();
-        if has_second {
-            head.reserve(2 * USUAL_BYTES_MAX);
-            write(&mut head, &Numbers::default(), &second);
-        } else {
+        let first = remove_first(&mut body.bytes)?;
+        if body.bytes.is_empty() {
             body.last = None;
         }
-        let head_len = body.bytes.len() - rest.len();
-        body.bytes.splice(..head_len, head);
         self.len -= 1;
         Some(self.delivery(first))
     }

@@ -6,9 +6,29 @@
 use super::row::Numbers;
 
 pub(super) fn write(bytes: &mut Vec<u8>, previous: &Numbers, next: &Numbers) {
-    let differences = || next.0.iter().zip(&previous.0).map(|(next, previous)| next.wrapping_sub(*previous));
-    put(bytes, differences().rev().fold(0, |mask, difference| mask << 1 | u64::from(difference != 0)));
-    differences().filter(|difference| *difference != 0).for_each(|difference| put(bytes, zigzag(difference)));
+    write_to(&mut |byte| bytes.push(byte), previous, next);
+}
+
+/// Removes the first row, and lets the second differ from zeros instead.
+///
+/// That row is written over the two old ones. It always fits, because a sum takes no more bytes than its two parts.
+pub(super) fn remove_first(bytes: &mut Vec<u8>) -> Option<Numbers> {
+    let mut rest = bytes.as_slice();
+    let mut first = Numbers::default();
+    read(&mut rest, &mut first)?;
+    let mut second = first;
+    let has_second = read(&mut rest, &mut second).is_some();
+    let old_len = bytes.len() - rest.len();
+    let mut new_len = 0;
+    if has_second {
+        let mut overwrite = |byte| {
+            bytes[new_len] = byte;
+            new_len += 1;
+        };
+        write_to(&mut overwrite, &Numbers::default(), &second);
+    }
+    bytes.drain(new_len..old_len);
+    Some(first)
 }
 
 /// Changes `numbers` to those of the next row. Returns `None` at the end, and for bytes that are no row.
@@ -22,13 +42,19 @@ pub(super) fn read(bytes: &mut &[u8], numbers: &mut Numbers) -> Option<()> {
     Some(())
 }
 
+fn write_to(push: &mut impl FnMut(u8), previous: &Numbers, next: &Numbers) {
+    let differences = || next.0.iter().zip(&previous.0).map(|(next, previous)| next.wrapping_sub(*previous));
+    put(push, differences().rev().fold(0, |mask, difference| mask << 1 | u64::from(difference != 0)));
+    differences().filter(|difference| *difference != 0).for_each(|difference| put(push, zigzag(difference)));
+}
+
 /// Appends a variable-length number: seven bits in each byte, the lowest first.
-fn put(bytes: &mut Vec<u8>, mut value: u64) {
+fn put(push: &mut impl FnMut(u8), mut value: u64) {
     while value >= 0x80 {
-        bytes.push(value as u8 | 0x80);
+        push(value as u8 | 0x80);
         value >>= 7;
     }
-    bytes.push(value as u8);
+    push(value as u8);
 }
 
 fn take(bytes: &mut &[u8]) -> Option<u64> {
