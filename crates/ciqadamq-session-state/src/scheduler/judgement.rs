@@ -23,6 +23,8 @@ const VACANT_RESUMED_PER_SUCCESS: usize = 64;
 const SILENCE_OF_MEMBERS: Millis = 16 * 60_000;
 /// A reader's messages do not return, so they wait for at most 30 s.
 const SILENCE_OF_READER: Millis = 2 * 60_000;
+/// See [`Scheduler::shorten_relief`]. A third is 20 s by default.
+const RELIEFS_PER_ACK_WAIT: u32 = 3;
 
 /// What a queue has learnt about its members and its outages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +45,19 @@ impl Scheduler {
     pub(crate) fn introduce(&mut self, member: SessionId, client_id: &str) {
         if let Some(judgement) = self.judgement.as_mut().filter(|_| self.members.contains(member)) {
             judgement.conducts.arrive(member, client_id);
+        }
+    }
+
+    /// Call it when a member has got a message. If the member only relieves the working ones, its time is shortened.
+    ///
+    /// Such a member may hang, and the message's sender would then wait long after the others have drained the queue.
+    /// A member that has timed out may just be slow, so it has the whole time again.
+    pub(crate) fn shorten_relief(&mut self, member: SessionId) {
+        let Some(held) = self.members.unproven_attempt(member) else { return };
+        let is_relief = if held.is_retry { self.is_trial(held.place) } else { self.lanes.is_catching_up(held.lane) };
+        if is_relief && self.conducts().is_some_and(|conducts| !conducts.has_timed_out(member)) {
+            let secs = self.settings.ack_wait_secs.div_ceil(RELIEFS_PER_ACK_WAIT);
+            self.members.shorten_time(member, secs, &self.settings);
         }
     }
 

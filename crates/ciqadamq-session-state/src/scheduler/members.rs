@@ -29,7 +29,7 @@ struct Member {
     held: VecDeque<Held>,
     /// The number of those that are from failing lanes.
     retries: usize,
-    /// Since when the first of them has been the first.
+    /// The time for the first of them runs from here. That is when it became the first, unless its time was changed.
     oldest_since: Millis,
     window: Window,
     takes_messages: bool,
@@ -71,6 +71,19 @@ impl Members {
         if let Some(member) = self.all.get_mut(&id) {
             member.oldest_since = now;
         }
+    }
+
+    /// Leaves a member only this time for its oldest message.
+    pub(super) fn shorten_time(&mut self, id: SessionId, secs: u32, settings: &WorkSettings) {
+        if let Some(member) = self.all.get_mut(&id) {
+            member.oldest_since -= Millis::from(settings.ack_wait_secs - secs) * 1000;
+        }
+    }
+
+    /// The only message of a member that is not known to work, while another member is.
+    pub(super) fn unproven_attempt(&self, id: SessionId) -> Option<Held> {
+        let member = self.all.get(&id).filter(|member| !member.is_working && member.held.len() == 1)?;
+        member.held.front().copied().filter(|_| self.is_another_working(id))
     }
 
     /// This and the next function choose for a reader, and without `Rules::judges_members`. See [`Candidates`] for the others.

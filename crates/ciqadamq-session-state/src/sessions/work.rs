@@ -168,7 +168,7 @@ fn assign(cx: &mut Apply<'_>, id: ShareId) -> bool {
 
 /// Takes the scheduler's choice out of the backlog.
 fn take_next(cx: &mut Apply<'_>, id: ShareId) -> Option<(Recipient, Delivery)> {
-    let Data { sessions, shares, .. } = &mut *cx.data;
+    let Data { sessions, shares, rules, .. } = &mut *cx.data;
     let Share { work, backlog, members, .. } = shares.edit().get_mut(&id)?;
     let scheduler = &mut work.as_mut()?.scheduler;
     // A member's other subscriptions may fill its window for good, so its first message from here needs no room.
@@ -180,6 +180,9 @@ fn take_next(cx: &mut Apply<'_>, id: ShareId) -> Option<(Recipient, Delivery)> {
     let mut readers = members.keys().filter_map(|member| sessions.get(member));
     let allows_retry = !counts_bytes || readers.all(|reader| has_bytes_for_retry(reader, scheduler));
     let (member, place) = scheduler.next(cx.now, allows_retry, has_room)?;
+    if rules.shortens_relief {
+        scheduler.shorten_relief(member);
+    }
     // A QoS 0 message needs an acknowledgement too. Otherwise the next message would fail for the crash that it causes.
     let delivery = Delivery { qos: QoS::AtLeastOnce, ..backlog.take(order_of(place))? };
     if let Some(job) = delivery.job().filter(|_| delivery.expires_at <= cx.now) {

@@ -5,6 +5,7 @@ mod keys;
 mod lanes;
 mod members;
 mod mixture;
+mod relief;
 mod urgency;
 mod work;
 

@@ -169,6 +169,7 @@ impl World {
             assert!(self.scheduler.deadline() > self.now);
         }
         while let Some((session, place)) = self.scheduler.next(self.now, true, |_, _| true) {
+            self.scheduler.shorten_relief(session);
             let mut unparked =
                 self.by_user[&self.open[&place].user].iter().filter(|own| self.scheduler.parked(**own).is_none());
             assert!(!self.scheduler.settings.is_ordered || unparked.next() == Some(&place), "it overtakes another");
