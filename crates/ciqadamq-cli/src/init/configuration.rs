@@ -74,7 +74,7 @@ fn listed_limits(root: &mut Section<'_>, site: &Site<'_>, sizing: &Sizing) {
     let mut mqtt = root.section("mqtt");
     mqtt.explain("msg_max_msgs", integer(sizing.store_messages), &comment);
     mqtt.set("msg_max_bytes", megabytes(sizing.store_bytes));
-    mqtt.set("msg_max_memory_bytes", megabytes(sizing.store_memory));
+    mqtt.explain("msg_max_memory_bytes", megabytes(sizing.store_memory), "The store's part of the memory.");
     let comment = "The backend can repeat a publish until it has made this many newer ones.";
     mqtt.explain("idempotency_keys", integer(sizing.idempotency_keys), comment);
     mqtt.explain("max_connections", integer(sizing.connections), "These fit beside a full store.");

@@ -114,7 +114,7 @@ fn compose_gives_the_nodes_each_variable_of_its_file() {
         let machine = Machine::new();
         let token = "3d9a61c07be54f28a1c6e93b70d2854f";
         let project = Project::with_preset(&format!(
-            "API_TOKEN_PROMETHEUS={token}\nWEBHOOK_HEADERS_BACKEND=X-Key: gateway\nAWAIT_RESTORE=TRUE"
+            "API_TOKEN_PROMETHEUS={token}\nWEBHOOK_HEADERS_BACKEND=X-Key:gateway\nAWAIT_RESTORE=TRUE"
         ));
         let sections = "[api.tokens.prometheus]\nscopes = ['read']\n[http_groups.backend]\nheaders = true\n";
         project.edit("cluster.toml", "[db]\n", &format!("{sections}[db]\n"));

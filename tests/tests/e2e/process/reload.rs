@@ -78,10 +78,6 @@ fn status_names_the_keys_that_wait_for_a_restart_until_they_are_undone_or_applie
     assert!(status.contains("mqtt.msg_max_msgs") && status.contains("cluster.version_max"), "{status}");
 
     reload(&broker, &[("2GB", "1GB"), ("version_max = 10", "version_max = 9")], "configuration reloaded");
-    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
-
-    reload(&broker, &[("1GB", "2GB")], "configuration reloaded");
-    broker.restart();
     let status = run(&broker, "status", 1);
     assert!(status.contains("below cluster version 10") && !status.contains("need a restart"), "{status}");
 

@@ -11,6 +11,7 @@ use ciqadamq_tests::{Broker, BrokerOptions, Host, Signal, eventually_within};
 
 use super::site::{PATIENCE, Site};
 use super::store::{self, Queue};
+use crate::storage::backup::run;
 use crate::storage::store::wait_for_problem;
 
 const KEY: &str = "mqtt.long_stop_secs";
@@ -34,8 +35,7 @@ fn a_single_node_on_an_old_snapshot_renews_the_epochs_and_reports_that_for_an_ho
 
     node.broker.restart();
     wait_for_problem(&node.broker, "long_stop", "");
-    let status = String::from_utf8(node.broker.run(&["status"]).stdout).unwrap();
-    let status = Vec::from_iter(status.split_whitespace()).join(" ");
+    let status = Vec::from_iter(run(&node.broker, "status", 1).split_whitespace()).join(" ");
     for part in ["no node had run for 5 min", "new epoch", "bans", "deletions"] {
         assert!(status.contains(part), "{status}");
     }

@@ -15,7 +15,8 @@ fn the_manifests_agree_with_the_chart() {
     let mut manifests = parse(programs::output(kubectl(dir.path()).args(["kustomize", MANIFESTS])).as_bytes());
     // The manifests have a plain load balancer, and the broker's defaults for the store and for the overlap of tokens.
     let mut chart = render(&json!({"loadBalancer": {"enabled": true, "plainPorts": true},
-        "config": "[mqtt]\nmsg_max_bytes = '2GB'\nmsg_max_msgs = 2000000\n[api]\ntoken_overlap_secs = 60"}));
+        "config": "[mqtt]\nmsg_max_bytes = '2GB'\nmsg_max_msgs = 2000000\n[limits]\nmemory_bytes = 0\n\
+            [api]\ntoken_overlap_secs = 60"}));
     let map = manifests.values().find(|object| object["kind"] == "ConfigMap").unwrap();
     assert_eq!(values(map["data"]["ciqadamq.toml"].as_str().unwrap()), values(configuration(&chart)));
 
@@ -50,7 +51,9 @@ fn remove_intended_differences(objects: &mut Objects) {
     pod["metadata"]["annotations"] = Value::Null;
     pod["spec"]["volumes"][0] = Value::Null;
     // The chart reserves all the memory from which it derives the store's limits.
-    pod["spec"]["containers"][0]["resources"]["requests"]["memory"] = Value::Null;
+    let container = &mut pod["spec"]["containers"][0];
+    container["resources"]["requests"]["memory"] = Value::Null;
+    container["env"].as_array_mut().unwrap().retain(|variable| variable["name"] != "LIMITS_DISK_BYTES");
 }
 
 fn use_manifests_labels(value: &mut Value) {

@@ -7,14 +7,15 @@ const SIZING: &str = include_str!("../../../../../docs/operating/sizing.md");
 #[test]
 fn the_preset_adds_only_batches_and_two_keys_to_the_listed_settings() {
     let operator = Operator::new();
-    let options = "--memory 1GB --disk 20GB --data-dir data --backend http://localhost:3000";
+    // With more memory, the machine's limit of open files could lower the listed connections.
+    let options = "--memory 512MB --disk 20GB --data-dir data --backend http://localhost:3000";
     let listed = operator.check(&operator.run(&format!("init listed {options}"))).remove(0);
     let named = operator.check(&operator.run(&format!("init named {options} --preset chat"))).remove(0);
     let listed = listed.replace("/listed/", "/named/").replace("batches = false", "batches = true");
     let is_new = |line: &&str| !line.starts_with('#') && !listed.lines().any(|old| old == *line);
     let keys: Vec<_> = named.lines().filter(is_new).filter_map(|line| line.split(' ').next()).collect();
     assert_eq!(keys, ["name", "memory", "disk", "backend_url", "max_topic_aliases", "tcp_nodelay"]);
-    assert!(named.contains("# from the preset chat\nmsg_max_msgs = 7046000\n"), "{named}");
+    assert!(named.contains("# from the preset chat\nmsg_max_msgs = 3019000\n"), "{named}");
 }
 
 #[test]
@@ -61,7 +62,8 @@ fn init_prints_the_users_that_the_manual_lists() {
     for row in rows {
         let cells: Vec<_> = row.split('|').map(str::trim).collect();
         let [_, memory, disk, messages, connections, users, _] = cells[..] else { panic!("{row}") };
-        let printed = operator.run(&format!("init {memory} {TLS} --preset chat --memory {memory} --disk {disk}"));
+        let printed =
+            operator.run(&format!("init {memory}-{disk} {TLS} --preset chat --memory {memory} --disk {disk}"));
         for part in [
             format!("store: up to {messages} messages"),
             format!("connections: up to {connections}, at 19 kB"),

@@ -120,7 +120,7 @@ fn wrong_options_are_explained_and_leave_nothing() {
         ("--memory 1.5", "such as 1536MB"),
         ("--preset chat --disk 500MB", "at least 1GB"),
         ("--preset iot", "possible values: chat"),
-        ("--disk 20GB", "--preset"),
+        ("--disk 500MB", "at least 1GB"),
         ("--node chat.example.com", "without TLS"),
         ("--node chat.example.com:8883", "without a scheme or a port"),
         ("--node 10.0.0.256", "expected a host name"),

@@ -123,5 +123,5 @@ fn an_included_file_overrides_the_broker_s_own_settings() {
     fs::write(dir.path().join("own.toml"), "preset.memory = '256MB'\n[mqtt]\nws_addr = ''").unwrap();
     let broker = Running::start(dir.path(), &["--include", "own.toml"]);
     assert!(!broker.settings.0["WS_URLS"].contains("ws://"));
-    assert!(output(&mut tool(dir.path(), "check-config --print")).contains("\nmsg_max_msgs = 79000\n"));
+    assert!(output(&mut tool(dir.path(), "check-config --print")).contains("\nmemory_bytes = 268435456\n"));
 }
