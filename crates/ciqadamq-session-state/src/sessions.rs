@@ -26,7 +26,6 @@ mod work;
 
 pub(crate) use self::adoption::{adopt, insert_all, restore_cursor, restore_role};
 pub(crate) use self::attach::{attach, current, holder, is_revoked};
-pub(crate) use self::crowding::CrowdedUsers;
 pub use self::crowding::new_sessions_max;
 pub(crate) use self::declared::{change_group, restore_declared};
 pub(crate) use self::delivery::{

@@ -24,7 +24,7 @@ use crate::queue::Backlog;
 use crate::retained::ByRetained;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
-use crate::sessions::{BySessions, CrowdedUsers, Departure, Member, Replays, Share};
+use crate::sessions::{BySessions, Departure, Member, Replays, Share};
 use crate::store::{Accounts, ByStore, Charges, Counts, Creation, Input, Payer, Payloads, Resource};
 use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::Timers;
@@ -117,7 +117,6 @@ pub(crate) struct Index {
     pub(crate) users: Owned<BTreeSet<(u64, SessionId)>, BySessions>,
     /// All sessions by a hash of their userid, or of their user name if they have none.
     pub(crate) owners: Owned<BTreeSet<(u64, SessionId)>, BySessions>,
-    pub(crate) crowded_users: Owned<CrowdedUsers, BySessions>,
     pub(crate) shares: Owned<BTreeMap<SubscriptionKey, ShareId>, BySessions>,
     /// Named queues by name, by binding key, and by the sessions that are their members.
     pub(crate) queues: Owned<BTreeMap<Box<str>, ShareId>, ByAmqp>,

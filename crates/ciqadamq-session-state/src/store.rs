@@ -1,5 +1,6 @@
 //! The payloads, the limits of the store, and the users' accounts.
 
+mod absences;
 mod account_listing;
 mod accounts;
 mod admission;
@@ -22,7 +23,9 @@ pub use self::account_listing::Account;
 pub(crate) use self::accounts::{Accounts, Creation, Payer, Resource, user_key};
 pub use self::accounts::{RoutingHeaders, SavedCreation};
 pub use self::admission::Thresholds;
-pub(crate) use self::admission::{Demand, Quota, admit, fits, fits_beside, owns_too_much, room, store, with_reserve};
+pub(crate) use self::admission::{
+    Demand, Quota, admit, exceeds_reserve, fits, fits_beside, owns_too_much, room, store, with_reserve,
+};
 pub(crate) use self::cost::{Cost, Object};
 pub(crate) use self::eviction::drop_events_of_dropped;
 pub(crate) use self::input::{

@@ -165,9 +165,9 @@ fn explain(error: std::io::Error) -> anyhow::Error {
         return error.into();
     }
     anyhow!(
-        "the backup does not fit into the session store; raise mqtt.msg_max_bytes and mqtt.msg_max_msgs on all nodes, \
-         and mqtt.msg_max_memory_bytes if it is set, \
-         restart them, and run the restore again"
+        "the backup does not fit into the session store; raise the store's limits on all nodes, restart them, and run the \
+         restore again. Those limits are mqtt.msg_max_bytes, mqtt.msg_max_msgs and mqtt.msg_max_memory_bytes, or follow from \
+         the node's memory and disk"
     )
 }
 

@@ -103,6 +103,7 @@ pub(crate) fn setting_of(cause: DiscardCause) -> Option<&'static str> {
         DiscardCause::InputQuota => "limits.input_messages_per_user, limits.input_bytes_per_user",
         DiscardCause::AccountFull => "limits.account_bytes, limits.trusted_users",
         DiscardCause::DelayedLimit => "limits.delayed_per_user",
+        DiscardCause::SessionsFull => MEMORY_KEY,
         DiscardCause::Expired => "mqtt.message_expiry_secs",
         DiscardCause::Forbidden => "the topic permissions of the queue's creator",
         _ => return None,
@@ -134,6 +135,7 @@ pub(crate) fn text_of(state: &State, limits: &Limits, cause: DiscardCause) -> Op
             0 => "the user's share of the cluster's limits".into(),
             bytes => format!("the user's account of {}, or its share of the cluster's limits", size(bytes)),
         },
+        DiscardCause::SessionsFull => format!("the sessions' part of {} of memory", size(limits.store_memory.bytes())),
         DiscardCause::DelayedLimit => {
             format!("the limit of {} delayed messages", state.settings().delayed_per_user)
         }

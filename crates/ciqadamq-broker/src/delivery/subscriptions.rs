@@ -322,7 +322,7 @@ impl<'a> Changes<'a> {
         let is_new = listed.is_none();
         self.wait_for_turn(&logged, is_new).await.inspect_err(|failure| self.failure = Some(failure.clone()))?;
         let bytes = if is_new { logged.key.memory_bytes() } else { 0 };
-        if is_new && !self.reserve(bytes) {
+        if is_new && !(self.fits_store(bytes) && self.reserve(bytes)) {
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::QuotaExceeded));
         }
         if let Some(limit) = options.limit_subs().filter(|_| is_new) {
@@ -388,6 +388,19 @@ impl<'a> Changes<'a> {
                 "only a trusted login can join a declared group"
             );
         }
+    }
+
+    /// Whether the sessions' part of the store has room for a new subscription.
+    fn fits_store(&self, bytes: u64) -> bool {
+        self.parent.replica.read(|state| {
+            let logged = self.session.logged(state);
+            let fits =
+                logged.is_none_or(|logged| state.has_room_for_subscriptions(logged, self.uncommitted_bytes + bytes));
+            if !fits {
+                self.parent.env.metrics().discards.note_refusal(state, &Holder::store(), DiscardCause::SessionsFull);
+            }
+            fits
+        })
     }
 
     /// Reserves room for a new subscription in the user's account, and returns whether there was enough.

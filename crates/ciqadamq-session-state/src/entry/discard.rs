@@ -73,6 +73,8 @@ pub enum DiscardCause {
     DeclaredLength,
     /// The message has expired in a durable group with [`crate::GroupDeclaration::age_max_secs`].
     DeclaredAge,
+    /// The sessions have filled their part of the store's memory.
+    SessionsFull,
 }
 
 impl HolderKind {
@@ -113,6 +115,7 @@ impl DiscardCause {
             Self::GroupEnded => "group_ended",
             Self::DeclaredLength => "declared_length",
             Self::DeclaredAge => "declared_age",
+            Self::SessionsFull => "sessions_full",
         }
     }
 }

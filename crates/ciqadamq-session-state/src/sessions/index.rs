@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
-use super::crowding::note_user;
 use super::share::Share;
 use crate::collections::Counted;
 use crate::routes::Subscriber;
@@ -25,7 +24,6 @@ pub(super) fn list_session(index: &mut Index, session: &Session) {
     index.owners.edit().insert(owner_key(session));
     index.users.edit().extend(username_key(session));
     index.charges.add_session(session);
-    note_user(index, session);
     index.connections.edit().extend(session.connection().map(|(process, _)| ((process, session.epoch), session.id)));
 }
 
@@ -37,7 +35,6 @@ pub(super) fn unlist_session(index: &mut Index, session: &Session) {
     index.owners.edit().remove(&owner_key(session));
     username_key(session).inspect(|key| _ = index.users.edit().remove(key));
     index.charges.remove_session(session);
-    note_user(index, session);
 }
 
 /// A closed group has no route. A declaration counts as a persistent member, so that the messages are durable.

@@ -197,6 +197,11 @@ impl Session {
         (self.owner.userid.is_some() && self.standing.role != Role::Superuser).then_some(self.user_key)
     }
 
+    /// The same user, while the session is offline.
+    pub(crate) fn absent_user(&self) -> Option<u64> {
+        self.limited_user().filter(|_| self.is_persistent && self.link.is_none())
+    }
+
     /// Whether its own queue may have the messages of the backend's groups. They return when its connection ends.
     pub(crate) fn holds_backend_input(&self) -> bool {
         self.standing.role != Role::User && self.link.is_some() && !self.shares.is_empty()
@@ -303,7 +308,7 @@ impl Counted for Session {
             offline_subscriptions: offline * self.subscriptions.len() as u64,
             offline_shared: offline * self.shares.len() as u64,
         };
-        Tally { node: self.node, totals, holding: Holding::of_session(self) }
+        Tally { node: self.node, totals, holding: Holding::of_session(self), absent_user: self.absent_user() }
     }
 
     fn deadline(&self) -> Millis {

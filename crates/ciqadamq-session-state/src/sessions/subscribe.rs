@@ -2,7 +2,7 @@
 
 use ciqadamq_core::is_valid_filter;
 
-use super::crowding::admit_subscription;
+use super::crowding::make_room_for_subscription;
 use super::declared::{may_join, return_waiting};
 use super::discards::{discard_shared, purge_share};
 use super::ended::{forget_filter, remember_group};
@@ -62,7 +62,7 @@ pub(crate) fn subscribe(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscr
         return Err(Refusal::TooManySubscribers);
     }
     if !existed {
-        admit_subscription(cx, id, key)?;
+        make_room_for_subscription(cx, id, key);
     }
     add_subscription(cx, id, subscription);
     let wants_retained = match options.retain_handling {

@@ -104,6 +104,19 @@ pub(crate) fn fits_beside(cx: &Apply<'_>, used: Usage, added: Usage, reserve_ten
         && fits_limit(used.memory, added.memory, limits.memory)
 }
 
+/// Whether the store is beyond the largest reserve of any limit, also of a derived one, if `excused` does not count.
+/// The sessions have no reserve, because they would leave no room for any message.
+pub(crate) fn exceeds_reserve(cx: &Apply<'_>, excused: Usage) -> bool {
+    if !could_fit(cx, &Demand::new(Usage::of(1), Quota::Stored)) {
+        return true;
+    }
+    let memory = cx.index.memory_use(cx.data).against(cx.limits.store_memory);
+    let used = Usage { memory, ..cx.index.charged(cx.data) }.zip(excused, u64::saturating_sub);
+    let limits = Usage { memory: cx.limits.store_memory.bytes(), ..cx.limits.of_store() };
+    let excess = |used: u64, limit: u64| if limit == 0 { 0 } else { used.saturating_sub(with_reserve(limit, 2)) };
+    used.zip(limits, excess) != Usage::default()
+}
+
 /// Whether a store without messages would take it.
 pub(super) fn could_fit(cx: &Apply<'_>, demand: &Demand) -> bool {
     let MemoryUse { sessions, keys, .. } = cx.index.memory_use(cx.data);

@@ -5,7 +5,6 @@
 
 use super::memory::{MESSAGE_MEMORY, MemoryLimit};
 use crate::rules::Rules;
-use crate::sessions::new_sessions_max;
 use crate::{Limits, State, Usage};
 
 impl Limits {
@@ -33,7 +32,8 @@ impl State {
         let wanted =
             Limits { store_memory: if has_memory_limit { wanted.store_memory } else { MemoryLimit::None }, ..*wanted };
         let Some(old) = self.data.limits.filter(|old| *old != wanted) else { return wanted };
-        if !has_memory_limit {
+        // A restore that does not fit goes on only with higher limits.
+        if !has_memory_limit && !self.is_restoring() {
             // A node of the previous release may lead next, and would lower a raised limit at once.
             return Limits { store_messages: old.store_messages, store_bytes: old.store_bytes, ..wanted };
         }
@@ -57,11 +57,11 @@ impl State {
     }
 
     fn must_wait_for_memory(&self, old: MemoryLimit, new: MemoryLimit) -> bool {
-        let used = self.memory_use();
-        let MemoryLimit::Configured(new) = new else { return must_wait(old.bytes(), new.bytes(), used.against(new)) };
-        let old = old.configured_bytes();
-        let has_many_sessions = must_wait(new_sessions_max(old), new_sessions_max(new), used.sessions);
-        must_wait(old, new, used.total()) || has_many_sessions
+        let used = self.memory_use().against(new);
+        // The store drops nothing for a derived limit, but would for a key that it exceeds, even a higher one.
+        let begins_to_drop =
+            matches!((old, new), (MemoryLimit::Derived(_), MemoryLimit::Configured(new)) if used > new);
+        begins_to_drop || must_wait(old.bytes(), new.bytes(), used)
     }
 }
 

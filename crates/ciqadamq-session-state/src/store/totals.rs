@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::ByStore;
+use super::absences::Absences;
 use super::input::Input;
 use super::memory::SLOT_MEMORY;
 use super::ranking::{Holding, QueueId, Ranking};
@@ -34,6 +35,7 @@ pub struct Totals {
 pub(crate) struct Counts {
     pub(super) by_node: BTreeMap<NodeId, Totals>,
     pub(super) ranking: Ranking,
+    pub(crate) absences: Absences,
     /// The memory of the windows, and the sum of [`Holding::overhead`].
     queue_overhead: u64,
 }
@@ -44,6 +46,7 @@ pub(crate) struct Tally {
     pub(crate) node: NodeId,
     pub(crate) totals: Totals,
     pub(crate) holding: Option<Holding>,
+    pub(crate) absent_user: Option<u64>,
 }
 
 impl Totals {
@@ -104,6 +107,8 @@ impl Counts {
                 before.inspect(|before| self.change_node(before.node, &before.totals, &Totals::default()));
             }
         }
+        let [user_before, user_after] = [before, after].map(|tally| tally?.absent_user);
+        self.absences.change(user_before, user_after);
         let [before, after] = [before, after].map(|tally| tally?.holding.as_ref());
         self.ranking.change(&QueueId::Session(*key), before, after);
     }

@@ -29,6 +29,7 @@ pub(crate) fn restore(cx: &mut Apply<'_>, backup: BackupId, step: &Restore) -> O
 }
 
 pub(crate) fn restore_extra(cx: &mut Apply<'_>, backup: BackupId, number: u64, extra: &SavedExtra) -> Outcome {
+    let is_overfull = cx.data.restore.as_ref().is_some_and(|progress| is_overfull(cx, progress));
     let progress =
         cx.data.restore.edit().as_mut().filter(|progress| progress.backup == backup).ok_or(Refusal::NotEmpty)?;
     if progress.is_done || number < progress.items {
@@ -55,6 +56,9 @@ pub(crate) fn restore_extra(cx: &mut Apply<'_>, backup: BackupId, number: u64, e
     let routed = if let SavedExtra::RoutingHeaders(payload, _) = &extra { renumber(*payload) } else { None };
     if number != progress.items {
         return Err(Refusal::OutOfOrder);
+    }
+    if is_overfull {
+        return Err(Refusal::StoreFull);
     }
     progress.items += 1;
     match extra {
@@ -151,6 +155,7 @@ fn restore_step(cx: &mut Apply<'_>, progress: &mut RestoreProgress, step: &Resto
         Restore::Item(number, _) | Restore::End(number) if *number != progress.items => {
             return Err(Refusal::OutOfOrder);
         }
+        _ if is_overfull(cx, progress) => return Err(Refusal::StoreFull),
         Restore::Item(_, item) => {
             if let Some(item) = item {
                 restore_item(cx, progress, item.clone())?;
@@ -206,6 +211,13 @@ fn has_room_to_restore(cx: &Apply<'_>, size: u32) -> bool {
     let demand = Demand::new(Usage::of(size), Quota::Stored);
     let is_limited = cx.data.rules.limits_restore && size > 0;
     !is_limited || store::fits_beside(cx, cx.index.payloads.usage(), demand.usage, demand.reserve_tenths())
+}
+
+/// Whether all that is restored so far exceeds a limit with its reserve. The first new message would drop the excess.
+fn is_overfull(cx: &Apply<'_>, progress: &RestoreProgress) -> bool {
+    // The restore itself holds each message until its end, which the store counts as a further copy.
+    let own_copies = cx.index.payloads.copies().min(progress.payloads.len() as u64);
+    cx.data.rules.has_memory_limit && store::exceeds_reserve(cx, Usage::of_copies(own_copies))
 }
 
 fn restore_session(cx: &mut Apply<'_>, saved: SavedSession) {

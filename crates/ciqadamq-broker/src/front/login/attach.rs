@@ -11,7 +11,7 @@ use ciqadamq_core::{AUDIT, Claim, Identity, Principal, ServiceAction, ServiceRef
 use ciqadamq_os::resources::Usage;
 use ciqadamq_protocol::code;
 use ciqadamq_session_log::Availability;
-use ciqadamq_session_state::{self as state, Attach, CloseReason, Detach, Epoch, Refusal, Token, Will};
+use ciqadamq_session_state::{self as state, Attach, CloseReason, Detach, DiscardCause, Epoch, Refusal, Token, Will};
 use rmqtt::acl::AuthInfo;
 use rmqtt::types::{ConnectInfo, FitterType, Id};
 use rmqtt::utils::timestamp_millis;
@@ -22,6 +22,7 @@ use crate::base::caller::Caller;
 use crate::base::close::Close;
 use crate::base::env::Env;
 use crate::base::failure::Failure;
+use crate::base::limits::holder::Holder;
 use crate::base::mailbox::Mailbox;
 use crate::base::message::seconds;
 use crate::front::login::client_events::ClientEvents;
@@ -446,6 +447,10 @@ impl Attempt<'_> {
                 Denial::audited(code::QUOTA_EXCEEDED)
             }
             Failure::Refused(Refusal::SessionsFull) => {
+                let discards = &self.env.metrics().discards;
+                self.sessions
+                    .replica()
+                    .read(|state| discards.note_refusal(state, &Holder::store(), DiscardCause::SessionsFull));
                 Denial::new(code::QUOTA_EXCEEDED, "sessions_full", failure.to_string())
             }
             _ => Denial::unavailable(failure.to_string()),

@@ -132,13 +132,51 @@ fn without_a_session_that_may_end_only_the_backend_and_clean_sessions_get_a_new_
 }
 
 #[test]
-fn subscriptions_stop_at_half_of_the_memory() {
+fn the_user_with_most_absent_sessions_gives_way_before_one_with_six_devices() {
+    let mut rig = unchecked(Overflow::DropOldest, CONFIGURED);
+    (0..6).for_each(|number| load_page(&mut rig, "ann", number).unwrap());
+    (0..300).for_each(|number| load_page(&mut rig, "web", number).unwrap());
+    rig.check();
+    assert!((0..6).all(|number| rig.state().session(&format!("ann-{number}")).is_some()));
+    assert!(rig.state().session("web-0").is_none());
+}
+
+#[test]
+fn closed_tabs_end_before_an_older_phone_and_connected_sessions_do_not_count() {
+    let mut rig = unchecked(Overflow::DropOldest, CONFIGURED);
+    (0..3).for_each(|number| load_page(&mut rig, "ann", number).unwrap());
+    for tab in 0..100 {
+        let client_id = format!("tab-{tab}");
+        rig.try_connect(Attach { expiry_secs: 120, ..device(&client_id, "ann") }, CLIENT).unwrap();
+        rig.disconnect(&client_id);
+    }
+    (0..8).for_each(|page| _ = rig.connect(Attach { owner: owner("ann", 1), ..clean(&format!("page-{page}")) }, 1));
+    let refusal = (0..100).find_map(|user| load_page(&mut rig, &user.to_string(), 0).err());
+    assert_eq!(refusal, Some(Refusal::SessionsFull));
+    rig.check();
+    assert!((0..3).all(|number| rig.state().session(&format!("ann-{number}")).is_some()));
+}
+
+#[test]
+fn abandoned_sessions_give_way_to_subscriptions() {
+    let mut rig = unchecked(Overflow::DropOldest, CONFIGURED);
+    (0..100).for_each(|number| load_page(&mut rig, "web", number).unwrap());
+    rig.connect(device("phone", "ann"), 1);
+    for room in numbers(0..100) {
+        rig.request("phone", Request::Subscribe(subscription(&room, Q1))).unwrap();
+    }
+    assert!(rig.state().memory_use().sessions <= new_sessions_max(LIMIT));
+}
+
+#[test]
+fn subscriptions_have_room_up_to_three_quarters_of_the_memory() {
     let mut rig = unchecked(Overflow::DropOldest, CONFIGURED);
     rig.connect(device("ann", "ann"), 1);
-    let mut subscribe = |number: usize| rig.request("ann", Request::Subscribe(subscription(&number.to_string(), Q1)));
-    assert_eq!((0..1000).find_map(|number| subscribe(number).err()), Some(Refusal::SessionsFull));
-    assert_eq!(subscribe(0), Ok(Reply::Existed(true)));
-    assert!((LIMIT / 2 - 500..=LIMIT / 2).contains(&rig.state().memory_use().sessions));
+    rig.connect(worker("backend"), 1);
+    let state = rig.state();
+    let left = LIMIT / 4 * 3 - state.memory_use().sessions;
+    let has_room = |name: &str, bytes: u64| state.has_room_for_subscriptions(state.session(name).unwrap(), bytes);
+    assert_eq!([has_room("ann", left), has_room("ann", left + 1), has_room("backend", LIMIT)], [true, false, true]);
 }
 
 #[test]
@@ -172,11 +210,23 @@ fn a_lower_limit_waits_until_the_store_is_below_three_quarters_of_it() {
 }
 
 #[test]
-fn a_limit_of_memory_also_waits_for_the_sessions_to_fit_their_part() {
+fn a_first_limit_of_memory_does_not_wait_for_sessions_above_their_part_and_ends_none() {
     let mut rig = unchecked(Overflow::DropOldest, ROOMY);
-    (0..50).for_each(|number| load_page(&mut rig, "ann", number).unwrap());
-    assert!(memory(&rig) < LIMIT / 2);
-    assert_eq!(rig.state().next_limits(&CONFIGURED, LATEST_VERSION), ROOMY);
+    (0..80).for_each(|user| load_page(&mut rig, &user.to_string(), 0).unwrap());
+    assert!(rig.state().memory_use().sessions > LIMIT / 2);
+    assert_eq!(rig.state().next_limits(&CONFIGURED, LATEST_VERSION), CONFIGURED);
+    rig.limits = CONFIGURED;
+    assert_eq!(load_page(&mut rig, "0", 0), Ok(()));
+    assert_eq!(rig.state().session_count(), 80);
+    assert!(rig.state().has_room_for_subscriptions(rig.state().session("0-0").unwrap(), 1000));
+}
+
+#[test]
+fn a_key_above_the_derived_limit_applies_at_once_to_a_store_that_has_reached_that() {
+    let derived = Limits { store_memory: MemoryLimit::Derived(LIMIT / 10 * 9), ..ROOMY };
+    let mut rig = unchecked(Overflow::Refuse, derived);
+    assert!(send_texts(&mut rig, 6000) < 6000);
+    assert_eq!(rig.state().next_limits(&CONFIGURED, LATEST_VERSION), CONFIGURED);
 }
 
 #[test]

@@ -103,7 +103,40 @@ fn a_store_that_may_not_drop_refuses_a_new_session_but_not_the_backends() {
     assert_eq!(connect(refused).refused(), QUOTA_EXCEEDED);
     assert_eq!(broker.rest.metric("ciqadamq_connect_refused_total", &["sessions_full"]), 2.0);
     leave_session(&broker, &broker.superuser("root"), "worker", &["chatsync/#"]);
-    resume(&broker, &ann, "page-0").subscribe(&["chat/ann/#"]);
+    let problem = wait_for_problem(&broker, "refused", "").to_string();
+    assert!(problem.contains("a new session or subscription 2 times") && problem.contains(KEY), "{problem}");
+
+    let mut device = resume(&broker, &ann, "page-0");
+    let codes: Vec<_> = (0..80).map(|number| device.try_subscribe(&[(&format!("chat/ann/{number}"), 1)])[0]).collect();
+    assert_eq!([codes[0], codes[79]], [1, QUOTA_EXCEEDED]);
+    assert!(device.ping());
+}
+
+/// The messages alone would fit the limit of memory, but not with their sessions.
+#[test]
+fn a_restore_stops_at_a_limit_and_goes_on_when_that_is_raised() {
+    let old = Broker::start(BrokerOptions::new().set("cluster.version_max", 9));
+    absent_devices(&old);
+    backend(&old).publish_burst((0..1000).map(text));
+    run(&old, "backup site.backup", 0);
+    let restore = format!("restore {}", old.dir().join("site.backup").display());
+
+    for (version, key, low, high) in [(10, KEY, 60_000, 200_000), (9, "mqtt.msg_max_msgs", 500, 2000)] {
+        let options = BrokerOptions::new().set("mqtt.store_overflow", "drop_oldest").set(key, low);
+        let mut broker = Broker::start(options.set("cluster.version_max", version));
+        let refusal = run(&broker, &restore, 1);
+        assert!(refusal.contains("does not fit") && refusal.contains(key), "{refusal}");
+        broker.set(key, high);
+        broker.sigterm();
+        broker.spawn();
+        eventually("the limit is raised", || {
+            let status =
+                broker.rest.try_call("GET", "/api/v1/store", None).ok().filter(|status| status.status == 200)?;
+            ["memory_bytes_max", "messages_max"].iter().any(|field| status.json()[field] == high).then_some(())
+        });
+        run(&broker, &restore, 0);
+        assert_eq!(store(&broker)["messages"], 1000);
+    }
 }
 
 #[test]

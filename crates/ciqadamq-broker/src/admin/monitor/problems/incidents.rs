@@ -9,6 +9,7 @@ use super::Facts;
 use super::findings::{Finding, Kind};
 use super::limits::filler_of_store;
 use super::members::of_failure_codes;
+use super::store::{FIND_SESSIONS, SESSIONS};
 use super::words::{ADD_CONSUMERS, CHECK_SENDER, SERVE_LARGEST, duration, percent, place, protection, times};
 use crate::base::limits::discards::{FAILURE_CODE, NO_BACKEND, NO_SUBSCRIBER};
 use crate::base::limits::holder::Holder;
@@ -89,6 +90,8 @@ fn describe(facts: &Facts<'_>, incident: &Incident) -> Finding {
     let protection = || protection(facts.state, about);
     let finding = if reason == DiscardCause::InputQuota.as_str() {
         new(about, CHECK_SENDER).of_one_user()
+    } else if reason == DiscardCause::SessionsFull.as_str() {
+        new(about, FIND_SESSIONS).with_own_cause(SESSIONS)
     } else if about.is(HolderKind::User) {
         new(about, "Check what the user has subscribed, declared or delayed.").with_own_cause(reason).of_one_user()
     } else if *about == Holder::store() {
@@ -136,6 +139,11 @@ fn fact_of(Incident { severity, holder, reason, limit, count, age_secs }: &Incid
             (Kind::Discarded, format!("{subject} ended with its last worker {ago} ago, and discarded {messages}."))
         }
         Severity::Loss => (Kind::Discarded, format!("{subject} has discarded {messages} {at}, the last {ago} ago.")),
+        Severity::Refusal if reason == DiscardCause::SessionsFull.as_str() => {
+            let fact =
+                format!("{subject} has refused a new session or subscription {} {at}, last {ago} ago.", times(*count));
+            (Kind::Refused, fact)
+        }
         Severity::Refusal => {
             let verb = if holder.is(HolderKind::User) { "was refused" } else { "has refused messages" };
             (Kind::Refused, format!("{subject} {verb} {} {at}, last {ago} ago.", times(*count)))

@@ -1,19 +1,23 @@
 //! Finds the sessions that fill their part of the store, and the configured limits that are not in force.
 
-use ciqadamq_session_state::{Feature, Limits, MemoryLimit, new_sessions_max};
+use ciqadamq_session_state::{Feature, Limits, MemoryLimit, State, new_sessions_max};
 
 use super::Facts;
 use super::findings::{Finding, Kind};
-use super::words::percent;
+use super::words::{load, percent};
 use crate::base::limits::holder::Holder;
 use crate::base::limits::{MEMORY_KEY, NEAR_LIMIT, count_messages, size};
 
-const FIND_SESSIONS: &str = "Check in `ciqadamq sessions list` whether an app takes a new client id at each start. It should reuse \
-     its client id, or use clean sessions. `ciqadamq sessions prune --user NAME` deletes a login's offline sessions with \
-     their messages.";
-const MAKE_ROOM: &str = "Wait until the queues are shorter, or restore the earlier setting. `ciqadamq store status` lists the largest \
-     queues, and `ciqadamq sessions purge CLIENTID` or `ciqadamq queues purge NAME` deletes the messages of one.";
-const FINISH_UPGRADE: &str = "Upgrade all nodes, and remove cluster.version_max.";
+/// The cause that the warning shares with the refusals that follow it.
+pub(super) const SESSIONS: &str = "sessions";
+pub(super) const FIND_SESSIONS: &str = "If the site has grown, give the store more memory. Otherwise check in `ciqadamq sessions list` whether an \
+     app takes a new client id at each start. It should reuse its client id, or use clean sessions. `ciqadamq sessions prune \
+     --user NAME` deletes a login's offline sessions with their messages.";
+const MAKE_ROOM: &str = "Raise the setting, or wait until the store is smaller. `ciqadamq store status` lists the largest queues, and \
+     `ciqadamq sessions purge CLIENTID` or `ciqadamq queues purge NAME` deletes the messages of one.";
+const WAITS: &str = "A lower limit waits until the store is below three quarters of it. Until then, the store can grow to the \
+     limits in force, and they do not rise while the limit of memory waits.";
+const FINISH_UPGRADE: &str = "Upgrade all nodes. Remove cluster.version_max when you no longer need a rollback.";
 
 pub(super) fn many_sessions(facts: &Facts<'_>) -> Vec<Finding> {
     let MemoryLimit::Configured(limit) = facts.limits.store_memory else { return Vec::new() };
@@ -30,7 +34,7 @@ pub(super) fn many_sessions(facts: &Facts<'_>) -> Vec<Finding> {
     );
     vec![
         Finding::new(Kind::ManySessions, &Holder::store(), fact, FIND_SESSIONS)
-            .with_own_cause("sessions")
+            .with_own_cause(SESSIONS)
             .raised_by(Some(MEMORY_KEY)),
     ]
 }
@@ -39,12 +43,10 @@ pub(super) fn waiting_limits(facts: &Facts<'_>) -> Vec<Finding> {
     let (state, wanted) = (facts.state, facts.configured_limits);
     let next = state.next_limits(wanted, state.version());
     let (cause, step) = match Feature::MemoryLimit.is_in(state.version()) {
-        true => ("A lower limit waits until the store is below three quarters of it.", MAKE_ROOM),
-        false => ("The store's limits do not change below cluster version 10.", FINISH_UPGRADE),
+        true => (format!("{WAITS} {}", describe_use(state)), MAKE_ROOM),
+        false => ("The store's limits do not change below cluster version 10.".into(), FINISH_UPGRADE),
     };
-    let waiting = describe(wanted).into_iter().zip(describe(&next)).filter(|(wanted, next)| wanted != next);
-    let differences: Vec<_> =
-        waiting.map(|((key, wanted), (_, next))| format!("{key} is {wanted}, but {next} is in force.")).collect();
+    let differences = describe_differences(wanted, &next);
     if differences.is_empty() {
         return Vec::new();
     }
@@ -52,12 +54,26 @@ pub(super) fn waiting_limits(facts: &Facts<'_>) -> Vec<Finding> {
     vec![Finding::new(Kind::LimitWaits, &Holder::store(), fact, step).with_own_cause("limits")]
 }
 
-fn describe(limits: &Limits) -> [(&'static str, String); 3] {
-    let show = |limit: u64, unit: fn(u64) -> String| if limit == 0 { "no limit".into() } else { unit(limit) };
-    let of_store = limits.of_store();
-    [
-        ("mqtt.msg_max_msgs", show(of_store.messages, count_messages)),
-        ("mqtt.msg_max_bytes", show(of_store.bytes, size)),
-        (MEMORY_KEY, show(of_store.memory, size)),
-    ]
+fn describe_differences(wanted: &Limits, next: &Limits) -> Vec<String> {
+    let difference = |key: &str, wanted: u64, in_force: u64, unit: fn(u64) -> String| {
+        let show = |limit: u64| if limit == 0 { "no limit".into() } else { unit(limit) };
+        (wanted != in_force).then(|| format!("{key} is {}, but {} is in force.", show(wanted), show(in_force)))
+    };
+    let messages = difference("mqtt.msg_max_msgs", wanted.store_messages, next.store_messages, count_messages);
+    let bytes = difference("mqtt.msg_max_bytes", wanted.store_bytes, next.store_bytes, size);
+    // A derived limit is what a site without the key wants.
+    let memory = difference(MEMORY_KEY, wanted.store_memory.bytes(), next.store_memory.bytes(), size)
+        .filter(|_| wanted.of_store().memory != next.of_store().memory);
+    [messages, bytes, memory].into_iter().flatten().collect()
+}
+
+fn describe_use(state: &State) -> String {
+    let (charged, memory) = (state.charged(), state.memory_use());
+    format!(
+        "The store has {} in {} of memory, of which its {} sessions take {}.",
+        load(charged),
+        size(memory.total()),
+        state.session_count(),
+        size(memory.sessions),
+    )
 }
