@@ -39,7 +39,7 @@ volume:
 # listeners and the node's size. These keys override the preset. This text is an annotation of each pod, so keep
 # secrets out of it.
 config: ""
-# Refuse limits in `config` with which a full store might exceed the memory or the volume.
+# With a preset, refuse limits in `config` with which a full store might exceed the memory or the volume.
 checkStoreLimits: true
 # Apply a `memory` that is too small for the stored sessions and messages. The pods may then be killed at each start.
 # Give it with --set, for one upgrade.

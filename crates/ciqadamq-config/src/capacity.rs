@@ -6,7 +6,7 @@ use ciqadamq_session_log::derived_memory_limit;
 use ciqadamq_session_state::{COPY_BYTES, MESSAGE_MEMORY};
 
 pub use self::users::describe_users;
-use crate::values::sizing::{CHECKPOINTS, NODE_MEMORY, STORE_PEAK, connection_bytes};
+use crate::values::sizing::{CHECKPOINTS, NODE_MEMORY, STORE_PEAK, connection_bytes, sessions_max};
 use crate::{Config, Durability, memory_limit};
 
 /// The disk space of a message apart from its content, and of its first entry in a snapshot.
@@ -28,6 +28,10 @@ pub fn describe(config: &Config) -> Option<String> {
         format!("  size: {}", show(mqtt.msg_max_bytes, format!("{}MB", mqtt.msg_max_bytes >> 20))),
         format!("  memory: {}", describe_memory(config)),
     ];
+    if mqtt.msg_max_memory_bytes > 0 {
+        let sessions = users::two_digits(sessions_max(mqtt.msg_max_memory_bytes) as f64);
+        lines.push(format!("  sessions: about {sessions}"));
+    }
     if mqtt.durability != Durability::Memory && mqtt.msg_max_bytes > 0 {
         let place = if config.cluster.enabled { "on each node of the cluster" } else { "on a single node" };
         lines.push(format!("  disk: {} {place}, and 2 kB for each session", show_bytes(most_disk(config))));
@@ -109,7 +113,7 @@ mod tests {
         let limits = "[mqtt]\nmsg_max_msgs = 10000000\nmsg_max_bytes = '4GB'\nmsg_max_memory_bytes = '600MB'\n";
         assert_eq!(
             described(&format!("{limits}max_connections = 20000")).unwrap(),
-            "store: up to 10000000 messages\n  size: up to 4096MB\n  memory: up to 600MB\n  \
+            "store: up to 10000000 messages\n  size: up to 4096MB\n  memory: up to 600MB\n  sessions: about 110000\n  \
              disk: 10.5 GB on a single node, and 2 kB for each session\n\
              connections: up to 20000, at 12 kB each\npeak memory: 1.2 GB at these limits"
         );

@@ -68,6 +68,8 @@
   {{- fail (printf "this chart needs an image of 2.8.0 or later, but image.tag is %v; upgrade to 2.8.0 with that release's chart first" .Values.image.tag) -}}
 {{- else if and (regexMatch `^v?2\.8([.-]|$)` (toString .Values.image.tag)) (not $hasLimits) -}}
   {{- fail "an image of 2.8 cannot derive the store's limits; use a later image, or set mqtt.msg_max_bytes and mqtt.msg_max_msgs in config to the values that `ciqadamq check-config --print` shows in a pod" -}}
+{{- else if and (hasKey ((fromToml .Values.config).limits | default dict) "memory_bytes") (not .Values.preset) -}}
+  {{- fail "remove limits.memory_bytes from config: the chart derives it from memory" -}}
 {{- else if and .Values.backendUrl (not .Values.preset) -}}
   {{- fail "backendUrl has no effect without a preset; set preset to chat, or remove it" -}}
 {{- else if regexMatch `\?|//[^/]*@` (.Values.backendUrl | default "") -}}

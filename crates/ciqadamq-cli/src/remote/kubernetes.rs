@@ -45,7 +45,7 @@ pub(crate) enum KubernetesCommand {
         /// Accept a memory that is too small for the stored sessions and messages, although the pods may then be killed
         #[arg(long)]
         allow_store_overflow: bool,
-        /// Accept the configuration's own limits, although a full store may then exceed the memory or the disk
+        /// Accept limits that override a preset, although a full store may then exceed its memory or its disk
         #[arg(long)]
         allow_large_store: bool,
     },

@@ -3,6 +3,7 @@
 use ciqadamq_session_state::{COPY_BYTES, KEY_MEMORY, MESSAGE_MEMORY, new_sessions_max};
 
 use crate::Config;
+use crate::values::sizing::SESSION_MEMORY;
 
 const DAY_SECS: f64 = 86_400.0;
 const DEVICES: f64 = 3.0;
@@ -15,8 +16,6 @@ const ABSENT_SHARE: f64 = 0.2;
 const CONNECTED_SHARE: f64 = 0.5;
 /// A message's payload and topic, and the hundred bytes that the store adds for its sender.
 const MESSAGE_BYTES: f64 = 230.0;
-/// The charge of a session with UUIDs and two subscriptions.
-const SESSION_MEMORY: f64 = 2200.0;
 
 /// Says for how many users the store drops nothing, and one node can take all connections.
 pub fn describe_users(config: &Config) -> String {
@@ -25,7 +24,7 @@ pub fn describe_users(config: &Config) -> String {
     let days = f64::from(mqtt.message_expiry_secs.min(mqtt.max_session_expiry_secs)) / DAY_SECS;
     let messages = ABSENT_SHARE * TEXTS_A_DAY * MESSAGES_PER_TEXT * days;
     let bytes = messages * (MESSAGE_BYTES + (DEVICES - 1.0) * COPY_BYTES as f64);
-    let sessions = DEVICES * SESSION_MEMORY;
+    let sessions = DEVICES * SESSION_MEMORY as f64;
     let memory = messages * MESSAGE_MEMORY as f64 + sessions;
     let keys = f64::from(mqtt.idempotency_keys) * KEY_MEMORY as f64;
     let by_limit = [
@@ -46,7 +45,7 @@ pub fn describe_users(config: &Config) -> String {
 }
 
 /// Rounds down to two significant digits.
-fn two_digits(number: f64) -> u64 {
+pub(super) fn two_digits(number: f64) -> u64 {
     let number = number as u64;
     let unit = 10_u64.pow(number.max(10).ilog10() - 1);
     number / unit * unit

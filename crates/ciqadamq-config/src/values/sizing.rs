@@ -7,7 +7,7 @@
 mod tests;
 
 use ciqadamq_os::resources::memory::CONNECTION_BYTES;
-use ciqadamq_session_state::{KEY_MEMORY, MESSAGE_MEMORY};
+use ciqadamq_session_state::{KEY_MEMORY, MESSAGE_MEMORY, new_sessions_max};
 
 use super::model::{Config, Durability};
 use super::read::Reading;
@@ -28,12 +28,13 @@ pub(crate) const STORE_PEAK: f64 = 4.0 / 3.0;
 /// The memory of an idle WebSocket connection with TLS, with its socket.
 const TLS_CONNECTION_BYTES: u64 = 19_000;
 
+/// The charge of a session with UUIDs and two subscriptions.
+pub(crate) const SESSION_MEMORY: u64 = 2200;
+
 /// The store's part of the memory that is left. With its peak, it leaves a third to the connections.
 const STORE_SHARE: f64 = 0.5;
 /// The part of a store whose disk is small. It still has room for the session of each connection.
 const SMALL_STORE_SHARE: f64 = 0.3;
-/// The part that the store keeps, however many connections the operator allows.
-const STORE_SHARE_MIN: f64 = 0.1;
 /// The memory that a full store needs for each of its bytes, if these are events that wait for the backend.
 const MEMORY_PER_BYTE: f64 = 2.0;
 /// The part that the payloads take if they are not on the disk.
@@ -54,14 +55,18 @@ const DISK_PER_BYTE: f64 = 3.7;
 /// The store holds one message for this many of its bytes. With smaller ones, a byte would take more of the disk.
 const BYTES_PER_MESSAGE: u64 = 220;
 
-// The largest sizes that we have run on one node.
+/// The charge of the store of `configs/chat.toml`, if it is full of events that wait for the backend.
 const STORE_MEMORY_MAX: f64 = (13 * 1024 * MB) as f64;
+
+// The largest sizes that we have run on one node.
 const STORE_MESSAGES_MAX: u64 = 50_000_000;
 const KEYS_MAX: u64 = 2_000_000;
 const CONNECTIONS_MAX: u64 = 1_000_000;
 
 /// The store holds at least this many senders' quotas, so that a few users cannot crowd it.
 const QUOTAS_MIN: u64 = 25;
+/// A quota also follows the memory. It applies at once, while a larger store may still have to wait for its limits.
+const MEMORY_PER_INPUT_BYTE: u64 = 40;
 const INPUT_MESSAGES_MAX: u64 = 10_000;
 const INPUT_BYTES_MAX: u64 = 64 * MB;
 
@@ -101,8 +106,10 @@ impl Sizing {
         let connection_bytes = connection_bytes(own) as f64;
         let connections = (rest - usual_memory * STORE_PEAK) / connection_bytes;
 
-        let beside_own_connections = (rest - own.mqtt.max_connections as f64 * connection_bytes) / STORE_PEAK;
-        let store_memory = usual_memory.min(beside_own_connections.max(rest * STORE_SHARE_MIN));
+        let own_connections = own.mqtt.max_connections as f64;
+        let beside_own_connections = (rest - own_connections * connection_bytes) / STORE_PEAK;
+        let for_their_sessions = usual_memory * own_connections / sessions_max(usual_memory as u64) as f64;
+        let store_memory = usual_memory.min(beside_own_connections.max(for_their_sessions));
         let keys = idempotency_keys.max(own.mqtt.idempotency_keys.into());
         let for_keys = (keys * KEY_MEMORY * MEMORY_PER_KEY_BYTE).next_multiple_of(MB);
         let store_memory = megabytes(store_memory as u64).max(for_keys);
@@ -110,6 +117,7 @@ impl Sizing {
         let store_bytes = megabytes(store_bytes as u64);
         let fitting_messages = (store_bytes / BYTES_PER_MESSAGE).min(store_memory / MESSAGE_MEMORY);
         let store_messages = STORE_MESSAGES_MAX.min(thousands(fitting_messages));
+        let input_bytes = (store_bytes / QUOTAS_MIN).min(store_memory / MEMORY_PER_INPUT_BYTE);
         Self {
             store_messages,
             store_bytes,
@@ -117,7 +125,7 @@ impl Sizing {
             idempotency_keys,
             connections: CONNECTIONS_MAX.min(connections as u64 / 100 * 100),
             input_messages: INPUT_MESSAGES_MAX.min(store_messages / QUOTAS_MIN),
-            input_bytes: INPUT_BYTES_MAX.min(store_bytes / QUOTAS_MIN).next_multiple_of(MB),
+            input_bytes: INPUT_BYTES_MAX.min(input_bytes).next_multiple_of(MB),
         }
     }
 
@@ -138,6 +146,11 @@ impl Sizing {
              msg_max_memory_bytes = {store_memory}"
         )
     }
+}
+
+/// The ordinary sessions that the store admits under this limit of its memory.
+pub(crate) fn sessions_max(store_memory: u64) -> u64 {
+    new_sessions_max(store_memory) / SESSION_MEMORY
 }
 
 /// The memory of one of this node's connections, without its session.

@@ -80,6 +80,7 @@ fn a_mistake_in_the_values_is_refused_with_its_place() {
         (json!({"backendUrl": "http://backend"}), "backendUrl has no effect without a preset"),
         (json!({"preset": "chat", "backendUrl": "https://a/?key=1"}), "PRESET_BACKEND_URL in extraEnv"),
         (json!({"preset": "chat", "backendUrl": "https://user:word@a/"}), "PRESET_BACKEND_URL in extraEnv"),
+        (json!({"config": "limits.memory_bytes = '8GB'"}), "remove limits.memory_bytes from config"),
         (json!({"config": "preset.name = 'chat'"}), "remove preset.name from config"),
     ] {
         let refusal = refusal(&values);

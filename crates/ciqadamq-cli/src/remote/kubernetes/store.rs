@@ -11,7 +11,7 @@ use ciqadamq_config::Config;
 use ciqadamq_config::capacity::{memory_with_store, show_bytes};
 use ciqadamq_config::production::{memory_risk, risks};
 
-const DISK_KEYS: [&str; 3] = ["preset.disk", "limits.disk_bytes", "mqtt.msg_max_bytes"];
+const DISK_KEYS: [&str; 2] = ["preset.disk", "mqtt.msg_max_bytes"];
 
 /// The memory of a pod. `None` if the configuration does not state it.
 pub(super) fn memory_bytes(config: &Config) -> Option<u64> {
@@ -32,14 +32,14 @@ pub(super) fn check_usage(memory_bytes: u64, store: &Store) -> anyhow::Result<()
     Ok(())
 }
 
-/// Refuses the site's own limits if a full store would not fit the memory or the volume.
+/// Refuses limits that override a preset, if a full store would not fit the memory or the volume.
 pub(super) fn check_size(config: &Config) -> anyhow::Result<()> {
-    let Some(memory) = memory_bytes(config) else { return Ok(()) };
+    let Some(memory) = memory_bytes(config).filter(|_| config.preset.name.is_some()) else { return Ok(()) };
     let of_disk = risks(config).into_iter().filter(|risk| DISK_KEYS.contains(&&*risk.key));
     let mut found = memory_risk(config, memory).into_iter().chain(of_disk);
     match found.find(|risk| !config.production.accept.contains(&risk.key)) {
         Some(risk) => Err(anyhow!(
-            "{risk}. The values memory and volume.size give the node's sizes. To keep these limits, set \
+            "{risk}. The values memory and volume.size give the preset's sizes. To keep these limits, set \
              checkStoreLimits=false"
         )),
         None => Ok(()),

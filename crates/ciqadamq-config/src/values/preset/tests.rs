@@ -55,7 +55,7 @@ fn the_preset_chat_has_these_settings() {
         max_connections = 86700
         [limits]
         input_messages_per_user = 10000
-        input_bytes_per_user = "64MB"
+        input_bytes_per_user = "38MB"
         account_bytes = "4MB"
         memory_bytes = "4GB"
         [presence]

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use ciqadamq_session_state::{COPY_BYTES, new_sessions_max};
+use ciqadamq_session_state::COPY_BYTES;
 
 use super::*;
 use crate::capacity::{most_disk, most_memory};
@@ -8,8 +8,6 @@ use crate::from_text;
 
 const CLUSTER: &str = "api.token = 'a-token-for-this-test'
     cluster = { enabled = true, node_id = 1, leader_id = 1, node_grpc_addrs = ['1@a:1', '2@b:1', '3@c:1'] }";
-/// The charge of a session with two subscriptions.
-const SESSION_MEMORY: u64 = 2200;
 /// The average charge of an entry in a store whose backend's queues hold three quarters of them as events.
 const ENTRY_MEMORY: u64 = 56;
 
@@ -38,7 +36,7 @@ fn the_limits_fit_the_memory_and_the_disk() {
                 let reserve = mqtt.msg_max_memory_bytes as f64 * 0.2 * STORE_PEAK;
                 assert!(most_memory(&config) + reserve <= 0.85 * memory, "{site}");
                 assert!(most_disk(&config) <= 0.8 * (gigabytes << 30) as f64, "{site}");
-                let sessions = new_sessions_max(mqtt.msg_max_memory_bytes) / SESSION_MEMORY;
+                let sessions = sessions_max(mqtt.msg_max_memory_bytes);
                 assert!((1..=sessions).contains(&(mqtt.max_connections as u64)), "{site}");
                 let limits = &config.limits;
                 assert!(limits.input_messages_per_user > 0 && limits.input_bytes_per_user > 0, "{site}");
@@ -70,6 +68,7 @@ fn the_preset_admits_what_it_did_in_2_8() {
             limits.input_bytes_per_user >> 20,
         ];
         assert!(now.iter().zip(before).all(|(now, before)| *now >= before), "{memory} and {disk}: {now:?}");
+        assert!(now[5] <= before[1] / 10, "one sender could crowd the store of {memory} and {disk} during the upgrade");
         let of_rooms = before[1] * MB / COPY_BYTES * ENTRY_MEMORY + before[2] * KEY_MEMORY;
         assert!(of_rooms <= mqtt.msg_max_memory_bytes, "{memory} and {disk}: {}", mqtt.msg_max_memory_bytes);
     }
@@ -102,7 +101,8 @@ fn the_store_gives_way_to_own_connections_and_makes_room_for_own_keys() {
     assert_eq!(megabytes(""), 1488);
     assert_eq!(megabytes("mqtt.max_connections = 100"), 1488);
     assert_eq!(megabytes("mqtt.max_connections = 150000"), 945);
-    assert_eq!(megabytes("mqtt.max_connections = 1000000"), 367);
+    assert_eq!(sessions_max(megabytes("mqtt.max_connections = 200000") * MB) / 1000, 200 - 1);
+    assert_eq!(megabytes("mqtt.max_connections = 1000000"), 1488);
     assert_eq!(megabytes("mqtt.idempotency_keys = 10000000"), 1832);
 }
 

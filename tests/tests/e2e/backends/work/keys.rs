@@ -136,7 +136,6 @@ fn the_key_of_an_ordinary_user_suppresses_nothing_and_reaches_no_backend() {
 fn keys_survive_a_crash_and_a_restore_and_status_warns_if_they_are_displaced_early() {
     let options = || BrokerOptions::new().set("mqtt.idempotency_keys", 3);
     let mut old = Broker::start(options());
-    assert!(run(&old, "check-config", 0).contains("for idempotency keys"));
     let message = keyed_json("first", "hello");
     assert!(!is_duplicate(&old, &message));
     old.kill9();

@@ -15,10 +15,11 @@ fn the_manifests_agree_with_the_chart() {
     let mut manifests = parse(programs::output(kubectl(dir.path()).args(["kustomize", MANIFESTS])).as_bytes());
     // The manifests have a plain load balancer, and the broker's defaults for the store and for the overlap of tokens.
     let mut chart = render(&json!({"loadBalancer": {"enabled": true, "plainPorts": true},
-        "config": "[mqtt]\nmsg_max_bytes = '2GB'\nmsg_max_msgs = 2000000\n[limits]\nmemory_bytes = 0\n\
-            [api]\ntoken_overlap_secs = 60"}));
+        "config": "[mqtt]\nmsg_max_bytes = '2GB'\nmsg_max_msgs = 2000000\n[api]\ntoken_overlap_secs = 60"}));
     let map = manifests.values().find(|object| object["kind"] == "ConfigMap").unwrap();
-    assert_eq!(values(map["data"]["ciqadamq.toml"].as_str().unwrap()), values(configuration(&chart)));
+    // The manifests leave it to the node to read the pod's memory from its cgroup.
+    let with_memory = format!("{}\n[limits]\nmemory_bytes = '4Gi'", map["data"]["ciqadamq.toml"].as_str().unwrap());
+    assert_eq!(values(&with_memory), values(configuration(&chart)));
 
     // In a shared namespace, the manifests' services and budget must not select the chart's pods.
     let pod_name =

@@ -70,7 +70,6 @@ fn own_keys_join_the_charts_in_one_section_and_win() {
     values["config"] = "log = 'debug'\n[mqtt]\nmsg_max_msgs = 0\nwss_addr = ''\n[cluster]\nversion_max = 6\n\
         [api.tokens.sign-up]\nscopes = ['publish']\n"
         .into();
-    values["checkStoreLimits"] = false.into();
     let said = checked(&values);
     for expected in
         ["debug", "msg_max_msgs = 0", "[::]:8883", "version_max = 6", "3@ciqadamq-3.", "sign-up", "prometheus"]

@@ -102,9 +102,16 @@ mod in_a_cgroup {
     #[test]
     #[ignore = "needs the right to create a cgroup"]
     fn a_chat_goes_on_beside_the_batches_of_128_threads() {
-        for mebibytes in [256, 1024, 4096] {
+        for mebibytes in SIZES {
             run(&Site::single(mebibytes, Limit::Cgroup), HALF_A_MINUTE, |loads| loads.post(BATCHES));
         }
+    }
+
+    /// A node of 2.8.0 survives this one, so its rate can be compared.
+    #[test]
+    #[ignore = "needs the right to create a cgroup"]
+    fn a_node_with_memory_to_spare_takes_the_batches_of_128_threads() {
+        run(&Site::single(4096, Limit::Cgroup), HALF_A_MINUTE, |loads| loads.post(BATCHES));
     }
 
     #[test]

@@ -27,22 +27,21 @@ fn the_state_of_a_node_that_reports_no_memory_is_judged_by_its_messages() {
 }
 
 #[test]
-fn own_limits_must_fit_the_sizes() {
+fn limits_that_override_a_preset_must_fit_its_sizes() {
     let check = |text: String| check_size(&from_text(&text).unwrap());
-    for sizes in [PRESET, SIZES] {
-        let accepted = "mqtt.max_connections = 90000\nproduction.accept = ['limits.memory_bytes']";
-        for fitting in ["", "mqtt.msg_max_msgs = 1000", "mqtt.max_connections = 50000", accepted] {
-            check(format!("{sizes}{fitting}")).unwrap();
-        }
-        for (keys, finding) in [
-            ("mqtt.max_connections = 90000", "limits.memory_bytes: the node has 1.1 GB"),
-            ("mqtt.msg_max_memory_bytes = '1GB'", "limits.memory_bytes: the node has 1.1 GB"),
-            ("mqtt.checkpoint_bytes = '1GB'", "but a full store takes up to 4.4 GB"),
-            ("mqtt.msg_max_bytes = 0", "mqtt.msg_max_bytes: "),
-        ] {
-            let refusal = check(format!("{sizes}{keys}")).unwrap_err().to_string();
-            assert!(refusal.contains(finding), "{keys}: {refusal}");
-        }
+    let accepted = "mqtt.max_connections = 90000\nproduction.accept = ['limits.memory_bytes']";
+    for fitting in ["", "mqtt.msg_max_msgs = 1000", "mqtt.max_connections = 30000", accepted] {
+        check(format!("{PRESET}{fitting}")).unwrap();
+    }
+    for (keys, finding) in [
+        ("mqtt.max_connections = 90000", "limits.memory_bytes: the node has 1.1 GB"),
+        ("mqtt.msg_max_memory_bytes = '1GB'", "limits.memory_bytes: the node has 1.1 GB"),
+        ("mqtt.checkpoint_bytes = '1GB'", "but a full store takes up to 4.4 GB"),
+        ("mqtt.msg_max_bytes = 0", "mqtt.msg_max_bytes: "),
+    ] {
+        let refusal = check(format!("{PRESET}{keys}")).unwrap_err().to_string();
+        assert!(refusal.contains(finding), "{keys}: {refusal}");
+        check(format!("{SIZES}{keys}")).unwrap();
     }
     let refusal = check(format!("{PRESET}limits.memory_bytes = '256MB'")).unwrap_err().to_string();
     assert!(refusal.starts_with("limits.memory_bytes: the node has 269 MB"), "{refusal}");
