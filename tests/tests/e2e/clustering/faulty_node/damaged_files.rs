@@ -136,7 +136,9 @@ fn assert_refuses_to_start(broker: &mut Broker) -> Files {
 fn assert_kept_aside(broker: &Broker, damaged: &Files) {
     let kept = store::set_aside(broker, "raft.");
     let [kept] = kept.as_slice() else { panic!("these stores are set aside: {kept:?}") };
-    assert!(damage::contents(kept).values().eq(damaged.values()), "{} is not the old store", kept.display());
+    // The record of the last run lies beside the store, and stays there.
+    let of_store = damaged.iter().filter(|(path, _)| !path.ends_with("raft-ran")).map(|(_, content)| content);
+    assert!(damage::contents(kept).values().eq(of_store), "{} is not the old store", kept.display());
 }
 
 struct Output {
