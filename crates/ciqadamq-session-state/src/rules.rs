@@ -239,6 +239,8 @@ rules! {
         limits_unstreaming: 10..,
         /// A member that relieves the working ones has only a part of `ack_wait_secs` for that message.
         shortens_relief: 10..,
+        /// A full store drops nothing for a new message during a restore.
+        spares_restored_messages: 10..,
     }
 }
 

@@ -122,10 +122,10 @@ impl Upload {
             self.items += numbered.len() as u64;
             let operations =
                 numbered.into_iter().map(|(number, extra)| Operation::Restore(Box::new((backup, number, extra))));
-            context.deps.commits.commit_operations(operations.collect()).await?;
+            context.deps.commits.commit_operations(operations.collect()).await.map_err(explain)?;
         }
         if is_complete {
-            context.deps.commits.commit(vec![command(Restore::End(self.items))]).await?;
+            context.deps.commits.commit(vec![command(Restore::End(self.items))]).await.map_err(explain)?;
             let index = context.deps.log.state().applied();
             context.deps.log.applied_everywhere(index).await;
             info!("restore complete");

@@ -8,12 +8,12 @@ use super::lifecycle::end;
 use super::session::Role;
 use crate::apply::Apply;
 use crate::store::session_charge;
-use crate::{Attach, EndReason, Overflow, Refusal, Session, SessionId, State, SubscriptionKey};
+use crate::{Attach, EndReason, KEY_MEMORY, Overflow, Refusal, Session, SessionId, State};
 
 /// A search looks at this many users, and at this many of each one's sessions, oldest first.
 const USERS_SEARCHED: usize = 8;
 const SESSIONS_SEARCHED: usize = 256;
-/// The most sessions that end for one request.
+/// The most sessions that end for a new one.
 const ENDED_MAX: usize = 64;
 
 /// The memory of the sessions at which no further one is admitted, under this limit of the store's memory.
@@ -22,63 +22,50 @@ pub fn new_sessions_max(store_memory: u64) -> u64 {
 }
 
 impl State {
-    /// Whether the store has room for these bytes of new subscriptions.
-    ///
-    /// They stop at three quarters of the memory. A new limit applies only to a store below that, so a device that
-    /// replaces its session can subscribe again, even if the sessions are above their part.
+    /// Whether the store has room for these bytes of new subscriptions. A subscription never ends a session, because an
+    /// app that opens and closes a room would end one each time.
     ///
     /// The driver asks before it proposes, because a refusal by the log would come too late for SUBACK.
     pub fn has_room_for_subscriptions(&self, session: &Session, bytes: u64) -> bool {
-        let limit = self.data.limits.map_or(0, |limits| limits.store_memory.configured_bytes() / 4 * 3);
-        limit == 0 || is_exempt(session) || self.index.session_memory(&self.data) + bytes <= limit
+        let limit = self.data.limits.map_or(0, |limits| limits.store_memory.configured_bytes());
+        let is_exempt = !session.is_persistent || session.standing.role == Role::Superuser;
+        is_exempt || self.leaves_messages_a_quarter(limit, bytes)
+    }
+
+    /// Whether the sessions, with `added` bytes, and a full table of keys take at most three quarters of this limit.
+    pub(crate) fn leaves_messages_a_quarter(&self, limit: u64, added: u64) -> bool {
+        let keys = u64::from(self.data.settings.idempotency_keys) * KEY_MEMORY;
+        limit == 0 || self.index.session_memory(&self.data) + keys + added <= limit / 4 * 3
     }
 }
 
 /// Makes room for the new session of a login. The backend is exempt, and so is a session that ends with its connection.
+///
+/// Subscriptions, a restore or a new limit can leave the sessions above their part. A new one then ends only as many as
+/// it replaces.
 pub(super) fn admit_session(cx: &mut Apply<'_>, attach: &Attach, role: Role) -> Result<(), Refusal> {
-    if attach.expiry_secs == 0 || role == Role::Superuser {
+    let limit = new_sessions_max(cx.limits.store_memory.configured_bytes());
+    if limit == 0 || attach.expiry_secs == 0 || role == Role::Superuser {
         return Ok(());
     }
     let charge = session_charge(&attach.client_id, &attach.owner, &attach.details.0);
-    if make_room(cx, charge, None) { Ok(()) } else { Err(Refusal::SessionsFull) }
-}
-
-/// Lets abandoned sessions give way to a new subscription. If there are none, it takes the sessions beyond their part.
-pub(super) fn make_room_for_subscription(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionKey) {
-    if cx.data.sessions.get(&id).is_some_and(|session| !is_exempt(session)) {
-        make_room(cx, key.memory_bytes(), Some(id));
-    }
-}
-
-fn is_exempt(session: &Session) -> bool {
-    !session.is_persistent || session.standing.role == Role::Superuser
-}
-
-/// Returns whether the charge now fits the sessions' part.
-///
-/// A restore or a new limit can leave the sessions far above that part. A request then ends only as many as it replaces.
-fn make_room(cx: &mut Apply<'_>, charge: u64, requester: Option<SessionId>) -> bool {
-    let limit = new_sessions_max(cx.limits.store_memory.configured_bytes());
-    if limit == 0 {
-        return true;
-    }
     let allowed = limit.max(cx.index.session_memory(cx.data));
     for _ in 0..=ENDED_MAX {
         if cx.index.session_memory(cx.data) + charge <= allowed {
-            return true;
+            return Ok(());
         }
         let may_end = cx.data.settings.overflow == Overflow::DropOldest;
-        let Some(id) = may_end.then(|| next_to_expire(cx, requester)).flatten() else { break };
+        let Some(id) = may_end.then(|| next_to_expire(cx)).flatten() else { break };
         end(cx, id, EndReason::Expired, true);
     }
-    false
+    Err(Refusal::SessionsFull)
 }
 
 /// Of the user who has most absent sessions, the one that would expire first. A closed tab thus ends before a phone.
-fn next_to_expire(cx: &mut Apply<'_>, requester: Option<SessionId>) -> Option<SessionId> {
+fn next_to_expire(cx: &mut Apply<'_>) -> Option<SessionId> {
     cx.recount();
     cx.index.counts.absences.users_with_many().take(USERS_SEARCHED).find_map(|user| {
-        let ids = with_key(&cx.index.owners, user).take(SESSIONS_SEARCHED).filter(|id| Some(*id) != requester);
+        let ids = with_key(&cx.index.owners, user).take(SESSIONS_SEARCHED);
         let sessions = ids.filter_map(|id| cx.data.sessions.get(&id));
         let absent = sessions.filter(|session| session.absent_user().is_some());
         absent.map(|session| (session.expires_at(), session.id)).min().map(|(_, id)| id)

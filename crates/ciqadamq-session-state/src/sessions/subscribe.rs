@@ -2,7 +2,6 @@
 
 use ciqadamq_core::is_valid_filter;
 
-use super::crowding::make_room_for_subscription;
 use super::declared::{may_join, return_waiting};
 use super::discards::{discard_shared, purge_share};
 use super::ended::{forget_filter, remember_group};
@@ -60,9 +59,6 @@ pub(crate) fn subscribe(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscr
     let existed = cx.data.sessions.get(&id).is_some_and(|session| session.subscriptions.get(key).is_some());
     if !existed && options.limit.is_some_and(|limit| cx.index.has_subscribers(cx.data, &key.filter, limit as usize)) {
         return Err(Refusal::TooManySubscribers);
-    }
-    if !existed {
-        make_room_for_subscription(cx, id, key);
     }
     add_subscription(cx, id, subscription);
     let wants_retained = match options.retain_handling {

@@ -105,16 +105,14 @@ pub(crate) fn fits_beside(cx: &Apply<'_>, used: Usage, added: Usage, reserve_ten
 }
 
 /// Whether the store is beyond the largest reserve of any limit, also of a derived one, if `excused` does not count.
-/// The sessions have no reserve, because they would leave no room for any message.
+/// Only the messages have a reserve, because the store would drop them for the excess of the sessions too.
 pub(crate) fn exceeds_reserve(cx: &Apply<'_>, excused: Usage) -> bool {
-    if !could_fit(cx, &Demand::new(Usage::of(1), Quota::Stored)) {
-        return true;
-    }
-    let memory = cx.index.memory_use(cx.data).against(cx.limits.store_memory);
-    let used = Usage { memory, ..cx.index.charged(cx.data) }.zip(excused, u64::saturating_sub);
+    let parts = cx.index.memory_use(cx.data);
+    let messages = Usage { memory: parts.messages, ..cx.index.charged(cx.data) }.zip(excused, u64::saturating_sub);
+    let mut used = messages.map(|amount| amount - amount / 6);
+    used.memory = MemoryUse { messages: used.memory, ..parts }.against(cx.limits.store_memory);
     let limits = Usage { memory: cx.limits.store_memory.bytes(), ..cx.limits.of_store() };
-    let excess = |used: u64, limit: u64| if limit == 0 { 0 } else { used.saturating_sub(with_reserve(limit, 2)) };
-    used.zip(limits, excess) != Usage::default()
+    used.zip(limits, |used, limit| if limit == 0 { 0 } else { used.saturating_sub(limit) }) != Usage::default()
 }
 
 /// Whether a store without messages would take it.

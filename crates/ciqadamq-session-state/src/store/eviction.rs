@@ -16,7 +16,9 @@ pub(super) const DROPS_MAX: usize = 50_000;
 
 /// Drops messages for a demand that does not fit, if the policy allows that. Returns whether the demand now fits.
 pub(super) fn evict_for(cx: &mut Apply<'_>, demand: &Demand, reserve_tenths: u64) -> bool {
-    if cx.data.settings.overflow != Overflow::DropOldest || !could_fit(cx, demand) {
+    // A restore holds each payload until its end, so a drop would free almost nothing.
+    let is_restoring = cx.data.rules.spares_restored_messages && cx.data.is_restoring();
+    if cx.data.settings.overflow != Overflow::DropOldest || is_restoring || !could_fit(cx, demand) {
         return false;
     }
     // The messages that this change has dropped so far may be enough.

@@ -58,10 +58,11 @@ impl State {
 
     fn must_wait_for_memory(&self, old: MemoryLimit, new: MemoryLimit) -> bool {
         let used = self.memory_use().against(new);
-        // The store drops nothing for a derived limit, but would for a key that it exceeds, even a higher one.
-        let begins_to_drop =
-            matches!((old, new), (MemoryLimit::Derived(_), MemoryLimit::Configured(new)) if used > new);
-        begins_to_drop || must_wait(old.bytes(), new.bytes(), used)
+        // A derived limit drops no message and refuses no subscription, so any key is stricter, even a higher one.
+        let key = new.configured_bytes();
+        let is_stricter = lower(old.configured_bytes(), key) != old.configured_bytes();
+        let would_harm = used > key || !self.leaves_messages_a_quarter(key, 0);
+        is_stricter && would_harm || must_wait(old.bytes(), new.bytes(), used)
     }
 }
 

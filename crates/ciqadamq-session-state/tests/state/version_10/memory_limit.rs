@@ -158,25 +158,50 @@ fn closed_tabs_end_before_an_older_phone_and_connected_sessions_do_not_count() {
 }
 
 #[test]
-fn abandoned_sessions_give_way_to_subscriptions() {
+fn an_app_that_opens_and_closes_rooms_ends_no_session() {
     let mut rig = unchecked(Overflow::DropOldest, CONFIGURED);
     (0..100).for_each(|number| load_page(&mut rig, "web", number).unwrap());
     rig.connect(device("phone", "ann"), 1);
-    for room in numbers(0..100) {
+    let sessions = rig.state().session_count();
+    for room in numbers(0..50) {
         rig.request("phone", Request::Subscribe(subscription(&room, Q1))).unwrap();
     }
-    assert!(rig.state().memory_use().sessions <= new_sessions_max(LIMIT));
+    assert!(rig.state().memory_use().sessions > new_sessions_max(LIMIT));
+    assert_eq!(rig.state().session_count(), sessions);
 }
 
 #[test]
-fn subscriptions_have_room_up_to_three_quarters_of_the_memory() {
+fn subscriptions_and_a_full_table_of_keys_leave_the_messages_a_quarter() {
     let mut rig = unchecked(Overflow::DropOldest, CONFIGURED);
+    rig.commit(vec![Change::ConfigureKeys(1000)]);
     rig.connect(device("ann", "ann"), 1);
     rig.connect(worker("backend"), 1);
     let state = rig.state();
-    let left = LIMIT / 4 * 3 - state.memory_use().sessions;
+    let left = LIMIT / 4 * 3 - 1000 * KEY_MEMORY - state.memory_use().sessions;
     let has_room = |name: &str, bytes: u64| state.has_room_for_subscriptions(state.session(name).unwrap(), bytes);
     assert_eq!([has_room("ann", left), has_room("ann", left + 1), has_room("backend", LIMIT)], [true, false, true]);
+}
+
+#[test]
+fn a_key_waits_if_it_would_refuse_every_subscription() {
+    let derived = Limits { store_memory: MemoryLimit::Derived(LIMIT / 2), ..ROOMY };
+    for old in [ROOMY, derived] {
+        let mut rig = unchecked(Overflow::DropOldest, old);
+        rig.commit(vec![Change::ConfigureKeys(1000)]);
+        (0..80).for_each(|user| load_page(&mut rig, &user.to_string(), 0).unwrap());
+        assert!(memory(&rig) < LIMIT / 4 * 3);
+        assert_eq!(rig.state().next_limits(&CONFIGURED, LATEST_VERSION), old);
+    }
+}
+
+#[test]
+fn a_publish_during_a_restore_drops_no_restored_message() {
+    let mut full = unchecked(Overflow::DropOldest, CONFIGURED);
+    send_texts(&mut full, 6000);
+    let rig = full.restored_with(|rig| {
+        assert_eq!(rig.publish(message("0", Q1, "too early")), Err(Refusal::StoreFull));
+    });
+    assert_eq!((rig.state().usage().messages, rig.state().evicted()), (full.state().usage().messages, 0));
 }
 
 #[test]

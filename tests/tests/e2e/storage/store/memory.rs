@@ -112,7 +112,16 @@ fn a_store_that_may_not_drop_refuses_a_new_session_but_not_the_backends() {
     assert!(device.ping());
 }
 
-/// The messages alone would fit the limit of memory, but not with their sessions.
+#[test]
+fn many_sessions_are_reported_while_a_rollback_is_still_possible() {
+    let broker = Broker::start(BrokerOptions::new().set(KEY, 60_000).set("cluster.version_max", 9));
+    absent_devices(&broker);
+    let problem = wait_for_problem(&broker, "many_sessions", "").to_string();
+    assert!(problem.contains("The 20 sessions") && problem.contains(KEY), "{problem}");
+}
+
+/// The messages alone would fit the limit of memory, but not with their sessions. Together they exceed it by less than
+/// a fifth, but the first publish would drop more than a fifth of the messages.
 #[test]
 fn a_restore_stops_at_a_limit_and_goes_on_when_that_is_raised() {
     let old = Broker::start(BrokerOptions::new().set("cluster.version_max", 9));
@@ -121,7 +130,7 @@ fn a_restore_stops_at_a_limit_and_goes_on_when_that_is_raised() {
     run(&old, "backup site.backup", 0);
     let restore = format!("restore {}", old.dir().join("site.backup").display());
 
-    for (version, key, low, high) in [(10, KEY, 60_000, 200_000), (9, "mqtt.msg_max_msgs", 500, 2000)] {
+    for (version, key, low, high) in [(10, KEY, 73_000, 200_000), (9, "mqtt.msg_max_msgs", 500, 2000)] {
         let options = BrokerOptions::new().set("mqtt.store_overflow", "drop_oldest").set(key, low);
         let mut broker = Broker::start(options.set("cluster.version_max", version));
         let refusal = run(&broker, &restore, 1);

@@ -1,6 +1,6 @@
 //! Finds the sessions that fill their part of the store, and the configured limits that are not in force.
 
-use ciqadamq_session_state::{Feature, Limits, MemoryLimit, State, new_sessions_max};
+use ciqadamq_session_state::{Feature, Limits, State, new_sessions_max};
 
 use super::Facts;
 use super::findings::{Finding, Kind};
@@ -21,7 +21,9 @@ const WAITS: &str = "A lower limit waits until the store is below three quarters
 const FINISH_UPGRADE: &str = "Upgrade all nodes. Remove cluster.version_max when you no longer need a rollback.";
 
 pub(super) fn many_sessions(facts: &Facts<'_>) -> Vec<Finding> {
-    let MemoryLimit::Configured(limit) = facts.limits.store_memory else { return Vec::new() };
+    // A limit that is not in force yet counts too, so that the operator can raise it before an upgrade is final.
+    let keys = [facts.limits, facts.configured_limits].map(|limits| limits.of_store().memory);
+    let Some(limit) = keys.into_iter().find(|limit| *limit > 0) else { return Vec::new() };
     let (used, max) = (facts.state.memory_use().sessions, new_sessions_max(limit));
     let ratio = used as f64 / max as f64;
     if ratio < NEAR_LIMIT {
