@@ -154,7 +154,9 @@ fn one_returning_node_a_lost_quorum_and_one_wrong_clock_keep_the_epochs() {
     }
 
     // Only a bare majority starts, so the wrong clock is one of two.
-    site.cluster.ids().for_each(|node| drop(site.cluster[node].sigterm()));
+    for node in site.cluster.ids() {
+        site.cluster[node].sigterm();
+    }
     site.host(1).set_clock_offset(offset_secs + HOUR_SECS);
     start_and_decide(&mut site, &[1, 2], offset_secs);
     assert_eq!(queue.watch_epoch(&site.cluster[1]), epoch);
