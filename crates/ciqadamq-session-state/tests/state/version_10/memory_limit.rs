@@ -198,10 +198,17 @@ fn a_key_waits_if_it_would_refuse_every_subscription() {
 fn a_publish_during_a_restore_drops_no_restored_message() {
     let mut full = unchecked(Overflow::DropOldest, CONFIGURED);
     send_texts(&mut full, 6000);
+    let mut accepted = 0;
     let rig = full.restored_with(|rig| {
-        assert_eq!(rig.publish(message("0", Q1, "too early")), Err(Refusal::StoreFull));
+        // No client can connect yet, but the backend can publish over REST until it has used its reserve.
+        let mut publish = || {
+            rig.node.submit(Command::Publish(Box::new(message("0", Q1, "too early")))).unwrap();
+            rig.reply()
+        };
+        accepted = (0..1000).take_while(|_| publish().is_ok()).count() as u64;
+        assert_eq!(publish(), Err(Refusal::StoreFull));
     });
-    assert_eq!((rig.state().usage().messages, rig.state().evicted()), (full.state().usage().messages, 0));
+    assert_eq!((rig.state().usage().messages, rig.state().evicted()), (full.state().usage().messages + accepted, 0));
 }
 
 #[test]
