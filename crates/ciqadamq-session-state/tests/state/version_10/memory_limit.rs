@@ -150,7 +150,7 @@ fn closed_tabs_end_before_an_older_phone_and_connected_sessions_do_not_count() {
         rig.try_connect(Attach { expiry_secs: 120, ..device(&client_id, "ann") }, CLIENT).unwrap();
         rig.disconnect(&client_id);
     }
-    (0..8).for_each(|page| _ = rig.connect(Attach { owner: owner("ann", 1), ..clean(&format!("page-{page}")) }, 1));
+    (0..8).for_each(|page| rig.connect(Attach { owner: owner("ann", 1), ..clean(&format!("page-{page}")) }, 1));
     let refusal = (0..100).find_map(|user| load_page(&mut rig, &user.to_string(), 0).err());
     assert_eq!(refusal, Some(Refusal::SessionsFull));
     rig.check();
