@@ -27,6 +27,7 @@ mod work;
 pub(crate) use self::adoption::{adopt, insert_all, restore_cursor, restore_role};
 pub(crate) use self::attach::{attach, current, holder, is_revoked};
 pub use self::crowding::new_sessions_max;
+pub(crate) use self::crowding::refuses_all_subscriptions;
 pub(crate) use self::declared::{change_group, restore_declared};
 pub(crate) use self::delivery::{
     acknowledge, begin_skipping_ids, bind, decline, enqueue, reading_work, refill, take_from_window, take_unread, widen,

@@ -105,12 +105,18 @@ pub(crate) fn fits_beside(cx: &Apply<'_>, used: Usage, added: Usage, reserve_ten
 }
 
 /// Whether the store is beyond the largest reserve of any limit, also of a derived one, if `excused` does not count.
-/// Only the messages have a reserve, because the store would drop them for the excess of the sessions too.
+/// In a store that drops, only the messages have a reserve, because it would drop them for the excess of the sessions too.
 pub(crate) fn exceeds_reserve(cx: &Apply<'_>, excused: Usage) -> bool {
     let parts = cx.index.memory_use(cx.data);
     let messages = Usage { memory: parts.messages, ..cx.index.charged(cx.data) }.zip(excused, u64::saturating_sub);
-    let mut used = messages.map(|amount| amount - amount / 6);
-    used.memory = MemoryUse { messages: used.memory, ..parts }.against(cx.limits.store_memory);
+    let without_reserve = |amount: u64| amount - amount / 6;
+    let with_sessions = |messages: u64| MemoryUse { messages, ..parts }.against(cx.limits.store_memory);
+    let drops = cx.data.settings.overflow == Overflow::DropOldest && cx.limits.store_memory.configured_bytes() > 0;
+    let memory = match drops {
+        true => with_sessions(without_reserve(messages.memory)),
+        false => without_reserve(with_sessions(messages.memory)),
+    };
+    let used = Usage { memory, ..messages.map(without_reserve) };
     let limits = Usage { memory: cx.limits.store_memory.bytes(), ..cx.limits.of_store() };
     used.zip(limits, |used, limit| if limit == 0 { 0 } else { used.saturating_sub(limit) }) != Usage::default()
 }
@@ -136,13 +142,17 @@ pub(crate) fn room(cx: &Apply<'_>, quota: Quota) -> Room {
 }
 
 fn closed_queues(cx: &Apply<'_>, usage: Usage) -> Closed {
-    let ranking = &cx.index.counts.ranking;
-    if !ranking.is_backend_over_half() || usage.share(&cx.limits) < CROWDED {
+    if usage.share(&cx.limits) < CROWDED {
+        return Closed::None;
+    }
+    let (ranking, unqueued) = (&cx.index.counts.ranking, cx.index.unqueued(cx.data));
+    if !ranking.is_backend_over_half(unqueued) {
         return Closed::None;
     }
     // The backend's sum counts a message once for each queue, so the use of the store must confirm it.
     let is_nearly_full = usage.share(&cx.limits) >= NEARLY_FULL;
-    let closes_all = cx.data.rules.keeps_backend_input && is_nearly_full && ranking.has_backend_displaced_devices();
+    let closes_all =
+        cx.data.rules.keeps_backend_input && is_nearly_full && ranking.has_backend_displaced_devices(unqueued);
     if closes_all { Closed::Waiting } else { Closed::Large }
 }
 

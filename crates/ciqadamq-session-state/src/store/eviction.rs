@@ -58,7 +58,7 @@ fn evict_one(cx: &mut Apply<'_>) -> bool {
 fn oldest_victim(cx: &Apply<'_>) -> Option<(QueueId, Victim)> {
     let ranking = &cx.index.counts.ranking;
     let (age, id) = ranking.by_age.first()?;
-    Some(match ranking.oldest_excess_keeper() {
+    Some(match ranking.oldest_excess_keeper(cx.index.unqueued(cx.data)) {
         Some((kept_age, keeper)) if kept_age < age && !has_fanout(cx, id) => (keeper.clone(), Victim::Oldest),
         _ => (id.clone(), Victim::LowestClass),
     })

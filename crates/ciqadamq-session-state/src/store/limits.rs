@@ -61,7 +61,7 @@ impl State {
         // A derived limit drops no message and refuses no subscription, so any key is stricter, even a higher one.
         let key = new.configured_bytes();
         let is_stricter = lower(old.configured_bytes(), key) != old.configured_bytes();
-        let would_harm = used > key || !self.leaves_messages_a_quarter(key, 0);
+        let would_harm = used > key || self.would_crowd_sessions(key);
         is_stricter && would_harm || must_wait(old.bytes(), new.bytes(), used)
     }
 }

@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::state::{Data, Index};
-use crate::{Owner, Session, State};
+use crate::{Owner, Session, State, Usage};
 
 /// A stored message with its first queue entry.
 pub const MESSAGE_MEMORY: u64 = 50;
@@ -65,6 +65,18 @@ pub struct MemoryUse {
     pub keys: u64,
 }
 
+/// The memory that no queue's load contains. The parts of the store that queues may have together must allow for it.
+///
+/// With sessions and keys at half of the limit, the backend's queues could otherwise take all the rest, and never reach
+/// half of the store.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Unqueued {
+    /// The sessions and the keys, which no message can displace.
+    fixed: u64,
+    /// What the senders' quotas add to the messages in the backend's queues.
+    input: u64,
+}
+
 /// The charges that depend on the length of texts. They follow each change of their items.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Charges {
@@ -103,6 +115,18 @@ impl MemoryUse {
     }
 }
 
+impl Unqueued {
+    /// The devices' queues have this many eighths of the room for messages if their load plus this has that part of the limit.
+    pub(super) fn of_devices(self, eighths: u64) -> Usage {
+        Usage { memory: self.fixed / 8 * eighths, ..Usage::default() }
+    }
+
+    /// The same for the backend's queues.
+    pub(super) fn of_backend(self, eighths: u64) -> Usage {
+        self.of_devices(eighths) + Usage { memory: self.input, ..Usage::default() }
+    }
+}
+
 impl State {
     /// The memory that the state is charged for.
     pub fn memory_use(&self) -> MemoryUse {
@@ -119,6 +143,10 @@ impl Index {
         }
     }
 
+    pub(super) fn unqueued(&self, data: &Data) -> Unqueued {
+        Unqueued { fixed: self.session_memory(data) + data.keys.len() as u64 * KEY_MEMORY, input: input_memory(data) }
+    }
+
     pub(crate) fn session_memory(&self, data: &Data) -> u64 {
         let objects = data.shares.len() + data.exchanges.declared.len() + self.exchanges.bindings + self.bindings.len();
         self.charges.sessions + self.accounts.all_subscription_bytes() + objects as u64 * OBJECT_MEMORY
@@ -132,12 +160,11 @@ impl Index {
             (receipts.len() as u64, RECEIPT_MEMORY),
             (data.reports.watches.len() as u64, WATCH_MEMORY),
             (data.stubs.len() as u64, STUB_MEMORY),
-            (data.input.len() as u64, INPUT_MEMORY),
-            (data.input.sender_count() as u64, SENDER_MEMORY),
             (data.routing_headers.len() as u64, ROUTING_HEADERS_MEMORY),
         ];
         let of_counted: u64 = counted.into_iter().map(|(count, charge)| count * charge).sum();
-        self.payloads.usage().memory + of_counted + self.counts.queue_overhead() + self.charges.kept_messages
+        let of_queues = self.counts.queue_overhead() + input_memory(data);
+        self.payloads.usage().memory + of_counted + of_queues + self.charges.kept_messages
     }
 }
 
@@ -158,6 +185,10 @@ impl Charges {
     pub(crate) fn remove_kept_message(&mut self, topic: &str, owner: Option<&Owner>) {
         self.kept_messages -= kept_message_memory(topic, owner);
     }
+}
+
+fn input_memory(data: &Data) -> u64 {
+    data.input.len() as u64 * INPUT_MEMORY + data.input.sender_count() as u64 * SENDER_MEMORY
 }
 
 /// The charge of a session without its subscriptions. An index holds a second copy of the Client Identifier.

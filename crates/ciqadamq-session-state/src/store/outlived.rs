@@ -40,7 +40,8 @@ fn must_give_way(cx: &Apply<'_>, demand: &Demand) -> bool {
     }
     // The backend's sum counts a message once for each queue, so the use of the store must confirm it.
     let used = cx.index.charged(cx.data).share(&cx.limits);
-    let is_over_share = |events: Usage| (ranking.backend_load + events).share(&cx.limits).min(used) > WHOLE / 2;
+    let backend = ranking.backend_load + cx.index.unqueued(cx.data).of_backend(4);
+    let is_over_share = |events: Usage| (backend + events).share(&cx.limits).min(used) > WHOLE / 2;
     // A store that can drop old messages keeps the events of a worker that is only restarting. All events count here,
     // because the estimate of the outlived ones is too low where several devices hold the same messages.
     let drops_by_age = cx.data.rules.keeps_events_within_share && cx.data.settings.overflow == Overflow::DropOldest;

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use ahash::RandomState;
 
-use super::memory::{BROADCAST_MEMORY, COPY_MEMORY, LANE_MEMORY, MESSAGE_MEMORY, WORK_ENTRY_MEMORY};
+use super::memory::{BROADCAST_MEMORY, COPY_MEMORY, LANE_MEMORY, MESSAGE_MEMORY, Unqueued, WORK_ENTRY_MEMORY};
 use super::room::FAIR_SHARE;
 use super::usage::WHOLE;
 use crate::queue::{Backlog, Class, Repeats};
@@ -231,8 +231,9 @@ impl Ranking {
 
     /// The queue with the oldest private message that outlasts fan-out messages, if such messages take a quarter of
     /// the store.
-    pub(super) fn oldest_excess_keeper(&self) -> Option<&(PayloadId, QueueId)> {
-        let is_excess = self.limits.is_some_and(|limits| self.kept_load.share(&limits) >= WHOLE / 4);
+    pub(super) fn oldest_excess_keeper(&self, unqueued: Unqueued) -> Option<&(PayloadId, QueueId)> {
+        let kept = self.kept_load + unqueued.of_devices(2);
+        let is_excess = self.limits.is_some_and(|limits| kept.share(&limits) >= WHOLE / 4);
         self.by_kept_age.first().filter(|_| is_excess)
     }
 
@@ -301,7 +302,9 @@ impl Ranking {
     /// The queue that a full store drops from before all others, because it or its user holds too much.
     pub(crate) fn too_large(&self) -> Option<QueueId> {
         let backlog = self.backlogs.last();
-        let backend = || self.backend.last().filter(|_| !self.keeps_backend_input && self.is_backend_over_half());
+        // The versions that drop from the backend's queues have no limit of memory.
+        let drops_input = || !self.keeps_backend_input && self.is_backend_over_half(Unqueued::default());
+        let backend = || self.backend.last().filter(|_| drops_input());
         if let Some((_, id)) = backlog.or_else(backend) {
             return Some(id.clone());
         }
@@ -325,18 +328,18 @@ impl Ranking {
     ///
     /// Their sum counts a message once for each queue. The sum is therefore trusted only if one queue alone is over
     /// half, or if the devices hold less than half.
-    pub(crate) fn is_backend_over_half(&self) -> bool {
+    pub(crate) fn is_backend_over_half(&self, unqueued: Unqueued) -> bool {
         let Some(limits) = &self.limits else { return false };
-        let largest = self.backend.last().map_or(0, |(share, _)| *share);
-        let is_confirmed = largest > WHOLE / 2 || self.device_load.share(limits) < WHOLE / 2;
-        is_confirmed && self.backend_load.share(limits) > WHOLE / 2
+        let largest = self.backend.last().map_or(0, |(share, _)| share + unqueued.of_backend(4).share(limits));
+        let is_confirmed = largest > WHOLE / 2 || (self.device_load + unqueued.of_devices(4)).share(limits) < WHOLE / 2;
+        is_confirmed && (self.backend_load + unqueued.of_backend(4)).share(limits) > WHOLE / 2
     }
 
     /// Whether many small queues of the backend have left the devices less than an eighth of the store.
-    pub(crate) fn has_backend_displaced_devices(&self) -> bool {
-        self.limits.is_some_and(|limits| {
-            self.backend_load.share(&limits) >= WHOLE / 8 * 7 && self.device_load.share(&limits) <= WHOLE / 8
-        })
+    pub(crate) fn has_backend_displaced_devices(&self, unqueued: Unqueued) -> bool {
+        let backend = self.backend_load + unqueued.of_backend(7);
+        let devices = self.device_load + unqueued.of_devices(1);
+        self.limits.is_some_and(|limits| backend.share(&limits) >= WHOLE / 8 * 7 && devices.share(&limits) <= WHOLE / 8)
     }
 
     fn places(&self, holding: &Holding) -> Places {

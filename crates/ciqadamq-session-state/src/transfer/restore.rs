@@ -214,10 +214,12 @@ fn has_room_to_restore(cx: &Apply<'_>, size: u32) -> bool {
 }
 
 /// Whether all that is restored so far exceeds a limit with its reserve. The first new message would drop the excess.
+/// Sessions can fill the store earlier, because the devices must still be able to subscribe.
 fn is_overfull(cx: &Apply<'_>, progress: &RestoreProgress) -> bool {
     // The restore itself holds each message until its end, which the store counts as a further copy.
     let own_copies = cx.index.payloads.copies().min(progress.payloads.len() as u64);
-    cx.data.rules.has_memory_limit && store::exceeds_reserve(cx, Usage::of_copies(own_copies))
+    cx.data.rules.has_memory_limit
+        && (store::exceeds_reserve(cx, Usage::of_copies(own_copies)) || sessions::refuses_all_subscriptions(cx))
 }
 
 fn restore_session(cx: &mut Apply<'_>, saved: SavedSession) {

@@ -23,6 +23,21 @@ fn send_texts(rig: &mut Rig, count: usize) -> usize {
     (0..count).take_while(is_accepted).count()
 }
 
+fn publish_as_backend(rig: &mut Rig) -> Result<Reply, Refusal> {
+    let device = rig.state().usage().messages % 20;
+    rig.node.submit(Command::Publish(Box::new(message(&device.to_string(), Q1, "over REST")))).unwrap();
+    rig.reply()
+}
+
+/// Lets one device subscribe until the sessions take this much memory.
+fn subscribe_until(rig: &mut Rig, bytes: u64) {
+    rig.connect(device("busy", "bob"), 1);
+    while rig.state().memory_use().sessions < bytes {
+        let room = format!("room/{}", rig.state().memory_use().sessions);
+        rig.request("busy", Request::Subscribe(subscription(&room, Q1))).unwrap();
+    }
+}
+
 fn memory(rig: &Rig) -> u64 {
     rig.state().memory_use().total()
 }
@@ -183,13 +198,13 @@ fn subscriptions_and_a_full_table_of_keys_leave_the_messages_a_quarter() {
 }
 
 #[test]
-fn a_key_waits_if_it_would_refuse_every_subscription() {
+fn a_key_waits_if_it_would_leave_too_little_room_for_subscriptions() {
     let derived = Limits { store_memory: MemoryLimit::Derived(LIMIT / 2), ..ROOMY };
     for old in [ROOMY, derived] {
         let mut rig = unchecked(Overflow::DropOldest, old);
         rig.commit(vec![Change::ConfigureKeys(1000)]);
-        (0..80).for_each(|user| load_page(&mut rig, &user.to_string(), 0).unwrap());
-        assert!(memory(&rig) < LIMIT / 4 * 3);
+        subscribe_until(&mut rig, LIMIT / 2);
+        assert!(memory(&rig) + 1000 * KEY_MEMORY < LIMIT / 4 * 3);
         assert_eq!(rig.state().next_limits(&CONFIGURED, LATEST_VERSION), old);
     }
 }
@@ -201,12 +216,8 @@ fn a_publish_during_a_restore_drops_no_restored_message() {
     let mut accepted = 0;
     let rig = full.restored_with(|rig| {
         // No client can connect yet, but the backend can publish over REST until it has used its reserve.
-        let mut publish = || {
-            rig.node.submit(Command::Publish(Box::new(message("0", Q1, "too early")))).unwrap();
-            rig.reply()
-        };
-        accepted = (0..1000).take_while(|_| publish().is_ok()).count() as u64;
-        assert_eq!(publish(), Err(Refusal::StoreFull));
+        accepted = (0..1000).take_while(|_| publish_as_backend(rig).is_ok()).count() as u64;
+        assert_eq!(publish_as_backend(rig), Err(Refusal::StoreFull));
     });
     assert_eq!((rig.state().usage().messages, rig.state().evicted()), (full.state().usage().messages + accepted, 0));
 }
@@ -214,12 +225,50 @@ fn a_publish_during_a_restore_drops_no_restored_message() {
 #[test]
 fn a_restore_into_a_smaller_store_ends_no_session_and_a_new_one_ends_only_its_like() {
     let mut large = unchecked(Overflow::DropOldest, ROOMY);
-    (0..100).for_each(|number| load_page(&mut large, "ann", number).unwrap());
+    (0..70).for_each(|number| load_page(&mut large, "ann", number).unwrap());
     large.limits = CONFIGURED;
     let mut rig = large.restored();
-    assert_eq!(rig.state().session_count(), 100);
+    assert_eq!(rig.state().session_count(), 70);
     load_page(&mut rig, "bob", 0).unwrap();
-    assert!((99..=100).contains(&rig.state().session_count()));
+    assert!((69..=70).contains(&rig.state().session_count()));
+}
+
+#[test]
+fn a_store_that_refuses_takes_its_own_backup_with_the_reserve() {
+    let mut full = unchecked(Overflow::Refuse, CONFIGURED);
+    send_texts(&mut full, 0);
+    subscribe_until(&mut full, LIMIT / 5 * 3);
+    while publish_as_backend(&mut full).is_ok() {}
+    assert!(memory(&full) > LIMIT + LIMIT / 11);
+    assert_eq!(full.restored().state().usage().messages, full.state().usage().messages);
+}
+
+#[test]
+fn abandoned_sessions_give_way_to_fewer_new_ones_with_more_subscriptions() {
+    let mut rig = unchecked(Overflow::DropOldest, CONFIGURED);
+    (0..100).for_each(|number| load_page(&mut rig, "web", number).unwrap());
+    for page in numbers(0..100) {
+        rig.try_connect(device(&page, "web"), CLIENT).unwrap();
+        for room in numbers(0..20) {
+            assert!(rig.state().has_room_for_subscriptions(rig.state().session(&page).unwrap(), 500), "{page}");
+            rig.request(&page, Request::Subscribe(subscription(&room, Q1))).unwrap();
+        }
+        rig.disconnect(&page);
+    }
+    rig.check();
+}
+
+#[test]
+fn the_backends_share_leaves_the_devices_half_of_the_memory_beside_the_sessions() {
+    let mut rig = unchecked(Overflow::DropOldest, CONFIGURED);
+    rig.absent_worker("backend", "$share/g/chatsync/+");
+    assert_eq!(send_texts(&mut rig, 700), 700);
+    subscribe_until(&mut rig, LIMIT / 100 * 53);
+    let text = || message("chatsync/ann", Q1, "text");
+    let accepted = (0..6000).take_while(|_| rig.publish_as("ann", text()).is_ok()).count();
+    rig.check();
+    assert!(accepted > 300, "{accepted}");
+    assert_eq!((rig.state().evicted(), rig.fetch("0").len()), (0, 35));
 }
 
 #[test]
@@ -244,12 +293,12 @@ fn a_lower_limit_waits_until_the_store_is_below_three_quarters_of_it() {
 #[test]
 fn a_first_limit_of_memory_does_not_wait_for_sessions_above_their_part_and_ends_none() {
     let mut rig = unchecked(Overflow::DropOldest, ROOMY);
-    (0..80).for_each(|user| load_page(&mut rig, &user.to_string(), 0).unwrap());
+    (0..70).for_each(|user| load_page(&mut rig, &user.to_string(), 0).unwrap());
     assert!(rig.state().memory_use().sessions > LIMIT / 2);
     assert_eq!(rig.state().next_limits(&CONFIGURED, LATEST_VERSION), CONFIGURED);
     rig.limits = CONFIGURED;
     assert_eq!(load_page(&mut rig, "0", 0), Ok(()));
-    assert_eq!(rig.state().session_count(), 80);
+    assert_eq!(rig.state().session_count(), 70);
     assert!(rig.state().has_room_for_subscriptions(rig.state().session("0-0").unwrap(), 1000));
 }
 

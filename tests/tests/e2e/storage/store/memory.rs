@@ -149,6 +149,18 @@ fn a_restore_stops_at_a_limit_and_goes_on_when_that_is_raised() {
 }
 
 #[test]
+fn a_restore_stops_at_sessions_that_would_get_every_new_subscription_refused() {
+    let old = Broker::start(BrokerOptions::new());
+    absent_devices(&old);
+    run(&old, "backup site.backup", 0);
+    let sessions_bytes = old.rest.metric("ciqadamq_session_store_used", &["memory_bytes"]) as i64;
+
+    let broker = Broker::start(BrokerOptions::new().set(KEY, sessions_bytes / 4 * 5));
+    let refusal = run(&broker, &format!("restore {}", old.dir().join("site.backup").display()), 1);
+    assert!(refusal.contains("does not fit") && refusal.contains(KEY), "{refusal}");
+}
+
+#[test]
 fn without_the_key_the_leader_derives_a_limit_from_the_smallest_voter() {
     let memory = |node: u8| if node == 3 { "256MB" } else { "1GB" };
     let cluster = Cluster::start_lean(3, |node| BrokerOptions::new().set("limits.memory_bytes", memory(node)));

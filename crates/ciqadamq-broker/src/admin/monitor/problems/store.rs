@@ -16,8 +16,8 @@ pub(super) const FIND_SESSIONS: &str = "If the site has grown, give the store mo
 const MAKE_ROOM: &str = "Raise the setting, or wait until the store is smaller. `ciqadamq store status` lists the largest queues, and \
      `ciqadamq sessions purge CLIENTID` or `ciqadamq queues purge NAME` deletes the messages of one. If the sessions take \
      most of the memory, `ciqadamq sessions prune --user NAME` deletes a login's offline ones.";
-const WAITS: &str = "A lower limit waits until the store is below three quarters of it. Until then, the store can grow to the \
-     limits in force, and they do not rise while the limit of memory waits.";
+const WAITS: &str = "A lower limit waits until the store is below three quarters of it, and until the sessions leave \
+     room for new subscriptions. Until then, the store can grow to the limits in force, and they do not rise while the limit of memory waits.";
 const FINISH_UPGRADE: &str = "Upgrade all nodes. Remove cluster.version_max when you no longer need a rollback.";
 
 pub(super) fn many_sessions(facts: &Facts<'_>) -> Vec<Finding> {
