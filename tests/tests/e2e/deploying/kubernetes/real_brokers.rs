@@ -36,7 +36,8 @@ fn the_chart_loses_no_message_through_changes_rotation_a_drain_and_growth() {
         refuse_mistakes(&site, &values);
         step("refuse mistakes", 3);
         change_the_volume_size(&site, &mut values);
-        step("change the volume size", 3);
+        // The store's limit follows the volume, so the pods restart.
+        step("change the volume size", 2);
         rotate_tokens(&site);
         step("rotate the tokens", 3);
         let secret = site.secret();

@@ -11,7 +11,9 @@ use super::site::{MIB, Site, preset};
 fn binary_of_2_8_in_a_cgroup_leaves_full_stores_that_lose_nothing() {
     for (mebibytes, kind) in [256, 1024].into_iter().flat_map(|mebibytes| Kind::ALL.map(|kind| (mebibytes, kind))) {
         let cgroup = Cgroup::with_memory(mebibytes * MIB);
-        let mut broker = Broker::start(kind.options(preset(mebibytes, kind.disk())).cgroup(&cgroup));
+        // After a grace period, the presence event of the last publisher would add to the counted messages.
+        let options = preset(mebibytes, kind.disk()).set("presence.grace_secs", 0);
+        let mut broker = Broker::start(kind.options(options).cgroup(&cgroup));
         broker.sigterm();
         std::fs::remove_dir_all(broker.dir().join("data")).unwrap();
         broker.binary = Some(Release::V2_8.binary());
