@@ -125,7 +125,7 @@ pub(crate) fn text_of(state: &State, limits: &Limits, cause: DiscardCause) -> Op
         }
         DiscardCause::StoreFull => format!("the store's limit of {}", store()),
         DiscardCause::BackendFull | DiscardCause::Abandoned | DiscardCause::Outlived => {
-            format!("the backend's share of {}", with_memory(limits.thresholds().backend_share))
+            format!("the backend's share of {}", with_memory(state.limits_of_queues(limits).thresholds().backend_share))
         }
         DiscardCause::InputQuota => {
             let quota = state.input_quota();

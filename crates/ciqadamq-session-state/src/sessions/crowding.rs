@@ -59,7 +59,7 @@ pub(crate) fn refuses_all_subscriptions(cx: &Apply<'_>) -> bool {
 /// Makes room for the new session of a login. The backend is exempt, and so is a session that ends with its connection.
 ///
 /// Subscriptions, a restore or a new limit can leave the sessions above their part. A new one then ends only as many as
-/// it replaces, unless its subscriptions would find too little room.
+/// it replaces. If its subscriptions would find too little room, it ends one more, so the sessions shrink step by step.
 pub(super) fn admit_session(cx: &mut Apply<'_>, attach: &Attach, role: Role) -> Result<(), Refusal> {
     let limit = cx.limits.store_memory.configured_bytes();
     if limit == 0 || attach.expiry_secs == 0 || role == Role::Superuser {
@@ -67,15 +67,27 @@ pub(super) fn admit_session(cx: &mut Apply<'_>, attach: &Attach, role: Role) -> 
     }
     let charge = session_charge(&attach.client_id, &attach.owner, &attach.details.0);
     let allowed = new_sessions_max(limit).max(cx.index.session_memory(cx.data));
-    let wanted = allowed.min(crowded_from(cx.data, limit));
-    for _ in 0..ENDED_MAX {
-        if cx.data.settings.overflow != Overflow::DropOldest || cx.index.session_memory(cx.data) + charge <= wanted {
+    let is_crowded = allowed > crowded_from(cx.data, limit);
+    for _ in 0..=ENDED_MAX {
+        if cx.index.session_memory(cx.data) + charge <= allowed {
+            if is_crowded {
+                end_abandoned(cx);
+            }
+            return Ok(());
+        }
+        if !end_abandoned(cx) {
             break;
         }
-        let Some(id) = next_to_expire(cx) else { break };
-        end(cx, id, EndReason::Expired, true);
     }
-    if cx.index.session_memory(cx.data) + charge <= allowed { Ok(()) } else { Err(Refusal::SessionsFull) }
+    Err(Refusal::SessionsFull)
+}
+
+/// Returns `false` if no session may end.
+fn end_abandoned(cx: &mut Apply<'_>) -> bool {
+    let may_end = cx.data.settings.overflow == Overflow::DropOldest;
+    let Some(id) = may_end.then(|| next_to_expire(cx)).flatten() else { return false };
+    end(cx, id, EndReason::Expired, true);
+    true
 }
 
 /// Of the user who has most absent sessions, the one that would expire first. A closed tab thus ends before a phone.

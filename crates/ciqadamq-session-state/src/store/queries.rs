@@ -46,7 +46,14 @@ impl State {
     pub fn backend_load(&self) -> Usage {
         let ranking = &self.index.counts.ranking;
         let events = self.data.rules.drops_outlived_events.then(|| ranking.outlived_events(self.usage()));
-        ranking.backend_load + events.unwrap_or_default()
+        ranking.backend_load + events.unwrap_or_default() + self.index.unqueued(&self.data).of_backend(0)
+    }
+
+    /// These limits, without the memory of the sessions and the keys. The backend's share is half of them.
+    pub fn limits_of_queues(&self, limits: &Limits) -> Limits {
+        let MemoryLimit::Configured(bytes) = limits.store_memory else { return *limits };
+        let left = bytes.saturating_sub(self.index.unqueued(&self.data).of_devices(8).memory);
+        Limits { store_memory: MemoryLimit::Configured(left.max(1)), ..*limits }
     }
 
     /// The number of messages that a full store has dropped since version 4.

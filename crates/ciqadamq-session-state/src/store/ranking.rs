@@ -330,9 +330,13 @@ impl Ranking {
     /// half, or if the devices hold less than half.
     pub(crate) fn is_backend_over_half(&self, unqueued: Unqueued) -> bool {
         let Some(limits) = &self.limits else { return false };
-        let largest = self.backend.last().map_or(0, |(share, _)| share + unqueued.of_backend(4).share(limits));
+        // The share of the largest queue may be one of bytes. Memory is added only if the sum is over half by its memory.
+        let added = unqueued.of_backend(4);
+        let memory = Usage { memory: self.backend_load.memory, ..Usage::default() } + added;
+        let added_share = if memory.share(limits) > WHOLE / 2 { added.share(limits) } else { 0 };
+        let largest = self.backend.last().map_or(0, |(share, _)| share + added_share);
         let is_confirmed = largest > WHOLE / 2 || (self.device_load + unqueued.of_devices(4)).share(limits) < WHOLE / 2;
-        is_confirmed && (self.backend_load + unqueued.of_backend(4)).share(limits) > WHOLE / 2
+        is_confirmed && (self.backend_load + added).share(limits) > WHOLE / 2
     }
 
     /// Whether many small queues of the backend have left the devices less than an eighth of the store.

@@ -30,7 +30,11 @@ impl Headroom {
                 bytes: left(limits.store_bytes, store.bytes, backend.bytes, refuses),
                 memory: match limits.store_memory {
                     MemoryLimit::Derived(limit) => limit.saturating_sub(store.memory),
-                    limit => left(limit.bytes(), store.memory, backend.memory, refuses),
+                    limit => {
+                        // The backend's share is a part of what the sessions and the keys leave.
+                        let taken = limit.bytes() - state.limits_of_queues(&limits).store_memory.bytes();
+                        left(limit.bytes(), store.memory, backend.memory + taken * BACKEND_PERCENT / 100, refuses)
+                    }
                 },
             })
         })

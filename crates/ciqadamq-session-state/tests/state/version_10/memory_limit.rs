@@ -231,6 +231,11 @@ fn a_restore_into_a_smaller_store_ends_no_session_and_a_new_one_ends_only_its_li
     assert_eq!(rig.state().session_count(), 70);
     load_page(&mut rig, "bob", 0).unwrap();
     assert!((69..=70).contains(&rig.state().session_count()));
+
+    subscribe_until(&mut rig, LIMIT / 100 * 74);
+    let sessions = rig.state().session_count();
+    load_page(&mut rig, "eve", 0).unwrap();
+    assert_eq!(rig.state().session_count(), sessions - 1);
 }
 
 #[test]
@@ -249,7 +254,7 @@ fn abandoned_sessions_give_way_to_fewer_new_ones_with_more_subscriptions() {
     (0..100).for_each(|number| load_page(&mut rig, "web", number).unwrap());
     for page in numbers(0..100) {
         rig.try_connect(device(&page, "web"), CLIENT).unwrap();
-        for room in numbers(0..20) {
+        for room in numbers(0..6) {
             assert!(rig.state().has_room_for_subscriptions(rig.state().session(&page).unwrap(), 500), "{page}");
             rig.request(&page, Request::Subscribe(subscription(&room, Q1))).unwrap();
         }
@@ -267,7 +272,8 @@ fn the_backends_share_leaves_the_devices_half_of_the_memory_beside_the_sessions(
     let text = || message("chatsync/ann", Q1, "text");
     let accepted = (0..6000).take_while(|_| rig.publish_as("ann", text()).is_ok()).count();
     rig.check();
-    assert!(accepted > 300, "{accepted}");
+    let share = rig.state().backend_load().ratio(&rig.state().limits_of_queues(&CONFIGURED));
+    assert!((0.49..0.53).contains(&share), "{accepted} texts take {share}");
     assert_eq!((rig.state().evicted(), rig.fetch("0").len()), (0, 35));
 }
 

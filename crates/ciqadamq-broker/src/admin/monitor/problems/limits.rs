@@ -14,7 +14,7 @@ const BACKEND_RATIO: f64 = 0.35;
 
 pub(super) fn filling_store(facts: &Facts<'_>) -> Vec<Finding> {
     let used = facts.state.charged().ratio(facts.limits);
-    let by_backend = facts.state.backend_load().ratio(facts.limits);
+    let by_backend = facts.state.backend_load().ratio(&facts.state.limits_of_queues(facts.limits));
     // With `drop_oldest`, a full store is the normal state, for as long as it has messages that it may drop.
     let is_derived = matches!(facts.limits.store_memory, MemoryLimit::Derived(_));
     let will_refuse =
