@@ -232,11 +232,11 @@ impl<'a> Changes<'a> {
         let who = identity(&self.session.engine.id, self.session.caller.principal.clone());
         for subscription in list(&self.session.engine).await {
             let is_allowed = self.parent.owners.may_keep(&who, &to_subscription(&subscription))
-                && plugin_acl::may_keep(&self.parent.owners, self.session, &subscription.topic_filter).await;
+                && plugin_acl::may_keep(&self.parent.owners, self.session, &subscription).await;
             if is_allowed {
                 kept.push(subscription);
             } else {
-                self.session.has_lost_group.fetch_or(subscription.opts.has_shared_group(), Ordering::AcqRel);
+                self.session.may_hold_forbidden.store(true, Ordering::Release);
                 self.remove(&subscription.topic_filter, subscription.opts.shared_group()).await?;
             }
         }

@@ -1,8 +1,6 @@
 //! The hooks that apply the topic rules of the official plugins. Each runs just before the hook of the plugin
 //! whose rules it applies.
 
-mod lists;
-
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -17,7 +15,7 @@ use serde::Deserialize;
 use crate::base::dollar_levels::has_dollar_level;
 use crate::base::official::{self, ACL, AUTH_HTTP, AUTH_JWT, HTTP_API};
 use crate::sessions::access::plugin_acl::rules::Requester;
-use crate::sessions::access::plugin_acl::{Action, FileAcl, report};
+use crate::sessions::access::plugin_acl::{Action, Attempt, FileAcl, Source, lists, report};
 
 /// The plugins with topic rules, and their default priorities.
 const PLUGINS: [(&str, Priority); 3] = [(AUTH_HTTP, 100), (AUTH_JWT, 50), (ACL, 10)];
@@ -102,7 +100,7 @@ async fn decide_by_file(acl: &FileAcl, session: &Session, request: Request<'_>) 
         Action::Publish => "publish_refused",
         Action::Subscribe => "subscribe_refused",
     };
-    report(&acl.refusal_lines, event, &session.id, request.topic());
+    report(&acl.refusal_lines, event, &session.id, request.topic(), Source::File);
     // Keep the Reason Codes that clients already see: the plugin refuses with Unspecified Error, and a filter that it
     // cannot parse has always been refused with Not Authorized.
     let code = match has_dollar_level(request.topic()) {
@@ -125,7 +123,7 @@ async fn decide_by_list(
     if plugin_is_right || !scx.plugins.is_active(plugin) {
         return None;
     }
-    let is_allowed = match lists::decide(login, &session.id, request) {
+    let is_allowed = match lists::decide(login, &session.id, request.attempt()) {
         Some(is_allowed) => is_allowed,
         // No rule applies, but the plugin would wrongly find a match, so the request must not reach it.
         None if request.matches_in_plugin(login).await => false,
@@ -139,18 +137,19 @@ async fn decide_by_list(
 }
 
 impl<'a> Request<'a> {
-    fn topic(self) -> &'a str {
+    fn attempt(self) -> Attempt<'a> {
         match self {
-            Self::Publish(publish) => &publish.topic,
-            Self::Subscribe(subscribe) => &subscribe.topic_filter,
+            Self::Publish(publish) => Attempt::publish(publish),
+            Self::Subscribe(subscribe) => Attempt::read(&subscribe.topic_filter, subscribe.opts.qos()),
         }
     }
 
+    fn topic(self) -> &'a str {
+        self.attempt().topic
+    }
+
     fn action(self) -> Action {
-        match self {
-            Self::Publish(_) => Action::Publish,
-            Self::Subscribe(_) => Action::Subscribe,
-        }
+        self.attempt().action
     }
 
     fn allow(self) -> HookResult {

@@ -47,9 +47,9 @@ pub(crate) struct Session {
     pub(crate) slot: Arc<Slot>,
     /// Serializes changes to the subscriptions, which plugins can request too. It is held across awaits.
     pub(crate) changing: Mutex<SubscriptionChanges>,
-    /// Whether the ACL has removed one of the session's Shared Subscriptions. The session's window may still hold
-    /// messages of that group.
-    pub(crate) has_lost_group: AtomicBool,
+    /// Whether the session may hold messages that its login may not read. That is so if it was resumed, because the rules
+    /// may have changed while it was offline, or if the ACL has removed one of its subscriptions.
+    pub(crate) may_hold_forbidden: AtomicBool,
     /// Whether `engine` may hold the placeholders of [`crate::sessions::mirror`].
     pub(crate) is_mirrored: AtomicBool,
     /// Set when the connection has detached and left the table.

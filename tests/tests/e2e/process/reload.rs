@@ -51,6 +51,31 @@ fn a_stricter_acl_removes_subscriptions_and_keeps_connections() {
 }
 
 #[test]
+fn a_stricter_acl_withholds_the_queued_messages_that_it_forbids() {
+    let broker = Broker::start(BrokerOptions::new().set("acl.fanout_prefixes", ["internal"]));
+    let (ann, root) = (broker.user("ann"), broker.superuser("root"));
+    let phone = ann.connect(Version::V5, "phone").persistent(600);
+    let mut offline = broker.connect(&phone).accepted().0;
+    offline.subscribe(&["internal/#", "chat/ann"]);
+    offline.disconnect();
+    broker.rest.wait_offline("phone");
+    // This client takes one message at a time, so the others wait in its queue.
+    let tablet = ann.connect(Version::V5, "tablet").persistent(600).receive_maximum(1);
+    let mut slow = broker.connect(&tablet).accepted().0;
+    slow.subscribe(&["internal/#", "chat/ann"]);
+    let mut backend = broker.client(&root, Version::V5, "backend");
+    for (topic, text) in [("chat/ann", "first"), ("internal/x", "forbidden"), ("chat/ann", "last")] {
+        backend.publish_ok(topic, text, 1);
+    }
+
+    reload(&broker, &[("\"internal\"", "\"news\"")], "configuration reloaded");
+    for mut client in [slow, broker.connect(&phone).accepted().0] {
+        client.expect("chat/ann", "first");
+        client.expect("chat/ann", "last");
+    }
+}
+
+#[test]
 fn a_bad_file_changes_nothing_and_a_good_one_names_the_keys_that_need_a_restart() {
     let broker = Broker::start(BrokerOptions::new().set("log", "info").set("mqtt.max_mqueue_len", 77));
     reload(

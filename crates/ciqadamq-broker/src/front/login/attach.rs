@@ -400,7 +400,7 @@ impl Attempt<'_> {
             arrival: login.arrival,
             slot: self.slot.clone(),
             changing: Default::default(),
-            has_lost_group: Default::default(),
+            may_hold_forbidden: attached.is_present.into(),
             is_mirrored: Default::default(),
             gone: Default::default(),
         }))

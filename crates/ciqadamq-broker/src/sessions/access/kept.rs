@@ -8,7 +8,7 @@ use ciqadamq_session_state::Claim;
 
 use crate::base::message::Delivery;
 use crate::sessions::access::owners::Owners;
-use crate::sessions::access::plugin_acl::{self, FileAcl};
+use crate::sessions::access::plugin_acl;
 use crate::sessions::session::Session;
 
 /// The permissions of a RabbitMQ user.
@@ -37,33 +37,29 @@ pub(crate) fn lacks_topic_row(who: &Identity) -> bool {
     permissions(who).is_some_and(|own| own.profile().mqtt_topics().is_none() && !own.profile().unrestricted)
 }
 
-/// Whether a session's user may still read a message that is about to be sent.
-///
-/// A queued message needs this check in three cases:
-///
-/// - The permissions of an imported user or a service user may have been narrowed since it was queued.
-/// - It may be older than the current rules of rmqtt-acl.
-/// - It came from a shared group, and the session has since lost the right to one of its groups.
+/// Whether a session's login may still read a message that is about to be sent. The message may have been queued under a
+/// wider ACL, wider permissions or a wider token.
 pub(crate) async fn may_deliver(owners: &Owners, session: &Session, delivery: &Delivery) -> bool {
-    let Some((admission, principal)) = owners.admission().zip(session.caller.principal()) else { return true };
     let publish = &delivery.message.publish;
-    let is_doubtful = delivery.is_shared && session.has_lost_group.load(Ordering::Acquire)
-        || session.is_persistent
-            && (principal.permissions().is_some()
-                || principal.service().is_some()
-                || owners.file_acl().is_some_and(FileAcl::is_in_force))
-            && publish.target_clientid.is_none()
-            && !matches!(session.engine.session_present().await, Ok(false));
-    if !is_doubtful {
+    if !session.may_hold_forbidden.load(Ordering::Acquire) || publish.target_clientid.is_some() {
         return true;
     }
-    // Resuming has removed the forbidden subscriptions, so a message that matches a remaining one is allowed.
+    let principal = session.caller.principal();
+    let passes_acl = || {
+        let both = owners.admission().zip(principal);
+        both.is_none_or(|(admission, principal)| admission.may_read(principal, &publish.topic))
+    };
+    // The configured ACL costs less than a search of the subscriptions. Regexes and the rules of plugins cost more.
+    let has_cheap_rules =
+        principal.is_none_or(|principal| principal.permissions().is_none()) && !plugin_acl::has_rules(owners, session);
+    if has_cheap_rules && passes_acl() {
+        return true;
+    }
+    // The forbidden subscriptions have been removed, so a message that matches a remaining one is allowed.
     let is_match = |name: &str| split_prefix(name).is_ok_and(|(_, filter)| filter_matches(filter, &publish.topic));
     let is_subscribed = match session.engine.subscriptions().await {
         Ok(subscriptions) => subscriptions.read().await.keys().any(|name| is_match(name)),
         Err(_) => false,
     };
-    is_subscribed
-        || admission.may_read(principal, &publish.topic)
-            && Box::pin(plugin_acl::may_read(owners, session, &publish.topic)).await
+    is_subscribed || passes_acl() && Box::pin(plugin_acl::may_read(owners, session, &publish.topic, delivery.qos)).await
 }

@@ -2,8 +2,9 @@
 //!
 //! The plugins compare a Topic Filter as if it were a topic, so their rule `a/+` grants `a/#`. They cannot match a `$`
 //! in a later level, and they treat a wildcard in a client id as part of the rule. rmqtt-acl also fills in `%u` and
-//! `%c` only some time after CONNACK, and sees neither Wills nor stored subscriptions.
+//! `%c` only some time after CONNACK. None of them sees Wills or stored subscriptions.
 
+pub(crate) mod lists;
 pub(crate) mod rules;
 
 use std::sync::Arc;
@@ -11,12 +12,14 @@ use std::time::{Duration, Instant};
 
 use ciqadamq_core::{AUDIT, LineBudgets, Principal, excerpt, filter_contains, filters_overlap};
 use parking_lot::RwLock;
+use rmqtt::acl::AuthInfo;
 use rmqtt::context::ServerContext;
 use rmqtt::session::Session as EngineSession;
-use rmqtt::types::Id;
+use rmqtt::types::{Id, Publish, QoS, Subscribe};
 use tracing::warn;
 
 use self::rules::{Requester, Rules};
+use crate::base::caller::Caller;
 use crate::base::official::{self, ACL};
 use crate::sessions::access::owners::Owners;
 use crate::sessions::session::Session;
@@ -29,6 +32,33 @@ const RULES_LIFETIME: Duration = Duration::from_millis(500);
 pub(crate) enum Action {
     Publish,
     Subscribe,
+}
+
+/// What a client wants to do.
+#[derive(Clone, Copy)]
+pub(crate) struct Attempt<'a> {
+    pub(crate) action: Action,
+    /// A Topic Name or a Topic Filter.
+    pub(crate) topic: &'a str,
+    qos: QoS,
+    retain: bool,
+}
+
+/// The rules that have refused an attempt.
+#[derive(Clone, Copy)]
+pub(crate) enum Source {
+    File,
+    List,
+}
+
+impl<'a> Attempt<'a> {
+    pub(crate) fn publish(publish: &'a Publish) -> Self {
+        Self { action: Action::Publish, topic: &publish.topic, qos: publish.qos, retain: publish.retain }
+    }
+
+    pub(crate) fn read(topic: &'a str, qos: QoS) -> Self {
+        Self { action: Action::Subscribe, topic, qos, retain: false }
+    }
 }
 
 /// The current rules of rmqtt-acl.
@@ -47,7 +77,7 @@ impl FileAcl {
     }
 
     /// Whether rmqtt-acl has been seen to run. This never becomes `false` again, because that plugin cannot be stopped.
-    pub(crate) fn is_in_force(&self) -> bool {
+    fn is_in_force(&self) -> bool {
         self.rules.read().is_some()
     }
 
@@ -64,18 +94,23 @@ impl FileAcl {
     }
 }
 
-/// Whether rmqtt-acl still allows a stored subscription.
-pub(crate) async fn may_keep(owners: &Owners, session: &Session, filter: &str) -> bool {
-    let is_allowed = may_read(owners, session, filter).await;
-    if !is_allowed {
-        report(owners.env().log_budget(), "subscription_withdrawn", &session.engine.id, filter);
-    }
-    is_allowed
+/// Whether a plugin's rules may restrict what a session reads.
+pub(crate) fn has_rules(owners: &Owners, session: &Session) -> bool {
+    session.engine.auth_info.as_ref().is_some_and(|list| !list.rules.is_empty())
+        || owners.file_acl().is_some_and(FileAcl::is_in_force)
 }
 
-/// Whether rmqtt-acl would allow a subscription to this topic or filter.
-pub(crate) async fn may_read(owners: &Owners, session: &Session, topic: &str) -> bool {
-    allows(owners, &session.engine, session.caller.principal(), Action::Subscribe, topic).await
+/// Whether the plugins' rules still allow a stored subscription.
+pub(crate) async fn may_keep(owners: &Owners, session: &Session, subscription: &Subscribe) -> bool {
+    let filter = &subscription.topic_filter;
+    let Err(source) = check_reading(owners, session, filter, subscription.opts.qos()).await else { return true };
+    report(owners.env().log_budget(), "subscription_withdrawn", &session.engine.id, filter, source);
+    false
+}
+
+/// Whether the plugins' rules would allow a subscription to this topic.
+pub(crate) async fn may_read(owners: &Owners, session: &Session, topic: &str, qos: QoS) -> bool {
+    check_reading(owners, session, topic, qos).await.is_ok()
 }
 
 /// Whether rmqtt-acl allows a Will that is due.
@@ -85,31 +120,52 @@ pub(crate) async fn may_publish_will(
     principal: Option<&Principal>,
     topic: &str,
 ) -> bool {
-    let is_allowed = allows(owners, engine, principal, Action::Publish, topic).await;
-    if !is_allowed {
-        report(owners.env().log_budget(), "will_refused", &engine.id, topic);
+    let is_superuser = principal.is_some_and(|principal| principal.subject().superuser);
+    if is_of_plugin(principal) || is_superuser && owners.env().settings().has_acl {
+        return true;
     }
-    is_allowed
+    let attempt = Attempt { action: Action::Publish, topic, qos: QoS::AtMostOnce, retain: false };
+    let Err(source) = check(owners, &Requester::of(engine).await, None, attempt).await else { return true };
+    report(owners.env().log_budget(), "will_refused", &engine.id, topic, source);
+    false
 }
 
-/// Whether the rules of rmqtt-acl allow an action. A login always passes if an earlier hook could have allowed its
-/// request before rmqtt-acl was asked.
-async fn allows(
+/// Whether one of rmqtt's plugins has accepted the login, which can therefore have a list.
+fn is_of_plugin(principal: Option<&Principal>) -> bool {
+    principal
+        .is_none_or(|known| known.login.is_external() && known.service().is_none() && known.token_expiry().is_none())
+}
+
+/// Whether a login's requests never reach the plugins' hooks.
+fn is_exempt(owners: &Owners, caller: &Caller) -> bool {
+    caller.has_engine_flag() || caller.is_superuser() && owners.env().settings().has_acl
+}
+
+async fn check_reading(owners: &Owners, session: &Session, topic: &str, qos: QoS) -> Result<(), Source> {
+    if is_exempt(owners, &session.caller) {
+        return Ok(());
+    }
+    let engine = &session.engine;
+    check(owners, &Requester::of(engine).await, engine.auth_info.as_ref(), Attempt::read(topic, qos)).await
+}
+
+/// Applies the rules in the order of the hooks: the login's list, the service of rmqtt-auth-http, and rmqtt-acl.
+///
+/// Whatever the service would decide passes. Its plugin reports an outage as a denial, which must not remove a
+/// subscription.
+async fn check(
     owners: &Owners,
-    engine: &EngineSession,
-    principal: Option<&Principal>,
-    action: Action,
-    topic: &str,
-) -> bool {
-    let Some((acl, principal)) = owners.file_acl().zip(principal) else { return true };
-    let Some(rules) = acl.rules().await else { return true };
-    let is_exempt = principal.subject().superuser && owners.env().settings().has_acl;
-    let has_own_rules =
-        principal.login.is_external() && principal.service().is_none() && principal.token_expiry().is_none();
-    is_exempt
-        || has_own_rules
-        || rules.allows(&Requester::of(engine).await, action, topic)
-        || official::asks_http_about_topics(owners.env().scx()).await
+    client: &Requester<'_>,
+    list: Option<&AuthInfo>,
+    attempt: Attempt<'_>,
+) -> Result<(), Source> {
+    if let Some(is_allowed) = list.and_then(|list| lists::decide(list, client.id(), attempt)) {
+        return if is_allowed { Ok(()) } else { Err(Source::List) };
+    }
+    let Some(acl) = owners.file_acl() else { return Ok(()) };
+    let is_allowed = acl.rules().await.is_none_or(|rules| rules.allows(client, attempt.action, attempt.topic))
+        || official::asks_http_about_topics(owners.env().scx()).await;
+    if is_allowed { Ok(()) } else { Err(Source::File) }
 }
 
 /// Whether the filter of a rule applies to a topic or a Topic Filter.
@@ -128,7 +184,11 @@ pub(crate) fn has_wildcard(text: &str) -> bool {
     text.contains(['+', '#'])
 }
 
-pub(crate) fn report(lines: &LineBudgets, event: &'static str, id: &Id, topic: &str) {
+pub(crate) fn report(lines: &LineBudgets, event: &'static str, id: &Id, topic: &str, source: Source) {
+    let check = match source {
+        Source::File => "the rules of rmqtt-acl",
+        Source::List => "the login's acl list",
+    };
     if let Some(suppressed) = lines.spend_for(event) {
         warn!(
             target: AUDIT,
@@ -138,7 +198,7 @@ pub(crate) fn report(lines: &LineBudgets, event: &'static str, id: &Id, topic: &
             client_id = &*id.client_id,
             address = id.remote_addr.map(tracing::field::display),
             topic = excerpt(topic),
-            check = "the rules of rmqtt-acl",
+            check,
             suppressed,
             "refused"
         );

@@ -111,6 +111,36 @@ fn auth_http_asks_the_service_and_disconnects_at_expiry() {
     assert_closed_at(login(&broker, Version::V5, "expiring").accepted().0, expiry);
 }
 
+const SECRET: &str = "the key of these tests";
+
+fn start_jwt() -> Broker {
+    start(without_acl(), "rmqtt-auth-jwt", &format!("hmac_secret = '{SECRET}'\nhmac_base64 = false"))
+}
+
+/// A persistent session whose token allows only these filters.
+fn listed(client_id: &str, filters: &[&str]) -> Connect {
+    let rule = |permission, topic| json!({"permission": permission, "action": "all", "topic": topic});
+    let rules: Vec<_> = filters.iter().map(|filter| rule("allow", *filter)).chain([rule("deny", "#")]).collect();
+    let token = jwt(SECRET, &json!({"acl": rules}));
+    Connect::new(Version::V5, Link::Tcp, client_id).login("external", token).persistent(600)
+}
+
+#[test]
+fn a_narrower_token_loses_the_subscriptions_and_messages_of_a_wider_one() {
+    let broker = start_jwt();
+    let mut phone = broker.connect(&listed("phone", &["free", "premium"])).accepted().0;
+    phone.subscribe(&["free", "premium"]);
+    phone.disconnect();
+    broker.rest.wait_offline("phone");
+    let mut backend = super::backend(&broker);
+    let mut publish = |text| ["premium", "free"].map(|topic| backend.publish_ok(topic, text, 1));
+    publish("queued");
+    let mut phone = broker.connect(&listed("phone", &["free"])).accepted().0;
+    phone.expect("free", "queued");
+    publish("live");
+    phone.expect("free", "live");
+}
+
 #[test]
 fn acl_narrows_the_built_in_acl() {
     let settings = r#"disconnect_if_pub_rejected = false

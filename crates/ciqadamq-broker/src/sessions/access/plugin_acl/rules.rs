@@ -66,6 +66,10 @@ impl<'a> Requester<'a> {
     pub(crate) async fn of(session: &'a Session) -> Self {
         Self { id: &session.id, password: session.password(), protocol: session.protocol().await.ok() }
     }
+
+    pub(super) fn id(&self) -> &'a Id {
+        self.id
+    }
 }
 
 impl Rule {

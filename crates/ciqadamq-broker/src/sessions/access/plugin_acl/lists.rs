@@ -3,19 +3,18 @@
 use rmqtt::acl::{Action as RuleAction, AuthInfo, Permission, Rule};
 use rmqtt::types::Id;
 
-use super::Request;
-use crate::sessions::access::plugin_acl::{applies, applies_exactly, has_wildcard};
+use super::{Action, Attempt, applies, applies_exactly, has_wildcard};
 
-/// Whether the first rule that applies allows the request. `None` if no rule applies.
-pub(super) fn decide(login: &AuthInfo, id: &Id, request: Request<'_>) -> Option<bool> {
+/// Whether the first rule that applies allows the attempt. `None` if no rule applies.
+pub(crate) fn decide(login: &AuthInfo, id: &Id, attempt: Attempt<'_>) -> Option<bool> {
     if login.superuser {
         return Some(true);
     }
-    login.rules.iter().find(|rule| fits(rule, request) && covers(rule, id, request.topic())).map(is_allow)
+    login.rules.iter().find(|rule| fits(rule, attempt) && covers(rule, id, attempt.topic)).map(is_allow)
 }
 
 /// The user name and the client id, if they have a wildcard.
-pub(super) fn wild_names(id: &Id) -> impl Iterator<Item = &str> {
+pub(crate) fn wild_names(id: &Id) -> impl Iterator<Item = &str> {
     [id.username.as_deref().unwrap_or_default(), &id.client_id].into_iter().filter(|name| has_wildcard(name))
 }
 
@@ -24,13 +23,13 @@ fn is_allow(rule: &Rule) -> bool {
 }
 
 /// Compares the action, the QoS and the RETAIN flag as rmqtt does.
-fn fits(rule: &Rule, request: Request<'_>) -> bool {
-    let has_qos = |qos| rule.qos.as_ref().is_none_or(|listed| listed.contains(&qos));
-    match request {
-        Request::Subscribe(subscribe) => !matches!(rule.action, RuleAction::Publish) && has_qos(subscribe.opts.qos()),
-        Request::Publish(publish) => {
-            let has_flag = rule.retain.is_none_or(|retain| retain == publish.retain || retain && is_allow(rule));
-            !matches!(rule.action, RuleAction::Subscribe) && has_qos(publish.qos) && has_flag
+fn fits(rule: &Rule, attempt: Attempt<'_>) -> bool {
+    let has_qos = rule.qos.as_ref().is_none_or(|listed| listed.contains(&attempt.qos));
+    match attempt.action {
+        Action::Subscribe => !matches!(rule.action, RuleAction::Publish) && has_qos,
+        Action::Publish => {
+            let has_flag = rule.retain.is_none_or(|retain| retain == attempt.retain || retain && is_allow(rule));
+            !matches!(rule.action, RuleAction::Subscribe) && has_qos && has_flag
         }
     }
 }
