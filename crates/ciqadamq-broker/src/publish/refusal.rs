@@ -1,6 +1,6 @@
 //! Checks a client's message, and reports every message that is refused.
 
-use ciqadamq_core::{UserList, topic_of_user};
+use ciqadamq_core::{Principal, UserList, topic_of_user};
 use ciqadamq_protocol::code;
 use rmqtt::codec::v5::PublishAckReason;
 use rmqtt::hook::Hook;
@@ -47,6 +47,12 @@ impl Refused {
         PublishAckReason::try_from(self.code).unwrap_or(PublishAckReason::UnspecifiedError)
     }
 
+    /// The ACL refuses every message of a revoked login. The message must get no response, whatever `acl.on_deny` says,
+    /// so that the client sends it again after its next login.
+    fn revoked() -> Self {
+        Self { disconnect: true, ..Self::new(code::ADMINISTRATIVE_ACTION, "the login is revoked") }
+    }
+
     fn by_hook(verdict: &PublishResult, publish: &Publish) -> Self {
         let reason = verdict.reason_string.as_deref();
         // A hook can return only the Reason Codes of PUBACK, which has none for a Malformed Packet.
@@ -90,7 +96,8 @@ impl Publisher {
             let verdict = hooks.message_publish_check_acl(publish).await.pub_res();
             if !verdict.is_success() {
                 self.env.scx().metrics.client_publish_auth_error_inc();
-                return Err(Refused::by_hook(&verdict, publish));
+                let is_revoked = caller.principal().is_some_and(Principal::is_withdrawn);
+                return Err(if is_revoked { Refused::revoked() } else { Refused::by_hook(&verdict, publish) });
             }
         }
         if !event_topics::allows(&self.owners, &publish.topic, caller.is_superuser()) {

@@ -1,9 +1,10 @@
 //! A new password with `keep_sessions`: connections close, and queues wait for the new password.
 
-use std::fs;
+use std::collections::BTreeSet;
+use std::{fs, thread};
 
 use ciqadamq_tests::mqtt::{Publish, Value as Property, id, reason};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Connect, Version, eventually};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Cluster, Connect, Outcome, Version, eventually};
 use serde_json::json;
 
 use crate::storage::backup::run;
@@ -85,6 +86,37 @@ fn the_old_connections_lose_their_wills_and_clean_sessions() {
     assert!(broker.connect(&phone(&new)).accepted().1.session_present);
     successor.publish_ok("chatsync", "first", 1);
     watcher.expect("chatsync", "first");
+}
+
+#[test]
+fn no_message_that_is_sent_during_a_rotation_is_acknowledged_and_dropped() {
+    let broker =
+        Broker::start(BrokerOptions::new().set("acl.on_deny", "drop").set("limits.publish_messages_per_sec", 0));
+    let mut ann = broker.user("ann");
+    for round in 0..5 {
+        let mut client = broker.connect(&ann.connect(Version::V5, "phone")).accepted().0;
+        let (codes, rotated) = thread::scope(|scope| {
+            let rotation = scope.spawn(|| rotate(&broker, &ann, &format!("password {round}")));
+            (publish_until_closed(&mut client), rotation.join().unwrap())
+        });
+        // MQTT 3 has no Reason Code, so each of these would look like a success there.
+        assert!(!codes.contains(&reason::NOT_AUTHORIZED), "round {round}");
+        ann = rotated;
+    }
+}
+
+/// Keeps the broker busy with bursts of messages, and returns the Reason Codes of their acknowledgements.
+fn publish_until_closed(client: &mut Client) -> BTreeSet<u8> {
+    let mut codes = BTreeSet::new();
+    loop {
+        let ids = [(); 64].map(|()| client.send_publish(&Publish::new("chatsync", "text", 1)));
+        for id in ids {
+            match client.finish_publish(1, id) {
+                Outcome::Acked(code) => codes.insert(code),
+                _ => return codes,
+            };
+        }
+    }
 }
 
 #[test]
