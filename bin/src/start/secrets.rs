@@ -76,7 +76,10 @@ pub(super) fn tokens(
         }
     }
     let following = tokens.clone();
-    secrets.observe_tokens(move |name, value| set_named(&following, name, value, overlap));
+    secrets.observe_tokens(move |name, value| match value {
+        Some(value) => set_named(&following, name, value, overlap),
+        None => following.revoke_named(name, overlap),
+    });
     Ok(tokens)
 }
 

@@ -15,6 +15,8 @@ use crate::bearer::{Bearer, NamedToken};
 pub(crate) const TOKEN_BYTES_MAX: usize = 4096;
 /// The shortest token in a file, in bytes. The configuration checks its own tokens.
 pub(crate) const TOKEN_BYTES_MIN: usize = 16;
+/// Stands in for the digest of a revoked token. No known value has this digest.
+const REVOKED: [u8; 32] = [0; 32];
 
 /// Which of the two credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +62,8 @@ impl Slot {
 
     /// Continues `old`, whose token stays valid for `overlap`.
     fn take_over(&mut self, old: &Self, overlap: Duration) {
-        if bool::from(old.current.ct_eq(&self.current)) {
+        // A file may be replaced in two steps, so the new value must not end the overlap that the deletion has begun.
+        if bool::from(old.current.ct_eq(&self.current) | old.current.ct_eq(&REVOKED)) {
             self.previous = old.previous;
         } else {
             // A duration beyond the clock's range means no overlap rather than an endless one.
@@ -146,7 +149,16 @@ impl Tokens {
 
     /// Sets or rotates a named token, as [`Tokens::replace`] does. An unknown name changes nothing.
     pub fn replace_named(&self, name: &str, new: &Secret, overlap: Duration) -> Result<(), TokenError> {
-        let mut slot = Slot::new(new)?;
+        self.set_named(name, Slot::new(new)?, overlap);
+        Ok(())
+    }
+
+    /// Leaves a named token without a value. Its last one stays valid for `overlap`.
+    pub fn revoke_named(&self, name: &str, overlap: Duration) {
+        self.set_named(name, Slot { current: REVOKED, previous: None }, overlap);
+    }
+
+    fn set_named(&self, name: &str, mut slot: Slot, overlap: Duration) {
         if let Some((_, place)) = self.named.iter().find(|(token, _)| token.name == name) {
             let mut place = place.write();
             if let Some(old) = &*place {
@@ -154,7 +166,6 @@ impl Tokens {
             }
             *place = Some(slot);
         }
-        Ok(())
     }
 
     /// The token with this value, on a route that takes `credential`.

@@ -231,12 +231,12 @@ impl Secrets {
         }
     }
 
-    /// Like [`Self::observe`], for the new values of the named API tokens.
-    pub fn observe_tokens(&self, observer: impl Fn(&str, &Secret) + Clone + Send + Sync + 'static) {
+    /// Like [`Self::observe`], for the named API tokens. `None` also says that a token's secret has been deleted.
+    pub fn observe_tokens(&self, observer: impl Fn(&str, Option<&Secret>) + Clone + Send + Sync + 'static) {
         for slot in &self.slots {
             let observer = observer.clone();
             slot.observe(Box::new(move |id, value| {
-                if let (SecretId::Token(name), Some(value)) = (id, value) {
+                if let SecretId::Token(name) = id {
                     observer(name, value);
                 }
             }));

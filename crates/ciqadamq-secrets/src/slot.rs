@@ -46,6 +46,8 @@ enum Held {
         from_source: bool,
     },
     Absent,
+    /// The source has had this named token, and no longer has it.
+    Deleted,
     Unknown,
 }
 
@@ -132,7 +134,7 @@ impl Slot {
     pub(crate) fn current(&self) -> Option<Secret> {
         match &*self.held.read() {
             Held::Value { secret, .. } => Some(secret.clone()),
-            Held::Absent | Held::Unknown => None,
+            Held::Absent | Held::Deleted | Held::Unknown => None,
         }
     }
 
@@ -246,6 +248,19 @@ impl Slot {
                 self.claims.withdraw(name);
                 let mut held = self.held.write();
                 match &*held {
+                    // The node itself needs the other secrets, so it keeps their last values.
+                    Held::Value { from_source: true, .. } if matches!(name, SecretId::Token(_)) => {
+                        *held = Held::Deleted;
+                        drop(held);
+                        self.tell(None);
+                        let source = self.source.describe(name);
+                        warn!(secret = %name, %source, "secret was deleted; its token is revoked after the overlap");
+                        self.report_deletion();
+                    }
+                    Held::Deleted => {
+                        drop(held);
+                        self.report_deletion();
+                    }
                     Held::Value { from_source: true, .. } => {
                         drop(held);
                         let remedy = "store it there again, or restart without it";
@@ -279,7 +294,7 @@ impl Slot {
     fn remember(&self, held: Held) {
         let before = match held {
             Held::Value { secret, .. } => Some(Before::Value(secret)),
-            Held::Absent => Some(Before::Absent),
+            Held::Absent | Held::Deleted => Some(Before::Absent),
             Held::Unknown => None,
         };
         // A duration beyond the clock's range means no overlap rather than an endless one.
@@ -308,6 +323,12 @@ impl Slot {
             warn!(secret = %name, %source, error = why, remedy, "secret cannot be read; keeping the last valid value");
         }
         (self.trouble)(name, Some(self.trouble_text(summary)));
+    }
+
+    /// The deletion may be a mistake, so it stays reported for as long as the configuration names the token.
+    fn report_deletion(&self) {
+        self.recovered();
+        (self.trouble)(&self.name, Some(self.trouble_text("deleted, so the token is revoked")));
     }
 
     fn recovered(&self) {

@@ -66,6 +66,34 @@ fn condition(broker: &Broker) -> String {
     broker.rest.get("/ready").json()["reasons"]["secrets"].as_str().unwrap_or_default().to_owned()
 }
 
+fn delete(broker: &Broker, name: &str) {
+    fs::remove_file(broker.dir().join(format!("secrets/api-token-{name}"))).unwrap();
+    let complaint = format!("ciqada/api-token-{name}: file: deleted, so the token is revoked");
+    eventually("the deletion is reported", || (condition(broker) == complaint).then_some(()));
+}
+
+#[test]
+fn deleting_a_secret_revokes_its_token_until_it_is_stored_again() {
+    let [push, late] = [(); 2].map(|()| random_token());
+    let broker = start_with_tokens(options().set("api.token_overlap_secs", 0), &[("push", &push), ("late", &late)]);
+    assert!(name_of(&broker, &push).is_some());
+    delete(&broker, "push");
+    assert_eq!([&push, &late].map(|token| name_of(&broker, token)), [None, Some("token:late".into())]);
+    store(&broker, "push", &push);
+    assert!(name_of(&broker, &push).is_some());
+    eventually("the problem ends", || condition(&broker).is_empty().then_some(()));
+}
+
+#[test]
+fn a_file_that_is_replaced_in_two_steps_keeps_its_overlap() {
+    let [old, new] = [(); 2].map(|()| random_token());
+    let broker = start_with_tokens(options(), &[("push", &old)]);
+    delete(&broker, "push");
+    assert!(name_of(&broker, &old).is_some());
+    store(&broker, "push", &new);
+    assert!(name_of(&broker, &new).is_some() && name_of(&broker, &old).is_some());
+}
+
 #[test]
 fn a_new_value_that_another_token_has_is_rejected_and_reported() {
     let [push, late, read_only] = [(); 3].map(|()| random_token());
