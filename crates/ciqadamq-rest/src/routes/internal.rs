@@ -9,7 +9,7 @@ use salvo::http::{Request, StatusCode};
 use salvo::oapi::{ToSchema, endpoint};
 
 use super::listing;
-use super::users::{required_userid, required_username};
+use super::users::{is_banned, required_userid, required_username};
 use crate::app::Call;
 use crate::body::read_object;
 use crate::error::ApiError;
@@ -77,7 +77,8 @@ impl Replication {
 
 /// All users with their password hashes
 ///
-/// Streamed, sorted by username. Each record can be given to `POST /internal/replicate` as `user`.
+/// Streamed, sorted by username. Each record can be given to `POST /internal/replicate` as `user`. A user whose userid
+/// is banned is listed as `disabled`, so that an import does not let it log in again.
 #[endpoint(
     operation_id = "export_users", tags("internal"),
     parameters(("as_stored" = Option<bool>, Query, description = "export even if this node has not caught up with its cluster")),
@@ -97,7 +98,12 @@ pub(crate) async fn export_users(req: &mut Request, depot: &mut Depot) -> Answer
     let (by, peer) = (call.by, call.peer());
     tracing::info!(target: AUDIT, event = "users_exported", by, peer, "users with password hashes are being read");
     let query = UserQuery { limit: PAGE, as_stored, ..UserQuery::default() };
-    listing::stream_all(call, query, |_, user| serde_json::to_vec(&FullUser::from(user))).await
+    listing::stream_all(call, query, exported).await
+}
+
+fn exported(call: &Call, user: &User) -> serde_json::Result<Vec<u8>> {
+    let disabled = user.disabled || is_banned(call, user.userid.as_str());
+    serde_json::to_vec(&FullUser { disabled, ..FullUser::from(user) })
 }
 
 /// Create, replace or delete a user with its password hash

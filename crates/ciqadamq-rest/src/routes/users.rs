@@ -133,7 +133,7 @@ pub(super) fn view(call: &Call, user: &User) -> UserView {
     UserView::new(user, is_banned(call, user.userid.as_str()))
 }
 
-fn is_banned(call: &Call, userid: &str) -> bool {
+pub(super) fn is_banned(call: &Call, userid: &str) -> bool {
     call.userids().is_ok_and(|userids| userids.is_banned(userid))
 }
 

@@ -5,6 +5,7 @@ use std::fs;
 use ciqadamq_tests::{Broker, Connect, Link, Version};
 use serde_json::{Value, json};
 
+use crate::logins::userids::set_banned;
 use crate::storage::backup::run;
 
 #[track_caller]
@@ -51,6 +52,16 @@ fn a_typed_file_is_imported_with_a_note_on_its_further_column() {
     broker.connect(&Connect::new(Version::V5, Link::Tcp, "phone").login("ann", "a, b")).accepted();
     let commented = "// Exported in May\n[{\"username\": \"ann\", \"userid\": 1, \"password\": \"a, b\"}]";
     import(&broker, commented, "", 0, "0 created, 0 updated, 1 unchanged");
+}
+
+#[test]
+fn a_banned_user_stays_out_after_an_export_and_import() {
+    let (old, new) = (Broker::start_default(), Broker::start_default());
+    let users = [old.user("ann"), old.user("bob")];
+    set_banned(&old, "bob", true);
+    run(&old, "users export users.csv --with-hashes", 0);
+    import(&new, &fs::read_to_string(old.dir().join("users.csv")).unwrap(), "", 0, "2 created");
+    assert_eq!(users.map(|user| new.connect(&user.connect(Version::V5, "")).is_accepted()), [true, false]);
 }
 
 #[test]
