@@ -122,7 +122,9 @@ impl Node<'_> {
             options.service = Some((service.context("ciqadamq-auth-http")?, self.config.auth_http.backends));
         }
         if let Some(settings) = settings::oidc(self.config) {
-            let verifier = ciqadamq_oidc::Verifier::start(settings, self.health.clone(), &self.metrics);
+            let log = self.log.clone();
+            let now = move || log.calendar_time();
+            let verifier = ciqadamq_oidc::Verifier::start(settings, now, self.health.clone(), &self.metrics);
             options.token_verifier = Some(Arc::new(verifier.context("auth.oidc")?));
         }
         Ok(options)

@@ -1,7 +1,7 @@
 //! Joins the checks of a token, and reports their result.
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{Health, ServiceRefusal, TokenRefusal, TokenVerifier, VerifiedToken, watched};
@@ -24,12 +24,20 @@ pub struct Verifier {
     keys: Arc<KeyCache>,
     report: Arc<RefusalReport>,
     metrics: Metrics,
+    now: Box<dyn Fn() -> Duration + Send + Sync>,
     _tasks: JoinSet<()>,
 }
 
 impl Verifier {
     /// Starts to fetch the keys, and does not wait for them. Call it within a tokio runtime.
-    pub fn start(config: OidcConfig, health: Arc<Health>, registry: &Registry) -> Result<Self, SetupError> {
+    ///
+    /// `now` gives the time since 1970, with which the times in a token are compared.
+    pub fn start(
+        config: OidcConfig,
+        now: impl Fn() -> Duration + Send + Sync + 'static,
+        health: Arc<Health>,
+        registry: &Registry,
+    ) -> Result<Self, SetupError> {
         let provider = Provider::new(&config)?;
         let metrics = Metrics::register(registry)?;
         let keys = Arc::new(KeyCache::new(health.clone(), metrics.clone()));
@@ -42,14 +50,14 @@ impl Verifier {
         ));
         tasks.spawn(watched("the file of the provider's keys", file.keep_current()));
         tasks.spawn(watched("the report of refused tokens", report.clone().expire()));
-        Ok(Self { config, keys, report, metrics, _tasks: tasks })
+        Ok(Self { config, keys, report, metrics, now: Box::new(now), _tasks: tasks })
     }
 
     async fn check(&self, username: &str, password: &[u8]) -> Result<VerifiedToken, Refusal> {
         let token = Token::parse(password)?;
-        token.claims.screen(&self.config, now())?;
+        token.claims.screen(&self.config, (self.now)())?;
         self.keys.verify(&token).await?;
-        token.claims.admit(&self.config, username, now())
+        token.claims.admit(&self.config, username, (self.now)())
     }
 }
 
@@ -85,8 +93,4 @@ impl TokenVerifier for Verifier {
             }
         }
     }
-}
-
-fn now() -> Duration {
-    UNIX_EPOCH.elapsed().unwrap_or_default()
 }

@@ -178,9 +178,21 @@ impl SessionLog {
         self.group.now()
     }
 
+    /// The time since 1970, to compare with a time that another system has written, such as the expiry of a token.
+    ///
+    /// It is this node's wall clock, unless the other nodes show that clock to be wrong. Unlike [`Self::now`], it can go back.
+    pub fn calendar_time(&self) -> Duration {
+        Duration::from_millis(self.group.clock.calendar().try_into().unwrap_or(0))
+    }
+
     /// How far this node's wall clock is ahead of [`Self::now`], in milliseconds.
     pub fn clock_skew(&self) -> Millis {
         self.group.clock.skew()
+    }
+
+    /// Whether a member's `version_max` or release keeps the cluster below this version. A silent member does not count.
+    pub fn is_held_below(&self, version: u16) -> bool {
+        self.group.is_held_below(version)
     }
 
     /// Whether no other node has the payloads, so that a message whose payload cannot be read is dropped.

@@ -19,6 +19,7 @@ const LEAD_MAX: Millis = 100;
 impl Group {
     /// Adjusts the log time. `leader` is the other node that this one follows.
     pub(super) fn keep_time(&self, contacts: &Contacts, voters: &BTreeSet<NodeId>, leader: Option<NodeId>) {
+        self.clock.set_calendar(&self.other_wall_times(contacts, voters));
         let followed = leader.and_then(|leader| contacts.leadership.contact(leader)?.response.as_ref());
         if let Some(response) = followed
             && let Some(time) = response.status.details.figures.time
@@ -54,15 +55,18 @@ impl Group {
 
     /// The latest time that a majority of the voters' wall clocks has reached.
     fn majority_wall_time(&self, contacts: &Contacts, voters: &BTreeSet<NodeId>) -> Option<Millis> {
+        let mut times = self.other_wall_times(contacts, voters);
+        times.extend(voters.contains(&self.config.node).then(|| self.clock.wall()));
+        times.sort_unstable_by(|a, b| b.cmp(a));
+        times.get(voters.len() / 2).copied()
+    }
+
+    /// What the wall clocks of the other voters that respond show now.
+    fn other_wall_times(&self, contacts: &Contacts, voters: &BTreeSet<NodeId>) -> Vec<Millis> {
         let wall = |node: &NodeId| {
-            if *node == self.config.node {
-                return Some(self.clock.wall());
-            }
             let response = contacts.leadership.recent_response(*node)?;
             Some(response.status.details.figures.wall.saturating_add(millis(response.received.elapsed())))
         };
-        let mut times: Vec<Millis> = voters.iter().filter_map(wall).collect();
-        times.sort_unstable_by(|a, b| b.cmp(a));
-        times.get(voters.len() / 2).copied()
+        voters.iter().filter(|node| **node != self.config.node).filter_map(wall).collect()
     }
 }

@@ -24,6 +24,11 @@ impl Group {
         versions.filter(|(_, accepted)| *accepted <= Some(version)).map(|(node, _)| node).collect()
     }
 
+    /// Whether a member that responds accepts only versions below this one.
+    pub(crate) fn is_held_below(&self, version: u16) -> bool {
+        self.accepted_versions().into_iter().any(|(_, accepted)| accepted.is_some_and(|accepted| accepted < version))
+    }
+
     pub(super) fn can_upgrade(&self) -> bool {
         self.next_version().is_some()
     }
