@@ -42,6 +42,8 @@ use crate::restart::lost::{lost, unless};
 
 /// The condition of readiness that stands for the MQTT listeners.
 const LISTENERS: &str = "listeners";
+const NOT_OPEN: &str = "not open yet";
+const AWAITING_MEMBERS: &str = "not open until all nodes have started, so that the HTTP groups miss no message";
 const MISSING_QUEUE: &str = "the queue of a bridge does not exist yet; the bridge misses messages until it does";
 
 /// The parts of a broker that the steps of its start share.
@@ -115,6 +117,9 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
             cluster.works().await;
             cluster.start_forwarding(connections.frame_handler()).await;
         }
+        node.health.set(LISTENERS, Condition::Unmet(AWAITING_MEMBERS.into()));
+        bridges.until_declarable().await;
+        node.health.set(LISTENERS, Condition::Unmet(NOT_OPEN.into()));
         node.await_restore(backups, bridges.clone()).await;
         if !bridges.start().await && !node.health.awaits_restore() {
             tracing::warn!("{MISSING_QUEUE}");

@@ -21,7 +21,7 @@ use ciqadamq_user_store::{ReplicatedUsers, StoreConfig, UserStore};
 use prometheus::Registry;
 use tracing::warn;
 
-use super::{LISTENERS, Node, peers, secrets};
+use super::{LISTENERS, NOT_OPEN, Node, peers, secrets};
 use crate::{banner, engine};
 
 impl<'a> Node<'a> {
@@ -31,7 +31,7 @@ impl<'a> Node<'a> {
         let metrics = Registry::new();
         let health = Arc::new(Health::new());
         health.watch_tasks();
-        health.set(LISTENERS, Condition::Unmet("not open yet".into()));
+        health.set(LISTENERS, Condition::Unmet(NOT_OPEN.into()));
         let principals = Arc::new(Principals::new());
         let rules = Arc::new(settings::access_rules(config)?);
         let (internal, parts) = (Arc::new(InternalServices::new()), Arc::new(ClusterParts::new()));

@@ -28,7 +28,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ciqadamq_core::WorkSettings;
-use ciqadamq_session_state::Limits;
+use ciqadamq_session_state::{Feature, Limits};
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -53,6 +53,9 @@ use crate::base::tasks::Tasks;
 use crate::delivery::cluster::surveys::Surveys;
 use crate::front::broker::Restored;
 use crate::replica::Replica;
+
+/// How often a node that waits for the cluster version looks at what the members accept.
+const VERSION_POLL: Duration = Duration::from_secs(1);
 
 /// This node's queues, once its bridges have started. The other nodes ask for them.
 pub(crate) type StartedRoster = Arc<OnceLock<Arc<Roster>>>;
@@ -142,6 +145,19 @@ impl Bridges {
     /// Creates a reporter for one worker of the bridge that the operator knows by `title`, such as `Kafka egress archive`.
     pub fn reporter(&self, title: &str) -> BridgeReporter {
         BridgeReporter::new(self.env.clone(), title)
+    }
+
+    /// Waits until the cluster version allows the configured work queues to be declared. Call it before [`Self::start`].
+    ///
+    /// A new cluster's version rises only while all members respond, so this wait has no limit. It ends if a member holds
+    /// the version back on purpose, because such a cluster would never serve.
+    pub async fn until_declarable(&self) {
+        let Ok(broker) = self.restored.get() else { return };
+        let (replica, needed) = (broker.replica(), Feature::DeclaredGroups);
+        let has_work_queue = self.roster.entries().iter().any(|entry| entry.work.is_some());
+        while has_work_queue && !replica.has(needed) && !replica.log.is_held_below(needed.first_version()) {
+            replica.until(VERSION_POLL, || replica.has(needed)).await;
+        }
     }
 
     /// Waits until the configured queues exist, and then lets the publishers begin. Call it once, after

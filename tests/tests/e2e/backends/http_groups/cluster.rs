@@ -79,6 +79,30 @@ fn at_cluster_version_7_the_messages_wait_and_keep_their_sender() {
     wait_for_no_problem(&broker);
 }
 
+#[test]
+fn a_cluster_that_lost_a_node_before_its_version_rose_serves_nobody_without_its_queue() {
+    let app = Application::start();
+    // The setting leaves the cluster as it is directly after its formation.
+    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new().set("cluster.version_max", 6));
+    cluster.wait_session_voters(&[1, 2, 3]);
+    for node in cluster.ids() {
+        cluster[node].sigterm();
+        cluster[node].set("cluster.version_max", i64::from(u16::MAX));
+        cluster[node].set("http_groups.app.url", app.url());
+        cluster[node].set(FILTERS, [TOPIC]);
+        cluster[node].set("http_groups.app.secret", SECRET);
+    }
+    cluster[1].spawn();
+    cluster[2].spawn();
+    for node in [1, 2] {
+        cluster.wait_why(node, "not open until all nodes have started");
+    }
+    cluster[3].spawn();
+    cluster.wait_ready();
+    send(&mut phone(&cluster[1], "ann"), 0..3);
+    assert_eq!(texts_of("ann", &app.accepted(3)), numbers(0..3));
+}
+
 fn reading_node(cluster: &Cluster) -> u8 {
     eventually("a node reads the queue", || {
         let found = cluster[1].rest.get("/api/v1/sessions/$bridge%2Fhttp%2Bapp%2Fchatsync").json();
