@@ -207,7 +207,7 @@ pub fn kafka_options() -> BrokerOptions {
 pub fn write_kafka_egress(dir: &Path, kafka: &Kafka) {
     let Kafka { addr, topic, .. } = kafka;
     let text = format!(
-        "[[bridges]]\nenable = true\nname = 'fixture'\nservers = '{addr}'\n[[bridges.entries]]\n\
+        "[[bridges]]\nenable = true\nname = 'fixture'\nservers = '{addr}'\n[[bridges.entries]]\ndurable = false\n\
          local.topic_filter = 'records/#'\nremote = {{topic = '{topic}', partition = 0, key = '${{client_id}}'}}\n"
     );
     fs::write(dir.join("rmqtt-bridge-egress-kafka.toml"), text).unwrap();

@@ -17,7 +17,7 @@ use crate::values::Config;
 
 const SECRET_LEN_MIN: usize = 16;
 /// The keys of the Kafka bridges without which a bridge is silently off, or has other limits.
-const VITAL_KEYS: [&str; 5] = ["bridges", "enable", "entries", "durable", "max_messages"];
+const VITAL_KEYS: [&str; 4] = ["bridges", "enable", "entries", "max_messages"];
 /// Plugins that parse rules or keys, and whose start has no effect outside their context.
 const TRIAL_START: [&str; 5] = [ACL, AUTH_HTTP, AUTH_JWT, "rmqtt-topic-rewrite", "rmqtt-auto-subscription"];
 

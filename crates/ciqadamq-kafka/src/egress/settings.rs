@@ -10,6 +10,9 @@ use super::record::{KeyTemplate, LOCAL_TOPIC, is_topic_name};
 use crate::check_unique;
 use crate::properties::{Effective, Properties};
 
+const DURABLE_IS_REQUIRED: &str = "needs the key `durable`, as every entry does; with true, its messages wait for as long \
+    as Kafka is down, and a full store refuses publishers; with false, they are lost after mqtt.message_expiry_secs";
+
 /// The whole file.
 #[derive(Deserialize, Serialize)]
 pub struct Settings {
@@ -34,7 +37,8 @@ struct Bridge {
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
 struct Entry {
-    durable: bool,
+    /// Required, because each value has its price while Kafka is down.
+    durable: Option<bool>,
     /// 0 means no limit.
     max_messages: u64,
     local: Local,
@@ -101,6 +105,7 @@ impl EgressRoute {
         if !is_topic_name(&topic.replace(LOCAL_TOPIC, "a")) {
             return Err(format!("remote.topic must have 1 to 249 letters, digits, `.`, `_` or `-`, or {LOCAL_TOPIC}"));
         }
+        let is_durable = durable.ok_or(DURABLE_IS_REQUIRED)?;
         let twins = bridge.entries[..index].iter().filter(|entry| entry.local.topic_filter == *filter).count();
         let name = bridge.name.replace('%', "%25").replace('/', "%2F").replace('+', "%2B");
         Ok(Self {
@@ -108,7 +113,7 @@ impl EgressRoute {
             index,
             queue_name: if twins == 0 { name } else { format!("{name}+{}", twins + 1) },
             filter: filter.clone(),
-            limits: QueueLimits { is_durable: *durable, messages_max: NonZeroU64::new(*max_messages) },
+            limits: QueueLimits { is_durable, messages_max: NonZeroU64::new(*max_messages) },
             partition: remote.partition.filter(|partition| *partition >= 0),
             topic,
             key: remote.key.as_deref().map(KeyTemplate::parse).transpose()?,

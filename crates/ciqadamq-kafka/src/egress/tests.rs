@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::*;
 
 fn routes(name: &str, entries: &[(&str, Value)]) -> Result<Vec<EgressRoute>, String> {
-    let entry = |(filter, remote): &(&str, Value)| json!({"local": {"topic_filter": filter}, "remote": remote});
+    let entry = |(filter, remote): &(&str, Value)| json!({"durable": true, "local": {"topic_filter": filter}, "remote": remote});
     let entries: Vec<_> = entries.iter().map(entry).collect();
     let bridge = json!({"enable": true, "name": name, "servers": "kafka:9092", "entries": entries});
     serde_json::from_value::<Settings>(json!({"task_queue_capacity": 1, "bridges": [bridge]})).unwrap().routes()

@@ -9,12 +9,14 @@ use ciqadamq_tests::{Broker, eventually};
 use super::data::backend;
 use crate::storage::backup::run;
 
+const RELEASED_KEYS: &str = "durable = false\nlocal.topic_filter = 'records/#'";
+
 /// A node and a new Kafka for each release that has this archive.
 fn open(name: &str) -> impl Iterator<Item = (Broker, Kafka)> {
-    open_with_entry(name, "local.topic_filter = 'records/#'")
+    open_with_entry(name, RELEASED_KEYS)
 }
 
-/// `keys` replace the filter of the entry that the release had.
+/// `keys` replace [`RELEASED_KEYS`].
 fn open_with_entry(name: &str, keys: &str) -> impl Iterator<Item = (Broker, Kafka)> {
     Release::V2_5.and_later().map(move |release| {
         let kafka = Kafka::start_mock();
@@ -22,8 +24,7 @@ fn open_with_entry(name: &str, keys: &str) -> impl Iterator<Item = (Broker, Kafk
             release.unpack(name, dir);
             write_kafka_egress(dir, &kafka);
             let file = dir.join("rmqtt-bridge-egress-kafka.toml");
-            fs::write(&file, fs::read_to_string(&file).unwrap().replace("local.topic_filter = 'records/#'", keys))
-                .unwrap();
+            fs::write(&file, fs::read_to_string(&file).unwrap().replace(RELEASED_KEYS, keys)).unwrap();
         });
         (broker, kafka)
     })
@@ -50,7 +51,7 @@ fn entry_that_becomes_durable_and_gets_a_wider_filter() {
 
 #[test]
 fn entry_with_a_narrower_filter_leaves_the_messages_for_the_restored_entry() {
-    for (mut broker, kafka) in open_with_entry("kafka-killed", "local.topic_filter = 'records/+'") {
+    for (mut broker, kafka) in open_with_entry("kafka-killed", "durable = false\nlocal.topic_filter = 'records/+'") {
         eventually("the old queue is listed", || {
             broker.rest.get("/api/v1/problems").text().contains("removed_bridge").then_some(())
         });

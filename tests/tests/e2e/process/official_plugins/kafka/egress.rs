@@ -26,6 +26,7 @@ fn a_file_of_the_official_plugin_gives_records_in_its_format() {
     let file = format!(
         "task_queue_capacity = 1\n[[bridges]]\nenable = true\nservers = '{}'\nconcurrent_client_limit = 3\n\
          properties = {{ 'message.timeout.ms' = '5000', acks = 1 }}\n[[bridges.entries]]\nlocal.topic_filter = 'chat/#'\n\
+         durable = true\n\
          remote = {{ topic = '{}/${{local.topic}}', queue_timeout = '0s', skip_levels = 1, partition = 2 }}\n",
         kafka.addr, kafka.topic
     );
@@ -56,7 +57,8 @@ fn only_an_entry_that_asks_for_them_forwards_properties() {
 
     let kafka = Kafka::start();
     let entry = |filter: &str, option: &str| {
-        format!("[[bridges.entries]]\nlocal.topic_filter = '{filter}'\nremote.topic = '{}'\n{option}\n", kafka.topic)
+        let keys = format!("local.topic_filter = '{filter}'\nremote.topic = '{}'", kafka.topic);
+        format!("[[bridges.entries]]\ndurable = true\n{keys}\n{option}\n")
     };
     let entries = entry("plain", "") + &entry("whole", "remote.forward_properties = true");
     let file = format!("[[bridges]]\nenable = true\nservers = '{}'\n{entries}", kafka.addr);

@@ -25,6 +25,20 @@ fn check_config_names_an_invalid_entry() {
 }
 
 #[test]
+fn an_entry_must_say_whether_its_messages_outlast_an_outage() {
+    let kafka = Kafka::start_mock();
+    let mut broker = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
+    write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[("durable = true", "")]));
+    let errors = config_errors(&broker, EGRESS).unwrap();
+    for part in ["bridge `to_kafka`, entry 1: needs the key `durable`", "with true, ", "with false, "] {
+        assert!(errors.contains(part), "{errors}");
+    }
+    broker.kill9();
+    broker.spawn();
+    assert_eq!(broker.wait().code, Some(1));
+}
+
+#[test]
 fn check_config_and_status_name_each_wrong_property_without_its_value() {
     let kafka = Kafka::start_mock();
     for plugin in [EGRESS, INGRESS] {
@@ -48,7 +62,8 @@ fn check_config_and_status_name_each_wrong_property_without_its_value() {
 #[test]
 fn an_outage_is_one_problem_of_each_bridge_until_it_ends() {
     let mut kafka = Kafka::start_mock();
-    let second_entry = "[[bridges.entries]]\nlocal.topic_filter = 'idle'\nremote.topic = 'idle'\n[[bridges.entries]]";
+    let second_entry =
+        "[[bridges.entries]]\ndurable = true\nlocal.topic_filter = 'idle'\nremote.topic = 'idle'\n[[bridges.entries]]";
     let egress = start(BrokerOptions::new(), EGRESS, &kafka, &[("[[bridges.entries]]", second_entry)]);
     let ingress = start(BrokerOptions::new(), INGRESS, &kafka, &[]);
     kafka.order("down");

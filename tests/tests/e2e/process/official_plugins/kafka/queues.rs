@@ -14,7 +14,8 @@ use super::{
 
 const GROUP: &str = "kafka+to_kafka/updates";
 const WIDENED: (&str, &str) = ("\"updates\"", "'updates/#'");
-const SECOND_ENTRY: &str = "[[bridges.entries]]\nlocal.topic_filter = 'other'\nremote.topic = 'other'\n";
+const SECOND_ENTRY: &str =
+    "[[bridges.entries]]\ndurable = false\nlocal.topic_filter = 'other'\nremote.topic = 'other'\n";
 
 fn publish(broker: &Broker, root: &Account, topic: &str, numbers: Range<usize>) {
     let (mut client, _) = broker.connect_when_available(&root.connect(Version::V5, "backend"));
@@ -46,8 +47,8 @@ fn only_a_durable_entry_keeps_its_messages_beyond_the_expiry() {
     publish(&broker, &root, "updates", 0..BEYOND_WINDOW);
     publish(&broker, &root, "other", 0..BEYOND_WINDOW);
     wait_for_groups(&broker, &[("kafka+to_kafka/other", 0), (GROUP, BEYOND_WINDOW - 4096)]);
-    // A misspelt key makes the entry an ordinary one, but only for later messages.
-    write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[("durable =", "durabel =")]));
+    // This edit affects only later messages.
+    write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[("durable = true", "durable = false")]));
     broker.restart();
     kafka.order("up");
     repeats(&kafka, BEYOND_WINDOW);
@@ -121,10 +122,10 @@ fn a_removed_entry_is_listed_until_its_queue_is_deleted_and_an_empty_queue_goes(
 #[test]
 fn a_misspelt_key_that_turns_off_an_idle_entry_is_listed_until_it_is_corrected() {
     let kafka = Kafka::start();
-    let typos = [("enable = true", "enabled = true"), ("durable = true", "remote.durable = true")];
+    let typos = [("enable = true", "enabled = true"), ("#max_messages", "remote.max_messages")];
     let mut broker = start(BrokerOptions::new(), EGRESS, &kafka, &typos);
     let problem = wait_for_problem(&broker, "bridges[0].enabled");
-    assert!(problem.contains("bridges[0].entries[0].remote.durable"), "{problem}");
+    assert!(problem.contains("bridges[0].entries[0].remote.max_messages"), "{problem}");
     write_file(&broker, EGRESS, &sample(EGRESS, &kafka, &[("durable = true", "durable = true\nremote.qos = 1")]));
     broker.restart();
     publish(&broker, &broker.superuser("root"), "updates", 0..1);

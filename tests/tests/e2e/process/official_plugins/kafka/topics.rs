@@ -26,7 +26,7 @@ const OLD_PRODUCER: &str = "'topic.metadata.propagation.max.ms' = '0'";
 
 fn start(kafka: &Kafka, property: &str) -> Broker {
     let properties = format!("[bridges.properties]\n{property}");
-    let file = sample(EGRESS, kafka, &[("[bridges.properties]", &properties)]) + ENTRY;
+    let file = sample(EGRESS, kafka, &[("[bridges.properties]", &properties)]) + ENTRY + "durable = false\n";
     crate::process::official_plugins::start(BrokerOptions::new(), EGRESS, &file)
 }
 
