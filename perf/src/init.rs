@@ -14,7 +14,7 @@ const SITE: &str = "site";
 /// Runs `init` with these options in `dir`, and returns the path of the configuration.
 ///
 /// The node gets the ports of `place` and this management token. It reports presence without a grace period, which would
-/// only make the preparation longer.
+/// only make the preparation longer. Without the preset, its backend gets single requests.
 pub fn write_site(
     binary: &Path,
     options: &[String],
@@ -37,6 +37,7 @@ pub fn write_site(
     if text.contains("[preset]") {
         text += "\n[presence]\ngrace_secs = 0\n";
     } else {
+        text = text.replace("\nbatches = true\n", "\nbatches = false\n");
         edits.push(("grace_secs", "0s".to_owned()));
     }
     for (key, value) in edits {

@@ -151,6 +151,16 @@ impl Broker {
         self.dir.path().join("ciqadamq.toml")
     }
 
+    /// Stops the process, and expects that the next one refuses its configuration. Returns what that one has said.
+    #[track_caller]
+    pub fn refused_restart(&mut self) -> String {
+        self.kill9();
+        let earlier = self.log().len();
+        self.spawn();
+        assert_eq!(self.wait().code, Some(1));
+        self.log().split_off(earlier)
+    }
+
     /// Sets a key for the next start.
     pub fn set(&mut self, key: &str, value: impl Into<Toml>) {
         self.options.keys.insert(key.into(), value.into());

@@ -224,6 +224,7 @@ pub fn work_options(url: &str) -> BrokerOptions {
         .set("mqtt.idempotency_keys", 1000)
         .set("acl.publish_topics", ["chatsync", "typing", "webhook"])
         .set("http_groups.app.url", url)
+        .set("http_groups.app.batches", false)
         .set("http_groups.app.filters", ["webhook"])
         .set("http_groups.app.secret", "whsec_dGhlIHNlY3JldCBvZiB0aGUgZml4dHVyZXM=")
 }

@@ -101,6 +101,20 @@ impl BrokerOptions {
         self
     }
 
+    /// Sets a key unless the test has set it.
+    #[must_use]
+    pub fn or_set(mut self, key: &str, value: impl Into<Toml>) -> Self {
+        self.keys.entry(key.into()).or_insert_with(|| value.into());
+        self
+    }
+
+    /// Makes the broker refuse a login with "server unavailable" where it would otherwise close the connection, so that
+    /// a test can compare Reason Codes.
+    #[must_use]
+    pub fn with_unavailable_code(self) -> Self {
+        self.set("mqtt.close_when_unavailable", false)
+    }
+
     /// Turns rmqtt-cluster-raft off.
     #[must_use]
     pub fn without_routing_plugin(self) -> Self {

@@ -164,6 +164,7 @@ const REQUIRED: &[Row] = &[
         &[
             "official_plugins::kafka::",
             "compatibility::kafka::",
+            "upgrade::required_keys::",
             "interface::plugins_and_metrics_of_the_kafka_",
             WEEK_TESTS,
         ],

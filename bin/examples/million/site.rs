@@ -45,6 +45,7 @@ impl Site {
             "log = 'warn'
             mqtt.tcp_addr = '{mqtt}'
             mqtt.ws_addr = ''
+            mqtt.close_when_unavailable = false
             api.addr = '{addr}'
             api.token = '{token}'
             db.url = 'sled://{dir}/data/users'

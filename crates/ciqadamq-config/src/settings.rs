@@ -44,7 +44,7 @@ pub use pepper::add_pepper_file;
 use crate::values::{Config, Durability, Mqtt, OTHER_AUTHENTICATION, OnDeny, RetainFor, SecretsProvider};
 
 /// The settings that this node writes into the session log while it leads. The connection plugin adds the affinity of
-/// shared groups.
+/// shared groups, and the log adds the default number of idempotency keys.
 pub fn cluster_settings(config: &Config) -> ClusterSettings {
     /// The bytes that an event's PUBLISH needs apart from its payload.
     const EVENT_HEADER_BYTES: u32 = 512;
@@ -68,7 +68,7 @@ pub fn cluster_settings(config: &Config) -> ClusterSettings {
     settings.input_bytes = config.limits.input_bytes_per_user;
     settings.quorum_delivery_limit = Some(config.rabbitmq.quorum_delivery_limit.into()).filter(|limit| *limit > 0);
     settings.abandoned_after_secs = config.mqtt.abandoned_after_secs;
-    settings.idempotency_keys = config.mqtt.idempotency_keys;
+    settings.idempotency_keys = config.mqtt.idempotency_keys.unwrap_or(0);
     settings
 }
 
@@ -175,6 +175,7 @@ pub fn session_log(config: &Config) -> LogConfig {
         flush_every: Duration::from_secs(mqtt.msg_flush_secs.into()),
         checkpoint_bytes: mqtt.checkpoint_bytes,
         derives_memory_limit: is_kept,
+        derives_idempotency_keys: mqtt.idempotency_keys.is_none(),
         version_max: config.cluster.version_max,
         settings: cluster_settings(config),
         erase_within: Duration::from_secs(mqtt.erase_within_secs.into()),

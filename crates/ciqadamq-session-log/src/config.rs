@@ -49,6 +49,8 @@ pub struct LogConfig {
     pub limits: Limits,
     /// Whether the leader derives a limit of the state's memory if `limits` has none.
     pub derives_memory_limit: bool,
+    /// Whether the number of idempotency keys follows the limit of the state's memory, whatever `settings` has.
+    pub derives_idempotency_keys: bool,
     /// The first value of [`crate::SessionLog::settings`], which a reload can change.
     pub settings: ClusterSettings,
     /// The memory limit of the process. The limits of the log's queues and of its payloads in memory follow it.
@@ -85,6 +87,7 @@ impl LogConfig {
             checkpoint_bytes: 64 << 20,
             limits,
             derives_memory_limit: false,
+            derives_idempotency_keys: false,
             settings: ClusterSettings::default(),
             memory_bytes: u64::MAX,
             reserve_bytes: 64 << 20,

@@ -34,7 +34,7 @@ pub use ciqadamq_consensus::simulation;
 pub use config::{ClusterDeps, DiskHook, Durability, LogConfig};
 pub use driver::{Changes, Driver};
 pub use error::{Fault, OpenError};
-pub use group::limits::derived_memory_limit;
+pub use group::limits::{derived_idempotency_keys, derived_memory_limit};
 pub use lease::Availability;
 pub use log::{LogStatus, SessionLog};
 pub use pacing::Lockstep;

@@ -22,14 +22,6 @@ use crate::broker::Setup;
 use crate::sweep::bar;
 
 const CHAT_CONFIG: &str = include_str!("../../../configs/chat.toml");
-/// The keys of that file that version 2.5.0 refuses. They are left out, so that it can be measured too.
-const UNMEASURED_KEYS: [&str; 5] = [
-    "close_when_unavailable",
-    "disconnect_without_quorum_secs",
-    "erase_within_secs",
-    "idempotency_keys",
-    "replace_control_characters",
-];
 const NODES: u8 = 3;
 /// The size of every message.
 const TEXT_BYTES: usize = 600;
@@ -103,8 +95,7 @@ async fn rehearse(args: &Args, site: &mut Site, results: &mut Results) -> anyhow
 /// The file from the first key of `[mqtt]` on. The nodes' addresses are added in front of it.
 fn chat_settings() -> anyhow::Result<String> {
     let (_, settings) = CHAT_CONFIG.split_once("\n[mqtt]\n").context("configs/chat.toml has no [mqtt]")?;
-    let is_needed = |line: &&str| !UNMEASURED_KEYS.iter().any(|key| line.starts_with(key));
-    Ok(settings.split_inclusive('\n').filter(is_needed).collect())
+    Ok(settings.to_owned())
 }
 
 impl Args {

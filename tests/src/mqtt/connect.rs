@@ -172,6 +172,15 @@ impl Answer {
         }
     }
 
+    /// Expects the default response to a login that the broker cannot serve at present, which is no CONNACK.
+    ///
+    /// # Panics
+    /// If the broker has sent one.
+    #[track_caller]
+    pub fn unavailable(self) {
+        assert!(matches!(self, Self::Closed), "not closed without a CONNACK: {self:?}");
+    }
+
     /// Whether the connection was accepted.
     pub fn is_accepted(&self) -> bool {
         matches!(self, Self::Accepted(..))

@@ -164,9 +164,10 @@ impl Ledger {
                     let id = format!("check-{username}-{node}");
                     let connect = ciqadamq_tests::Connect::new(Version::V5, ciqadamq_tests::Link::Tcp, id);
                     let connect = connect.login(username, password);
-                    // An overloaded cluster responds with "server unavailable", which says nothing about the password.
+                    // An overloaded cluster is unavailable, which says nothing about the password. Only a node of the last release
+                    // sends the code.
                     eventually("a verdict on a login", || match cluster[node].connect(&connect) {
-                        Answer::Refused(0x88) => None,
+                        Answer::Closed | Answer::Refused(0x88) => None,
                         answer => Some(answer.is_accepted()),
                     })
                 });

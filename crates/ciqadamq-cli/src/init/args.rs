@@ -13,10 +13,10 @@ use super::host::Host;
 pub(crate) struct InitArgs {
     /// The directory, which is created if necessary
     pub dir: PathBuf,
-    /// Recommended: let the configuration name this preset in place of its settings. The backend then gets batches, and a cluster's nodes share one file
+    /// Recommended: let the configuration name this preset in place of its settings. A cluster's nodes then share one file
     #[arg(long, value_name = "NAME", value_parser = [preset::CHAT])]
     pub preset: Option<String>,
-    /// The URL to which the broker posts the users' messages and all events [default: no HTTP groups]
+    /// The URL to which the broker posts the users' messages and all events, in batches [default: no HTTP groups]
     #[arg(long, value_name = "URL", value_parser = url)]
     pub backend: Option<String>,
     /// The certificate chain for all listeners, in PEM format. It must name every node

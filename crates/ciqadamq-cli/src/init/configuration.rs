@@ -15,6 +15,8 @@ const HEADER: &str = "# Written by `ciqadamq init`. The manual's configuration r
 const PRESET_HEADER: &str = "# Written by `ciqadamq init`. The manual's configuration reference describes every key.\n\
     # Any key here overrides the preset. `ciqadamq check-config --print` shows all values and their sources.\n\
     # After an edit, run `ciqadamq check-config --production` on each node.\n\n";
+const URL_COMMENT: &str =
+    r#"The broker posts lists of messages and events here, and needs the response {"done": [ids]}."#;
 
 /// Returns all settings of the node.
 pub(crate) fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<DocumentMut> {
@@ -43,8 +45,7 @@ fn preset(site: &Site<'_>) -> DocumentMut {
     preset.explain("memory", show_large_size(site.size.memory), comment);
     preset.set("disk", show_large_size(site.size.disk));
     if let Some(url) = &site.args.backend {
-        let comment = r#"The broker posts lists of messages and events here, and needs the response {"done": [ids]}."#;
-        preset.explain("backend_url", url, comment);
+        preset.explain("backend_url", url, URL_COMMENT);
     }
     document
 }
@@ -57,9 +58,7 @@ fn chat_settings(site: &Site<'_>, limits: &Sizing) -> anyhow::Result<DocumentMut
     let mqtt = root.section("mqtt");
     mqtt.0.decor_mut().set_prefix(HEADER);
     // A released command line must keep writing the same settings.
-    for key in ["tcp_nodelay", "max_topic_aliases"] {
-        mqtt.0.remove(key);
-    }
+    mqtt.0.remove("tcp_nodelay");
     listed_limits(&mut root, site, limits);
     let topics = Value::from_iter([INPUT_TOPIC]);
     root.section("acl").explain("publish_topics", topics, "Devices write to the backend on this topic.");
@@ -144,7 +143,8 @@ fn backend(root: &mut Section<'_>, site: &Site<'_>) {
     }
     if !has_preset && let Some(url) = &site.args.backend {
         let mut group = root.section(&format!("http_groups.{BACKEND}"));
-        group.explain("url", url, "The broker posts each message and event here, until the response is 2xx.");
+        group.explain("url", url, URL_COMMENT);
+        group.set("batches", true);
         group.set("filters", Value::from_iter(BACKEND_FILTERS));
     }
 }

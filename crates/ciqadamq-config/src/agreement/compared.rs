@@ -29,6 +29,10 @@ pub(super) fn texts(config: &Config) -> Texts {
         }
     }
     set(&mut texts, "limits.account_bytes", cluster_settings(config).account_bytes.to_string());
+    // Only a node without the plugin lacks the method, and no value would have an effect there.
+    if config.auth_http.http_method.is_none() {
+        texts.remove("auth_http.http_method");
+    }
     for (name, token) in &config.api.tokens {
         if token.userid_pattern.is_none() {
             set(&mut texts, &format!("{API_TOKENS}.{name}.userid_pattern"), "");

@@ -6,7 +6,7 @@ use crate::reload::{always_applies, in_force};
 use crate::values::changed_keys;
 use crate::values::keys::{KEYS, find, is_section};
 
-const GROUP: &str = "[http_groups.app]\nurl = 'https://app/in'\nfilters = ['a', 'b']\n";
+const GROUP: &str = "[http_groups.app]\nurl = 'https://app/in'\nfilters = ['a', 'b']\nbatches = true\n";
 const TOKEN: &str = "[api.tokens.prometheus]\nscopes = ['read', 'users']\n";
 const FILES: &str = "secrets = { provider = 'files', dir = '/run/secrets' }\n";
 const SECRETS: [&str; 2] = ["b3BlbiBzZXNhbWUgb3BlbiBzZXNhbWUh", "c2h1dCBzZXNhbWUgc2h1dCBzZXNhbWUh"];
@@ -31,7 +31,7 @@ fn the_lists_name_only_keys_and_sections() {
 
 #[test]
 fn every_key_on_which_the_nodes_must_agree_is_compared() {
-    let prints = SharedSettings::of(&Config::default()).fingerprints(&Secret::new("key"));
+    let prints = SharedSettings::of(&config("auth_http.http_method = 'post'")).fingerprints(&Secret::new("key"));
     let compared: BTreeSet<_> = prints.values.keys().chain(&prints.tables).map(String::as_str).collect();
     let listed = KEYS.iter().map(|key| key.path).filter(|path| Agreement::of(path).is_compared());
     assert_eq!(compared, listed.collect());
@@ -123,11 +123,11 @@ fn each_kind_of_value_keeps_its_released_text() {
 
 #[test]
 fn only_what_a_reload_applies_comes_into_force() {
-    let started = config(&format!("{GROUP}[http_groups.removed]\nurl = 'https://a'\nfilters = ['c']"));
+    let started = config(&format!("{GROUP}[http_groups.removed]\nurl = 'https://a'\nfilters = ['c']\nbatches = true"));
     let edited = config(
         "acl = { enabled = false, on_deny = 'drop' }\nmqtt.idempotency_keys = 5\nlimits.old_backlog_secs = 5\n\
-         http_groups.app = { url = 'https://new', filters = ['new'] }\n\
-         http_groups.added = { url = 'https://a', filters = ['c'] }",
+         http_groups.app = { url = 'https://new', filters = ['new'], batches = true }\n\
+         http_groups.added = { url = 'https://a', filters = ['c'], batches = true }",
     );
     let running = in_force(&started, &edited).unwrap();
     let changed = changed_keys(&started, &running);

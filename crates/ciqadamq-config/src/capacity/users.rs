@@ -1,5 +1,6 @@
 //! The number of users that a chat site's limits suit. `docs/operating/sizing.md` explains the assumptions.
 
+use ciqadamq_session_log::derived_idempotency_keys;
 use ciqadamq_session_state::{COPY_BYTES, KEY_MEMORY, MESSAGE_MEMORY, new_sessions_max};
 
 use crate::Config;
@@ -26,7 +27,8 @@ pub fn describe_users(config: &Config) -> String {
     let bytes = messages * (MESSAGE_BYTES + (DEVICES - 1.0) * COPY_BYTES as f64);
     let sessions = DEVICES * SESSION_MEMORY as f64;
     let memory = messages * MESSAGE_MEMORY as f64 + sessions;
-    let keys = f64::from(mqtt.idempotency_keys) * KEY_MEMORY as f64;
+    let key_count = mqtt.idempotency_keys.unwrap_or_else(|| derived_idempotency_keys(mqtt.msg_max_memory_bytes));
+    let keys = f64::from(key_count) * KEY_MEMORY as f64;
     let by_limit = [
         (limit(mqtt.msg_max_msgs) / messages, "the store has its most messages"),
         (limit(mqtt.msg_max_bytes) / bytes, "the store has its most bytes"),

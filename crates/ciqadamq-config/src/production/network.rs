@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::SystemTime;
 
 use super::{Risk, matching};
-use crate::values::{AUTH_HTTP_PLUGIN, HttpMethod, ROUTING_PLUGIN};
+use crate::values::{AUTH_HTTP_PLUGIN, ROUTING_PLUGIN};
 use crate::{CertificateFile, Config, SecretsProvider, official};
 
 /// The listeners without TLS that other machines can reach.
@@ -73,11 +73,6 @@ pub(super) fn risks(config: &Config) -> Vec<Risk> {
             asks_service && config.auth_http.user_path.as_deref().is_some_and(is_exposed),
             "auth_http.user_path",
             "passwords cross the network unencrypted; use https",
-        ),
-        (
-            asks_service && config.auth_http.http_method == HttpMethod::Get,
-            "auth_http.http_method",
-            "the service's access log can record the passwords; set it to \"post\"",
         ),
     ]);
     for (name, _) in config.http_groups.iter().filter(|(_, group)| is_exposed(&group.url.address)) {

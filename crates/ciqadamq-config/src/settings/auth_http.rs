@@ -7,7 +7,7 @@ use ciqadamq_secrets::parse_address;
 
 use crate::values::{AUTH_HTTP_PLUGIN, Config, HttpMethod};
 
-/// `None` if the plugin is off. A configuration without problems has all its URLs.
+/// `None` if the plugin is off. A configuration without problems has all its URLs and its method.
 pub fn auth_http(config: &Config) -> Option<AuthHttpConfig> {
     if !config.plugins.starts_own(AUTH_HTTP_PLUGIN) {
         return None;
@@ -20,7 +20,7 @@ pub fn auth_http(config: &Config) -> Option<AuthHttpConfig> {
         resource: url(&section.resource_path)?,
         topic: url(&section.topic_path)?,
     });
-    settings.method = match section.http_method {
+    settings.method = match section.http_method? {
         HttpMethod::Get => Method::Get,
         HttpMethod::Post => Method::Post,
     };

@@ -47,7 +47,7 @@ fn settings(name: &str, group: &HttpGroup) -> Settings {
         url: group.url.expose(),
         headers: group.headers.clone(),
         ca_file: group.ca_file.clone(),
-        has_batches: group.batches,
+        has_batches: group.batches != Some(false),
         requests_max: group.max_requests,
         timeout: Duration::from_secs(group.timeout_secs),
         is_ordered: group.ordered,

@@ -14,6 +14,10 @@ use super::read::Reading;
 /// The only plugin of ours that is off by default.
 pub(crate) const AUTH_HTTP_PLUGIN: &str = "ciqadamq-auth-http";
 
+const METHOD: &str = "auth_http.http_method";
+const METHOD_CHOICE: &str = "set it to \"post\" if the service accepts a form; \"get\", which is RabbitMQ's default, puts \
+    each password into a URL, where an access log can record it";
+
 /// `[auth_http]`
 #[derive(Debug, Clone)]
 pub struct AuthHttp {
@@ -25,8 +29,8 @@ pub struct AuthHttp {
     pub resource_path: Option<String>,
     /// The URL that checks topics.
     pub topic_path: Option<String>,
-    /// How a request carries its fields.
-    pub http_method: HttpMethod,
+    /// How a request carries its fields. The plugin requires it, because only the service knows what it accepts.
+    pub http_method: Option<HttpMethod>,
     /// The value of the `Authorization` header.
     pub authorization: Option<Secret>,
     /// The only authorities that HTTPS trusts, in PEM format.
@@ -61,7 +65,7 @@ impl Default for AuthHttp {
             vhost_path: None,
             resource_path: None,
             topic_path: None,
-            http_method: HttpMethod::Get,
+            http_method: None,
             authorization: None,
             ca_file: None,
             timeout_secs: 5,
@@ -96,12 +100,14 @@ pub(super) fn check(reading: &mut Reading) {
         return;
     }
     let mut found = Vec::new();
-    for (key, url) in config.auth_http.urls() {
-        // An invalid URL has been reported already.
+    let urls = config.auth_http.urls().map(|(key, url)| (key, url.is_some(), "set it to the service's URL"));
+    let method = (METHOD, config.auth_http.http_method.is_some(), METHOD_CHOICE);
+    for (key, is_set, remedy) in urls.into_iter().chain([method]) {
+        // An invalid value has been reported already.
         let is_reported = reading.problems.iter().any(|problem| problem.key == key);
-        if url.is_none() && !is_reported {
+        if !is_set && !is_reported {
             let place = if reading.place(key) == Place::Default { "plugins.enable" } else { key };
-            found.push((place, format!("`{AUTH_HTTP_PLUGIN}` needs {key}; set it to the service's URL")));
+            found.push((place, format!("`{AUTH_HTTP_PLUGIN}` needs {key}; {remedy}")));
         }
     }
     if !config.acl.enabled {

@@ -45,6 +45,7 @@ pub fn run(reading: &mut Reading, official: &[&str]) {
     anonymous_user(reading);
     unknown_names(reading);
     super::auth_http::check(reading);
+    super::http_groups::check(reading);
     super::oidc::check(reading);
     secrets(reading);
     super::api_tokens::check(reading);
@@ -59,8 +60,8 @@ pub fn run(reading: &mut Reading, official: &[&str]) {
 /// The store cannot drop idempotency keys to make room, so they may take only a quarter of its memory.
 fn store_memory(reading: &mut Reading) {
     let mqtt = &reading.config.mqtt;
-    let needed =
-        super::sizing::MEMORY_PER_KEY_BYTE * u64::from(mqtt.idempotency_keys) * ciqadamq_session_state::KEY_MEMORY;
+    let Some(keys) = mqtt.idempotency_keys else { return };
+    let needed = super::sizing::MEMORY_PER_KEY_BYTE * u64::from(keys) * ciqadamq_session_state::KEY_MEMORY;
     if (1..needed).contains(&mqtt.msg_max_memory_bytes) {
         let text = format!(
             "must be at least {}MB, which is four times the memory of mqtt.idempotency_keys; raise it, or lower that key",

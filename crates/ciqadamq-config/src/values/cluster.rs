@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::kinds::excerpt;
 use super::model::{Api, Cluster, Config, SecretsProvider};
+use super::problem::Place;
 use super::read::Reading;
 
 /// The plugin that replicates the routing table. A cluster runs it unless `plugins.disable` names it.
@@ -11,6 +12,16 @@ pub(crate) const ROUTING_PLUGIN: &str = "rmqtt-cluster-raft";
 
 /// The shortest election timeout. A busy machine often pauses for this long.
 const ELECTION_MIN_MS: u64 = 100;
+
+/// A site that acknowledges messages without a quorum wants its clients to stay. Its nodes therefore disconnect them only
+/// if the operator has set a time.
+pub(super) fn keep_clients_without_quorum(reading: &mut Reading) {
+    if reading.config.cluster.ack_without_quorum
+        && reading.place("mqtt.disconnect_without_quorum_secs") == Place::Default
+    {
+        reading.config.mqtt.disconnect_without_quorum_secs = 0;
+    }
+}
 
 /// Splits an entry `id@rest`, whose format was checked when it was read.
 fn split(entry: &str) -> Option<(u16, &str)> {

@@ -18,6 +18,7 @@ use super::duration::Secs;
 use super::error::ValueError;
 use super::kinds::{Bool, FilePath, Input, Int, Kind, List, Opt, invalid, wrong_type};
 use super::model::Config;
+use super::read::Reading;
 
 /// The key of the whole table.
 pub(crate) const HTTP_GROUPS: &str = "http_groups";
@@ -37,8 +38,9 @@ pub struct HttpGroup {
     pub secret: Option<Secret>,
     /// The extra headers of each request.
     pub headers: ConfiguredHeaders,
-    /// Whether a request carries a list, whose items the response acknowledges by their ids.
-    pub batches: bool,
+    /// Whether a request carries a list, whose items the response acknowledges by their ids. It is required, because
+    /// the application must be written for one of the two forms.
+    pub batches: Option<bool>,
     /// The only authorities that HTTPS trusts, in PEM format.
     pub ca_file: Option<PathBuf>,
     /// The concurrent requests of each filter.
@@ -84,7 +86,7 @@ group_keys! {
     filters: List => Vec::new();
     secret: Opt(WebhookSecret) => None;
     headers: Headers => ConfiguredHeaders::Off;
-    batches: Bool => false;
+    batches: Opt(Bool) => None;
     ca_file: Opt(FilePath) => None;
     max_requests: Int::<u16>(1, 1024) => 16;
     timeout_secs: Secs::<u64>(1, 300) => 15;
@@ -116,6 +118,17 @@ impl Kind for HttpGroups {
 
     fn show(&self, groups: &Self::Out) -> Option<String> {
         Some(inline_table(groups.iter().map(|(name, group)| (name.as_str(), group.show()))))
+    }
+}
+
+/// Names each group that has not chosen the form of its requests.
+pub(super) fn check(reading: &mut Reading) {
+    const CHOICE: &str = "with true, a request carries a list, and the backend must name the ids that are done; with \
+        false, it carries one message, and any 2xx acknowledges that, so an error page with the status 200 loses it";
+    let undecided = reading.config.http_groups.iter().filter(|(_, group)| group.batches.is_none());
+    let texts: Vec<_> = undecided.map(|(name, _)| format!("`{name}` needs the key `batches`; {CHOICE}")).collect();
+    for text in texts {
+        reading.complain(HTTP_GROUPS, text);
     }
 }
 

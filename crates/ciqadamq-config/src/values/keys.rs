@@ -146,7 +146,7 @@ keys! {
     mqtt.msg_max_memory_bytes ("MSG_MAX_MEMORY_BYTES") = LargeSize(0, i64::MAX as u64);
     mqtt.store_overflow = Choice(&[("refuse", Overflow::Refuse), ("drop_oldest", Overflow::DropOldest)]);
     mqtt.abandoned_after_secs = Secs::<u32>(0, u32::MAX);
-    mqtt.idempotency_keys = Int::<u32>(0, 1_000_000_000);
+    mqtt.idempotency_keys = Opt(Int::<u32>(0, 1_000_000_000));
     mqtt.stream_subscribers = Int::<u32>(2, 10_000);
     mqtt.checkpoint_bytes = LargeSize(65_536, 1 << 34);
     mqtt.erase_within_secs = Secs::<u32>(0, u32::MAX);
@@ -235,7 +235,7 @@ keys! {
     auth_http.vhost_path = Opt(HttpServer);
     auth_http.resource_path = Opt(HttpServer);
     auth_http.topic_path = Opt(HttpServer);
-    auth_http.http_method = Choice(&[("get", HttpMethod::Get), ("post", HttpMethod::Post)]);
+    auth_http.http_method = Opt(Choice(&[("get", HttpMethod::Get), ("post", HttpMethod::Post)]));
     auth_http.authorization ("AUTH_HTTP_AUTHORIZATION") = Opt(AUTHORIZATION);
     auth_http.ca_file = Opt(FilePath);
     // The four requests of a login must fit into the time that the connection plugin gives it.

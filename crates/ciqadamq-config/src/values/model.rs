@@ -144,8 +144,8 @@ pub struct Mqtt {
     pub store_overflow: Overflow,
     /// The time without a consumer after which one of the backend's queues is abandoned. 0 means never.
     pub abandoned_after_secs: u32,
-    /// The most idempotency keys that are remembered. 0 turns them off.
-    pub idempotency_keys: u32,
+    /// The most idempotency keys that are remembered. 0 turns them off, and `None` follows the store's memory.
+    pub idempotency_keys: Option<u32>,
     /// The persistent subscribers at which a filter's messages are stored once for all.
     pub stream_subscribers: u32,
     /// The longest time between syncs of writes that no acknowledgement waits for. Seconds.
@@ -194,18 +194,18 @@ impl Default for Mqtt {
             max_session_expiry_secs: 7200,
             max_mqueue_len: 1000,
             max_mqueue_bytes: 64 << 20,
-            max_topic_aliases: 32,
+            max_topic_aliases: 0,
             server_topic_aliases: 0,
             max_keepalive_secs: 0,
             tcp_keepalive_secs: 300,
             allow_control_characters: false,
-            replace_control_characters: false,
+            replace_control_characters: true,
             max_inflight: 65535,
             max_packet_size: 1024 * 1024,
             max_clientid_len: 256,
             busy_check: false,
-            close_when_unavailable: false,
-            disconnect_without_quorum_secs: 0,
+            close_when_unavailable: true,
+            disconnect_without_quorum_secs: 30,
             proxy_protocol: false,
             proxy_protocol_from: Vec::new(),
             forwarded_for_from: Vec::new(),
@@ -216,7 +216,7 @@ impl Default for Mqtt {
             durability: Durability::Fsync,
             store_overflow: Overflow::Refuse,
             abandoned_after_secs: 3600,
-            idempotency_keys: 0,
+            idempotency_keys: None,
             stream_subscribers: 256,
             msg_flush_secs: 1,
             msg_queue_cap: 0,
@@ -224,7 +224,7 @@ impl Default for Mqtt {
             msg_max_msgs: 2_000_000,
             msg_max_memory_bytes: 0,
             checkpoint_bytes: 64 << 20,
-            erase_within_secs: 0,
+            erase_within_secs: 7 * 24 * 3600,
             long_stop_secs: 300,
         }
     }

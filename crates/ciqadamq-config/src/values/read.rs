@@ -87,6 +87,7 @@ impl Reading {
             }
         }
         self.environment(lookup);
+        super::cluster::keep_clients_without_quorum(&mut self);
         self
     }
 

@@ -15,10 +15,11 @@ const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuratio
 const REGENERATE: &str = "UPDATE_DOCS=1 cargo xtask test configuration_reference";
 
 /// The keys whose default depends on the machine or on other keys. The sample shows an example for them.
-const DERIVED_DEFAULTS: [&str; 5] = [
+const DERIVED_DEFAULTS: [&str; 6] = [
     "auth.hash_concurrency",
     "cluster.raft_worker_threads",
     "limits.account_bytes",
+    "mqtt.idempotency_keys",
     "secrets.provider",
     "secrets.refresh_secs",
 ];

@@ -110,7 +110,7 @@ impl Sizing {
         let beside_own_connections = (rest - own_connections * connection_bytes) / STORE_PEAK;
         let for_their_sessions = usual_memory * own_connections / sessions_max(usual_memory as u64) as f64;
         let store_memory = usual_memory.min(beside_own_connections.max(for_their_sessions));
-        let keys = idempotency_keys.max(own.mqtt.idempotency_keys.into());
+        let keys = idempotency_keys.max(own.mqtt.idempotency_keys.unwrap_or(0).into());
         let for_keys = (keys * KEY_MEMORY * MEMORY_PER_KEY_BYTE).next_multiple_of(MB);
         let store_memory = megabytes(store_memory as u64).max(for_keys);
 

@@ -420,7 +420,7 @@ fn a_variable_may_say_true_and_false_in_capitals() {
 
 #[test]
 fn a_backend_has_one_url_on_one_line() {
-    let group = |url: &str| format!("http_groups.a = {{ url = {url:?}, filters = ['a'] }}");
+    let group = |url: &str| format!("http_groups.a = {{ url = {url:?}, filters = ['a'], batches = true }}");
     for url in ["https://a/x,https://b/x", "https://a/x, http://b/x", "https://a/x https://b/x", "https://a/\nx"] {
         assert!(problems(&group(url), &[]).iter().any(|problem| problem.contains("one URL on one line")), "{url}");
     }
@@ -456,7 +456,7 @@ fn access_rules_are_checked_entry_by_entry() {
 }
 
 const AUTH_HTTP: &str = "[auth_http]\nuser_path = \"http://auth.example/user\"\nvhost_path = \"http://auth.example/vhost\"\n\
-                         resource_path = \"http://auth.example/resource\"\n";
+                         resource_path = \"http://auth.example/resource\"\nhttp_method = \"post\"\n";
 const TOPIC_PATH: &str = "topic_path = \"http://auth.example/topic\"\n";
 const OIDC: &str = "[auth.oidc]\nissuer = 'https://id.example.com'\n";
 
@@ -533,6 +533,36 @@ fn the_http_authentication_needs_its_urls_and_the_acl() {
         let found = problem(&format!("{AUTH_HTTP}{rest}"));
         assert!(found.contains(wanted) && !found.contains("hunter2"), "{found}");
     }
+}
+
+#[test]
+fn each_missing_choice_is_one_problem_that_explains_both_values() {
+    let service = [AUTH_HTTP, TOPIC_PATH, WITH_AUTH_HTTP].concat().replace("http_method", "#http_method");
+    let groups = ["one", "two"].map(|name| format!("[http_groups.{name}]\nurl = 'https://a'\nfilters = ['a']\n"));
+    let found = problems(&(service + &groups.concat()), &[]);
+    let expected = [
+        ["needs auth_http.http_method", "\"post\"", "\"get\""],
+        ["`one` needs the key `batches`", "with true", "with false"],
+        ["`two` needs the key `batches`", "with true", "with false"],
+    ];
+    assert_eq!(found.len(), expected.len(), "{found:#?}");
+    for (problem, parts) in found.iter().zip(expected) {
+        assert!(parts.iter().all(|part| problem.contains(part)), "{problem}");
+    }
+}
+
+#[test]
+fn a_site_that_acknowledges_without_a_quorum_keeps_its_clients_unless_it_sets_a_time() {
+    let secs = |text: &str| good(text, &[]).mqtt.disconnect_without_quorum_secs;
+    assert_eq!(secs(""), 30);
+    assert_eq!(secs("cluster.ack_without_quorum = true"), 0);
+    assert_eq!(secs("cluster.ack_without_quorum = true\nmqtt.disconnect_without_quorum_secs = 30"), 30);
+}
+
+#[test]
+fn only_an_own_number_of_idempotency_keys_can_be_too_large_for_the_store() {
+    good("mqtt.msg_max_memory_bytes = '1MB'", &[]);
+    assert!(problem("mqtt = { msg_max_memory_bytes = '1MB', idempotency_keys = 10000 }").contains("at least 2MB"));
 }
 
 #[test]
@@ -659,6 +689,8 @@ fn the_sample_still_passes_with_every_default_written_out() {
         "#disk_bytes",
         "#backend_url",
         "#account_bytes",
+        "#idempotency_keys",
+        "#http_method",
         "#namespace",
         "#auth_mount",
         "#role_id",

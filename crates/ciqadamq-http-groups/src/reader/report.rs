@@ -69,7 +69,7 @@ fn remedy(error: &RequestError, name: &str) -> String {
         }
         RequestError::InvalidResponse(_) => format!(
             "Read the backend's log: an error page or another route may have responded. If the backend does not handle \
-            batches, remove batches from {section} and reload."
+            batches, set batches = false in {section} and reload."
         ),
         RequestError::Status { status: 300..=399, .. } => {
             format!(

@@ -1,12 +1,12 @@
 //! The limits that the leader writes into its entries.
 //!
 //! Every node holds the whole state. If the operator has not limited its memory, the leader therefore derives a last resort
-//! from the smallest voter's memory.
+//! from the smallest voter's memory. The default number of idempotency keys follows that limit.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_session_state::{Feature, Limits, MemoryLimit, State};
+use ciqadamq_session_state::{Feature, KEY_MEMORY, Limits, MemoryLimit, State};
 use futures::future::join_all;
 use tokio::time::sleep;
 
@@ -24,11 +24,20 @@ const NODE_BYTES: u64 = 60 << 20;
 const PEAK_PERCENT: u64 = 150;
 /// The limit is at least the memory divided by this, also on a node that is too small for the formula.
 const LIMIT_MIN_DIVISOR: u64 = 8;
+/// The state cannot drop idempotency keys to make room, so by default they take only its limit divided by this.
+const KEYS_DIVISOR: u64 = 8;
+/// These last for half an hour at 1,000 keyed messages a second.
+const KEYS_MAX: u64 = 2_000_000;
 
 /// The last resort for the state's memory, on a node that has this much.
 pub fn derived_memory_limit(memory_bytes: u64) -> u64 {
     let room = (memory_bytes / 100 * USABLE_PERCENT).saturating_sub(NODE_BYTES);
     (room / PEAK_PERCENT * 100).max(memory_bytes / LIMIT_MIN_DIVISOR)
+}
+
+/// The default number of idempotency keys under this limit of the state's memory.
+pub fn derived_idempotency_keys(store_memory: u64) -> u32 {
+    (store_memory / KEYS_DIVISOR / KEY_MEMORY).clamp(1, KEYS_MAX) as u32
 }
 
 impl Group {
@@ -49,8 +58,26 @@ impl Group {
             let has_limit = Feature::MemoryLimit.is_in(self.replica.version());
             let smallest = if has_limit && self.leads() { self.smallest_memory().await } else { None };
             *self.smallest_memory.lock() = smallest;
+            if let Some(bytes) = smallest {
+                self.derive_idempotency_keys(bytes);
+            }
             sleep(SURVEY_EVERY).await;
         }
+    }
+
+    /// Fits the idempotency keys to a node with this much memory, unless the operator has chosen their number.
+    ///
+    /// A node starts with its own memory. Its number is then at least that of the smallest voter, so a new leader
+    /// forgets no key before it has asked the others.
+    pub(super) fn derive_idempotency_keys(&self, memory_bytes: u64) {
+        if !self.config.derives_idempotency_keys {
+            return;
+        }
+        let store_memory = match self.config.limits.store_memory {
+            MemoryLimit::Configured(bytes) => bytes,
+            _ => derived_memory_limit(memory_bytes),
+        };
+        self.change_settings(|settings| settings.idempotency_keys = derived_idempotency_keys(store_memory));
     }
 
     fn wanted_limits(&self, state: &State) -> Limits {

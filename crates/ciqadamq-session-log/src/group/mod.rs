@@ -202,6 +202,7 @@ impl Group {
             is_closed: AtomicBool::new(false),
         };
         group.note_unsynced(&group.store());
+        group.derive_idempotency_keys(group.config.memory_bytes);
         group.set_problem(Some("the session log is starting".into()));
         Ok(group)
     }

@@ -50,7 +50,7 @@ impl WebBackend {
     pub fn section(&self, args: &Args) -> anyhow::Result<String> {
         Ok(format!(
             "[http_groups.backend]\nurl = \"http://{}/\"\nfilters = [\"chatsync/+\"]\n\
-             secret = \"{SECRET}\"\nmax_requests = {}\n",
+             batches = false\nsecret = \"{SECRET}\"\nmax_requests = {}\n",
             self.listener.local_addr()?,
             args.max_requests
         ))

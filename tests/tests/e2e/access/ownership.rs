@@ -115,11 +115,7 @@ fn the_later_of_two_connections_stays_whichever_login_ends_last() {
                 before + 1.0,
                 "the slow one was quicker"
             );
-            let answer = earlier.connack();
-            assert!(
-                matches!(answer, Answer::Refused(code) if code == version.pick(0x88, 3)),
-                "{version:?}: {answer:?}"
-            );
+            earlier.connack().unavailable();
             assert!(later.ping(), "{version:?}: kicked by an earlier connection");
             later.disconnect();
             broker.rest.delete_user("slow");
@@ -154,9 +150,8 @@ fn connections_are_bounded() {
         for link in Link::both() {
             let more = Connect::new(version, link, "more").login(&ua.username, &ua.password);
             // The engine counts a connection a moment after its CONNACK.
-            ciqadamq_tests::eventually("one more is refused", || match broker.connect(&more) {
-                Answer::Refused(code) => (code == version.pick(0x88, 3)).then_some(()),
-                _ => None,
+            ciqadamq_tests::eventually("one more is refused", || {
+                matches!(broker.connect(&more), Answer::Closed).then_some(())
             });
         }
         // Taking over one's own session does not count as another connection.

@@ -35,6 +35,7 @@ pub fn options(app: &Application) -> BrokerOptions {
     BrokerOptions::new()
         .set("http_groups.app.url", app.url())
         .set(FILTERS, [TOPIC])
+        .set("http_groups.app.batches", false)
         .set("http_groups.app.secret", SECRET)
 }
 

@@ -29,10 +29,6 @@ const KEY: &str = "x-idempotency-key";
 const DUPLICATES: &str = "ciqadamq_idempotency_duplicates_total";
 const UNSPECIFIED_ERROR: u8 = 0x80;
 
-fn with_keys() -> BrokerOptions {
-    BrokerOptions::new().set("mqtt.idempotency_keys", 1000)
-}
-
 #[track_caller]
 fn declare(node: &Broker, work: &Value) {
     let response = put(node, PATH, &json!({"work": work}));

@@ -105,9 +105,9 @@ fn user_changes_missed_by_a_down_node_apply_from_its_first_login() {
         let verdict = |account: &Account| {
             eventually("a verdict", || match cluster[away].connect(&account.connect(Version::V5, &account.userid)) {
                 Answer::Accepted(..) => Some(true),
-                // Retry on "server unavailable", which a node reports briefly after a real or suspected pause.
-                Answer::Refused(0x88) => None,
-                Answer::Refused(_) | Answer::Closed => Some(false),
+                // A node is briefly unavailable after a real or suspected pause.
+                Answer::Closed => None,
+                Answer::Refused(_) => Some(false),
             })
         };
         let verdicts = [&gone, &new, &stays].map(verdict);

@@ -90,7 +90,7 @@ fn visit(broker: &Broker, visitors: &[Value]) -> Vec<String> {
 
 #[test]
 fn nginx_gives_apps_and_browsers_their_own_addresses_and_throttling() {
-    let broker = Broker::start(documented_options().set("auth.brake_failures_per_address", 3));
+    let broker = Broker::start(documented_options().with_unavailable_code().set("auth.brake_failures_per_address", 3));
     let nginx = Nginx::start(&broker);
     let user = broker.user("ua");
     let visitors = [

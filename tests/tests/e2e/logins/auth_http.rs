@@ -29,6 +29,7 @@ impl Site {
     fn start(options: BrokerOptions) -> Self {
         let service = Service::start();
         let [amqp] = free_addresses();
+        let options = options.with_unavailable_code();
         let broker = Broker::start(asking(&service, options).set("rabbitmq.amqp_addr", amqp.to_string()));
         Self { broker, service, amqp }
     }
@@ -50,7 +51,7 @@ impl Site {
 }
 
 pub fn asking(service: &Service, options: BrokerOptions) -> BrokerOptions {
-    let options = options.set("plugins.enable", ["ciqadamq-auth-http"]);
+    let options = options.set("plugins.enable", ["ciqadamq-auth-http"]).or_set("auth_http.http_method", "get");
     service.urls().into_iter().fold(options, |options, (key, url)| options.set(&key, url))
 }
 

@@ -7,7 +7,7 @@ use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, random_token
 use serde_json::json;
 
 fn start() -> Broker {
-    let options = BrokerOptions::new().set("auth.brake_window_secs", 3600);
+    let options = BrokerOptions::new().with_unavailable_code().set("auth.brake_window_secs", 3600);
     Broker::start(options.set("auth.brake_failures_per_user", 3).set("auth.brake_failures_per_address", 10))
 }
 

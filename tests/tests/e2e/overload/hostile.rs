@@ -193,10 +193,10 @@ fn a_new_password_works_at_once_whatever_failed_before() {
     let ua = broker.user("ua");
     let guess = |n| Connect::new(Version::V5, Link::Tcp, "guess").login(&ua.username, format!("guess{n}"));
     for n in 0..5 {
-        broker.connect(&guess(n)).refused();
+        assert!(!broker.connect(&guess(n)).is_accepted());
     }
     let right = ua.connect(Version::V5, "phone");
-    broker.connect(&right).refused();
+    broker.connect(&right).unavailable();
     broker.rest.change_user(&ua.username, &json!({"password": "a new one"}));
     let renewed = Connect::new(Version::V5, Link::Tcp, "phone").login(&ua.username, "a new one");
     broker.connect(&renewed).accepted();

@@ -13,12 +13,11 @@ use serde_json::json;
 
 use super::backup::run;
 
-const UNAVAILABLE: u8 = 0x88;
 const CONNECTION_FORCED: u16 = 320;
 const AWAITING: &str = "await_restore refuses clients";
 
 fn awaiting() -> BrokerOptions {
-    BrokerOptions::new().env("AWAIT_RESTORE", "true").set("mqtt.close_when_unavailable", false)
+    BrokerOptions::new().env("AWAIT_RESTORE", "true")
 }
 
 fn wait_awaiting(node: &Broker) {
@@ -64,9 +63,9 @@ fn begin_restore(node: &Broker, saved: &[u8]) {
 fn an_empty_node_is_unavailable_to_clients_and_backends_until_its_restore() {
     let [amqp, nobody] = free_addresses();
     let options = BrokerOptions::new()
-        .set("mqtt.close_when_unavailable", false)
         .set("rabbitmq.amqp_addr", amqp.to_string())
         .set("http_groups.backend.url", format!("http://{nobody}/"))
+        .set("http_groups.backend.batches", true)
         .set("http_groups.backend.filters", Toml(r#"["chatsync/+"]"#.into()))
         .env("WEBHOOK_SECRET_BACKEND", &format!("whsec_{}", "A".repeat(32)));
     let mut node = Broker::start(options);
@@ -81,10 +80,10 @@ fn an_empty_node_is_unavailable_to_clients_and_backends_until_its_restore() {
     assert!(node.log().contains("awaiting a restore"));
     // As many wrong passwords would throttle the user and the address.
     for attempt in 0..100 {
-        assert_eq!(node.connect(&ann.connect(Version::V5, &format!("tab-{attempt}"))).refused(), UNAVAILABLE);
+        node.connect(&ann.connect(Version::V5, &format!("tab-{attempt}"))).unavailable();
     }
     let browser = Connect::new(Version::V311, Link::ws(), "browser").login(&ann.username, &ann.password);
-    assert_eq!(node.connect(&browser).refused(), 3);
+    node.connect(&browser).unavailable();
     assert_eq!(Login::from(&root).connect(amqp).err(), Some(Closed::Connection(CONNECTION_FORCED)));
     let sign_up = json!({"username": "new", "userid": "new", "password": "a long password"});
     let message = json!({"topic": "chat/ann", "payload": "hello", "retain": true});
@@ -109,8 +108,7 @@ fn an_empty_node_is_unavailable_to_clients_and_backends_until_its_restore() {
 #[test]
 fn the_wait_ends_with_an_empty_backup_or_without_the_key_and_never_returns() {
     // Without authentication every login is accepted, as that of an external user would be.
-    let mut node =
-        Broker::start(BrokerOptions::new().set("auth.disabled", true).set("mqtt.close_when_unavailable", true));
+    let mut node = Broker::start(BrokerOptions::new().set("auth.disabled", true));
     run(&node, "backup empty", 0);
     lose_data(&mut node);
     let stranger = Connect::new(Version::V5, Link::Tcp, "stranger");
@@ -143,7 +141,7 @@ fn a_cluster_waits_through_an_interrupted_restore_and_strands_no_node_afterwards
     cluster[1].spawn();
     for node in cluster.nodes() {
         wait_awaiting(node);
-        assert_eq!(node.connect(&phone(&ann)).refused(), UNAVAILABLE);
+        node.connect(&phone(&ann)).unavailable();
         assert_eq!(node.rest.get("/api/v1/users").status, 503);
     }
 
@@ -179,8 +177,7 @@ fn a_restore_waits_for_its_cluster() {
 }
 
 fn start_with_the_key_on_node_3() -> Cluster {
-    let options = BrokerOptions::new().set("mqtt.close_when_unavailable", false);
-    let mut cluster = Cluster::prepare_lean(3, |n| options.clone().set("await_restore", n == 3));
+    let mut cluster = Cluster::prepare_lean(3, |n| BrokerOptions::new().set("await_restore", n == 3));
     (1..=3).for_each(|n| cluster[n].spawn());
     // A backend signs users up throughout the start.
     cluster[1].rest.wait_listening();
@@ -197,7 +194,7 @@ fn start_with_the_key_on_node_3() -> Cluster {
 fn a_node_without_the_key_waits_with_the_others() {
     let (ann, saved) = backup();
     let mut cluster = start_with_the_key_on_node_3();
-    assert_eq!(cluster[1].connect(&phone(&ann)).refused(), UNAVAILABLE);
+    cluster[1].connect(&phone(&ann)).unavailable();
     assert!(run(&cluster[1], "backup empty", 1).contains("awaits a restore"));
 
     fs::write(cluster[1].dir().join("saved"), saved).unwrap();

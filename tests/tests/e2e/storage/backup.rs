@@ -113,7 +113,7 @@ fn a_restore_needs_an_intact_file_an_empty_broker_and_the_replication_token() {
     new.kill9();
     new.start_again();
     eventually("the restore is reported", || new.rest.get("/ready").text().contains("ciqadamq restore").then_some(()));
-    assert_eq!(new.connect(&new.user("early").connect(Version::V5, "early")).refused(), 0x88);
+    new.connect(&new.user("early").connect(Version::V5, "early")).unavailable();
     let problem = wait_for_problem(&new, "node", "0");
     assert_eq!(problem["severity"], "critical");
     assert!(problem["remedy"].as_str().unwrap().contains("ciqadamq restore"), "{problem}");

@@ -64,7 +64,7 @@ impl Site {
         let amqp = free_addresses::<3>();
         let amqp_of = |node: u8| amqp[usize::from(node) - 1];
         let options_of = |node| {
-            let options = adjust(options(files.path(), amqp_of(node), is_old_release)).outside_token(&token);
+            let options = adjust(options(files.path(), amqp_of(node))).outside_token(&token);
             if disconnects_without_quorum { options } else { options.unset(DISCONNECT_KEY) }
         };
         let brokers = match nodes {
@@ -166,14 +166,11 @@ impl Site {
 
 /// The times of chat.toml stay, because a week is shorter than its 30 days. Each long outage exceeds the time after
 /// which a queue is abandoned.
-fn options(files: &Path, amqp: SocketAddr, is_old_release: bool) -> BrokerOptions {
+fn options(files: &Path, amqp: SocketAddr) -> BrokerOptions {
     let chat = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs/chat.toml")).unwrap();
-    let new_keys = ["close_when_unavailable", "erase_within_secs", "replace_control_characters"];
-    let is_new = |line: &str| new_keys.iter().any(|key| line.starts_with(key));
-    let lines: Vec<_> = chat.lines().filter(|line| !(is_old_release && is_new(line))).collect();
     let files = files.display().to_string();
     BrokerOptions::new()
-        .set_all(&lines.join("\n"))
+        .set_all(&chat)
         .set("mqtt.abandoned_after_secs", 2)
         .set("mqtt.max_mqueue_len", QUEUE_MESSAGES as i64)
         .set("mqtt.msg_max_msgs", STORE_MESSAGES as i64)

@@ -44,13 +44,8 @@ fn the_preset_chat_has_these_settings() {
         msg_max_bytes = "4358MB"
         msg_max_memory_bytes = "1488MB"
         store_overflow = "drop_oldest"
-        erase_within_secs = 604800
         max_keepalive_secs = 300
-        close_when_unavailable = true
-        disconnect_without_quorum_secs = 30
         tcp_nodelay = true
-        max_topic_aliases = 0
-        replace_control_characters = true
         idempotency_keys = 2000000
         max_connections = 86700
         [limits]
@@ -105,7 +100,7 @@ fn a_site_changes_adds_and_removes_entries_of_the_preset_s_tables() {
     let config = good(&[PRESET, own]);
     assert_eq!(Vec::from_iter(config.api.tokens.keys()), ["backend", "prometheus"]);
     let group = &config.http_groups["backend"];
-    assert!(group.ca_file.is_some() && !group.batches);
+    assert!(group.ca_file.is_some() && group.batches == Some(false));
     assert_eq!(group.filters.len(), 5);
 
     assert!(good(&[PRESET, "api.tokens.backend = false"]).api.tokens.is_empty());

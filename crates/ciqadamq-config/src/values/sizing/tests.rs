@@ -62,7 +62,7 @@ fn the_preset_admits_what_it_did_in_2_8() {
         let now = [
             mqtt.msg_max_msgs,
             mqtt.msg_max_bytes >> 20,
-            mqtt.idempotency_keys.into(),
+            mqtt.idempotency_keys.unwrap().into(),
             mqtt.max_connections as u64,
             limits.input_messages_per_user,
             limits.input_bytes_per_user >> 20,

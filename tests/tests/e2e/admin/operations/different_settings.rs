@@ -16,6 +16,7 @@ fn site(url: &str) -> BrokerOptions {
     BrokerOptions::new()
         .env("CIQADAMQ_TEST_SHORT_TIMERS", "1")
         .set("http_groups.backend.url", url)
+        .set("http_groups.backend.batches", true)
         .set("http_groups.backend.filters", ["chatsync/+"])
         .set("http_groups.backend.secret", "whsec_b3BlbiBzZXNhbWUgb3BlbiBzZXNhbWUh")
 }
@@ -100,8 +101,14 @@ fn a_missing_section_and_a_secret_from_a_variable_are_named_and_a_local_key_is_n
 #[test]
 #[ignore = "needs the binary of 2.8.0 in CIQADAMQ_2_8_BIN"]
 fn binary_of_2_8_differs_only_in_the_keys_that_the_operator_has_set() {
+    // The upgrade guide has these lines for a site that runs both releases for long.
+    let new_defaults = BrokerOptions::new()
+        .set("mqtt.close_when_unavailable", true)
+        .set("mqtt.erase_within_secs", "7d")
+        .set("mqtt.max_topic_aliases", 0)
+        .set("mqtt.replace_control_characters", true);
     let mut cluster =
-        Cluster::prepare_lean(2, |node| BrokerOptions::new().set("mqtt.idempotency_keys", i64::from(node)));
+        Cluster::prepare_lean(2, |node| new_defaults.clone().set("mqtt.idempotency_keys", i64::from(node)));
     cluster[2].binary = Some(Release::V2_8.binary());
     cluster.launch();
     for node in cluster.nodes() {

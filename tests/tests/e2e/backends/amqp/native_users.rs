@@ -178,7 +178,7 @@ fn wrong_passwords_throttle_the_user_for_both_protocols() {
     let wrong = Login::new(&account.username, "d").connect(node.amqp).err();
     assert!(matches!(wrong, Some(Closed::Connection(_))), "{wrong:?}");
     assert_eq!(node.log_in(&account).err(), wrong, "the refusal must not reveal the password");
-    assert_eq!(node.broker.connect(&account.connect(Version::V5, "phone")).refused(), 0x88);
+    node.broker.connect(&account.connect(Version::V5, "phone")).unavailable();
     node.backend().close();
     assert!(!node.broker.log().contains(&account.password));
 }

@@ -1,11 +1,9 @@
-//! With configs/chat.toml, an unconfirmed text does not lock Paho Java out.
+//! By default, an unconfirmed text does not lock Paho Java out.
 
 use ciqadamq_tests::mqtt::{Publish, Value, id, publish};
 use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version};
 
-use super::retention::sample_options;
-
-const TOPIC: &str = "chatsync/ann";
+const TOPIC: &str = "chatsync";
 
 /// Acts as Paho Java 1.2.5 does. If CONNACK allows aliases, it sends a topic only once. It stores a message in the form in
 /// which it has sent it, and resends that after a reconnect. Returns the outcome of the resend.
@@ -37,7 +35,10 @@ fn resend_like_paho_java(options: BrokerOptions) -> Outcome {
 }
 
 #[test]
-fn paho_javas_resent_text_arrives_only_because_the_chat_sample_allows_no_aliases() {
-    assert_eq!(resend_like_paho_java(sample_options()), Outcome::Acked(0));
-    assert_eq!(resend_like_paho_java(sample_options().set("mqtt.max_topic_aliases", 32)), Outcome::Closed(Some(0x82)));
+fn paho_javas_resent_text_arrives_only_because_the_default_allows_no_aliases() {
+    assert_eq!(resend_like_paho_java(BrokerOptions::new()), Outcome::Acked(0));
+    assert_eq!(
+        resend_like_paho_java(BrokerOptions::new().set("mqtt.max_topic_aliases", 32)),
+        Outcome::Closed(Some(0x82))
+    );
 }

@@ -55,6 +55,17 @@ fn the_chat_sample_keeps_sessions_and_messages_for_30_days() {
 }
 
 #[test]
+fn the_chat_sample_allows_each_topic_that_is_allowed_by_default() {
+    let broker = Broker::start(sample_options());
+    let mut watcher = broker.watch();
+    let mut app = broker.client(&broker.user("ua"), Version::V311, "app");
+    for topic in ["chatsync", "updates"] {
+        app.publish_ok(topic, "hello", 1);
+        watcher.expect(topic, "hello");
+    }
+}
+
+#[test]
 fn check_config_points_out_messages_that_expire_early() {
     let dir = tempfile::tempdir().unwrap();
     let check = |file: &str| {

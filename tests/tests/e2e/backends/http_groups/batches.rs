@@ -70,7 +70,8 @@ fn error_pages_with_200_fail_no_message_on_any_node_and_every_node_names_them() 
     let cluster = Cluster::start_lean(3, |_| batches(&app).set("http_groups.app.park_after_secs", 1));
     cluster.wait_session_voters(&[1, 2, 3]);
     send(&mut phone(&cluster[1], "ann"), 0..5);
-    let cause = ["critical", "cannot deliver from node", "responded with 200, but not with the JSON", "remove batches"];
+    let cause =
+        ["critical", "cannot deliver from node", "responded with 200, but not with the JSON", "batches = false"];
     for node in cluster.nodes() {
         expect_status(node, "bridge", TITLE, &cause);
     }
@@ -82,6 +83,25 @@ fn error_pages_with_200_fail_no_message_on_any_node_and_every_node_names_them() 
 
     app.write(|request| request.done(|_| true));
     assert_eq!(payloads_of("ann", &items(&app, 5)), numbers(0..5));
+}
+
+#[test]
+fn an_error_page_loses_no_text_unless_the_operator_has_chosen_single_requests() {
+    let app = Application::start();
+    app.write(|_| "<html>Fatal error</html>".into());
+    let mut broker = Broker::start_default();
+    broker.set("http_groups.app.url", app.url());
+    broker.set(FILTERS, [TOPIC]);
+    broker.set("http_groups.app.secret", SECRET);
+    let said = broker.refused_restart();
+    assert!(said.contains("`app` needs the key `batches`") && said.contains("an error page"), "{said}");
+
+    broker.set("http_groups.app.batches", true);
+    broker.start_again();
+    send(&mut phone(&broker, "ann"), 0..10);
+    eventually("the broker gets error pages", || (count_requests(&broker, "invalid_response") > 1).then_some(()));
+    app.write(|request| request.done(|_| true));
+    assert_eq!(payloads_of("ann", &items(&app, 10)), numbers(0..10));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::*;
 use crate::process::reload::reload;
 
-const VALID: &str = "[http_groups.app]\nurl = 'http://127.0.0.1/in'\nfilters = ['chatsync/+']\n";
+const VALID: &str = "[http_groups.app]\nurl = 'http://127.0.0.1/in'\nfilters = ['chatsync/+']\nbatches = false\n";
 
 #[test]
 fn each_mistake_is_named_without_quoting_a_secret() {
@@ -28,7 +28,7 @@ fn each_mistake_is_named_without_quoting_a_secret() {
         ("url", &format!("secret = '{SECRET} {SECRET} {SECRET}'\nurl"), "one or two values"),
         ("/in", "/in#hunter2", "a fragment"),
         ("/in", "/in?(redacted)", "the real query"),
-        ("url", "batches = 'yes'\nurl", "true or false"),
+        ("false", "'yes'", "true or false"),
         ("url", "headers = ['X-Key: hunter2']\nurl", "a table of strings"),
         ("url", "headers = { X-Key = 7 }\nurl", "a string for each header"),
         ("url", "headers = {}\nurl", "it is empty"),
@@ -98,7 +98,7 @@ fn the_key_headers_and_its_variable_need_each_other() {
 fn a_reload_turns_batches_on_and_off() {
     let app = Application::start();
     app.respond(|_| Some(500));
-    let broker = Broker::start(options(&app).set("http_groups.app.batches", false));
+    let broker = Broker::start(options(&app));
     send(&mut phone(&broker, "ann"), 0..1);
     app.wait_for(1, |request| request.json["type"] == "message");
 

@@ -12,7 +12,7 @@ use crate::backends::rooms::{to_users, with_property};
 fn a_signed_request_has_the_whole_payload_the_properties_and_the_sender() {
     let app = Application::start();
     app.respond(|_| Some(202));
-    let broker = Broker::start(options(&app).set("mqtt.idempotency_keys", 1000));
+    let broker = Broker::start(options(&app));
     let mut ann = phone(&broker, "ann");
     let binary = with_all_properties(Publish::new(TOPIC, [0xFF, 0, 1], 2));
     ann.publish(&with_property(with_property(binary, "x-userids", "bob"), "x-idempotency-key", "k"));

@@ -42,7 +42,7 @@ fn options(url: &str, form: Form) -> BrokerOptions {
         .set(FILTERS, [TEXTS])
         .set("http_groups.app.secret", SECRET);
     match form {
-        Form::Single => options,
+        Form::Single => options.set("http_groups.app.batches", false),
         Form::Batches => options.set("http_groups.app.batches", true),
     }
 }

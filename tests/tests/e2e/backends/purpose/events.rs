@@ -34,7 +34,7 @@ fn fetch_choices(node: &Broker, bob: &Account) {
 
 #[test]
 fn each_protocol_restricts_the_events_of_a_message_and_of_a_room() {
-    let options = BrokerOptions::new().set("mqtt.idempotency_keys", 1000).set("limits.trusted_users", ["relay-token"]);
+    let options = BrokerOptions::new().set("limits.trusted_users", ["relay-token"]);
     let node = Native::start(options.set("acl.publish_topics", [INBOX]));
     let broker = &node.broker;
     let bob = broker.user("bob");

@@ -13,7 +13,7 @@ const PRECONDITION_FAILED: u16 = 406;
 
 #[test]
 fn the_api_names_the_field_and_publishes_nothing() {
-    let broker = Broker::start(BrokerOptions::new().set("mqtt.idempotency_keys", 1000));
+    let broker = Broker::start_default();
     let mut tab = online(&broker, &broker.user("bob"));
     for (mut message, field, words) in [
         (json!({"events": ["presence"]}), "events", "offline and delivered"),
@@ -36,7 +36,7 @@ fn the_api_names_the_field_and_publishes_nothing() {
 
 #[test]
 fn mqtt_gives_a_reason_string_or_disconnects_at_qos_0() {
-    let options = BrokerOptions::new().set("mqtt.idempotency_keys", 1000).set("plugins.enable", ["rmqtt-delayed"]);
+    let options = BrokerOptions::new().set("plugins.enable", ["rmqtt-delayed"]);
     let broker = Broker::start(options);
     let root = broker.superuser("root");
     let mut tab = online(&broker, &broker.user("bob"));

@@ -7,7 +7,7 @@ use crate::backends::rooms::to_users;
 
 #[test]
 fn a_stopped_or_killed_node_causes_no_failure_and_changes_no_key_or_epoch() {
-    let mut cluster = ready(Cluster::start_lean(3, |_| with_keys()));
+    let mut cluster = ready(Cluster::start_lean(3, |_| BrokerOptions::new()));
     declare(&cluster[1], &json!({}));
     let backend = cluster[1].superuser("backend");
     let bob = cluster[1].user("bob");
@@ -37,7 +37,7 @@ fn a_stopped_or_killed_node_causes_no_failure_and_changes_no_key_or_epoch() {
 #[test]
 fn clean_sessions_on_every_node_get_keyed_and_other_messages_once_and_in_order() {
     const MESSAGES: usize = 60;
-    let cluster = ready(Cluster::start(3, |_| with_keys()));
+    let cluster = ready(Cluster::start(3, |_| BrokerOptions::new()));
     let root = cluster[1].superuser("backend");
     let subscriber = |node: u8, filter: &str| {
         let mut client = clean_client(&cluster[node], &root, "");

@@ -15,7 +15,7 @@ const PRECONDITION_FAILED: u16 = 406;
 #[test]
 fn each_protocol_says_why_it_refuses_a_key() {
     const LENGTH: &str = "1 to 256 bytes";
-    let node = Native::start(with_keys().set("plugins.enable", ["rmqtt-delayed"]));
+    let node = Native::start(BrokerOptions::new().set("plugins.enable", ["rmqtt-delayed"]));
     let mut tab = online(&node.broker, &node.broker.user("bob"));
     let mut backend = clean_client(&node.broker, &node.root, "backend");
     let mut channel = node.backend();
@@ -41,7 +41,7 @@ fn each_protocol_says_why_it_refuses_a_key() {
 
 #[test]
 fn a_message_that_a_full_store_refuses_can_be_repeated() {
-    let node = Native::start(with_keys().set("mqtt.msg_max_msgs", 20));
+    let node = Native::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 20));
     let mut tab = online(&node.broker, &node.broker.user("bob"));
     let mut backend = clean_client(&node.broker, &node.root, "backend");
     let mut channel = node.backend();

@@ -11,8 +11,26 @@ pub fn with_header(message: amqp::Message, key: &str) -> amqp::Message {
 }
 
 #[test]
+fn a_repeated_publish_reaches_a_device_once_on_a_node_without_settings() {
+    let broker = Broker::start_default();
+    let mut tab = online(&broker, &broker.user("bob"));
+    let mut worker = clean_client(&broker, &broker.superuser("backend"), "worker");
+    worker.publish_burst([keyed("k", "hello", 1), keyed("k", "hello", 1), keyed("next", "end", 1)]);
+    assert_eq!(texts_until(&mut tab, INBOX, "end"), ["hello"]);
+}
+
+#[test]
+fn the_default_number_of_keys_follows_the_memory_of_the_store() {
+    // An eighth of this limit holds 100 keys of 48 bytes.
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.msg_max_memory_bytes", 8 * 100 * 48));
+    assert!(numbers(0..101).iter().all(|key| !is_duplicate(&broker, &keyed_json(key, "hello"))));
+    assert!(is_duplicate(&broker, &keyed_json("1", "hello")));
+    assert!(!is_duplicate(&broker, &keyed_json("0", "hello")));
+}
+
+#[test]
 fn a_message_that_amqp_returns_leaves_no_key() {
-    let node = Native::start(with_keys());
+    let node = Native::start(BrokerOptions::new());
     let mut channel = node.backend();
     let message = with_header(amqp::Message::new("chat.bob.inbox", "hello"), "key");
     assert_eq!(channel.publish(&message), Ok(Confirm::Returned));
@@ -23,7 +41,7 @@ fn a_message_that_amqp_returns_leaves_no_key() {
 
 #[test]
 fn all_protocols_share_the_keys_and_no_recipient_sees_one() {
-    let node = Native::start(with_keys());
+    let node = Native::start(BrokerOptions::new());
     let broker = &node.broker;
     let bob = broker.user("bob");
     leave_session(broker, &bob, "phone", &[INBOX]);
@@ -64,7 +82,7 @@ fn all_protocols_share_the_keys_and_no_recipient_sees_one() {
 
 #[test]
 fn a_key_belongs_to_its_topic_and_its_set_of_userids() {
-    let node = Native::start(with_keys());
+    let node = Native::start(BrokerOptions::new());
     let broker = &node.broker;
     let bob = broker.user("bob");
     leave_session(broker, &bob, "phone", &[INBOX]);
@@ -92,7 +110,7 @@ fn a_key_belongs_to_its_topic_and_its_set_of_userids() {
 
 #[test]
 fn a_repeat_does_not_replace_a_newer_retained_message() {
-    let broker = Broker::start(with_keys());
+    let broker = Broker::start_default();
     let mut tab = online(&broker, &broker.user("bob"));
     let mut backend = clean_client(&broker, &broker.superuser("backend"), "backend");
     backend.publish_burst(["old", "new", "old"].map(|text| keyed(text, text, 1).retained()));
@@ -105,7 +123,7 @@ fn a_repeat_does_not_replace_a_newer_retained_message() {
 
 #[test]
 fn the_key_of_an_ordinary_user_suppresses_nothing_and_reaches_no_backend() {
-    let mut node = Native::start(BrokerOptions::new());
+    let mut node = Native::start(BrokerOptions::new().set("mqtt.idempotency_keys", 0));
     let eve = node.broker.user("eve");
     let to_backend = |key, text| with_property(Publish::new(TOPIC, text, 1), KEY, key);
     leave_session(&node.broker, &node.root, "worker", &[SHARED]);

@@ -27,7 +27,7 @@ struct Site {
 
 impl Site {
     fn start(library: Library) -> Self {
-        Self::on(Broker::start(with_keys()), library)
+        Self::on(Broker::start_default(), library)
     }
 
     fn on(broker: Broker, library: Library) -> Self {

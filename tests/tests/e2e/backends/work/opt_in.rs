@@ -1,12 +1,11 @@
-//! Nothing changes for a site that sets nothing, or that holds its cluster at version 7.
+//! A site that declares no work queue, turns the idempotency keys off, or holds its cluster at version 7.
 
 use super::*;
 use crate::backends::rooms::online;
 
-/// This test also passes with the binary of 2.6.0.
 #[test]
-fn a_site_that_sets_nothing_has_plain_groups_and_an_ordinary_property() {
-    let broker = Broker::start_default();
+fn a_site_without_keys_has_plain_groups_and_an_ordinary_property() {
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.idempotency_keys", 0));
     let bob = broker.user("bob");
     assert_eq!(put(&broker, PATH, &json!({})).json().get("work"), None);
     let mut worker = clean_client(&broker, &broker.superuser("backend"), "worker");
@@ -33,8 +32,8 @@ fn a_site_that_sets_nothing_has_plain_groups_and_an_ordinary_property() {
 }
 
 #[test]
-fn the_features_need_cluster_version_8_and_keys_need_their_setting() {
-    let mut broker = Broker::start(with_keys().set("cluster.version_max", 7));
+fn the_features_need_cluster_version_8_and_keys_can_be_turned_off() {
+    let mut broker = Broker::start(BrokerOptions::new().set("cluster.version_max", 7));
     let bob = broker.user("bob");
     let message = keyed_json("k", "hello");
     for response in [put(&broker, PATH, &json!({"work": {}})), post(&broker, &message)] {

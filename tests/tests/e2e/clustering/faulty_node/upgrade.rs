@@ -3,6 +3,7 @@
 mod backend;
 mod full_store;
 mod released;
+mod required_keys;
 mod work_queue;
 
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Random, Traffic, eventually, eventually_within};

@@ -9,7 +9,6 @@ use serde_json::json;
 use super::site::{PATIENCE, Site, create_superuser};
 
 const BAD_CREDENTIALS: u8 = 0x86;
-const UNAVAILABLE: u8 = 0x88;
 
 #[test]
 fn slow_node_does_not_tell_a_new_user_that_its_password_is_wrong() {
@@ -52,8 +51,7 @@ fn partitioned_node_refuses_no_password_that_it_cannot_check() {
             let node = &site.cluster[far];
             scope.spawn(move || {
                 change();
-                let code = node.connect(&account.connect(Version::V5, &account.userid)).refused();
-                assert_eq!(code, UNAVAILABLE, "{}", account.userid);
+                node.connect(&account.connect(Version::V5, &account.userid)).unavailable();
             });
         }
     });

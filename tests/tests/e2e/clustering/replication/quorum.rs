@@ -1,7 +1,9 @@
-//! A node without a quorum refuses logins and QoS 1 and 2 messages, and passes QoS 0 on. It may disconnect its clients.
+//! A node without a quorum refuses logins and QoS 1 and 2 messages, and passes QoS 0 on. After a while it disconnects its clients.
+
+use std::time::Duration;
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{BrokerOptions, Cluster, Outcome, Role, Version, eventually};
+use ciqadamq_tests::{BrokerOptions, Cluster, Outcome, Role, Version, WAIT, eventually, eventually_within};
 
 use super::devices::{Devices, TOPIC};
 
@@ -54,6 +56,30 @@ fn a_partitioned_node_disconnects_its_clients_after_the_configured_time() {
     }
 }
 
+/// This test waits for the real timer.
+#[test]
+fn a_partitioned_node_without_settings_stops_serving_a_deleted_user() {
+    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
+    let [partitioned, healthy, _] = cluster.by_role(Role::Follower);
+    let logins =
+        ["ann", "bob"].map(|userid| cluster[healthy].user(userid).connect(Version::V5, userid).keep_alive(600));
+    let phones = logins.each_ref().map(|login| cluster[partitioned].connect_when_available(login).0);
+
+    cluster.cut_off(partitioned);
+    eventually("the others delete the user", || {
+        matches!(cluster[healthy].rest.delete("/api/v1/users/ann-token").status, 204 | 404).then_some(())
+    });
+    eventually_within(Duration::from_secs(30) + WAIT, "the node disconnects its clients", || {
+        cluster[partitioned].log().contains("no quorum: disconnecting all clients").then_some(())
+    });
+    assert_eq!(phones.map(|mut phone| phone.expect_closed()), [Some(0x80); 2]);
+
+    let [deleted, other] = &logins;
+    cluster[partitioned].connect(deleted).unavailable();
+    assert_eq!(cluster[healthy].connect(deleted).refused(), 0x86);
+    cluster[healthy].connect_when_available(other);
+}
+
 /// Fails all nodes but one with this role, and checks that one.
 fn isolate(cluster: &mut Cluster, devices: &Devices, role: Role, fail: fn(&mut Cluster, u8)) -> [u8; 3] {
     let nodes @ [survivor, second, third] = cluster.by_role(role);
@@ -78,8 +104,8 @@ fn isolate(cluster: &mut Cluster, devices: &Devices, role: Role, fail: fn(&mut C
     });
     for version in Version::COMMON {
         let connect = devices.root.connect(version, "late");
-        assert_eq!(node.connect(&connect).refused(), version.pick(0x88, 3));
-        assert_eq!(node.connect(&connect.persistent(600)).refused(), version.pick(0x88, 3));
+        node.connect(&connect).unavailable();
+        node.connect(&connect.persistent(600)).unavailable();
     }
     for (mut client, message) in refused {
         let outcome = client.publish(&message);

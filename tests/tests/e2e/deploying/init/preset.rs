@@ -5,16 +5,16 @@ use super::{Operator, TLS, assert_has_lines};
 const SIZING: &str = include_str!("../../../../../docs/operating/sizing.md");
 
 #[test]
-fn the_preset_adds_only_batches_and_two_keys_to_the_listed_settings() {
+fn the_preset_adds_only_one_key_to_the_listed_settings() {
     let operator = Operator::new();
     // With more memory, the machine's limit of open files could lower the listed connections.
     let options = "--memory 512MB --disk 20GB --data-dir data --backend http://localhost:3000";
     let listed = operator.check(&operator.run(&format!("init listed {options}"))).remove(0);
     let named = operator.check(&operator.run(&format!("init named {options} --preset chat"))).remove(0);
-    let listed = listed.replace("/listed/", "/named/").replace("batches = false", "batches = true");
+    let listed = listed.replace("/listed/", "/named/");
     let is_new = |line: &&str| !line.starts_with('#') && !listed.lines().any(|old| old == *line);
     let keys: Vec<_> = named.lines().filter(is_new).filter_map(|line| line.split(' ').next()).collect();
-    assert_eq!(keys, ["name", "memory", "disk", "backend_url", "max_topic_aliases", "tcp_nodelay"]);
+    assert_eq!(keys, ["name", "memory", "disk", "backend_url", "tcp_nodelay"]);
     assert!(named.contains("# from the preset chat\nmsg_max_msgs = 3019000\n"), "{named}");
 }
 

@@ -12,7 +12,7 @@ const CLUSTER: &str = "cluster.enabled = true; cluster.node_id = 1; cluster.lead
     cluster.node_grpc_addrs = ['1@a:5363', '2@b:5363']; cluster.raft_peer_addrs = ['1@a:6003', '2@b:6003']; \
     api.token = 'a-token-for-this-test'; cluster.ack_without_quorum = true; mqtt.durability = 'interval'";
 const SERVICE: &str = "plugins.enable = ['ciqadamq-auth-http']; auth_http = { user_path = 'http://a/u', \
-    vhost_path = 'http://a/v', resource_path = 'http://a/r', topic_path = 'http://a/t' }";
+    vhost_path = 'http://a/v', resource_path = 'http://a/r', topic_path = 'http://a/t', http_method = 'post' }";
 
 /// Changes to [`SAFE`], and the keys that the check then names.
 const CASES: &[(&str, &str)] = &[
@@ -24,24 +24,27 @@ const CASES: &[(&str, &str)] = &[
     ("rabbitmq.management_addr = '0.0.0.0:15672'", "rabbitmq.management_addr"),
     ("plugins.enable = ['rmqtt-http-api']", ""),
     ("plugins.enable = ['rmqtt-http-api']; plugins.dir = 'plugins'", "rmqtt-http-api"),
-    (SERVICE, "auth_http.user_path auth_http.http_method"),
-    ("http_groups.a = { url = 'http://a/', filters = ['chatsync'] }", "http_groups.a.url webhook-secret-a"),
+    (SERVICE, "auth_http.user_path"),
     (
-        "http_groups.a = { url = 'https://a/', filters = ['$events/offline/+', 'chatsync/+'] }",
+        "http_groups.a = { batches = true, url = 'http://a/', filters = ['chatsync'] }",
+        "http_groups.a.url webhook-secret-a",
+    ),
+    (
+        "http_groups.a = { batches = true, url = 'https://a/', filters = ['$events/offline/+', 'chatsync/+'] }",
         "http_groups.a.filters webhook-secret-a",
     ),
     (
-        "http_groups.a = { url = 'https://a/', filters = ['chatsync/+'] }; acl.publish_topics = ['chatsync/{userid}']",
+        "http_groups.a = { batches = true, url = 'https://a/', filters = ['chatsync/+'] }; acl.publish_topics = ['chatsync/{userid}']",
         "webhook-secret-a",
     ),
     ("production.tls_at_proxy = true; mqtt.tcp_addr = '[::]:1883'; api.addr = '0.0.0.0:8090'", ""),
     ("production.tls_at_proxy = true; plugins.enable = ['rmqtt-http-api']; plugins.dir = 'plugins'", "rmqtt-http-api"),
     (
-        "production.tls_at_proxy = true; http_groups.a = { url = 'http://a.b.svc/', filters = ['chatsync'] }",
+        "production.tls_at_proxy = true; http_groups.a = { batches = true, url = 'http://a.b.svc/', filters = ['chatsync'] }",
         "webhook-secret-a",
     ),
     (
-        "production.tls_at_proxy = true; http_groups.a = { url = 'http://192.0.2.1/', filters = ['chatsync'] }",
+        "production.tls_at_proxy = true; http_groups.a = { batches = true, url = 'http://192.0.2.1/', filters = ['chatsync'] }",
         "http_groups.a.url webhook-secret-a",
     ),
     ("production.accept = ['api.addr']; api.addr = '0.0.0.0:8090'; auth.pepper = ''", "auth.pepper"),

@@ -60,11 +60,13 @@ fn the_listed_limits_follow_the_memory_and_the_disk() {
     assert_has_lines(&operator.read("small/ciqadamq.toml"), &limits);
 
     operator.run("init large --memory 64GB --disk 50GB --backend http://localhost:3000");
-    let sample = CHAT.replace("10GB", "11001MB").replace("30000000", "50000000").replace(r#", "chatsync"]"#, "]");
-    let is_newer = |line: &str| ["batches", "tcp_nodelay", "max_topic_aliases"].iter().any(|key| line.starts_with(key));
+    let sample =
+        CHAT.replace("10GB", "11001MB").replace("30000000", "50000000").replace(r#", "chatsync", "updates"]"#, "]");
+    let is_newer = |line: &str| line.starts_with("tcp_nodelay");
     let settings: Vec<_> = sample.lines().filter(|line| !line.starts_with('#') && !is_newer(line)).collect();
     let file = operator.read("large/ciqadamq.toml");
     assert_has_lines(&file, &settings);
+    assert_has_lines(&file, &["batches = true"]);
     assert!(!file.lines().any(is_newer), "{file}");
 }
 

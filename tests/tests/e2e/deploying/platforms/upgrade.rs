@@ -14,7 +14,7 @@ use super::machine::{Container, Machine};
 use super::{BACKEND_URL, chart, differences, settings};
 use crate::clustering::middleboxes::in_namespace;
 
-const GROUP: &str = "[http_groups.app]\nurl = 'https://app.example/events'\nfilters = ['chatsync']\n";
+const GROUP: &str = "[http_groups.app]\nurl = 'https://app.example/events'\nfilters = ['chatsync']\nbatches = false\n";
 const FROM_THE_FORMULA: [&str; 7] = [
     "mqtt.msg_max_msgs",
     "mqtt.msg_max_bytes",
@@ -23,6 +23,16 @@ const FROM_THE_FORMULA: [&str; 7] = [
     "limits.input_bytes_per_user",
     "limits.memory_bytes",
     "limits.disk_bytes",
+];
+/// The defaults of the last release that the changelog replaces.
+const FORMER_DEFAULTS: [(&str, &str); 7] = [
+    ("mqtt.close_when_unavailable", "false"),
+    ("mqtt.disconnect_without_quorum_secs", "0"),
+    ("mqtt.erase_within_secs", "0"),
+    ("mqtt.idempotency_keys", "0"),
+    ("mqtt.max_topic_aliases", "32"),
+    ("mqtt.replace_control_characters", "false"),
+    ("auth_http.http_method", "\"get\""),
 ];
 const OVERRIDE: &str = "services: {node1: {mem_limit: 3g, environment: {MSG_MAX_MSGS: '500000'}}}";
 
@@ -47,7 +57,7 @@ fn binary_of_2_8_has_the_same_settings_as_each_upgraded_site() {
         let removed = interface::removed();
         let compare = |old: &Container, new: &Container| {
             let mut before = effective(&machine, old);
-            before.retain(|key, _| !removed.contains(key));
+            before.retain(|key, value| !removed.contains(key) && !FORMER_DEFAULTS.contains(&(key, value)));
             let released = machine.binary.replace(current.clone());
             let mut after = effective(&machine, new);
             machine.binary.replace(released);
@@ -62,7 +72,7 @@ fn binary_of_2_8_has_the_same_settings_as_each_upgraded_site() {
         let node = machine.init(8 << 30, options);
         let site = Path::new(node.mounts[0].split(':').next().unwrap()).join("site/node1.toml");
         let edited = fs::read_to_string(&site).unwrap().replace("max_mqueue_len = 10000", "max_mqueue_len = 123");
-        fs::write(site, edited).unwrap();
+        fs::write(site, edited.replace("[http_groups.backend]", "[http_groups.backend]\nbatches = false")).unwrap();
         assert_eq!(effective(&machine, &node)["mqtt.max_mqueue_len"], "123");
         compare(&node, &node);
     });

@@ -52,9 +52,9 @@ fn mqtt_js_fleet_returns_with_the_quorum() {
 }
 
 #[test]
-fn only_a_temporary_refusal_loses_its_connack_and_only_with_the_key() {
-    for is_set in [false, true] {
-        let options = if is_set { sample_options() } else { BrokerOptions::new() };
+fn only_a_temporary_refusal_loses_its_connack_unless_the_key_is_off() {
+    for closes in [false, true] {
+        let options = if closes { BrokerOptions::new() } else { BrokerOptions::new().with_unavailable_code() };
         let broker = Broker::start(options.set("mqtt.max_connections", 1));
         let user = broker.user("ua");
         let guess = Account { password: "guess".into(), ..user.clone() };
@@ -63,8 +63,8 @@ fn only_a_temporary_refusal_loses_its_connack_and_only_with_the_key() {
             let mut connect = user.connect(version, "second");
             connect.link = link;
             match broker.connect(&connect) {
-                Answer::Closed => assert!(is_set),
-                answer => assert_eq!((answer.refused(), is_set), (version.pick(0x88, 3), false)),
+                Answer::Closed => assert!(closes),
+                answer => assert_eq!((answer.refused(), closes), (version.pick(0x88, 3), false)),
             }
             assert_eq!(broker.connect(&guess.connect(version, "second")).refused(), version.pick(0x86, 4));
         }
@@ -74,7 +74,7 @@ fn only_a_temporary_refusal_loses_its_connack_and_only_with_the_key() {
 
 #[test]
 fn documented_examples_return_after_a_refusal() {
-    let broker = Broker::start(sample_options().unset("mqtt.close_when_unavailable").set("mqtt.max_connections", 2));
+    let broker = Broker::start(sample_options().with_unavailable_code().set("mqtt.max_connections", 2));
     let backend = broker.superuser("backend");
     let others = ["first", "second"].map(|client_id| broker.client(&backend, Version::V5, client_id));
     let wait_refused = |client_id: &str| {

@@ -37,7 +37,7 @@ fn the_log_names_the_key_of_each_limit() {
     }
     logged(&broker, "auth.brake_failures_per_user", || {
         for guess in ["a", "b"] {
-            broker.connect(&ua.connect(Version::V5, "guesser").login("nobody", guess)).refused();
+            assert!(!broker.connect(&ua.connect(Version::V5, "guesser").login("nobody", guess)).is_accepted());
         }
     });
     let mut silent = Vec::new();

@@ -48,6 +48,10 @@ fn are_refused_from_users_with_or_without_the_acl() {
     }
 }
 
+fn without_replacement() -> BrokerOptions {
+    BrokerOptions::new().set("mqtt.replace_control_characters", false)
+}
+
 fn assert_forwarded(broker: &Broker, account: &Account) {
     let mut watcher = broker.watch();
     for message in messages() {
@@ -62,12 +66,12 @@ fn assert_forwarded(broker: &Broker, account: &Account) {
 
 #[test]
 fn are_forwarded_from_superusers() {
-    let broker = Broker::start_default();
+    let broker = Broker::start(without_replacement());
     assert_forwarded(&broker, &broker.superuser("root"));
 }
 
 #[test]
 fn are_forwarded_from_users_when_allowed() {
-    let broker = Broker::start(BrokerOptions::new().set("mqtt.allow_control_characters", true));
+    let broker = Broker::start(without_replacement().set("mqtt.allow_control_characters", true));
     assert_forwarded(&broker, &broker.user("ua"));
 }

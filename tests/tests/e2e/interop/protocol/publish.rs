@@ -11,9 +11,7 @@ in_every_mode![
     message_expiry_0_is_accepted,
     packet_up_to_the_clients_maximum_size_is_delivered,
     retained_message_without_expiry_is_sent_without_one,
-    topic_aliases_are_offered_and_resolved,
-    topic_alias_out_of_range_gets_0x94,
-    topic_alias_ends_with_the_connection,
+    no_topic_alias_is_offered_or_accepted,
 ];
 
 fn invalid_topic_name_closes_the_connection(case: &Case) {
@@ -74,6 +72,22 @@ fn retained_message_without_expiry_is_sent_without_one(case: &Case) {
 
 fn aliased(topic: &str, alias: u16) -> Publish {
     Publish::new(topic, "aliased", 1).with(id::TOPIC_ALIAS, Value::Short(alias))
+}
+
+fn no_topic_alias_is_offered_or_accepted(case: &Case) {
+    let (mut sender, connack) = case.broker.connect(&case.login(Version::V5, "sender")).accepted();
+    assert_eq!(connack.properties.number(id::TOPIC_ALIAS_MAXIMUM).unwrap_or(0), 0);
+    assert_eq!(sender.publish(&aliased(&case.topic, 1)), Outcome::Closed(Some(0x94)));
+}
+
+#[test]
+fn with_topic_aliases() {
+    let cases: [super::NamedCase; 3] = [
+        ("topic_aliases_are_offered_and_resolved", topic_aliases_are_offered_and_resolved),
+        ("topic_alias_out_of_range_gets_0x94", topic_alias_out_of_range_gets_0x94),
+        ("topic_alias_ends_with_the_connection", topic_alias_ends_with_the_connection),
+    ];
+    super::run(BrokerOptions::new().set("mqtt.max_topic_aliases", 32), &cases);
 }
 
 fn topic_aliases_are_offered_and_resolved(case: &Case) {

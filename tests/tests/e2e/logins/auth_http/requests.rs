@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use ciqadamq_tests::amqp::{Login, Message, Queue, TOPIC};
-use ciqadamq_tests::{BrokerOptions, Client};
+use ciqadamq_tests::{Broker, BrokerOptions, Client};
 
 use super::service::{PASSWORD, Request, Service};
 use super::{Site, compatible, login};
@@ -13,6 +13,23 @@ fn the_requests_are_those_of_rabbitmq() {
     let site = Site::start(compatible());
     check_mqtt(&site.service, site.broker.tcp);
     check_amqp(&site.service, site.amqp);
+}
+
+#[test]
+fn no_password_travels_in_a_url_unless_the_operator_has_chosen_that() {
+    let service = Service::start();
+    let mut broker = Broker::start_default();
+    broker.set("plugins.enable", ["ciqadamq-auth-http"]);
+    service.urls().into_iter().for_each(|(key, url)| broker.set(&key, url));
+    let said = broker.refused_restart();
+    assert!(said.contains("needs auth_http.http_method") && said.contains("password into a URL"), "{said}");
+
+    broker.set("auth_http.http_method", "post");
+    broker.start_again();
+    broker.connect(&login("ann", "phone")).accepted();
+    let requests = service.take_requests();
+    assert_eq!(requests[0].field("password"), PASSWORD);
+    assert!(requests.iter().all(|request| request.method == "POST"), "{requests:?}");
 }
 
 #[test]

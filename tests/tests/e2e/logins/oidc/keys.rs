@@ -99,7 +99,7 @@ fn the_last_keys_outlast_a_broken_provider() {
     site.broker.connect(&site.login("ann", &json!({}))).accepted();
     let next = Key::new("ES256", "next");
     let with_next = login("ann", &next.sign(&site.claims("ann", &json!({}))));
-    assert_eq!(site.broker.connect(&with_next).refused(), 0x88);
+    site.broker.connect(&with_next).unavailable();
 
     site.provider.publish(&[next.jwk()]);
     eventually("the problem ends", || (!lists_oidc_problem(&site.broker)).then_some(()));
@@ -125,7 +125,7 @@ fn a_node_without_keys_serves_built_in_users_and_says_why_tokens_are_unavailable
         provider.respond(path, response);
         let broker = Broker::start(trusting(&provider.issuer(), BrokerOptions::new()));
         let token = key.sign(&claims(&provider.issuer(), "ann"));
-        assert_eq!(broker.connect(&login("ann", &token)).refused(), 0x88, "{cause}");
+        broker.connect(&login("ann", &token)).unavailable();
         assert_eq!(wait_for_problem(&broker, cause)["severity"], "critical");
         assert!(broker.client(&broker.user("bob"), Version::V5, "b").ping());
     }

@@ -117,7 +117,7 @@ fn mqtt_js_keeps_its_messages_and_presence_through_renewal_rotation_and_outage_o
     cluster[3].restart();
     wait_for_problem(&cluster[1], "Node 3 reports oidc-refresh");
     let any_token = Key::new("ES256", "any").sign(&claims(&issuer, "bob"));
-    assert_eq!(cluster[3].connect(&login("bob", &any_token)).refused(), 0x88);
+    cluster[3].connect(&login("bob", &any_token)).unavailable();
     resume(&mut phone, &cluster[3]);
 
     provider.ask("start");

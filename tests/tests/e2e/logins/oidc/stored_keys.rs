@@ -43,7 +43,7 @@ fn a_restart_during_an_outage_keeps_the_keys_but_none_that_the_provider_has_with
     site.broker.kill9();
     site.broker.start_again();
     site.broker.connect(&with_first).accepted();
-    assert_eq!(site.broker.connect(&with_next).refused(), 0x88);
+    site.broker.connect(&with_next).unavailable();
     assert_eq!(wait_for_problem(&site.broker, "oidc-refresh: the last keys stay in use")["severity"], "warning");
     assert_eq!(site.broker.rest.metric("ciqadamq_oidc_keys", &[]), 1.0);
 
@@ -56,7 +56,7 @@ fn a_restart_during_an_outage_keeps_the_keys_but_none_that_the_provider_has_with
     take_down(&site.provider);
     site.broker.restart();
     site.broker.connect(&with_next).accepted();
-    assert_eq!(site.broker.connect(&with_first).refused(), 0x88);
+    site.broker.connect(&with_first).unavailable();
 
     site.provider.announce(&site.provider.issuer(), &site.provider.url(KEYS));
     site.provider.respond(KEYS, Response::With(200, json!({"error": "maintenance"}).to_string()));
@@ -65,13 +65,13 @@ fn a_restart_during_an_outage_keeps_the_keys_but_none_that_the_provider_has_with
 
     site.provider.publish(&[]);
     site.broker.restart();
-    assert_eq!(site.broker.connect(&with_next).refused(), 0x88);
+    site.broker.connect(&with_next).unavailable();
     eventually("the file has no key", || {
         fs::read_to_string(key_file(&site.broker)).ok().filter(|text| text.contains("[]"))
     });
     take_down(&site.provider);
     site.broker.restart();
-    assert_eq!(site.broker.connect(&with_next).refused(), 0x88);
+    site.broker.connect(&with_next).unavailable();
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_damaged_file_or_one_for_other_settings_lets_nobody_in() {
         broker.set("auth.oidc.jwks_url", jwks_url);
         let earlier = broker.log().len();
         broker.start_again();
-        assert_eq!(broker.connect(&login("ann", &key.sign(&claims(&issuer, "ann")))).refused(), 0x88, "{reason}");
+        broker.connect(&login("ann", &key.sign(&claims(&issuer, "ann")))).unavailable();
         assert_eq!(wait_for_problem(&broker, "oidc-keys")["severity"], "critical");
         let log = broker.log();
         assert!(log[earlier..].contains(reason), "{log}");

@@ -106,7 +106,7 @@ fn permissions_that_are_replaced_in_two_calls_keep_the_queue() {
 
     api.ok("DELETE", TOPIC_ROW, &Value::Null);
     // Without the second call, the device is told to try again.
-    assert_eq!(broker.connect(&phone()).refused(), 0x88);
+    broker.connect(&phone()).unavailable();
     // This regex opens a second level for two words, so no userid can be derived from it.
     api.set_topics("device", "", &format!(r"{OWN}|^chat\.group7\."));
     api.ok("DELETE", TOPIC_ROW, &Value::Null);

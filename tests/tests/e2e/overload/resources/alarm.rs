@@ -141,8 +141,8 @@ fn in_the_last_of_the_memory_only_consumers_are_read_far_beyond_a_waiting_messag
 
 #[test]
 fn an_imported_hash_is_checked_only_if_its_own_memory_fits() {
-    let node =
-        Broker::start(BrokerOptions::new().set("limits.memory_bytes", 300 << 20).set("auth.hash_deadline_secs", 3));
+    let options = BrokerOptions::new().set("limits.memory_bytes", 300 << 20).set("auth.hash_deadline_secs", 3);
+    let node = Broker::start(options.with_unavailable_code());
     let row = |name: &str, mib: u32| {
         format!("{name},{name},\"$argon2id$v=19$m={},t=1,p=1$c29tZXNhbHRzb21lc2FsdA${}\"\n", mib << 10, "A".repeat(43))
     };

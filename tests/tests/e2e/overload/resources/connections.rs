@@ -27,12 +27,12 @@ fn trusted_logins_have_a_reserve_and_a_refusal_is_a_problem() {
 
     let phones = connect(&user, LIMIT);
     assert!(!is_problem());
-    assert_eq!(one_more(&user).refused(), 0x88);
+    one_more(&user).unavailable();
     eventually("the refusal is a problem", || is_problem().then_some(()));
     assert!(broker.is_ready() && status(&broker).contains("raise mqtt.max_connections"));
 
     let backend = (connect(&worker, RESERVE - 1), connect(&root, 1));
-    assert_eq!(one_more(&root).refused(), 0x88);
+    one_more(&root).unavailable();
 
     drop((phones, backend));
     eventually("the problem ends", || (!is_problem()).then_some(()));

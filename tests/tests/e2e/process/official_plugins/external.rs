@@ -200,7 +200,7 @@ fn the_list_of_a_token_grants_only_filters_that_it_covers() {
 #[test]
 fn only_failed_external_logins_are_throttled() {
     let options = BrokerOptions::new().set("auth.brake_failures_per_user", 3).set("auth.brake_window_secs", 3600);
-    let (broker, _service) = start_http(options);
+    let (broker, _service) = start_http(options.with_unavailable_code());
     let attempt = |password| broker.connect(&device("phone").login("ua", password));
     for _ in 0..12 {
         attempt("right").accepted();

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::mqtt::{Answer, Publish};
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Connect, Link, Version, eventually};
 use serde_json::{Value, json};
 
@@ -30,7 +30,10 @@ fn login(userid: &str, client_id: &str, iat: impl Into<Value>) -> Connect {
 }
 
 fn refusal(node: &Broker, connect: &Connect) -> u8 {
-    eventually("the node decides", || Some(node.connect(connect).refused()).filter(|code| *code != 0x88))
+    eventually("the node decides", || match node.connect(connect) {
+        Answer::Closed => None,
+        answer => Some(answer.refused()),
+    })
 }
 
 #[test]

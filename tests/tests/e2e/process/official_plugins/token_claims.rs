@@ -129,7 +129,7 @@ fn an_unreadable_expiry_refuses_nobody_if_the_file_only_disconnects_at_it() {
 
 #[test]
 fn expired_tokens_are_no_guesses_but_forged_ones_are() {
-    let options = with_secret(BrokerOptions::new().set("auth.brake_failures_per_user", 2));
+    let options = with_secret(BrokerOptions::new().with_unavailable_code().set("auth.brake_failures_per_user", 2));
     let broker = start_sample(options.set("auth.brake_failures_per_address", 10), "rmqtt-auth-jwt", &[]);
     let attempt =
         |sub: &str, secret, exp: u64| broker.connect(&login(sub, &token(secret, &json!({"sub": sub, "exp": exp}))));

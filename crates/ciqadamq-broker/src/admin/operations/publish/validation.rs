@@ -93,7 +93,7 @@ fn take_key(broker: &Broker, request: &mut PublishRequest) -> Result<Option<Box<
         return match field {
             None => Ok(None),
             Some(_) if broker.replica().has(Feature::IdempotencyKeys) => {
-                Err(Fault::NoKeys("keys are off; set mqtt.idempotency_keys on every node".into()))
+                Err(Fault::NoKeys("keys are off, because the leader has mqtt.idempotency_keys = 0".into()))
             }
             Some(_) => Err(Fault::NoKeys(Failure::OldVersion(Feature::IdempotencyKeys.first_version()).to_string())),
         };

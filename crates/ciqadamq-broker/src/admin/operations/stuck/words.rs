@@ -9,6 +9,9 @@ const ACKNOWLEDGE: &str = "Make the app acknowledge a message that it cannot han
 const DROP_ALIASES: &str = "Set mqtt.max_topic_aliases = 0 and restart the nodes, because Paho Java resends a message \
                             with the alias of an earlier connection. The app must discard such a message that it has \
                             already stored.";
+const OBEY_ALIAS_MAXIMUM: &str = "Make the app keep to the Topic Alias Maximum in CONNACK, and discard a message that it \
+                                  has stored with an alias. To allow aliases, raise mqtt.max_topic_aliases and \
+                                  restart the nodes.";
 const CORRECT_APP: &str = "Correct the app or its MQTT library, and make it discard the packet that it keeps sending.";
 const SEND_LESS: &str = "Make the app discard that message, and check the size before it sends one. To allow more, \
                          raise mqtt.max_packet_size and restart the nodes.";
@@ -22,7 +25,12 @@ pub(super) fn describe(Streak { device, trouble, count, since, last_at }: Streak
         }
         Trouble::ProtocolError(reason) => {
             let cause = format!("The broker has disconnected it {count} times for one protocol error: {reason}.");
-            ("protocol_error", cause, if reason.starts_with("topic alias") { DROP_ALIASES } else { CORRECT_APP })
+            let remedy = match &*reason {
+                "topic alias is not set" => DROP_ALIASES,
+                "topic alias exceeds the maximum" => OBEY_ALIAS_MAXIMUM,
+                _ => CORRECT_APP,
+            };
+            ("protocol_error", cause, remedy)
         }
         Trouble::PacketTooLarge => {
             let cause = format!("The broker has disconnected it {count} times for a packet that is too large.");

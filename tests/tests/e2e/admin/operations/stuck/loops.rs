@@ -8,6 +8,10 @@ use serde_json::json;
 use super::{listed, report, short_timers};
 use crate::storage::backup::run;
 
+fn with_aliases(options: BrokerOptions) -> BrokerOptions {
+    options.set("mqtt.max_topic_aliases", 32)
+}
+
 fn send_unknown_alias(node: &Broker, user: &Account, client_id: &str) {
     let (mut device, _) = node.connect_when_available(&user.connect(Version::V5, client_id));
     let message = Publish::new("", "text", 1).with(id::TOPIC_ALIAS, Value::Short(1));
@@ -20,7 +24,7 @@ fn get_stuck(node: &Broker, user: &Account, client_id: &str) {
 
 #[test]
 fn the_fifth_equal_protocol_error_lists_a_device_and_an_erasure_removes_it() {
-    let broker = Broker::start_default();
+    let broker = Broker::start(with_aliases(BrokerOptions::new()));
     let ann = broker.user("ann");
     (0..4).for_each(|_| send_unknown_alias(&broker, &ann, "paho"));
     assert_eq!(run(&broker, "sessions stuck", 0).trim(), "no stuck devices");
@@ -36,6 +40,18 @@ fn the_fifth_equal_protocol_error_lists_a_device_and_an_erasure_removes_it() {
 
     assert_eq!(broker.rest.delete("/api/v1/userids/ann").status, 204);
     assert_eq!(listed(&broker), ["other protocol_error"]);
+}
+
+#[test]
+fn an_app_that_insists_on_an_alias_is_listed_with_the_key_that_allows_it() {
+    let broker = Broker::start_default();
+    let ann = broker.user("ann");
+    let message = Publish::new("chatsync", "text", 1).with(id::TOPIC_ALIAS, Value::Short(1));
+    for _ in 0..5 {
+        assert_eq!(broker.client(&ann, Version::V5, "sensor").publish(&message), Outcome::Closed(Some(0x94)));
+    }
+    let said = run(&broker, "sessions stuck", 0);
+    assert!(said.contains("sensor") && said.contains("raise mqtt.max_topic_aliases"), "{said}");
 }
 
 #[test]
@@ -72,7 +88,7 @@ fn clients_that_fight_for_a_client_id_across_two_nodes_are_listed_once() {
 
 #[test]
 fn status_warns_of_ten_userids_but_not_of_one_with_many_devices() {
-    let broker = Broker::start_default();
+    let broker = Broker::start(with_aliases(BrokerOptions::new()));
     let mallory = broker.user("mallory");
     (0..12).for_each(|number| get_stuck(&broker, &mallory, &format!("mallory{number}")));
     for name in (1..9).map(|number| format!("u{number}")) {
@@ -89,7 +105,7 @@ fn status_warns_of_ten_userids_but_not_of_one_with_many_devices() {
 
 #[test]
 fn a_device_that_has_stopped_failing_leaves_the_list() {
-    let broker = Broker::start(short_timers());
+    let broker = Broker::start(with_aliases(short_timers()));
     let ann = broker.user("ann");
     eventually("the device is listed", || {
         send_unknown_alias(&broker, &ann, "paho");
@@ -103,7 +119,7 @@ fn a_device_that_has_stopped_failing_leaves_the_list() {
 #[test]
 #[ignore = "needs the binary of 2.8.0 in CIQADAMQ_2_8_BIN"]
 fn binary_of_2_8_and_this_one_list_each_others_devices() {
-    let mut cluster = Cluster::prepare_lean(2, |_| BrokerOptions::new());
+    let mut cluster = Cluster::prepare_lean(2, |_| with_aliases(BrokerOptions::new()));
     cluster[2].binary = Some(Release::V2_8.binary());
     cluster.launch();
     cluster.wait_session_voters(&[1, 2]);

@@ -114,7 +114,7 @@ fn workers_keep_each_senders_order(library: Library) {
 }
 
 fn added_worker_shares_a_backlog_under_hash_topic(library: Library) {
-    let options = with_keys().set("limits.input_messages_per_user", 10);
+    let options = BrokerOptions::new().set("limits.input_messages_per_user", 10);
     let site =
         Site::on(official_plugins::start(options, "rmqtt-shared-subscription", "strategy = 'hash_topic'"), library);
     let inbox = open_inbox(&site);

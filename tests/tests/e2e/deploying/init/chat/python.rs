@@ -261,7 +261,7 @@ fn a_probe_fails_while_the_api_refuses_the_token() {
 }
 
 fn chat_without_batches(operator: &Operator) {
-    let mut trial = Trial::start(operator, "");
+    let mut trial = Trial::start_edited(operator, "", |file| file.replace("batches = true", "batches = false"));
     trial.start_app();
     chat(&trial);
 }

@@ -35,9 +35,15 @@ pub struct Trial<'a> {
 impl<'a> Trial<'a> {
     /// Runs `init` with these further flags, and starts the node.
     pub fn start(operator: &'a Operator, flags: &str) -> Self {
+        Self::start_edited(operator, flags, |file| file)
+    }
+
+    /// Like [`Self::start`], with an edit of the configuration that `init` has written.
+    pub fn start_edited(operator: &'a Operator, flags: &str, edit: fn(String) -> String) -> Self {
         let [backend_addr] = free_addresses();
         let host = loopback_host(backend_addr, 1);
         let printed = operator.run(&format!("init site --node {host} --backend http://{backend_addr}/events {flags}"));
+        operator.write("site/ciqadamq.toml", &edit(operator.read("site/ciqadamq.toml")));
         let serve = super::commands(&printed).find(|line| line.contains(" serve ")).unwrap();
         let node = Node::start(operator, 0, serve);
         let addresses = PORTS.map(|port| SocketAddr::from((host, port)));

@@ -1,4 +1,4 @@
-//! With configs/chat.toml, no message of the backend blocks the queue of a libmosquitto device.
+//! By default, no message of the backend blocks the queue of a libmosquitto device.
 
 use std::time::Duration;
 
@@ -8,7 +8,6 @@ use serde_json::json;
 
 use super::*;
 use crate::backends::amqp::native::Native;
-use crate::backends::chat::retention::sample_options;
 use crate::process::official_plugins;
 
 const INBOX: &str = "chat/ua/inbox";
@@ -25,7 +24,7 @@ fn refused_characters() -> String {
 
 #[test]
 fn mosquitto_gets_spaces_in_every_string_from_every_source() {
-    let node = Native::start(sample_options());
+    let node = Native::start(BrokerOptions::new());
     let broker = &node.broker;
     let format = ["-t", "chat/ua/#", "-F", "%p|%t|%C|%R|%P"];
     let device = mosquitto::Subscriber::start(broker, &broker.user("ua"), &format);
@@ -70,7 +69,7 @@ fn mosquitto_gets_spaces_in_every_string_from_every_source() {
 
 #[test]
 fn mosquitto_gets_the_messages_that_were_stored_before_the_key_was_set() {
-    let mut broker = Broker::start_default();
+    let mut broker = Broker::start(without_replacement());
     let (root, user) = (broker.superuser("root"), broker.user("ua"));
     let (mut phone, _) = broker.connect(&user.connect(Version::V5, "mosquitto_sub").persistent(600)).accepted();
     phone.subscribe(&["chat/ua/#"]);
@@ -87,7 +86,7 @@ fn mosquitto_gets_the_messages_that_were_stored_before_the_key_was_set() {
 
 #[test]
 fn a_trusted_login_may_send_them_and_a_device_may_not() {
-    let options = sample_options().set("limits.trusted_users", ["app"]);
+    let options = BrokerOptions::new().set("limits.trusted_users", ["app"]);
     let broker = Broker::start(options);
     let (app, user, mut watcher) = (broker.create("app", "app", false, false), broker.user("ua"), broker.watch());
     let message = with_preview(Publish::new("chatsync", "text", 1), "a\nb");
@@ -116,7 +115,7 @@ fn a_bridged_mosquitto_gets_spaces_and_loses_no_later_message() {
         remote.qos = 1"#,
         remote.addr()
     );
-    let broker = official_plugins::start(sample_options(), "rmqtt-bridge-egress-mqtt", &settings);
+    let broker = official_plugins::start(BrokerOptions::new(), "rmqtt-bridge-egress-mqtt", &settings);
     let mut backend = broker.client(&broker.superuser("root"), Version::V5, "backend");
     eventually("the bridge is connected", || {
         backend.publish_ok("chat/probe", "", 1);

@@ -67,10 +67,9 @@ fn a_record_without_a_valid_topic_is_counted_and_the_next_one_arrives() {
 }
 
 #[test]
-fn a_header_with_a_line_break_arrives_if_control_characters_are_replaced() {
+fn a_header_with_a_line_break_arrives_with_a_space() {
     let kafka = Kafka::start();
-    let options = BrokerOptions::new().set("mqtt.replace_control_characters", true);
-    let broker = start(options, INGRESS, &kafka, &[("fanout/${kafka.key}", "${kafka.key}")]);
+    let broker = start(BrokerOptions::new(), INGRESS, &kafka, &[("fanout/${kafka.key}", "${kafka.key}")]);
     let mut client = backend(&broker);
     client.subscribe(&["#"]);
     kafka.wait_for_offsets(4, 0);

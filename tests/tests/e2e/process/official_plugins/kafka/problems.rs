@@ -33,9 +33,7 @@ fn an_entry_must_say_whether_its_messages_outlast_an_outage() {
     for part in ["bridge `to_kafka`, entry 1: needs the key `durable`", "with true, ", "with false, "] {
         assert!(errors.contains(part), "{errors}");
     }
-    broker.kill9();
-    broker.spawn();
-    assert_eq!(broker.wait().code, Some(1));
+    assert!(broker.refused_restart().contains("needs the key `durable`"));
 }
 
 #[test]
