@@ -5,6 +5,7 @@
 
 mod sender;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ use crate::sessions::Sessions;
 use crate::sessions::access::owners::Owners;
 
 const PLUGIN: &str = "rmqtt-delayed";
+const OVERFLOW_KEY: &str = "publish_immediate";
 const TICK: Duration = Duration::from_millis(100);
 /// The most due messages that share a commit.
 const BATCH: usize = 64;
@@ -45,7 +47,7 @@ const UNIX_TIME_MIN: u32 = 1_000_000_000;
 pub(crate) enum DelayVerdict {
     Delay,
     PublishNow,
-    Drop,
+    Refuse,
 }
 
 struct DueMessage {
@@ -60,6 +62,8 @@ pub(crate) struct Delays {
     owners: Arc<Owners>,
     dispatcher: Arc<Dispatcher>,
     publisher: Arc<Publisher>,
+    /// Whether the plugin's settings have `publish_immediate`. Its own default is `true`, which nobody should get unasked.
+    has_chosen_overflow: AtomicBool,
 }
 
 impl Delays {
@@ -70,7 +74,7 @@ impl Delays {
         dispatcher: Arc<Dispatcher>,
         publisher: Arc<Publisher>,
     ) -> Self {
-        Self { env, sessions, owners, dispatcher, publisher }
+        Self { env, sessions, owners, dispatcher, publisher, has_chosen_overflow: AtomicBool::new(false) }
     }
 
     /// Whether this is a delayed message that the log can hold. The plugin keeps the others in memory.
@@ -129,11 +133,18 @@ impl Delays {
     pub(crate) async fn verdict(&self, uncommitted: usize) -> DelayVerdict {
         let settings = self.env.scx().plugins.get_config(PLUGIN).await.unwrap_or_default();
         let count = self.sessions.replica().read(|state| state.delayed_count()) + uncommitted;
-        match settings["publish_max"].as_u64() {
-            Some(max) if count as u64 >= max && settings["publish_immediate"] == false => DelayVerdict::Drop,
-            Some(max) if count as u64 >= max => DelayVerdict::PublishNow,
-            _ => DelayVerdict::Delay,
+        if settings["publish_max"].as_u64().is_none_or(|max| (count as u64) < max) {
+            DelayVerdict::Delay
+        } else if settings[OVERFLOW_KEY] == true && self.has_chosen_overflow.load(Ordering::Relaxed) {
+            DelayVerdict::PublishNow
+        } else {
+            DelayVerdict::Refuse
         }
+    }
+
+    /// Logs a [`DelayVerdict::Refuse`].
+    pub(crate) fn refuse_overflow(&self, username: &str) -> Refused {
+        self.refuse(username, "the cluster has reached publish_max of rmqtt-delayed")
     }
 
     /// Proposes a delayed message. For a client's message, `publisher` has the connection and, at QoS 2, the exchange.
@@ -168,6 +179,9 @@ impl Delays {
             // Install our sender again if it is gone. The plugin replaces rmqtt's sender whenever it is started or
             // stopped.
             if installed.strong_count() == 0 && self.env.scx().extends.delayed_sender().await.enable() {
+                let written = self.env.scx().plugins.read_config::<serde_json::Value>(PLUGIN);
+                let has_key = written.is_ok_and(|settings| settings.get(OVERFLOW_KEY).is_some());
+                self.has_chosen_overflow.store(has_key, Ordering::Relaxed);
                 installed = LogSender::install(&self).await;
             }
             let due = self.due();

@@ -131,7 +131,7 @@ pub(super) fn defaults(name: &str, data: &Path) -> Option<String> {
              cache_max_count = 1000000\nencode = true\n"
             .into(),
         "rmqtt-shared-subscription" => "strategy = \"round_robin\"\n".into(),
-        "rmqtt-delayed" => "publish_max = 100000\npublish_immediate = true\n".into(),
+        "rmqtt-delayed" => "publish_max = 100000\npublish_immediate = false\n".into(),
         "rmqtt-p2p-messaging" => "mode = \"prefix\"\n".into(),
         "rmqtt-sys-topic" => "publish_qos = 1\npublish_interval = \"1m\"\n".into(),
         // The plugin's own default allows everything to everybody, which would bypass our checks.

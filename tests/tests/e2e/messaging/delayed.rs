@@ -76,9 +76,9 @@ fn delayed_messages_survive_a_crash_and_a_restore_and_count_against_the_quota() 
 }
 
 #[test]
-fn the_plugins_limit_publishes_at_once_or_drops() {
-    for (is_immediate, code, expected) in [(true, 0, &["third"][..]), (false, 0x97, &[])] {
-        let settings = format!("publish_max = 2\npublish_immediate = {is_immediate}");
+fn the_plugins_limit_refuses_a_message_unless_the_operator_wants_it_published_at_once() {
+    for (choice, code, expected) in [("", 0x97, &[][..]), ("publish_immediate = true", 0, &["third"])] {
+        let settings = format!("publish_max = 2\n{choice}");
         let broker = start(BrokerOptions::new(), "rmqtt-delayed", &settings);
         let mut backend = broker.client(&broker.superuser("root"), Version::V5, "backend");
         let mut phone = broker.client(&broker.user("ua"), Version::V5, "phone");
@@ -88,6 +88,15 @@ fn the_plugins_limit_publishes_at_once_or_drops() {
         backend.publish_ok("chat/ua/m", "end", 1);
         assert_eq!(phone.until("chat/ua/m", "end").iter().map(|message| message.text()).collect::<Vec<_>>(), expected);
     }
+}
+
+#[test]
+fn an_mqtt_3_publisher_gets_no_acknowledgement_beyond_the_plugins_limit() {
+    let broker = start(BrokerOptions::new(), "rmqtt-delayed", "publish_max = 1");
+    let mut backend = broker.client(&broker.superuser("root"), Version::V311, "backend");
+    backend.publish_ok("$delayed/3600/chat/ua/m", "first", 1);
+    let outcome = backend.publish(&Publish::new("$delayed/3600/chat/ua/m", "second", 1));
+    assert!(!matches!(outcome, Outcome::Acked(_)), "{outcome:?}");
 }
 
 #[test]

@@ -210,7 +210,10 @@ impl Client {
         match delays.verdict(0).await {
             DelayVerdict::Delay => {}
             DelayVerdict::PublishNow => publish.delay_interval = None,
-            DelayVerdict::Drop => return Ok(Err(Refused::new(code::QUOTA_EXCEEDED, "too many delayed messages"))),
+            DelayVerdict::Refuse => {
+                let refused = delays.refuse_overflow(self.engine.id.username_ref());
+                return Ok(Err(Refused { disconnect: !self.is_v5, ..refused }));
+            }
         }
         Ok(Ok(()))
     }

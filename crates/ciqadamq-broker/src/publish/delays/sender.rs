@@ -87,9 +87,11 @@ impl DelayedSender for LogSender {
         }
         match self.delays.verdict(0).await {
             DelayVerdict::PublishNow => return Ok(Some((from, publish))),
-            DelayVerdict::Drop => {
+            DelayVerdict::Refuse => {
+                self.delays.refuse_overflow(from.username_ref());
                 let hooks = self.delays.env.scx().extends.hook_mgr();
                 hooks.message_dropped(None, from, publish, Reason::DelayedPublishRefused).await;
+                anyhow::bail!("too many delayed messages");
             }
             DelayVerdict::Delay => {
                 let message = Message::new(from, self.delays.sessions.replica().in_log_time(publish));
