@@ -13,15 +13,12 @@ spec:
     - {name: grpc, port: 5363}
     - {name: raft, port: 6003}
 ---
-# The service for clients. Local preserves their addresses and skips machines without a ready pod.
-# Its ports are not encrypted, and most clouds give it a public address. Use ClusterIP unless you want that.
+# The service for clients. Its ports are not encrypted, so it has no address outside the cluster.
 apiVersion: v1
 kind: Service
 metadata:
   name: ciqadamq
 spec:
-  type: LoadBalancer
-  externalTrafficPolicy: Local
   selector:
     app.kubernetes.io/name: ciqadamq
   ports:

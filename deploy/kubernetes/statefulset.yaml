@@ -76,7 +76,8 @@ spec:
           startupProbe:
             httpGet: {path: /health, port: api}
             periodSeconds: 2
-            failureThreshold: 60
+            # A node reads its store first. This allows 120 s, 60 s for each GiB of memory, and 10 s for each of the volume.
+            failureThreshold: 280
           livenessProbe:
             httpGet: {path: /health, port: api}
             periodSeconds: 10

@@ -10,3 +10,13 @@
 {{- define "ciqadamq.quantity" -}}
 {{- regexFind "^[0-9]+[MGT]" . }}i
 {{- end }}
+
+{{/*
+The time in which a node must have read its store. Kubernetes would kill a slower node again at every start.
+The measured restarts take under 20 s for each GiB of memory, and the volume's part allows for a disk of 100 MB/s.
+*/}}
+{{- define "ciqadamq.startupSecs" -}}
+{{- $memory := include "ciqadamq.bytes" .Values.memory -}}
+{{- $volume := include "ciqadamq.bytes" .Values.volume.size -}}
+{{- add 120 (div (add (mul 60 $memory) (mul 10 $volume)) 1073741824) -}}
+{{- end }}

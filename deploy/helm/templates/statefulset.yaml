@@ -69,7 +69,7 @@ spec:
           startupProbe:
             httpGet: {path: /health, port: api}
             periodSeconds: 2
-            failureThreshold: 60
+            failureThreshold: {{ div (include "ciqadamq.startupSecs" .) 2 }}
           livenessProbe:
             httpGet: {path: /health, port: api}
             periodSeconds: 10

@@ -1,4 +1,4 @@
-# AMQP is for backends, so it stays off the clients' load balancer.
+# AMQP is for backends, so it stays off the clients' service.
 apiVersion: v1
 kind: Service
 metadata:

@@ -13,8 +13,8 @@ const NAME: &str = "app.kubernetes.io/name";
 fn the_manifests_agree_with_the_chart() {
     let dir = TempDir::new().unwrap();
     let mut manifests = parse(programs::output(kubectl(dir.path()).args(["kustomize", MANIFESTS])).as_bytes());
-    // The manifests have a plain load balancer, and the broker's defaults for the store and for the overlap of tokens.
-    let mut chart = render(&json!({"loadBalancer": {"enabled": true, "plainPorts": true},
+    // The manifests have the broker's defaults for the store and for the overlap of tokens.
+    let mut chart = render(&json!({
         "config": "[mqtt]\nmsg_max_bytes = '2GB'\nmsg_max_msgs = 2000000\n[api]\ntoken_overlap_secs = 60"}));
     let map = manifests.values().find(|object| object["kind"] == "ConfigMap").unwrap();
     // The manifests leave it to the node to read the pod's memory from its cgroup.
@@ -26,8 +26,8 @@ fn the_manifests_agree_with_the_chart() {
         |objects: &Objects| objects["StatefulSet/ciqadamq"]["spec"]["template"]["metadata"]["labels"][NAME].clone();
     assert_ne!(pod_name(&manifests), pod_name(&chart));
 
-    let public = chart.remove("Service/ciqadamq-public").unwrap();
-    chart.insert("Service/ciqadamq".into(), public);
+    let mut services = manifests.values().filter(|object| object["kind"] == "Service");
+    assert!(services.all(|service| service["spec"]["type"].is_null()), "a port without TLS leaves the cluster");
     for objects in [&mut manifests, &mut chart] {
         remove_intended_differences(objects);
     }
@@ -35,6 +35,16 @@ fn the_manifests_agree_with_the_chart() {
     for (name, object) in &manifests {
         assert_eq!(object["spec"], chart[name]["spec"], "{name}");
     }
+}
+
+#[test]
+fn the_startup_probe_gives_a_larger_store_more_time() {
+    let allowed_secs = |memory: &str, volume: &str| {
+        let chart = render(&json!({"memory": memory, "volume": {"size": volume}}));
+        let probe = &chart["StatefulSet/ciqadamq"]["spec"]["template"]["spec"]["containers"][0]["startupProbe"];
+        probe["periodSeconds"].as_u64().unwrap() * probe["failureThreshold"].as_u64().unwrap()
+    };
+    assert_eq!([allowed_secs("512Mi", "2Gi"), allowed_secs("32Gi", "200Gi")], [170, 4040]);
 }
 
 /// The output of `check-config --print` without the sources of the values.
