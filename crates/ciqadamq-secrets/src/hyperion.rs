@@ -1,6 +1,5 @@
 //! hyperion-vault: `GET {VAULT_ADDR}/v1/secrets/{name}`, the name one percent-encoded segment; reads carry no token.
 
-use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,13 +10,14 @@ use reqwest::header::{ACCEPT, HeaderValue};
 use reqwest::{Method, Request, Url};
 use tokio::sync::Mutex;
 
-use crate::error::{NOT_CURRENT, NOT_HYPERION, ReadError};
+use crate::error::{NOT_HYPERION, ReadError};
 use crate::http::{Answer, Http, SetupError, UNRESERVED, base, parse_address};
 use crate::id::SecretId;
-use crate::json::{Fields, parse};
+use crate::json::{Field, Fields, parse};
 use crate::refusal::{Fingerprint, LastRefusal};
 use crate::source::{Found, Pace, Source};
 use crate::value::BadValue;
+use crate::versions::Versions;
 
 /// By default, hyperion-vault locks an address for 900 s after five 403s within 300 s.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(305);
@@ -36,29 +36,6 @@ pub struct Hyperion {
     /// Held across requests until the address is admitted, so that concurrent reads cause only one 403.
     probe: Mutex<()>,
     versions: Versions,
-}
-
-/// The latest version of each secret that has been read. A node of the vault that lags returns a retired one.
-#[derive(Default)]
-struct Versions(parking_lot::Mutex<HashMap<SecretId, u64>>);
-
-impl Versions {
-    fn check(&self, id: SecretId, found: Found) -> Result<Found, ReadError> {
-        let Found::Value { version: Some(version), .. } = &found else { return Ok(found) };
-        let Ok(version) = version.parse() else { return Ok(found) };
-        let mut all = self.0.lock();
-        let latest = all.entry(id).or_insert(version);
-        if version < *latest {
-            return Err(ReadError::Nonsense(NOT_CURRENT));
-        }
-        *latest = version;
-        Ok(found)
-    }
-
-    /// A secret that is created again starts with version 1.
-    fn forget(&self, id: &SecretId) {
-        self.0.lock().remove(id);
-    }
 }
 
 impl Hyperion {
@@ -120,12 +97,10 @@ impl Source for Hyperion {
             return Err(ReadError::LockedOut);
         }
         if answer.status == 404 {
-            self.versions.forget(id);
-            return Ok(Found::Absent);
+            return self.versions.check(id, Found::Absent, None);
         }
         answer.check_status()?;
-        let found = read_answer(id, &answer.body)?;
-        self.versions.check(id.clone(), found)
+        read_answer(id, &answer.body, &self.versions)
     }
 
     fn describe(&self, id: &SecretId) -> String {
@@ -141,8 +116,8 @@ impl Source for Hyperion {
     }
 }
 
-/// Parses `{"name", "version", "value", ...}` and ignores other fields.
-fn read_answer(id: &SecretId, body: &[u8]) -> Result<Found, ReadError> {
+/// Parses `{"name", "version", "created_at", "value", ...}` and ignores other fields.
+fn read_answer(id: &SecretId, body: &[u8], versions: &Versions) -> Result<Found, ReadError> {
     let mut fields: Fields = parse(body, "hyperion-vault's JSON object")?;
     // Refuse a response that is about another secret.
     if let Some(told) = fields.remove("name")
@@ -150,18 +125,19 @@ fn read_answer(id: &SecretId, body: &[u8]) -> Result<Found, ReadError> {
     {
         return Err(ReadError::Nonsense("for the requested secret"));
     }
-    let version = fields.remove("version").and_then(crate::json::Field::into_version);
+    let version = fields.remove("version").and_then(Field::into_version);
+    let created_at = fields.remove("created_at").and_then(Field::into_time);
     let value = fields.remove("value").ok_or(BadValue::Missing)?;
-    Ok(Found::Value { secret: value.into_secret(id)?, version })
+    versions.check(id, Found::Value { secret: value.into_secret(id)?, version }, created_at)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ciqadamq_core::SecretName::{self, ApiToken};
+    use ciqadamq_core::SecretName::ApiToken;
 
     fn read(body: &str) -> Result<Found, ReadError> {
-        read_answer(&ApiToken.into(), body.as_bytes())
+        read_answer(&ApiToken.into(), body.as_bytes(), &Versions::default())
     }
 
     #[test]
@@ -182,19 +158,6 @@ mod tests {
         let Ok(Found::Value { secret, version }) = read(body) else { panic!() };
         assert_eq!((secret.expose(), version.as_deref()), (&b"token-0123456789"[..], Some("3")));
         assert!(read(r#"{"value":"token-0123456789"}"#).is_ok());
-    }
-
-    #[test]
-    fn a_version_never_goes_back_unless_its_secret_was_deleted() {
-        let versions = Versions::default();
-        let is_taken = |name: SecretName, version: u64| {
-            let found = read(&format!(r#"{{"version":{version},"value":"token-0123456789"}}"#)).unwrap();
-            versions.check(name.into(), found).is_ok()
-        };
-        assert_eq!([2, 1, 2, 10, 9].map(|version| is_taken(ApiToken, version)), [true, false, true, true, false]);
-        assert!(is_taken(SecretName::Pepper, 1));
-        versions.forget(&ApiToken.into());
-        assert!(is_taken(ApiToken, 1));
     }
 
     #[test]

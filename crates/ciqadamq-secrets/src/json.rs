@@ -21,6 +21,10 @@ pub(crate) enum Field {
 /// An object of which any field may be the secret.
 pub(crate) type Fields = BTreeMap<String, Field>;
 
+/// The text of a time without its zone. Such texts sort as their times do (RFC 3339 §5.1).
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct UtcTime(String);
+
 impl Field {
     /// The value of a secret.
     pub(crate) fn into_secret(self, id: &SecretId) -> Result<Secret, BadValue> {
@@ -47,6 +51,13 @@ impl Field {
             Self::Count(count) => Some(count.to_string()),
             Self::Other(_) => None,
         }
+    }
+
+    /// A time in UTC by RFC 3339, as both kinds of vault write it.
+    pub(crate) fn into_time(self) -> Option<UtcTime> {
+        let Self::Text(text) = self else { return None };
+        let text = std::str::from_utf8(text.expose()).ok()?;
+        Some(UtcTime(text.strip_suffix('Z').or_else(|| text.strip_suffix("+00:00"))?.into()))
     }
 }
 

@@ -37,6 +37,7 @@ mod start;
 pub mod value;
 #[cfg(feature = "vault")]
 mod vault;
+mod versions;
 
 pub use claims::Duplicate;
 pub use error::ReadError;

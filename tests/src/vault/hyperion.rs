@@ -41,9 +41,27 @@ impl Mood {
 #[derive(Debug)]
 struct State {
     mood: Mood,
-    secrets: BTreeMap<String, (u64, String)>,
+    secrets: BTreeMap<String, Stored>,
+    /// The number of versions that have been stored. Each counts as created one second after the one before.
+    writes: u32,
     asked: BTreeMap<String, usize>,
     stop: bool,
+}
+
+#[derive(Debug)]
+struct Stored {
+    version: u64,
+    value: String,
+    created_at: String,
+}
+
+impl State {
+    fn put(&mut self, name: &str, value: &str) {
+        self.writes += 1;
+        let version = self.secrets.get(name).map_or(1, |stored| stored.version + 1);
+        let created_at = format!("2026-06-13T12:{:02}:{:02}+00:00", self.writes / 60, self.writes % 60);
+        self.secrets.insert(name.into(), Stored { version, value: value.into(), created_at });
+    }
 }
 
 /// The server. It ends when it is dropped.
@@ -64,8 +82,10 @@ impl Hyperion {
         let bound = || TcpListener::bind(crate::free_addresses::<1>()[0]).ok();
         let listener = (0..100).find_map(|_| bound()).expect("a free port");
         let addr = listener.local_addr().unwrap();
-        let secrets = secrets.iter().map(|(name, value)| ((*name).to_owned(), (1, (*value).to_owned()))).collect();
-        let state = Arc::new(Mutex::new(State { mood: Mood::Well, secrets, asked: BTreeMap::new(), stop: false }));
+        let mut state =
+            State { mood: Mood::Well, secrets: BTreeMap::new(), writes: 0, asked: BTreeMap::new(), stop: false };
+        secrets.iter().for_each(|(name, value)| state.put(name, value));
+        let state = Arc::new(Mutex::new(state));
         let shared = state.clone();
         let thread = thread::spawn(move || serve(addr, listener, &shared));
         Self { addr, state, thread: Some(thread) }
@@ -89,9 +109,14 @@ impl Hyperion {
 
     /// Stores a new version of a secret.
     pub fn put(&self, name: &str, value: &str) {
+        self.state.lock().unwrap().put(name, value);
+    }
+
+    /// Deletes a secret and creates it again, with no read in between.
+    pub fn recreate(&self, name: &str, value: &str) {
         let mut state = self.state.lock().unwrap();
-        let entry = state.secrets.entry(name.to_owned()).or_default();
-        *entry = (entry.0 + 1, value.to_owned());
+        state.secrets.remove(name);
+        state.put(name, value);
     }
 
     /// Removes a secret.
@@ -162,8 +187,8 @@ fn answer(mut socket: TcpStream, state: &Arc<Mutex<State>>) {
         Mood::Says(status, body) => (status, None, body),
         Mood::SaysWith(status, header, body) => (status, Some(header), body),
         _ => match state.lock().unwrap().secrets.get(&name) {
-            Some((version, value)) => {
-                let body = json!({"name": name, "version": version, "value": value, "created_at": 0});
+            Some(Stored { version, value, created_at }) => {
+                let body = json!({"name": name, "version": version, "value": value, "created_at": created_at});
                 (200, None, body.to_string().into_bytes())
             }
             None => (404, None, br#"{"error":"no such secret"}"#.to_vec()),

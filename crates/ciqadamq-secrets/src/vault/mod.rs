@@ -24,6 +24,7 @@ use crate::id::SecretId;
 use crate::json::{Field, Fields, parse};
 use crate::source::{Found, Pace, Source};
 use crate::value::BadValue;
+use crate::versions::Versions;
 
 use call::Api;
 pub use config::{Credential, KvVersion, Login, VaultConfig};
@@ -39,6 +40,7 @@ pub struct Vault {
     session: Session,
     /// The mount is known to have the configured version of the KV engine.
     is_version_confirmed: AtomicBool,
+    versions: Versions,
 }
 
 impl Vault {
@@ -46,7 +48,7 @@ impl Vault {
     pub fn new(config: VaultConfig) -> Result<Self, SetupError> {
         let api = Api::new(&config)?;
         let session = Session::new(config.login.clone(), config.refusal_file.clone());
-        Ok(Self { config, api, session, is_version_confirmed: AtomicBool::new(false) })
+        Ok(Self { config, api, session, is_version_confirmed: AtomicBool::new(false), versions: Versions::default() })
     }
 
     /// Reads a secret. If the token is refused and another is available, it retries once.
@@ -67,7 +69,7 @@ impl Vault {
             KvVersion::V1 => self.api.call(GetSecretRequest { mount, path }, Some(token)).await?,
             KvVersion::V2 => self.api.call(ReadSecretRequest { mount, path, version: None }, Some(token)).await?,
         };
-        let outcome = read_answer(id, self.config.kv_version, &self.config.field(id), &answer);
+        let outcome = read_answer(id, self.config.kv_version, &self.config.field(id), &answer, &self.versions);
         match &outcome {
             Ok(Found::Value { .. }) => self.is_version_confirmed.store(true, Ordering::Relaxed),
             // The two versions have different paths, so the wrong one looks like a missing secret or a missing right.
@@ -143,29 +145,37 @@ struct Versioned {
     metadata: Option<Metadata>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct Metadata {
     version: Option<Field>,
+    created_time: Option<Field>,
 }
 
-fn read_answer(id: &SecretId, version: KvVersion, field: &str, answer: &Answer) -> Result<Found, ReadError> {
+fn read_answer(
+    id: &SecretId,
+    version: KvVersion,
+    field: &str,
+    answer: &Answer,
+    versions: &Versions,
+) -> Result<Found, ReadError> {
     if answer.status == 404 {
         // A version that was deleted is a 404 too.
         let no_mount = answer.body.windows(NO_HANDLER.len()).any(|window| window == NO_HANDLER);
-        return if no_mount { Err(ReadError::NoMount) } else { Ok(Found::Absent) };
+        return if no_mount { Err(ReadError::NoMount) } else { versions.check(id, Found::Absent, None) };
     }
     answer.check_status()?;
-    let (fields, version) = match version {
+    let (fields, metadata) = match version {
         KvVersion::V1 => (parse::<Enveloped<Fields>>(&answer.body, KV)?.data, None),
         KvVersion::V2 => {
             let inner = parse::<Enveloped<Versioned>>(&answer.body, KV)?.data.ok_or(ReadError::Nonsense(KV))?;
-            let version = inner.metadata.and_then(|metadata| metadata.version).and_then(Field::into_version);
-            (inner.data, version)
+            (inner.data, inner.metadata)
         }
     };
     let mut fields = fields.ok_or(ReadError::Nonsense(KV))?;
     let value = fields.remove(field).ok_or(BadValue::Missing)?;
-    Ok(Found::Value { secret: value.into_secret(id)?, version })
+    let Metadata { version, created_time } = metadata.unwrap_or_default();
+    let found = Found::Value { secret: value.into_secret(id)?, version: version.and_then(Field::into_version) };
+    versions.check(id, found, created_time.and_then(Field::into_time))
 }
 
 const NO_HANDLER: &[u8] = b"no handler for route";
@@ -177,7 +187,7 @@ mod tests {
 
     fn read(version: KvVersion, status: u16, body: &str) -> Result<Found, ReadError> {
         let answer = Answer { status, retry_after: None, body: body.as_bytes().to_vec().into() };
-        read_answer(&ApiToken.into(), version, "value", &answer)
+        read_answer(&ApiToken.into(), version, "value", &answer, &Versions::default())
     }
 
     #[test]

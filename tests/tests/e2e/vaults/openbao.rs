@@ -1,14 +1,15 @@
 //! Secrets from a real OpenBao.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::thread;
 
 use ciqadamq_tests::vault::{Load, OpenBao};
 use ciqadamq_tests::{Broker, BrokerOptions, command, eventually, free_addresses, random_token};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::vaults::secrets::{
     API, addresses, degraded, finish, nothing_shows, rotation_in_a_cluster, rotation_under_load, status, text,
@@ -57,6 +58,45 @@ fn tokens_of_a_cluster_rotate_in_openbao_without_a_failed_request() {
     bao.put("api-token", &old);
     let options = options(&bao).outside_token(&old).env("VAULT_TOKEN", &bao.root);
     rotation_in_a_cluster(&options, &old, |name, value| bao.put(name.trim_start_matches("ciqada/"), value));
+}
+
+#[test]
+fn a_standby_that_lags_brings_no_retired_token_back() {
+    let bao = OpenBao::start();
+    let [retired, current, recreated] = [(); 3].map(|()| random_token());
+    let store = |token: &str| {
+        bao.put("api-token", token);
+        bao.call("GET", "secret/data/ciqada/api-token", &json!({}))
+    };
+    let stale = store(&retired);
+    let response = Arc::new(Mutex::new(store(&current)));
+    let address = format!("http://{}", standby(response.clone()));
+    let options = BrokerOptions::new().set("secrets.provider", "vault").outside_token(&current);
+    let broker = Broker::start(options.env("VAULT_ADDR", &address).env("VAULT_TOKEN", &bao.root));
+
+    *response.lock().unwrap() = stale;
+    assert_eq!([&retired, &current].map(|token| status(broker.rest.addr, token)), [401, 200]);
+
+    bao.call("DELETE", "secret/metadata/ciqada/api-token", &json!({}));
+    *response.lock().unwrap() = store(&recreated);
+    assert_eq!(status(broker.rest.addr, &recreated), 200);
+}
+
+/// Responds for the management token with a recorded response of the active server. Its thread ends with the test's process.
+fn standby(response: Arc<Mutex<Value>>) -> std::net::SocketAddr {
+    let listener = TcpListener::bind(free_addresses::<1>()[0]).unwrap();
+    let addr = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for mut socket in listener.incoming().flatten() {
+            let lines = BufReader::new(&socket).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            let (code, body) =
+                if head.contains(API) { (200, response.lock().unwrap().to_string()) } else { (404, "{}".into()) };
+            write!(socket, "HTTP/1.1 {code} x\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
+                .ok();
+        }
+    });
+    addr
 }
 
 /// `ciqadamq secrets check` with this configuration and environment: exit code and text.

@@ -175,6 +175,16 @@ fn tokens_of_a_cluster_rotate_in_hyperion_vault_without_a_failed_request() {
 }
 
 #[test]
+fn a_secret_that_is_deleted_and_created_again_between_two_reads_takes_effect() {
+    let (old, new) = (random_token(), random_token());
+    let vault = Hyperion::start(&[(API, &random_token()), (API, &old)]);
+    let broker = Broker::start(options(&vault, &old));
+    vault.recreate(API, &new);
+    assert_eq!(status(broker.rest.addr, &new), 200);
+    assert_eq!(degraded(broker.rest.addr), "");
+}
+
+#[test]
 fn the_replication_token_authorizes_the_internal_api_and_rotates_too() {
     let (api, old, new) = (random_token(), random_token(), random_token());
     let vault = Hyperion::start(&[(API, &api), (REPL, &old)]);
