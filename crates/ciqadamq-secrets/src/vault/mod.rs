@@ -6,6 +6,7 @@
 
 mod call;
 mod config;
+mod end;
 mod mount;
 mod session;
 

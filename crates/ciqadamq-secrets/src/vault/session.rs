@@ -1,7 +1,7 @@
 //! Obtains, renews and replaces the node's own token for the vault.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ciqadamq_core::Secret;
 use serde::Deserialize;
@@ -13,6 +13,7 @@ use vaultrs::api::token::requests::{LookupTokenSelfRequest, RenewTokenSelfReques
 
 use super::call::Api;
 use super::config::{Credential, Login};
+use super::end::Keeper;
 use crate::error::ReadError;
 use crate::http::Answer;
 use crate::json::{Field, parse};
@@ -37,6 +38,8 @@ const LEASE_SECS_MAX: u64 = 10 * 366 * 24 * 3600;
 const RENEWAL_FORBIDDEN: &str = "the vault refuses to renew the token, which may expire; check that it is valid, and \
     that its policy allows auth/token/lookup-self and auth/token/renew-self";
 const NOT_RENEWABLE: &str = "the vault token will expire and cannot be renewed; replace it";
+/// The vault's warning about a renewal that has met the token's maximum lifetime. No field of a response says so.
+const CAPPED: &str = "TTL value is capped";
 
 /// A token in use.
 struct Lease {
@@ -47,9 +50,57 @@ struct Lease {
     renewable: bool,
     /// Whether the vault has reported its lifetime.
     known: bool,
+    /// When the vault has issued it, if that is known.
+    issued_at: Option<SystemTime>,
+    keeper: Keeper,
+    /// From then on, the end of its maximum lifetime is near. `None` if no such end is known.
+    warn_at: Option<Instant>,
+}
+
+/// What the vault says about a token. All numbers are seconds.
+#[derive(Deserialize)]
+struct Details {
+    ttl: u64,
+    #[serde(default)]
+    renewable: bool,
+    creation_time: Option<u64>,
+    #[serde(default)]
+    creation_ttl: u64,
+    #[serde(default)]
+    explicit_max_ttl: u64,
+    /// The route that has issued it.
+    #[serde(default)]
+    path: String,
 }
 
 impl Lease {
+    fn new(token: Secret) -> Self {
+        Self {
+            token,
+            since: Instant::now(),
+            lifetime: None,
+            renewable: false,
+            known: false,
+            issued_at: None,
+            keeper: Keeper::Person,
+            warn_at: None,
+        }
+    }
+
+    fn age(&self) -> Duration {
+        self.issued_at.and_then(|at| at.elapsed().ok()).unwrap_or_default()
+    }
+
+    /// Notes that no renewal keeps the token for longer than `left`.
+    fn note_end(&mut self, left: Duration) {
+        let warn_at = Instant::now() + self.keeper.warning_in(self.age(), left);
+        self.warn_at = Some(self.warn_at.map_or(warn_at, |earlier| earlier.min(warn_at)));
+    }
+
+    fn is_ending(&self) -> bool {
+        self.warn_at.is_some_and(|at| at <= Instant::now())
+    }
+
     fn is_over(&self) -> bool {
         self.lifetime.is_some_and(|lifetime| self.since.elapsed() >= lifetime)
     }
@@ -96,8 +147,7 @@ impl Session {
             Some(current) if current.token.expose() != token.expose() => true,
             Some(current) => {
                 let another = match &self.login {
-                    Login::Token(Credential::Value(_)) => false,
-                    Login::Token(file) => get(file.clone()).await.is_ok_and(|new| new.expose() != token.expose()),
+                    Login::Token(credential) => is_replaced(credential, token).await,
                     Login::AppRole { .. } | Login::Kubernetes { .. } => current.since.elapsed() >= LOGIN_AT_LEAST,
                 };
                 if another {
@@ -156,69 +206,40 @@ impl Session {
             Some(lease) if !lease.is_over() => lease,
             _ => place.insert(self.log_in(api).await?),
         };
-        if !lease.known {
-            self.learn(api, lease).await?;
+        let Login::Token(credential) = &self.login else { return self.keep_login(api, lease).await };
+        if lease.is_ending() && is_replaced(credential, &lease.token).await {
+            *lease = self.log_in(api).await?;
         }
-        if !lease.known {
-            // The operator may correct the policy.
+        let kept = if lease.known { prolong(api, lease).await } else { learn(api, credential, lease).await };
+        if let Err(ReadError::Forbidden) = kept {
+            self.set_renewal_problem(Some(RENEWAL_FORBIDDEN), lease);
+            // The operator may correct the policy, or replace the token.
+            *place = None;
             return Ok(Some(UPKEEP.1));
         }
+        kept?;
+        self.set_renewal_problem(lease.is_ending().then_some(NOT_RENEWABLE), lease);
+        let renewal_in = lease.due_in().filter(|_| lease.renewable);
+        let warning_in = lease.warn_at.and_then(|at| at.checked_duration_since(Instant::now()));
+        // A file may hold another token soon.
+        let reading_in = matches!(credential, Credential::File(_)).then_some(UPKEEP.1);
+        Ok([renewal_in, warning_in, reading_in].into_iter().flatten().min())
+    }
+
+    /// Renews the token of a role if that is due. When renewal nears its maximum lifetime, this logs in again instead.
+    async fn keep_login(&self, api: &Api, lease: &mut Lease) -> Result<Option<Duration>, ReadError> {
         if lease.due_in().is_some_and(|due| due.is_zero()) {
-            match self.prolong(api, lease).await {
-                Err(ReadError::Forbidden) => *place = Some(self.log_in(api).await?),
-                outcome => outcome?,
-            }
-        }
-        let next = place.as_ref().and_then(Lease::due_in);
-        // A file may hold another token soon; reading it is cheap, and asking about the token shows whether it still works.
-        Ok(next.or(match &self.login {
-            Login::Token(Credential::Value(_)) => None,
-            _ => Some(UPKEEP.1),
-        }))
-    }
-
-    /// Renews the token. When renewal nears the token's maximum lifetime, this logs in again instead.
-    async fn prolong(&self, api: &Api, lease: &mut Lease) -> Result<(), ReadError> {
-        let before = lease.lifetime.unwrap_or_default();
-        if lease.renewable {
-            renew(api, lease).await?;
-            if lease.lifetime.is_none_or(|lifetime| lifetime * 2 >= before) {
-                return Ok(());
-            }
-        }
-        match &self.login {
-            Login::Token(Credential::Value(_)) => {
-                self.set_renewal_problem(Some(NOT_RENEWABLE), lease);
-                // Stop renewing, so that the problem is reported only once. Reads fail when the token expires.
-                lease.lifetime = None;
-                Ok(())
-            }
-            _ => {
+            let before = lease.lifetime.unwrap_or_default();
+            let is_kept = match prolong(api, lease).await {
+                Ok(()) => lease.renewable && lease.lifetime.is_none_or(|lifetime| lifetime * 2 >= before),
+                Err(ReadError::Forbidden) => false,
+                Err(error) => return Err(error),
+            };
+            if !is_kept {
                 *lease = self.log_in(api).await?;
-                Ok(())
             }
         }
-    }
-
-    /// Finds out how long a supplied token lives, and whether it may renew itself. It stays unknown if it may not.
-    async fn learn(&self, api: &Api, lease: &mut Lease) -> Result<(), ReadError> {
-        let needs_renewal = match look_up(api, lease).await {
-            Ok(()) => lease.renewable && lease.lifetime.is_some(),
-            // A renewal also tells the lifetime.
-            Err(ReadError::Forbidden) => true,
-            Err(error) => return Err(error),
-        };
-        // Renewing now shows a missing right while the operator still has time to add it.
-        let renewed = if needs_renewal { renew(api, lease).await } else { Ok(()) };
-        let problem = match renewed {
-            Ok(()) => None,
-            Err(ReadError::Forbidden) => Some(RENEWAL_FORBIDDEN),
-            Err(ReadError::Status(400)) => Some(NOT_RENEWABLE),
-            Err(error) => return Err(error),
-        };
-        lease.known = problem != Some(RENEWAL_FORBIDDEN);
-        self.set_renewal_problem(problem, lease);
-        Ok(())
+        Ok(lease.due_in().or(Some(UPKEEP.1)))
     }
 
     async fn call_approle(&self, api: &Api, login: LoginWithApproleRequest) -> Result<Answer, ReadError> {
@@ -243,7 +264,7 @@ impl Session {
         let answer = match &self.login {
             Login::Token(credential) => {
                 let token = get(credential.clone()).await.map_err(file)?;
-                return Ok(Lease { token, since: Instant::now(), lifetime: None, renewable: false, known: false });
+                return Ok(Lease::new(token));
             }
             Login::AppRole { mount, role_id, secret_id } => {
                 let role_id = get(role_id.clone()).await.map_err(file)?;
@@ -268,41 +289,86 @@ impl Session {
             return Err(ReadError::Login("no such auth method at this path"));
         }
         answer.check_status()?;
-        let auth = auth(&answer)?;
+        let Grant { auth, .. } = parse(&answer.body, AUTH)?;
         let Field::Text(token) = auth.client_token else { return Err(ReadError::Nonsense(AUTH)) };
         info!(method = self.login.method(), lease_secs = auth.lease_duration, "logged in to the vault");
         let lifetime = secs(auth.lease_duration);
-        Ok(Lease { token, since: Instant::now(), lifetime, renewable: auth.renewable, known: true })
+        Ok(Lease { lifetime, renewable: auth.renewable, known: true, ..Lease::new(token) })
     }
 }
 
-async fn look_up(api: &Api, lease: &mut Lease) -> Result<(), ReadError> {
-    #[derive(Deserialize)]
-    struct Envelope {
-        data: Told,
+/// Renews a token if that is possible and due.
+async fn prolong(api: &Api, lease: &mut Lease) -> Result<(), ReadError> {
+    let is_due = lease.renewable && lease.due_in().is_some_and(|due| due.is_zero());
+    if is_due { renew(api, lease, None).await } else { Ok(()) }
+}
+
+/// Finds out how long a supplied token can live. It renews the token too, which shows a missing right while the
+/// operator still has time to add it.
+async fn learn(api: &Api, credential: &Credential, lease: &mut Lease) -> Result<(), ReadError> {
+    let learnt = match look_up(api, lease).await {
+        Ok(details) => find_end(api, credential, lease, details).await,
+        // A renewal also tells the lifetime.
+        Err(ReadError::Forbidden) => renew(api, lease, None).await,
+        Err(error) => Err(error),
+    };
+    match learnt {
+        Err(ReadError::Status(400)) => {
+            lease.renewable = false;
+            lease.note_end(Duration::ZERO);
+        }
+        outcome => outcome?,
     }
-    #[derive(Deserialize)]
-    struct Told {
-        ttl: u64,
-        #[serde(default)]
-        renewable: bool,
-    }
-    let answer = api.call(LookupTokenSelfRequest {}, Some(&lease.token)).await?;
-    answer.check_status()?;
-    let Envelope { data } = parse(&answer.body, AUTH)?;
-    lease.since = Instant::now();
-    lease.lifetime = secs(data.ttl);
-    lease.renewable = data.renewable;
+    lease.known = true;
     Ok(())
 }
 
-async fn renew(api: &Api, lease: &mut Lease) -> Result<(), ReadError> {
-    let answer = api.call(RenewTokenSelfRequest { increment: None }, Some(&lease.token)).await?;
+async fn find_end(api: &Api, credential: &Credential, lease: &mut Lease, details: Details) -> Result<(), ReadError> {
+    lease.since = Instant::now();
+    lease.lifetime = secs(details.ttl);
+    lease.renewable = details.renewable;
+    lease.issued_at = details.creation_time.and_then(|secs| UNIX_EPOCH.checked_add(Duration::from_secs(secs)));
+    if matches!(credential, Credential::File(_)) && details.path.contains("/login") {
+        lease.keeper = Keeper::Agent { first_lease: Duration::from_secs(details.creation_ttl) };
+    }
+    let Some(lifetime) = lease.lifetime else { return Ok(()) };
+    if !lease.renewable {
+        lease.note_end(lifetime);
+        return Ok(());
+    }
+    // A periodic token ignores the length of a renewal, and only this limit ends it.
+    if let Some(life) = secs(details.explicit_max_ttl) {
+        lease.note_end(life.saturating_sub(lease.age()));
+    }
+    // The limits of the vault and of a role show only in a renewal that asks for more. The second one restores the
+    // lease that the operator has chosen.
+    renew(api, lease, Some(LEASE_SECS_MAX)).await?;
+    renew(api, lease, Some(details.ttl.max(details.creation_ttl))).await
+}
+
+async fn look_up(api: &Api, lease: &Lease) -> Result<Details, ReadError> {
+    #[derive(Deserialize)]
+    struct Envelope {
+        data: Details,
+    }
+    let answer = api.call(LookupTokenSelfRequest {}, Some(&lease.token)).await?;
     answer.check_status()?;
-    let auth = auth(&answer)?;
+    Ok(parse::<Envelope>(&answer.body, AUTH)?.data)
+}
+
+/// Without `wanted_secs`, the vault chooses the length of the lease.
+async fn renew(api: &Api, lease: &mut Lease, wanted_secs: Option<u64>) -> Result<(), ReadError> {
+    let request = RenewTokenSelfRequest { increment: wanted_secs.map(|secs| format!("{secs}s")) };
+    let answer = api.call(request, Some(&lease.token)).await?;
+    answer.check_status()?;
+    let Grant { auth, warnings } = parse(&answer.body, AUTH)?;
     lease.since = Instant::now();
     lease.lifetime = secs(auth.lease_duration);
     lease.renewable = auth.renewable;
+    let is_capped = warnings.into_iter().flatten().any(|warning| warning.contains(CAPPED));
+    if let Some(left) = lease.lifetime.filter(|_| is_capped || !auth.renewable) {
+        lease.note_end(left);
+    }
     debug!(lease_secs = auth.lease_duration, "vault token renewed");
     Ok(())
 }
@@ -316,17 +382,20 @@ struct Auth {
     renewable: bool,
 }
 
-fn auth(answer: &Answer) -> Result<Auth, ReadError> {
-    #[derive(Deserialize)]
-    struct Envelope {
-        auth: Option<Auth>,
-    }
-    parse::<Envelope>(&answer.body, AUTH)?.auth.ok_or(ReadError::Nonsense(AUTH))
+/// The response to a login or a renewal.
+#[derive(Deserialize)]
+struct Grant {
+    auth: Auth,
+    warnings: Option<Vec<String>>,
 }
 
 /// A lease of 0 seconds never expires.
 fn secs(secs: u64) -> Option<Duration> {
     (secs > 0).then(|| Duration::from_secs(secs.min(LEASE_SECS_MAX)))
+}
+
+async fn is_replaced(credential: &Credential, token: &Secret) -> bool {
+    get(credential.clone()).await.is_ok_and(|new| new.expose() != token.expose())
 }
 
 /// Reads a credential on a blocking thread, because it may be in a file.

@@ -1,6 +1,7 @@
 //! The life of a node's token in a real HashiCorp Vault, and mistakes in its set-up.
 
 use std::collections::BTreeSet;
+use std::fs;
 
 use ciqadamq_tests::vault::OpenBao;
 use ciqadamq_tests::{Broker, BrokerOptions, eventually, eventually_within, random_token};
@@ -88,6 +89,31 @@ fn a_token_that_may_not_renew_itself_is_reported_at_once() {
         assert!(code == Some(0) && said.contains("warning: the vault refuses to renew"), "{code:?} {said}");
         nothing_shows(&broker, &[&token]);
     }
+}
+
+#[test]
+fn status_warns_before_a_token_in_a_file_reaches_the_vaults_maximum_lifetime() {
+    let vault = OpenBao::start_hashicorp();
+    write_documented_policy(&vault);
+    let options = options(&vault);
+    vault.call("POST", "sys/auth/token/tune", &json!({"default_lease_ttl": "12s", "max_lease_ttl": "24s"}));
+    let created = vault.call("POST", "auth/token/create", &json!({"policies": ["ciqadamq"]}));
+    let token = created["auth"]["client_token"].as_str().unwrap();
+    let dir = TempDir::new().unwrap();
+    let file = dir.path().join("token");
+    fs::write(&file, token).unwrap();
+    let broker = Broker::start(options.env("VAULT_TOKEN_FILE", file.to_str().unwrap()));
+    let lease_secs =
+        || vault.call("POST", "auth/token/lookup", &json!({"token": token}))["data"]["ttl"].as_u64().unwrap();
+    eventually("the token keeps the lease that the operator has chosen", || (lease_secs() <= 12).then_some(()));
+
+    eventually_within(3 * ciqadamq_tests::WAIT, "the node warns", || renewal_reason(&broker));
+    assert!(lease_secs() > 0, "the warning is too late");
+    let problems = broker.rest.get("/api/v1/problems").text();
+    assert!(problems.contains("the vault token will expire") && problems.contains("VAULT_TOKEN_FILE"), "{problems}");
+
+    fs::write(&file, periodic_token(&vault, "20s")).unwrap();
+    eventually("a periodic token ends the warning", || renewal_reason(&broker).is_none().then_some(()));
 }
 
 #[test]
