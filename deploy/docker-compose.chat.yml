@@ -6,6 +6,8 @@
 x-node: &node
   # The store's limits follow from the two sizes.
   mem_limit: ${PRESET_MEMORY:-4GB}
+  # The limit of memory and swap together. Docker would otherwise allow as much swap again.
+  memswap_limit: ${PRESET_MEMORY:-4GB}
   environment:
     CIQADAMQ_CONFIG: /etc/ciqadamq/deploy/preset-chat.toml
     PRESET_MEMORY: ${PRESET_MEMORY:-4GB}

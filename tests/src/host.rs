@@ -34,6 +34,9 @@ enum Field {
     FinishedSyncs,
     FinishedSyncsMicros,
     ResidentKb,
+    SwappedKb,
+    MachineKb,
+    AvailableKb,
     Starts,
 }
 
@@ -135,6 +138,19 @@ impl Host {
     #[track_caller]
     pub fn set_resident_bytes(&self, bytes: Option<i64>) {
         self.write(Field::ResidentKb, (bytes.unwrap_or(0) >> 10).try_into().unwrap());
+    }
+
+    /// Makes the broker read this as its memory in swap, while [`Self::set_resident_bytes`] is in force.
+    #[track_caller]
+    pub fn set_swapped_bytes(&self, bytes: i64) {
+        self.write(Field::SwappedKb, (bytes >> 10).try_into().unwrap());
+    }
+
+    /// Makes the broker read these as the machine's memory, and as the part of it that is available.
+    #[track_caller]
+    pub fn set_machine_bytes(&self, total: i64, available: i64) {
+        self.write(Field::AvailableKb, (available >> 10).try_into().unwrap());
+        self.write(Field::MachineKb, (total >> 10).try_into().unwrap());
     }
 
     /// How often the binary has started, including as a command and by replacing its own process.

@@ -30,6 +30,9 @@ static struct {
     atomic_int finished_syncs;
     atomic_uint finished_syncs_micros;
     atomic_int resident_kb;
+    atomic_int swapped_kb;
+    atomic_int machine_kb;
+    atomic_int available_kb;
     atomic_int starts;
 } unmapped, *control = &unmapped;
 
@@ -113,9 +116,9 @@ static bool file_fails(enum disk_error kind, int error, int file) {
     return readlink(link, path, sizeof path - 1) > 0 && path_fails(kind, error, path);
 }
 
-static int open_status(int resident_kb) {
-    int file = memfd_create("status", MFD_CLOEXEC);
-    dprintf(file, "VmRSS: %d kB\n", resident_kb);
+static int open_sizes(const char *format, int first_kb, int second_kb) {
+    int file = memfd_create("sizes", MFD_CLOEXEC);
+    dprintf(file, format, first_kb, second_kb);
     lseek(file, 0, SEEK_SET);
     return file;
 }
@@ -123,7 +126,11 @@ static int open_status(int resident_kb) {
 int open64(const char *path, int flags, ...) {
     int resident_kb = control->resident_kb;
     if (resident_kb > 0 && strcmp(path, "/proc/self/status") == 0) {
-        return open_status(resident_kb);
+        return open_sizes("VmRSS: %d kB\nVmSwap: %d kB\n", resident_kb, control->swapped_kb);
+    }
+    int machine_kb = control->machine_kb;
+    if (machine_kb > 0 && strcmp(path, "/proc/meminfo") == 0) {
+        return open_sizes("MemTotal: %d kB\nMemAvailable: %d kB\n", machine_kb, control->available_kb);
     }
     va_list rest;
     va_start(rest, flags);

@@ -11,7 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use ciqadamq_core::{Condition, Health};
-use ciqadamq_os::resources::memory::{Limits, MemoryLimit, own_bytes, resident_bytes};
+use ciqadamq_os::resources::memory::{Limits, MemoryLimit, own_bytes};
 use ciqadamq_os::resources::{Usage, files};
 use ciqadamq_session_log::Durability;
 use prometheus::{IntCounter, Registry};
@@ -133,7 +133,7 @@ impl Monitor {
             store_bytes: self.connections.sessions.replica().log.stored_bytes(),
             used_bytes: usage.memory_bytes,
             limit_bytes: usage.memory_bytes_max,
-            own_bytes: own_bytes(resident_bytes().unwrap_or(usage.memory_bytes), usage.open_files),
+            own_bytes: own_bytes(usage.open_files).unwrap_or(usage.memory_bytes),
             input_bytes: (unreserved_bytes + env.pool().used_bytes()) as u64,
             output_bytes: output_bytes as u64,
             unstored_bytes: env.memory().payloads().unstored_bytes() as u64,

@@ -26,10 +26,18 @@ pub struct MemoryLimit {
 /// The limits at one moment. They can change while the process runs.
 #[derive(Debug, Default)]
 pub struct Limits {
-    /// The configured limit or the machine's memory, whichever is lower.
-    process_bytes: Option<u64>,
+    configured_bytes: Option<u64>,
+    machine_bytes: Option<u64>,
     /// The cgroups that have a limit below the machine's memory.
     cgroups: Vec<(Cgroup, u64)>,
+}
+
+/// The process's own pages.
+#[derive(Debug, Clone, Copy)]
+struct Pages {
+    resident_bytes: u64,
+    /// These count as used. Swap would otherwise hide the growth of a node until it is too slow to keep its quorum.
+    swapped_bytes: u64,
 }
 
 impl MemoryLimit {
@@ -48,52 +56,73 @@ impl MemoryLimit {
 
     /// Reads all limits.
     pub fn read(&self) -> Limits {
-        let machine = read_size("/proc/meminfo", "MemTotal:");
+        let machine = machine_size("MemTotal:");
         let configured = Some(self.configured_bytes).filter(|bytes| *bytes > 0);
         let limited = self.cgroups.iter().filter_map(|cgroup| {
             let limit = cgroup.limit_bytes().filter(|limit| machine.is_none_or(|machine| *limit < machine))?;
             Some((cgroup.clone(), limit))
         });
-        Limits { process_bytes: machine.into_iter().chain(configured).min(), cgroups: limited.collect() }
+        Limits { configured_bytes: configured, machine_bytes: machine, cgroups: limited.collect() }
     }
 }
 
 impl Limits {
     /// `None` if no limit is known.
     pub fn lowest_bytes(&self) -> Option<u64> {
-        self.cgroups.iter().map(|(_, limit)| *limit).chain(self.process_bytes).min()
+        self.cgroups.iter().map(|(_, limit)| *limit).chain(self.configured_bytes).chain(self.machine_bytes).min()
     }
 
     /// Measures how much of the lowest limit is used, which is that limit minus the least room under any limit.
     ///
-    /// A cgroup counts what the kernel charges to it and cannot reclaim. The other limits count the resident memory, and
-    /// a socket for each open file.
+    /// A cgroup counts what the kernel charges to it and cannot reclaim. The machine counts all that the kernel does not call
+    /// available, which includes other processes and the buffers of sockets. The configured limit counts [`own_bytes`].
     pub fn used_bytes(&self, open_files: u64) -> Option<u64> {
-        self.used_with(resident_bytes()?, open_files)
+        self.used_with(Pages::read()?, machine_size("MemAvailable:"), open_files)
     }
 
-    fn used_with(&self, resident_bytes: u64, open_files: u64) -> Option<u64> {
+    fn used_with(&self, pages: Pages, available_bytes: Option<u64>, open_files: u64) -> Option<u64> {
         let lowest = self.lowest_bytes()?;
-        let own = own_bytes(resident_bytes, open_files);
+        let own = pages.with_sockets(open_files);
         let in_cgroups =
             self.cgroups.iter().map(|(cgroup, limit)| (cgroup.unreclaimable_bytes(open_files).unwrap_or(own), *limit));
-        let all = in_cgroups.chain(self.process_bytes.map(|limit| (own, limit)));
+        let on_machine = self.machine_bytes.map(|total| {
+            let taken = available_bytes.map_or(0, |available| total.saturating_sub(available) + pages.swapped_bytes);
+            (taken.max(own), total)
+        });
+        let all = in_cgroups.chain(on_machine).chain(self.configured_bytes.map(|limit| (own, limit)));
         all.map(|(used, limit)| used.saturating_sub(limit - lowest)).max()
     }
 }
 
-/// The memory of a process with its sockets, but without their buffers.
-pub fn own_bytes(resident_bytes: u64, open_files: u64) -> u64 {
-    resident_bytes + open_files * SOCKET_BYTES
+impl Pages {
+    fn read() -> Option<Self> {
+        let status = fs::read_to_string("/proc/self/status").ok()?;
+        Some(Self {
+            resident_bytes: size_in(&status, "VmRSS:")?,
+            swapped_bytes: size_in(&status, "VmSwap:").unwrap_or(0),
+        })
+    }
+
+    fn with_sockets(self, open_files: u64) -> u64 {
+        self.resident_bytes + self.swapped_bytes + open_files * SOCKET_BYTES
+    }
+}
+
+/// The resident and the swapped memory of this process, with a socket for each open file but without their buffers.
+pub fn own_bytes(open_files: u64) -> Option<u64> {
+    Some(Pages::read()?.with_sockets(open_files))
 }
 
 /// The resident memory of this process.
 pub fn resident_bytes() -> Option<u64> {
-    read_size("/proc/self/status", "VmRSS:")
+    Some(Pages::read()?.resident_bytes)
 }
 
-fn read_size(path: &str, label: &str) -> Option<u64> {
-    let text = fs::read_to_string(path).ok()?;
+fn machine_size(label: &str) -> Option<u64> {
+    size_in(&fs::read_to_string("/proc/meminfo").ok()?, label)
+}
+
+fn size_in(text: &str, label: &str) -> Option<u64> {
     let kilobytes = text.lines().find_map(|line| line.strip_prefix(label)?.strip_suffix("kB"))?;
     Some(kilobytes.trim().parse::<u64>().ok()? * 1024)
 }

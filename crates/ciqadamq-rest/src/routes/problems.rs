@@ -129,9 +129,9 @@ fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
 fn remedy_of(condition: &str, alarm: &str) -> &'static str {
     match condition {
         "memory" | "memory-alarm" if alarm.contains(ALARM_BY_OTHERS) => {
-            "Free the memory that the others take, or give the node a cgroup of its own. With limits.memory_bytes, \
-             which needs a restart, the others raise the alarm only when the cgroup has less than a tenth of that \
-             limit left."
+            "Free the memory that the others take, or move them out of the node's cgroup or machine. With \
+             limits.memory_bytes, which needs a restart, the others raise the alarm only when they leave less than a \
+             tenth of that limit free."
         }
         "memory" | "memory-alarm" if alarm.contains(ALARM_BY_TRANSIT) => {
             "The node ends this by disconnecting the clients that hold the most. If it returns, send large messages at \
@@ -196,6 +196,10 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
         Health::AWAIT_RESTORE => {
             "Run `ciqadamq restore FILE` on one node. To start without a backup, restart all nodes without \
              await_restore. None is ready before the last."
+        }
+        "secrets-renewal" => {
+            "Put a new token into VAULT_TOKEN_FILE, or correct its policy. A token in a variable needs a restart. A \
+             periodic token has no maximum lifetime. Once the token has expired, the node cannot start."
         }
         "tasks" => "Restart the node, and report the panic that its log shows.",
         "reload" => {

@@ -70,6 +70,11 @@ fn compose_mounts_only_directories_and_gives_haproxy_a_socket_in_tmp() {
 }
 
 #[test]
+fn the_unit_allows_no_swap() {
+    assert!(include_str!("../../../../deploy/systemd/ciqadamq.service").contains("\nMemorySwapMax=0\n"));
+}
+
+#[test]
 fn the_kernel_settings_lower_no_limit_that_systemd_has_raised() {
     let settings = include_str!("../../../../deploy/systemd/90-ciqadamq.conf");
     assert!(!settings.lines().any(|line| line.starts_with("fs.")), "{settings}");

@@ -101,6 +101,14 @@ fn compose_with_the_preset_publishes_only_tls_to_the_outside() {
 }
 
 #[test]
+fn compose_gives_the_nodes_no_swap_beyond_their_memory() {
+    let services = Project::with_preset("PRESET_MEMORY=1GB").services();
+    for node in ["node1", "node2", "node3"] {
+        assert_eq!([&services[node]["mem_limit"], &services[node]["memswap_limit"]], ["1073741824"; 2]);
+    }
+}
+
+#[test]
 fn compose_tells_the_nodes_of_a_backend_whose_preset_is_not_selected() {
     let project = Project::with_preset("COMPOSE_FILE=docker-compose.yml:docker-compose.amqp.yml");
     let environment = &project.services()["node1"]["environment"];

@@ -21,7 +21,7 @@ enum Cause {
     MemoryStore,
     /// Messages on their way in or out.
     Transit,
-    /// Other processes or a tmpfs in the node's cgroup.
+    /// Other processes or a tmpfs in the node's cgroup, or on its machine.
     Others,
 }
 
@@ -54,7 +54,7 @@ impl Report {
             Cause::Node => "",
             Cause::MemoryStore => ", with all messages in memory",
             Cause::Transit => ", much of which uploads and slow receivers take",
-            Cause::Others => ", much of which other processes or a tmpfs in its cgroup take",
+            Cause::Others => ", much of which other processes or a tmpfs take",
         };
         let effect = if self.pauses_messages { "publishers are paused" } else { "large messages wait" };
         format!("near the limit of {} MB{detail}; {effect}", limit_bytes >> 20)

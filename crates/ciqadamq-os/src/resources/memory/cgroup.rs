@@ -56,7 +56,7 @@ impl Cgroup {
         names.iter().filter_map(|name| self.number(name)).filter(|bytes| *bytes > 0).min()
     }
 
-    /// Anonymous and shared memory, socket buffers and kernel objects. `None` if the statistics cannot be read.
+    /// Anonymous and shared memory, also in swap, socket buffers and kernel objects. `None` if the statistics cannot be read.
     pub(super) fn unreclaimable_bytes(&self, open_files: u64) -> Option<u64> {
         let statistics = fs::read_to_string(self.dir.join("memory.stat")).ok()?;
         let field = |name: &str| {
@@ -64,7 +64,8 @@ impl Cgroup {
         };
         match self.version {
             Version::V1 => {
-                let pages = field("total_rss")? + field("total_shmem").unwrap_or(0);
+                let pages =
+                    field("total_rss")? + ["total_shmem", "total_swap"].into_iter().filter_map(field).sum::<u64>();
                 let socket_buffers = self.number("memory.kmem.tcp.usage_in_bytes").unwrap_or(0);
                 // Version 1 has one figure for all kernel objects. It includes caches of file names, which can be huge
                 // and are reclaimable, so cap it at an estimate.
@@ -76,7 +77,10 @@ impl Cgroup {
                 let further =
                     ["shmem", "sock", "slab_unreclaimable", "kernel_stack", "pagetables", "percpu", "vmalloc"];
                 let inodes = field("slab_reclaimable").unwrap_or(0).min(open_files * SOCKET_INODE_BYTES);
-                Some(field("anon")? + further.into_iter().filter_map(field).sum::<u64>() + inodes)
+                // A page that has come back from swap can keep its place there.
+                let swap = self.number("memory.swap.current").unwrap_or(0);
+                let swapped = swap.saturating_sub(field("swapcached").unwrap_or(0));
+                Some(field("anon")? + further.into_iter().filter_map(field).sum::<u64>() + inodes + swapped)
             }
         }
     }

@@ -6,7 +6,7 @@ const V1: &str = "cgroup cgroup rw,memory";
 const V2: &str = "cgroup2 cgroup2 rw";
 const MB: u64 = 1_000_000;
 const CONFIGURED: u64 = 900 * MB;
-const RESIDENT: u64 = 70 * MB;
+const PAGES: Pages = Pages { resident_bytes: 70 * MB, swapped_bytes: 0 };
 
 /// 100 MB of anonymous memory, 2 MB in a tmpfs, 30 MB of socket buffers, and 120 MB of page cache.
 const V2_STATISTICS: &str = "\
@@ -56,7 +56,7 @@ fn measure(group: &str, root: &str, kind: &str, files: &[(&str, &str)]) -> (u64,
     let mounts = MountInfos::from_read(mount.as_bytes()).unwrap();
     let groups = ProcessCGroups::from_read(group.as_bytes()).unwrap();
     let limits = MemoryLimit { configured_bytes: CONFIGURED, cgroups: cgroup::find(&groups, &mounts) }.read();
-    (limits.lowest_bytes().unwrap(), limits.used_with(RESIDENT, 1000).unwrap())
+    (limits.lowest_bytes().unwrap(), limits.used_with(PAGES, None, 1000).unwrap())
 }
 
 #[test]
@@ -112,4 +112,24 @@ fn the_process_and_its_sockets_count_without_the_figures_of_a_limited_cgroup() {
     let unlimited = [("memory.max", "max"), ("memory.stat", V2_STATISTICS)];
     assert_eq!(measure("0::/", "/", V2, &unlimited), (CONFIGURED, 74 * MB));
     assert_eq!(measure("0::/", "/", V2, &[("memory.max", "256000000")]), (256 * MB, 74 * MB));
+}
+
+#[test]
+fn a_cgroup_counts_its_pages_in_swap_once() {
+    let statistics = "anon 100000000\nswapcached 20000000";
+    let files = [("memory.max", "256000000"), ("memory.stat", statistics), ("memory.swap.current", "90000000")];
+    assert_eq!(measure("0::/", "/", V2, &files).1, 170 * MB);
+    let files = [("memory.limit_in_bytes", "256000000"), ("memory.stat", "total_rss 100000000\ntotal_swap 70000000")];
+    assert_eq!(measure("4:memory:/", "/", V1, &files).1, 170 * MB);
+}
+
+#[test]
+fn the_machine_counts_where_it_has_less_room_than_the_configured_limit() {
+    let used = |configured_bytes, available, swapped| {
+        let limits = Limits { configured_bytes, machine_bytes: Some(8000 * MB), cgroups: Vec::new() };
+        limits.used_with(Pages { swapped_bytes: swapped * MB, ..PAGES }, Some(available * MB), 0).unwrap() / MB
+    };
+    assert_eq!([used(None, 500, 0), used(None, 500, 100)], [7500, 7600]);
+    let limit = Some(CONFIGURED);
+    assert_eq!([used(limit, 1000, 0), used(limit, 1000, 100), used(limit, 50, 0)], [70, 170, 850]);
 }
