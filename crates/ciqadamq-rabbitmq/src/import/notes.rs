@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use ciqadamq_core::{AuthBackends, mqtt_exchange};
 use serde_json::Value;
 
-use super::Status;
+use super::queues::UNLIMITED;
+use super::{Entry, Status};
 use crate::definitions::Document;
 use crate::fields::{Fields, Input};
 use crate::plugin::NodeFacts;
@@ -14,6 +15,30 @@ use crate::policies::OPERATOR_COMPONENT;
 use crate::queues::SESSION_QUEUE;
 
 pub(super) const REPLACE_EXCHANGE: &str = "Declare an exchange of that name with a supported type, and bind it.";
+
+/// If more users than this may read every topic, they are devices with wide permissions.
+const BACKENDS_MAX: usize = 10;
+
+/// Gives the setting for the backends. Their permissions make them trusted only over AMQP.
+///
+/// `named` has the users that the operator has called backends.
+pub(super) fn on_backends(users: &[Entry], named: &BTreeSet<String>) -> Option<String> {
+    let reads_all = |user: &&Entry| user.profile.resources.is_some() && UNLIMITED.contains(&user.profile.read_regex());
+    let mut names: Vec<_> = users.iter().filter(reads_all).map(|user| &user.name).collect();
+    let has_devices = names.len() > BACKENDS_MAX;
+    if has_devices {
+        names.retain(|name| named.contains(*name));
+    }
+    let line = match names.as_slice() {
+        [] if has_devices => r#"["BACKEND"]"#.into(),
+        [] => return None,
+        names => format!("{names:?}"),
+    };
+    Some(format!(
+        "A backend that reads over MQTT must be trusted, or its queue drops messages as a device's does. Set \
+         limits.trusted_users = {line} on all nodes, and reload. Name no device there."
+    ))
+}
 
 /// The remedy for devices whose permissions reach a backend's queues or exchanges.
 pub(super) fn narrow_devices() -> String {

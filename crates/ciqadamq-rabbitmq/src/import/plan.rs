@@ -86,6 +86,7 @@ impl Plan {
         plan.report.notes.extend(warning);
         let warning = plan.report.exchanges.find_writers(&plan.entries, &plan.exchanges);
         plan.report.notes.extend(warning);
+        plan.report.notes.extend(notes::on_backends(&plan.entries, &plan.options.unrestricted));
         Ok(plan)
     }
 

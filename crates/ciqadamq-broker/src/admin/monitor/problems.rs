@@ -8,6 +8,7 @@ mod limits;
 mod logins;
 mod members;
 mod queues;
+mod readers;
 mod settings;
 mod stops;
 mod store;
@@ -38,7 +39,7 @@ use crate::sessions::access::owners::Owners;
 const PROBLEMS_MAX: usize = 100;
 
 /// Problems of the same severity keep this order.
-const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 23] = [
+const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 24] = [
     banned_backends,
     bridge_faults,
     workers::failing_members,
@@ -51,6 +52,7 @@ const FINDERS: [fn(&Facts<'_>) -> Vec<Finding>; 23] = [
     settings::differing,
     queues::behind,
     members::at_qos_0,
+    readers::untrusted,
     logins::locked_out,
     devices::stuck,
     store::many_sessions,
@@ -74,6 +76,8 @@ struct Facts<'a> {
     old_secs: u64,
     /// See [`crate::Settings::sessions_per_user`].
     sessions_max: usize,
+    /// See [`crate::Settings::input_filters`].
+    inputs: &'a [String],
     sample: &'a Sample,
     /// The names that the operator knows for the senders in `sample`, if the user directory has them.
     sender_names: &'a [Option<String>],
@@ -117,6 +121,7 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
         other_publishers.into_iter().fold(connections.env().recorder().publishers(now), PublisherSample::merge);
     let old_secs = connections.env().settings().old_backlog.as_secs();
     let sessions_max = connections.env().settings().sessions_per_user;
+    let inputs = connections.env().settings().inputs().to_vec();
     let mut found: Vec<_> = replica.read(|state| {
         let facts = Facts {
             state,
@@ -125,6 +130,7 @@ pub(crate) async fn list(connections: &Connections) -> Result<Problems, Operatio
             now,
             old_secs,
             sessions_max,
+            inputs: &inputs,
             sample: &sample,
             sender_names: &sender_names,
             incidents: &incidents,

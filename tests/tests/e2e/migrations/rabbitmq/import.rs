@@ -82,6 +82,31 @@ fn a_dry_run_reports_what_is_left_behind_and_changes_nothing() {
 }
 
 #[test]
+fn the_import_and_status_ask_to_trust_a_backend_that_reads_over_mqtt() {
+    let mut broker = Broker::start_default();
+    let file = definitions([("backend", ".*", ".*"), ("device", "^chatsync$", r"^chat\.u1\.")]);
+    let report = String::from_utf8(try_import(&broker, file.to_string(), &[]).stdout).unwrap();
+    assert!(report.contains(r#"limits.trusted_users = ["backend"]"#), "{report}");
+
+    let read = |broker: &Broker| {
+        let mut backend = broker.connect(&login("backend", "worker").persistent(600)).accepted().0;
+        backend.subscribe(&["chatsync", "$share/workers/updates"]);
+        broker.rest.get("/api/v1/problems").json()["problems"].take()
+    };
+    let problems = read(&broker);
+    let rows = problems.as_array().unwrap();
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| &row["name"])), ["worker", "workers/updates"], "{problems}");
+    for row in rows {
+        assert_eq!(row["kind"], "untrusted_reader");
+        assert!(row["remedy"].as_str().unwrap().contains(r#""backend" to limits.trusted_users"#), "{row}");
+    }
+
+    broker.set("limits.trusted_users", ["backend"]);
+    broker.restart();
+    assert_eq!(read(&broker), json!([]));
+}
+
+#[test]
 fn a_bad_file_is_named_by_place_and_changes_nothing() {
     let broker = Broker::start_default();
     let with = |pointer: &str, value: Value| {

@@ -28,6 +28,7 @@ pub(super) enum Kind {
     LimitWaits,
     LongStop,
     Qos0Member,
+    UntrustedReader,
     NoSubscriber,
     TooManySessions,
     StuckDevices,
@@ -67,6 +68,7 @@ impl Kind {
             Self::LimitWaits => "limit_waits",
             Self::LongStop => "long_stop",
             Self::Qos0Member => "qos_0_member",
+            Self::UntrustedReader => "untrusted_reader",
             Self::NoSubscriber => "no_subscriber",
             Self::TooManySessions => "too_many_sessions",
             Self::StuckDevices => "stuck_devices",
@@ -94,6 +96,7 @@ impl Kind {
             | Self::LimitWaits
             | Self::LongStop
             | Self::Qos0Member
+            | Self::UntrustedReader
             | Self::NoSubscriber
             | Self::TooManySessions
             | Self::DifferentSettings
