@@ -190,6 +190,33 @@ fn in_a_cgroup_another_process_is_named_as_the_cause() {
 }
 
 #[test]
+fn other_processes_on_the_machine_raise_the_alarm_and_texts_go_on() {
+    let host = Host::build();
+    let node = &Broker::start(host.run(BrokerOptions::new()));
+    let mut backend = node.client(&node.superuser("root"), Version::V5, "backend");
+    backend.subscribe(&["chat/ua/m"]);
+    host.set_machine_bytes(4000 << 20, 280 << 20);
+    let problem = eventually("the alarm starts", || Some(status(node)).filter(|text| text.contains("other processes")));
+    assert!(problem.contains("large messages wait") && !problem.contains("purge"), "{problem}");
+    backend.publish_ok("chat/ua/m", "text", 1);
+    backend.expect("chat/ua/m", "text");
+
+    host.set_machine_bytes(4000 << 20, 2000 << 20);
+    eventually("the alarm ends", || (!has_alarm(node)).then_some(()));
+}
+
+#[test]
+fn memory_in_swap_counts_as_the_nodes_own() {
+    let host = Host::build();
+    let node = &Broker::start(options(&host));
+    host.set_resident_bytes(Some(LIMIT_BYTES / 100 * 43));
+    host.set_swapped_bytes(LIMIT_BYTES / 2);
+    let problem =
+        eventually("the alarm starts", || Some(status(node)).filter(|text| text.contains("publishers are paused")));
+    assert!(!problem.contains("other processes"), "{problem}");
+}
+
+#[test]
 fn the_end_of_the_alarm_ends_the_waits_of_a_work_queue() {
     let host = Host::build();
     let node = &Broker::start(options(&host));
