@@ -1,6 +1,7 @@
 //! The workers that run librdkafka's clients.
 
 pub(crate) mod consumer;
+mod first_start;
 mod group;
 mod probe;
 pub(crate) mod producer;

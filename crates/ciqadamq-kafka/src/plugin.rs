@@ -19,6 +19,8 @@ use crate::{EGRESS, INGRESS, egress, ingress};
 
 /// The first part of each queue's Share Name. Stored groups have it.
 const QUEUE_KIND: &str = "kafka";
+/// Names the stored session that lists the ingress entries that have started.
+const INGRESS_MEMORY: &str = "kafka-ingress";
 
 /// Finds the keys in the file of the plugin with this name that are probably misspelt.
 type MisspeltKeys = Box<dyn Fn(&str) -> Vec<String> + Send + Sync>;
@@ -99,7 +101,7 @@ impl Bridge {
             let reporter = self.reporter("ingress", source.bridge());
             let worker = self.add_worker("ingress", source.bridge(), source.index, source.client_id(node), reporter);
             let publisher = self.shared.bridges.publisher(source.stored_expiry());
-            consumer::spawn(worker, source, publisher)?;
+            consumer::spawn(worker, source, publisher, self.shared.bridges.memory(INGRESS_MEMORY))?;
         }
         Ok(())
     }

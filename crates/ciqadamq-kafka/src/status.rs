@@ -100,7 +100,7 @@ impl Trouble {
             Self::Clock => "Correct the clocks of the nodes and of Kafka, or the topic's limits for timestamps.",
             Self::NoKey { .. } => {
                 "Set the entry's remote.key and restart the nodes, or turn off the topic's compaction. \
-                 If only some records are invalid, they are skipped once the topic takes a later one."
+                 If only some records are invalid, they are set aside once the topic takes a later one."
             }
             Self::Topic { waits: true, .. } => {
                 "Create the topic and the entry's partition, or let the Kafka user write there. Its messages wait. \

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use ciqadamq_broker::{BridgePublisher, Unpublishable};
+use ciqadamq_broker::{BridgeMemory, BridgePublisher, Unpublishable};
 use ciqadamq_core::watched_thread;
 use rdkafka::bindings::rd_kafka_get_watermark_offsets;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
@@ -18,6 +18,7 @@ use rmqtt::types::{From, Publish};
 use tokio::runtime::Handle;
 use tracing::{debug, info, warn};
 
+use super::first_start::FirstStart;
 use super::group::Member;
 use super::{RETRY_DELAY, TICK, Worker, create, trial};
 use crate::ingress::{Membership, Pending, Place, Positions, Record, Skip, Source, Standing, Start};
@@ -30,12 +31,19 @@ const REFUSAL_DELAY: Duration = Duration::from_millis(500);
 const ALARM_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The thread ends when the plugin stops or the node drains.
-pub(crate) fn spawn(worker: Arc<Worker>, source: Source, publisher: BridgePublisher) -> io::Result<()> {
+pub(crate) fn spawn(
+    worker: Arc<Worker>,
+    source: Source,
+    publisher: BridgePublisher,
+    memory: BridgeMemory,
+) -> io::Result<()> {
     worker.start(source.properties(worker.node), trial::problems::<BaseConsumer>);
+    let source = Arc::new(source);
     let reader = Reader {
         client_id: source.client_id(worker.node).unwrap_or_default(),
         worker,
-        source: Arc::new(source),
+        first_start: FirstStart::new(source.clone(), memory),
+        source,
         publisher,
         pending: Pending::default(),
         positions: Positions::default(),
@@ -57,6 +65,7 @@ struct Reader {
     source: Arc<Source>,
     client_id: String,
     publisher: BridgePublisher,
+    first_start: FirstStart,
     pending: Pending<(From, Publish)>,
     positions: Positions,
     /// Of the current consumer.
@@ -87,7 +96,8 @@ impl Reader {
     fn join(&mut self) -> bool {
         let properties = self.source.properties(self.worker.node);
         let default_start = Start::of_reset(properties.get(RESET));
-        let member = Member::new(self.worker.clone(), self.source.clone(), default_start);
+        let member =
+            Member::new(self.worker.clone(), self.source.clone(), default_start, self.first_start.is_over.clone());
         let consumer = match create(&properties.resuming_at_oldest(), member) {
             Ok(consumer) => consumer,
             Err(problem) => {
@@ -114,6 +124,9 @@ impl Reader {
         let mut refused_at: Option<Instant> = None;
         let mut stay_until = Instant::now() + ALARM_PATIENCE;
         while !self.worker.is_stopped() && self.publisher.is_available() {
+            if let Err(error) = self.first_start.advance(consumer) {
+                self.worker.report_failure(format_args!("cannot save that the entry has started: {error}"));
+            }
             if !self.publisher.has_memory_alarm() {
                 stay_until = Instant::now() + ALARM_PATIENCE;
             } else if stay_until <= Instant::now() && consumer.assignment()?.count() > 0 {
@@ -176,6 +189,7 @@ impl Reader {
                 // The member has logged it, and librdkafka tries again.
                 Some(Err(error)) => {
                     if needs_operator(&error) {
+                        self.first_start.note_response();
                         self.note_error(&error);
                     }
                     return Ok(());
@@ -185,6 +199,7 @@ impl Reader {
                     changes.revoked.iter().for_each(|(topic, partition)| self.pending.revoke(topic, *partition));
                     changes.assigned.into_iter().for_each(|place| self.positions.begin(place));
                     if changes.has_share {
+                        self.first_start.note_response();
                         self.membership.note_assignment(Instant::now());
                     }
                     return changes.failure.map_or(Ok(()), Err);

@@ -1,7 +1,7 @@
 //! A consumer's part in its group: which partitions it takes, and where it begins to read them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,6 +24,8 @@ pub(super) struct Member {
     source: Arc<Source>,
     /// By `auto.offset.reset`.
     default_start: Option<Start>,
+    /// Whether the entry's [first start](super::first_start) is over.
+    has_started: Arc<AtomicBool>,
     changes: Mutex<Changes>,
     /// This member's part of the gauge, which the bridge's other consumers share.
     counted_partitions: AtomicI64,
@@ -42,9 +44,20 @@ pub(super) struct Changes {
 }
 
 impl Member {
-    pub(super) fn new(worker: Arc<Worker>, source: Arc<Source>, default_start: Option<Start>) -> Self {
-        let member =
-            Self { worker, source, default_start, changes: Mutex::default(), counted_partitions: AtomicI64::new(0) };
+    pub(super) fn new(
+        worker: Arc<Worker>,
+        source: Arc<Source>,
+        default_start: Option<Start>,
+        has_started: Arc<AtomicBool>,
+    ) -> Self {
+        let member = Self {
+            worker,
+            source,
+            default_start,
+            has_started,
+            changes: Mutex::default(),
+            counted_partitions: AtomicI64::new(0),
+        };
         // An alert needs the series before the group has assigned anything.
         member.count_partitions(0);
         member
@@ -94,10 +107,12 @@ impl Member {
         if of.count() == 0 {
             return Ok(starts);
         }
+        let has_started = self.has_started.load(Ordering::Relaxed);
         for committed in consumer.committed_offsets(of.clone(), QUERY_WAIT)?.elements() {
             committed.error()?;
             let (topic, partition) = (committed.topic(), committed.partition());
             let start = self.source.target(partition).and_then(|target| target.start).or(self.default_start);
+            let start = start.map(|start| if has_started { Start::At(0) } else { start });
             let offset = match (committed.offset(), start) {
                 (Offset::Offset(offset), _) => offset,
                 (_, Some(start)) => {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ciqadamq_broker::{BridgeConsumer, BridgeError, BridgeMemory, BridgeMessage, BridgeQueue};
+use ciqadamq_core::FailureReason;
 use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::producer::BaseProducer;
 use thiserror::Error;
@@ -19,6 +20,7 @@ use super::writer::{Report, Writer, fault_of};
 use super::{RETRY_DELAY, TICK, Worker, trial};
 use crate::egress::{Disposition, EgressRoute, Holds, Outbox};
 use crate::status::Part;
+use crate::timers;
 
 /// How long a producer that is to be closed waits for Kafka's confirmations. The next one repeats the other records.
 const FLUSH_WAIT: Duration = Duration::from_secs(2);
@@ -26,7 +28,12 @@ const FLUSH_WAIT: Duration = Duration::from_secs(2);
 const STALL_WAIT: Duration = Duration::from_secs(60);
 /// A node that has lost the queue lists its troubles this much longer, until the next writer can list them.
 const HANDOVER_WAIT: Duration = Duration::from_secs(15);
+/// A durable entry tries a refused record again for this long, and then parks it.
+const PARK_AFTER: Duration = Duration::from_secs(30);
 const REPORTS_MAX: usize = 4096;
+/// The Reason Codes of MQTT that the operator sees for a parked message.
+const PACKET_TOO_LARGE: u8 = 0x95;
+const PAYLOAD_FORMAT_INVALID: u8 = 0x99;
 
 /// Ends when the plugin stops or the node drains.
 pub(crate) async fn run(worker: Arc<Worker>, route: EgressRoute, mut queue: BridgeQueue) {
@@ -41,7 +48,7 @@ pub(crate) async fn run(worker: Arc<Worker>, route: EgressRoute, mut queue: Brid
                     worker: &worker,
                     route: &route,
                     queue: &queue,
-                    worked: queue.memory(&consumer),
+                    worked: queue.memory(),
                     save_at: Instant::now(),
                     consumer,
                     outbox: Outbox::default(),
@@ -196,8 +203,7 @@ impl Forwarder<'_> {
         let settled = reports.into_iter().filter_map(|report| self.conclude(report, false));
         let receipts: Vec<_> = settled.map(|message| message.receipt()).collect();
         if !receipts.is_empty() {
-            self.worker.clear(Part::Connection);
-            self.worker.clear(Part::Records);
+            self.clear_troubles();
         }
         self.consumer.acknowledge(&receipts);
     }
@@ -213,6 +219,11 @@ impl Forwarder<'_> {
                 message
             }
             Disposition::Refused(message) => {
+                if self.park(&message, reason) {
+                    self.clear_troubles();
+                    self.progress_at = Instant::now();
+                    return None;
+                }
                 self.report_refusal(&message, reason);
                 message
             }
@@ -233,6 +244,21 @@ impl Forwarder<'_> {
         };
         self.progress_at = Instant::now();
         Some(message)
+    }
+
+    /// Returns whether the queue keeps a refused message. No operator can make Kafka take an illegal topic name.
+    fn park(&mut self, message: &BridgeMessage, reason: Code) -> bool {
+        let code = match reason {
+            Code::InvalidTopic => return false,
+            Code::MessageSizeTooLarge | Code::MessageBatchTooLarge => PACKET_TOO_LARGE,
+            _ => PAYLOAD_FORMAT_INVALID,
+        };
+        let (failure, patience) = (FailureReason::FailureCode(code), timers::effective(PARK_AFTER));
+        let is_kept = self.route.limits.is_durable && self.consumer.park(message, failure, patience);
+        if is_kept {
+            self.report_parking(message, reason);
+        }
+        is_kept
     }
 }
 

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use ciqadamq_core::topic_name_fault;
+use ciqadamq_core::{Pattern, topic_name_fault};
 use rmqtt::types::QoS;
 use rmqtt::utils::to_duration;
 use serde::{Deserialize, Serialize};
@@ -115,6 +115,18 @@ impl Source {
     /// The name of its bridge.
     pub fn bridge(&self) -> &str {
         &self.bridge.name
+    }
+
+    /// One line that names what it reads, and in which group. With another one, it counts as new.
+    pub fn identity(&self) -> String {
+        let ranges =
+            self.targets.iter().map(|target| format!(" {}-{}", target.partitions.start(), target.partitions.end()));
+        format!("{} {}{}", self.group_id.escape_default(), self.topic.escape_default(), String::from_iter(ranges))
+    }
+
+    /// librdkafka takes a topic that starts with `^` for a regular expression.
+    pub fn topic_pattern(&self) -> Option<Pattern> {
+        self.topic.starts_with('^').then(|| Pattern::new(&self.topic).ok()).flatten()
     }
 
     /// The first entry that reads a partition.

@@ -1,5 +1,7 @@
 //! Takes the messages of a bridge's queue, and acknowledges them.
 
+mod parking;
+
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -10,6 +12,7 @@ use std::task::Poll;
 use ciqadamq_session_state::{ConnectionId, Detach, Outbound, PayloadId, QoS, State};
 use rmqtt::types::{From, Publish};
 
+use self::parking::Parking;
 use super::BridgeError;
 use crate::base::directives::for_recipient;
 use crate::base::failure::Failure;
@@ -35,6 +38,7 @@ pub struct BridgeConsumer {
     /// The QoS 0 messages that are handed out and not acknowledged.
     unstored_messages: usize,
     unstored_bytes: u64,
+    parking: Parking,
 }
 
 /// A message as its publisher sent it, after the hooks, and without the property `x-userids`.
@@ -42,6 +46,7 @@ pub struct BridgeConsumer {
 pub struct BridgeMessage {
     message: Arc<Message>,
     receipt: BridgeReceipt,
+    has_failed: bool,
 }
 
 /// Acknowledges one message to the consumer that it came from.
@@ -69,6 +74,11 @@ impl BridgeMessage {
     pub fn receipt(&self) -> BridgeReceipt {
         self.receipt
     }
+
+    /// Whether the message has been given to [`BridgeConsumer::park`] before.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
 }
 
 impl BridgeConsumer {
@@ -79,7 +89,16 @@ impl BridgeConsumer {
             broker.replica().read(|state| Some(state.session(&mailbox.id.client_id)?.subscriptions.len()));
         // A new session is about to join its own group.
         let groups = subscriptions.unwrap_or(0).max(1);
-        Self { broker, mailbox, connection, groups, direct: VecDeque::new(), unstored_messages: 0, unstored_bytes: 0 }
+        Self {
+            broker,
+            mailbox,
+            connection,
+            groups,
+            direct: VecDeque::new(),
+            unstored_messages: 0,
+            unstored_bytes: 0,
+            parking: Parking::default(),
+        }
     }
 
     /// Waits until [`Self::take`] may have messages. The call may be cancelled. It does not return when the quorum is
@@ -105,9 +124,12 @@ impl BridgeConsumer {
         close.map_or(Ok(()), |close| Err(BridgeError(Failure::other(close.reason))))
     }
 
-    /// The messages that have arrived, oldest first. After an error, or if the call is cancelled, drop the consumer.
+    /// The messages that have arrived, oldest first. Call it at least several times a second.
+    ///
+    /// After an error, or if the call is cancelled, drop the consumer.
     pub async fn take(&mut self) -> Result<Vec<BridgeMessage>, BridgeError> {
         self.check()?;
+        self.advance_parking().await?;
         if !self.has_room() {
             return Ok(Vec::new());
         }
@@ -128,7 +150,9 @@ impl BridgeConsumer {
         for ((packet_id, stored), delivery) in packet_ids.into_iter().zip(&stored).zip(loaded) {
             let next = oldest_waiting.into_iter().chain([stored.delivery.payload]).min();
             self.hand_out_direct(next, &mut messages);
-            messages.push(self.hand_out(delivery, packet_id));
+            let has_failed = stored.delivery.work_id().is_some()
+                && self.broker.replica().read(|state| state.failure_of(&stored.delivery).is_some());
+            messages.push(BridgeMessage { has_failed, ..self.hand_out(delivery, packet_id) });
         }
         self.hand_out_direct(oldest_waiting, &mut messages);
         self.broker.metrics().sent.inc_by(messages.len() as u64);
@@ -168,7 +192,8 @@ impl BridgeConsumer {
     fn oldest_in_groups(&self) -> Option<PayloadId> {
         self.broker.replica().read(|state| {
             let subscriptions = state.session(&self.mailbox.id.client_id)?.subscriptions.iter();
-            subscriptions.filter_map(|one| Some(state.group_backlog(&one.key)?.next()?.payload)).min()
+            // A parked message holds up no other.
+            subscriptions.filter_map(|one| Some(state.oldest_due(state.share(&one.key)?)?.payload)).min()
         })
     }
 
@@ -218,13 +243,15 @@ impl BridgeConsumer {
             Cow::Borrowed(_) => delivery.message.clone(),
             Cow::Owned(publish) => Arc::new(Message::new(delivery.message.from.clone(), publish)),
         };
-        BridgeMessage { message, receipt: BridgeReceipt(receipt) }
+        BridgeMessage { message, receipt: BridgeReceipt(receipt), has_failed: false }
     }
 }
 
 impl Drop for BridgeConsumer {
     fn drop(&mut self) {
         self.mailbox.with(|state| state.has_ended = true);
+        // A work queue would otherwise count a failure for each message that returns.
+        self.broker.replica().with_node(|node, state| node.excuse(state, self.connection));
         self.broker.replica().detach(self.connection, Detach::default());
     }
 }

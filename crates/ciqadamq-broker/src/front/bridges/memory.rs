@@ -12,13 +12,13 @@ use ciqadamq_session_state::{
 };
 use rmqtt::types::Id;
 
-use super::BridgeError;
-use super::name::{CLIENT_ID_PREFIX, QueueName, bridge_sessions};
+use super::name::{CLIENT_ID_PREFIX, QueueName, SEPARATOR, bridge_sessions};
 use super::queue::{WINDOW, attachment};
 use super::upkeep::Step;
+use super::{BridgeError, Bridges};
 use crate::base::failure::Failure;
 use crate::base::mailbox::Mailbox;
-use crate::front::broker::Broker;
+use crate::front::broker::{Broker, Restored};
 use crate::replica::Flush;
 
 /// A memory takes no further name once it has this size. Each save writes all of it.
@@ -27,10 +27,10 @@ const BYTES_MAX: usize = 256 << 10;
 /// Names that outlive a restart, a move to another node and a restore. The queues with one Share Name have one memory.
 ///
 /// A queue that takes over a former one also takes over its names. They are forgotten when the last group with that Share Name
-/// ends, or when an operator ends their session.
+/// ends, or when an operator ends their session. Only the operator ends a memory without a queue.
 pub struct BridgeMemory {
-    broker: Arc<Broker>,
-    queue: QueueName,
+    restored: Restored,
+    queue: Option<QueueName>,
     client_id: String,
     /// The versions of the sessions that the names were read from.
     epochs: Vec<Epoch>,
@@ -40,13 +40,20 @@ pub struct BridgeMemory {
     unsaved: BTreeSet<String>,
 }
 
+impl Bridges {
+    /// Creates the memory of a bridge that has no queue. `name` must have no `+` or `/`. It is empty until its first
+    /// [`BridgeMemory::sync`].
+    pub fn memory(&self, name: &str) -> BridgeMemory {
+        BridgeMemory::new(self.restored.clone(), name, None)
+    }
+}
+
 impl BridgeMemory {
-    pub(super) fn new(broker: Arc<Broker>, queue: QueueName) -> Self {
-        let client_id = client_id_of(queue.group.share.as_deref().unwrap_or_default());
+    pub(super) fn new(restored: Restored, name: &str, queue: Option<QueueName>) -> Self {
         Self {
-            broker,
+            restored,
             queue,
-            client_id,
+            client_id: client_id_of(name),
             epochs: Vec::new(),
             names: BTreeSet::new(),
             bytes: 0,
@@ -57,6 +64,11 @@ impl BridgeMemory {
     /// Whether the name may have been inserted, here or before the last [`Self::sync`]. A full memory says so of every name.
     pub fn may_have(&self, name: &str) -> bool {
         self.bytes >= BYTES_MAX || self.names.contains(name)
+    }
+
+    /// Whether the log has all inserted names.
+    pub fn is_saved(&self) -> bool {
+        self.unsaved.is_empty()
     }
 
     /// Adds a name, which must have no line break. The next [`Self::sync`] saves it.
@@ -70,11 +82,12 @@ impl BridgeMemory {
 
     /// Reads the log's names, and saves the new ones. It is cheap if nothing has changed. Do not cancel the call.
     pub async fn sync(&mut self) -> Result<(), BridgeError> {
-        let own_epoch = self.read();
+        let Ok(broker) = self.restored.get().cloned() else { return Ok(()) };
+        let own_epoch = self.read(&broker);
         if self.unsaved.is_empty() {
             return Ok(());
         }
-        match self.save(own_epoch).await {
+        match self.save(&broker, own_epoch).await {
             Ok(()) => self.unsaved.clear(),
             // Another queue has saved its names meanwhile. The next call adds to those.
             Err(Failure::Refused(Refusal::Conflict)) => {}
@@ -84,9 +97,8 @@ impl BridgeMemory {
     }
 
     /// Returns the epoch of the session that has this memory's Client Identifier.
-    fn read(&mut self) -> Option<Epoch> {
-        let (own_epoch, sources) = self
-            .broker
+    fn read(&mut self, broker: &Broker) -> Option<Epoch> {
+        let (own_epoch, sources) = broker
             .replica()
             .read(|state| (state.session(&self.client_id).map(|session| session.attach_epoch), self.sources(state)));
         let epochs: Vec<_> = sources.iter().map(|(epoch, _)| *epoch).collect();
@@ -107,16 +119,17 @@ impl BridgeMemory {
 
     /// The saved memories of the queue, and of the former queues whose groups it has joined.
     fn sources(&self, state: &State) -> Vec<(Epoch, Blob)> {
-        let subscriptions = self.queue.session(state).into_iter().flat_map(|session| session.subscriptions.iter());
-        let groups = subscriptions.map(|one| &one.key).chain([&self.queue.group]);
-        let share_names: BTreeSet<_> = groups.filter_map(|key| key.share.as_deref()).collect();
+        let member = self.queue.as_ref().and_then(|queue| queue.session(state));
+        let joined = member.into_iter().flat_map(|session| session.subscriptions.iter());
+        let own_name = &self.client_id[CLIENT_ID_PREFIX.len()..];
+        let share_names: BTreeSet<_> = joined.filter_map(|one| one.key.share.as_deref()).chain([own_name]).collect();
         let sessions = share_names.into_iter().filter_map(|share_name| state.session(&client_id_of(share_name)));
         let of_bridges = sessions.filter(|session| session.owner == Owner::default());
         of_bridges.map(|session| (session.attach_epoch, session.details.clone())).collect()
     }
 
-    async fn save(&self, own_epoch: Option<Epoch>) -> Result<(), Failure> {
-        let replica = self.broker.replica();
+    async fn save(&self, broker: &Broker, own_epoch: Option<Epoch>) -> Result<(), Failure> {
+        let replica = broker.replica();
         let text: String = self.names.iter().flat_map(|name| [name.as_str(), "\n"]).collect();
         let mut attach = attachment(&self.client_id, text.as_bytes());
         let holder = replica.read(|state| {
@@ -125,8 +138,8 @@ impl BridgeMemory {
             attach.claim = own_epoch.map(|epoch| (epoch, claim));
             Some(session.identity())
         });
-        let id = Id::from(self.broker.scx().node.id(), self.client_id.as_str().into());
-        let mailbox = Arc::new(Mailbox::new(self.broker.scx().clone(), id));
+        let id = Id::from(broker.scx().node.id(), self.client_id.as_str().into());
+        let mailbox = Arc::new(Mailbox::new(broker.scx().clone(), id));
         let attached = replica.attach(attach, holder, Client::new(WINDOW, true), mailbox.clone(), Flush::Now).await?;
         mailbox.with(|state| state.has_ended = true);
         replica.detach(attached.connection, Detach::default());
@@ -140,7 +153,8 @@ pub(super) fn forget_unused(state: &State) -> Vec<Step> {
         let share_name = &memory.client_id[CLIENT_ID_PREFIX.len()..];
         let mut groups = state.groups().filter(|group| group.key.share.as_deref() == Some(share_name));
         // The Client Identifier of a queue's session goes on with its filter.
-        !share_name.contains('/') && groups.all(|group| is_handed_over(state, group.key, memory))
+        let is_of_queue = share_name.contains(SEPARATOR) && !share_name.contains('/');
+        is_of_queue && groups.all(|group| is_handed_over(state, group.key, memory))
     };
     let end = |memory| Step::ask(memory, Request::End { publish_will: false });
     bridge_sessions(state).filter(is_unused).map(end).collect()

@@ -7,7 +7,7 @@ use ciqadamq_session_state::{
 /// The prefix of the Client Identifier of every bridge queue's session. No client may use it.
 pub(crate) const CLIENT_ID_PREFIX: &str = "$bridge/";
 /// MQTT forbids this character in a Share Name, so no client can join the group and take its messages.
-const SEPARATOR: char = '+';
+pub(super) const SEPARATOR: char = '+';
 
 /// Names a queue's session and group.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -72,8 +72,9 @@ impl BridgeQueue {
     }
 
     /// The queue's memory, for its consumer. It is empty until its first [`BridgeMemory::sync`].
-    pub fn memory(&self, consumer: &BridgeConsumer) -> BridgeMemory {
-        BridgeMemory::new(consumer.broker.clone(), self.name.clone())
+    pub fn memory(&self) -> BridgeMemory {
+        let share_name = self.name.group.share.as_deref().unwrap_or_default();
+        BridgeMemory::new(self.restored.clone(), share_name, Some(self.name.clone()))
     }
 
     fn is_vacant(&mut self, replica: &Replica) -> bool {

@@ -199,9 +199,3 @@ impl WorkConsumer {
         self.inner.broker.replica()
     }
 }
-
-impl Drop for WorkConsumer {
-    fn drop(&mut self) {
-        self.replica().with_node(|node, state| node.excuse(state, self.inner.connection));
-    }
-}

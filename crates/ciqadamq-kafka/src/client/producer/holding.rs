@@ -25,8 +25,11 @@ impl Forwarder<'_> {
             Some(topic) => self.holds.offer(&topic, message),
             None => Some(message),
         };
-        if let Some(message) = unheld {
-            self.outbox.push(message);
+        match unheld {
+            // Such a record goes alone, so that Kafka refuses no batch for it again.
+            Some(message) if message.has_failed() => self.outbox.resume(vec![message], Vec::new()),
+            Some(message) => self.outbox.push(message),
+            None => {}
         }
     }
 

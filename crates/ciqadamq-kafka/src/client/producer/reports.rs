@@ -23,6 +23,12 @@ impl Forwarder<'_> {
         }
     }
 
+    /// For a response of Kafka that settles a record.
+    pub(super) fn clear_troubles(&self) {
+        self.worker.clear(Part::Connection);
+        self.worker.clear(Part::Records);
+    }
+
     /// For a record that waits for the next producer.
     pub(super) fn report_kept(&self, reason: Code) {
         self.worker.report_failure(format_args!("cannot write the messages of `{}`: {reason}", self.route.filter));
@@ -60,6 +66,21 @@ impl Forwarder<'_> {
         };
         self.worker.counters.errors.inc_by(waits.into());
         self.worker.note(Part::Topics, trouble);
+    }
+
+    pub(super) fn report_parking(&self, message: &BridgeMessage, reason: Code) {
+        self.worker.counters.errors.inc();
+        if let Some(suppressed) = self.worker.log.spend() {
+            warn!(
+                bridge = self.worker.bridge,
+                topic = excerpt(&message.publish().topic),
+                client_id = excerpt(&message.from().client_id),
+                bytes = message.publish().payload.len(),
+                %reason,
+                suppressed,
+                "Kafka refuses a record; the message is parked if this lasts for 30 s"
+            );
+        }
     }
 
     pub(super) fn report_refusal(&self, message: &BridgeMessage, reason: Code) {

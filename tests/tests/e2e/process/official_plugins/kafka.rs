@@ -4,6 +4,8 @@ mod benchmark;
 mod egress;
 mod failover;
 mod ingress;
+mod new_topics;
+mod parking;
 mod problems;
 mod queues;
 mod security;

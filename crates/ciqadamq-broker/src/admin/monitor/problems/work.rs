@@ -13,6 +13,7 @@ use crate::base::limits::holder::Holder;
 const KEY_SECS_MIN: u32 = 600;
 /// The search for a message that has failed repeatedly looks at this many.
 const SEARCHED: usize = 1000;
+const KAFKA_REPAIR: &str = "Correct the Kafka topic's schema or its max.message.bytes, as the nodes' logs say";
 
 pub(super) fn failed(facts: &Facts<'_>) -> Vec<Finding> {
     let of_queue = |queue| [FailedState::Failing, FailedState::Parked].map(|state| describe(facts, queue, state));
@@ -43,20 +44,24 @@ fn describe(facts: &Facts<'_>, queue: &QueueSample, state: FailedState) -> Optio
         format!("Message {number}{sender} has failed {} times, last because {}.", failure.count, failure.reason);
     let group = label(&queue.holder);
     let name = shell_word(&queue.holder.name);
+    // The broker's own bridge is the only worker of such a group.
+    let is_for_kafka = queue.holder.is_group_of_bridge() && !queue.holder.is_http_group();
     let finding = match state {
         FailedState::Failing => {
             let waiting = if work.settings.is_ordered { ", and their senders' later messages wait" } else { "" };
             let fact = format!("The {group} is retrying {}{waiting}. {example}", count_messages(work.failing as u64));
+            let repair = if is_for_kafka { KAFKA_REPAIR } else { "Read the workers' logs, and repair what fails" };
             let step = format!(
-                "Read the workers' logs, and repair what fails. `ciqadamq groups failing {name}` lists the \
+                "{repair}. `ciqadamq groups failing {name}` lists the \
                 messages. With --retry it tries them at once, and with --delete it deletes them."
             );
             Finding::new(Kind::Failing, &queue.holder, fact, &step)
         }
         FailedState::Parked => {
             let fact = format!("The {group} has parked {}. {example}", count_messages(work.parked as u64));
+            let repair = if is_for_kafka { KAFKA_REPAIR } else { "Repair the workers" };
             let step = format!(
-                "`ciqadamq groups parked {name}` lists the messages. Repair the workers, and run it with \
+                "`ciqadamq groups parked {name}` lists the messages. {repair}, and run it with \
                 --retry. With --delete it deletes them."
             );
             Finding::new(Kind::Parked, &queue.holder, fact, &step).with_own_cause("parked")

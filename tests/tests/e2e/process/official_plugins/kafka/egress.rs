@@ -15,6 +15,7 @@ use crate::process::official_plugins::backend;
 const MESSAGE_TOO_LARGE: u8 = 10;
 const INVALID_RECORD: u8 = 87;
 const NO_KEY: (&str, &str) = ("remote.key = \"${client_id}\"", "remote.partition = 0");
+const NOT_DURABLE: (&str, &str) = ("\ndurable = true", "\ndurable = false");
 
 fn publish(client: &mut Client, numbers: Range<usize>) {
     client.publish_burst(numbers.map(|number| Publish::new("updates", number.to_string(), 1)));
@@ -113,7 +114,7 @@ fn a_full_queue_refuses_messages_and_drops_none() {
 fn a_record_that_kafka_never_takes_is_counted_and_blocks_nothing() {
     let mut kafka = Kafka::start_mock();
     let limit = ("[bridges.properties]", "[bridges.properties]\n'message.max.bytes' = '10000'\n'linger.ms' = '500'");
-    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[limit]);
+    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[limit, NOT_DURABLE]);
     let mut client = backend(&broker);
     client.publish_ok("updates", &"confidential".repeat(1000), 1);
     wait_for_count(&broker, "skipped", 1);
@@ -152,7 +153,7 @@ fn records_without_a_key_wait_while_kafka_calls_all_of_them_invalid() {
     assert_eq!(repeats(&kafka, 10), 0);
 
     kafka.order(&format!("fail {INVALID_RECORD} {INVALID_RECORD}"));
-    let keyed = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
+    let keyed = start(BrokerOptions::new(), EGRESS, &kafka, &[NOT_DURABLE]);
     publish(&mut backend(&keyed), 0..10);
     wait_for_count(&keyed, "skipped", 1);
     wait_for_count(&keyed, "records", 9);
@@ -164,7 +165,7 @@ fn an_invalid_record_without_a_key_is_skipped_once_kafka_takes_another() {
     kafka.order("validate malformed");
     // The mock would take a batch behind a refused one, so each burst must be one batch.
     let linger = ("[bridges.properties]", "[bridges.properties]\n'linger.ms' = '500'");
-    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[NO_KEY, linger]);
+    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[NO_KEY, linger, NOT_DURABLE]);
     let mut client = backend(&broker);
     client.publish_ok("updates", "malformed", 1);
     wait_for_log(&broker, "cannot write");
@@ -185,7 +186,7 @@ fn an_invalid_record_without_a_key_is_skipped_once_kafka_takes_another() {
 fn a_producer_with_a_small_queue_drops_only_a_record_that_never_fits() {
     let kafka = Kafka::start();
     let limits = "[bridges.properties]\n'queue.buffering.max.messages' = '20'\n'queue.buffering.max.kbytes' = '10'";
-    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[("[bridges.properties]", limits)]);
+    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[("[bridges.properties]", limits), NOT_DURABLE]);
     let mut client = backend(&broker);
     publish(&mut client, 0..500);
     client.publish_ok("updates", &"large".repeat(4000), 1);
