@@ -241,6 +241,8 @@ rules! {
         shortens_relief: 10..,
         /// A full store drops nothing for a new message during a restore.
         spares_restored_messages: 10..,
+        /// A banned userid gets no push event.
+        withholds_banned_pushes: 10..,
     }
 }
 

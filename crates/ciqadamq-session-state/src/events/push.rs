@@ -73,7 +73,12 @@ pub(crate) fn await_acknowledgements(
 
 /// Whether the backend takes the push events that this message causes for a user.
 pub(crate) fn wants_push(cx: &Apply<'_>, message: &Message, userid: &str) -> bool {
-    is_reported(cx, message) && cx.index.has_match(&EventKind::Offline.topic(userid))
+    is_reported(cx, message) && cx.index.has_match(&EventKind::Offline.topic(userid)) && !is_banned(cx, userid)
+}
+
+/// A push event has the message's text, so a banned person would go on reading a room in notifications.
+fn is_banned(cx: &Apply<'_>, userid: &str) -> bool {
+    cx.data.rules.withholds_banned_pushes && cx.data.restrictions.of(userid).banned_at.is_some()
 }
 
 /// Publishes the push event for the user of a list whose copy this is.
@@ -195,7 +200,8 @@ fn pushes_for(
 
 fn push(cx: &mut Apply<'_>, Push { delivery, has_own_expiry, userid, client_id }: Push, reason: PushReason) {
     let is_muted = cx.index.are_events_muted && !cx.data.rules.saves_push_events;
-    if delivery.expires_at > cx.now && !is_muted {
+    // The sessions of a banned userid can outlast the entry with the ban.
+    if delivery.expires_at > cx.now && !is_muted && !is_banned(cx, &userid) {
         let event = event(cx, MessageEventKind::Push(reason), &delivery, userid, client_id);
         report(cx, &delivery, event, has_own_expiry);
     }

@@ -121,3 +121,17 @@ fn an_invalid_list_publishes_nothing() {
     assert_eq!(rig.publish_to(&["ann"; LISTED_USERS_MAX + 1], text("A")), Err(Refusal::Invalid));
     assert_eq!(rig.state().usage(), Usage::default());
 }
+
+#[test]
+fn a_banned_user_of_a_list_has_no_push_event_from_version_10_on() {
+    for (version, banned_events) in [(9, 1), (10, 0)] {
+        let mut rig = Rig::with_version(version, chat_policy(Overflow::Refuse, 256), CHAT);
+        rig.subscriber(worker("backend"), &["$events/offline/+"]);
+        join(&mut rig, "phone", "ann");
+        rig.change_userid("ann", UseridChange::Ban);
+        rig.publish_to(&["ann", "bob"], text("A")).unwrap();
+        let pushes = ["push A for ann to ann: no_session", "push A for bob to bob: no_session"];
+        assert_eq!(rig.texts("backend"), pushes[1 - banned_events..]);
+        assert_eq!(rig.state().usage(), Usage::default());
+    }
+}

@@ -42,6 +42,23 @@ fn each_user_gets_each_message_once_and_in_order_and_never_sees_the_list() {
 }
 
 #[test]
+fn a_banned_member_gets_no_push_event_until_the_ban_is_lifted() {
+    let broker = Broker::start_default();
+    let root = broker.superuser("root");
+    leave_session(&broker, &broker.user("ann"), "phone", &["chat/ann/#"]);
+    let mut pusher = resume(&broker, &root, "pusher");
+    pusher.subscribe(&[PUSH_EVENTS]);
+    let mut backend = broker.client(&root, Version::V5, "backend");
+    for (is_banned, notified) in [(true, &["bob"][..]), (false, &["ann", "bob"])] {
+        assert_eq!(broker.rest.patch("/api/v1/userids/ann", &serde_json::json!({"disabled": is_banned})).status, 200);
+        backend.publish(&to_users("ann,bob", "room", 1));
+        for userid in notified {
+            assert_eq!(next_push(&mut pusher), push(userid, "no_session"));
+        }
+    }
+}
+
+#[test]
 fn every_qos_reaches_persistent_and_clean_sessions() {
     let broker = Broker::start_default();
     let [ann, bob, root] = [broker.user("ann"), broker.user("bob"), broker.superuser("root")];
