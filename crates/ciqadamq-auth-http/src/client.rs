@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_core::{LogBudget, ServiceRefusal, with_causes};
+use ciqadamq_gate::ca_file_config;
 use ciqadamq_os::dns::Resolver;
-use ciqadamq_os::pem::read_authorities;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{RequestBuilder, Response, StatusCode, Url, redirect};
 use thiserror::Error;
@@ -221,9 +221,8 @@ fn http_client(config: &AuthHttpConfig) -> Result<reqwest::Client, SetupError> {
         .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_max_idle_per_host(2 * config.requests_max);
     if let Some(path) = &config.ca_file {
-        let authorities = read_authorities(path).map_err(|reason| SetupError::CaFile { path: path.into(), reason })?;
-        builder = builder.tls_built_in_root_certs(false);
-        builder = authorities.into_iter().fold(builder, reqwest::ClientBuilder::add_root_certificate);
+        let tls = ca_file_config(path).map_err(|reason| SetupError::CaFile { path: path.into(), reason })?;
+        builder = builder.use_preconfigured_tls(tls);
     }
     builder.build().map_err(|error| SetupError::Client(with_causes(&error)))
 }

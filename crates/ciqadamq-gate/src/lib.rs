@@ -34,6 +34,7 @@ pub use gate::{Gate, GateError, GateHandle};
 pub use proxy::{read_proxy_source, skip_proxy_header};
 pub use socket::{bind_socket, limit_receive_buffer};
 pub use stream::{Accepted, CloseReason, Handler, Stream};
+pub use tls::ca_file::ca_file_config;
 pub use tls::chain::{Chain, Issuers};
 pub use tls::pinned::pinned_tls_config_or;
 pub use tls::pool::HandshakePool;

@@ -1,6 +1,7 @@
 //! Certificate, key and client CA from PEM files, with errors that say what to do.
 
 mod api_trust;
+pub(crate) mod ca_file;
 mod causes;
 pub(crate) mod chain;
 pub(crate) mod hello;

@@ -5,12 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ciqadamq_api::HttpGroupResponse;
 use ciqadamq_core::with_causes;
+use ciqadamq_gate::ca_file_config;
 use ciqadamq_os::dns::Endpoint;
-use ciqadamq_os::pem::read_authorities;
 use ciqadamq_secrets::SetupError;
 use parking_lot::Mutex;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, TRANSFER_ENCODING};
-use reqwest::{Client, ClientBuilder, Response, Url, redirect};
+use reqwest::{Client, Response, Url, redirect};
 use tokio::time::Instant;
 
 use crate::addresses::Addresses;
@@ -116,10 +116,8 @@ fn client(settings: &Settings, url: &Url, addresses: &Arc<Addresses>) -> Result<
         builder = builder.use_rustls_tls().tls_built_in_root_certs(false);
     }
     if let Some(path) = &settings.ca_file {
-        builder = builder.tls_built_in_root_certs(false);
         let unusable = |reason| SetupError::CaFile { path: path.display().to_string(), reason };
-        builder =
-            read_authorities(path).map_err(unusable)?.into_iter().fold(builder, ClientBuilder::add_root_certificate);
+        builder = builder.use_preconfigured_tls(ca_file_config(path).map_err(unusable)?);
     }
     builder.build().map_err(|error| SetupError::Client(with_causes(&error)))
 }

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ciqadamq_core::{file_text, with_causes};
+use ciqadamq_gate::ca_file_config;
 use ciqadamq_os::dns::Resolver;
-use ciqadamq_os::pem::read_authorities;
-use reqwest::{Client, ClientBuilder, StatusCode, Url, redirect};
+use reqwest::{Client, StatusCode, Url, redirect};
 use serde_json::Value;
 use thiserror::Error;
 
@@ -102,10 +102,8 @@ impl Provider {
             builder = builder.no_proxy();
         }
         if let Some(path) = &config.ca_file {
-            builder = builder.tls_built_in_root_certs(false);
-            let authorities =
-                read_authorities(path).map_err(|reason| SetupError::CaFile { path: path.into(), reason })?;
-            builder = authorities.into_iter().fold(builder, ClientBuilder::add_root_certificate);
+            let tls = ca_file_config(path).map_err(|reason| SetupError::CaFile { path: path.into(), reason })?;
+            builder = builder.use_preconfigured_tls(tls);
         }
         let source = match config.jwks_url {
             Some(_) => Source::Keys(url),

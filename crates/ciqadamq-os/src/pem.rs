@@ -35,17 +35,21 @@ pub fn certificates(raw: &[u8]) -> Result<Vec<CertificateDer<'static>>, pem::Err
 ///
 /// # Errors
 /// The reason why the file is unusable, without its path. A file without a certificate is unusable too.
-pub fn read_authorities(path: &Path) -> Result<Vec<Certificate>, String> {
-    let raw = read(path).map_err(|error| error.to_string())?;
-    let found = certificates(&raw).map_err(|_| "it is not a PEM file")?;
+pub fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    authorities(&read(path).map_err(|error| error.to_string())?)
+}
+
+/// Like [`read_authorities`], for the contents of a file.
+pub fn authorities(raw: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found = certificates(raw).map_err(|_| "it is not a PEM file")?;
     if found.is_empty() {
         return Err("it has no certificate".into());
     }
     // OpenSSL's own reason names only a place in its parser.
-    let parse = |(der, number): (&CertificateDer, usize)| {
-        Certificate::from_der(der).map_err(|_| format!("its certificate number {number} is damaged"))
-    };
-    found.iter().zip(1..).map(parse).collect()
+    match found.iter().position(|der| Certificate::from_der(der).is_err()) {
+        Some(index) => Err(format!("its certificate number {} is damaged", index + 1)),
+        None => Ok(found),
+    }
 }
 
 #[cfg(test)]

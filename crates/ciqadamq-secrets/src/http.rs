@@ -8,8 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use ciqadamq_core::with_causes;
+use ciqadamq_gate::ca_file_config;
 use ciqadamq_os::dns::Resolver;
-use ciqadamq_os::pem::read_authorities;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::redirect::{Attempt, Policy};
@@ -78,11 +78,8 @@ impl Http {
             .user_agent(concat!("ciqadamq/", env!("CARGO_PKG_VERSION")));
         if let Some(path) = ca_file {
             // A configured authority replaces the public ones.
-            builder = builder.tls_built_in_root_certs(false);
             let unusable = |reason| SetupError::CaFile { path: path.display().to_string(), reason };
-            for certificate in read_authorities(path).map_err(unusable)? {
-                builder = builder.add_root_certificate(certificate);
-            }
+            builder = builder.use_preconfigured_tls(ca_file_config(path).map_err(unusable)?);
         }
         let client = builder.build().map_err(|error| SetupError::Client(error.to_string()))?;
         Ok(Self { client, timeout })

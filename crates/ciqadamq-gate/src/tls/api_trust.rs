@@ -45,9 +45,27 @@ pub(super) fn client_config(pem: Option<&[u8]>) -> Result<ClientConfig, String> 
         system: has_openssl_roots.then(SystemRoots::default),
         algorithms: signatures::default_provider().signature_verification_algorithms,
     };
+    with_verifier(Arc::new(verifier))
+}
+
+/// A verifier with the same rules that trusts only these authorities.
+pub(super) fn trusting_only(listed: Vec<CertificateDer<'static>>) -> Arc<dyn ServerCertVerifier> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(listed.iter().cloned());
+    Arc::new(ApiTrust {
+        roots,
+        #[cfg(feature = "openssl")]
+        legacy: Authorities::new(listed),
+        #[cfg(feature = "openssl")]
+        system: None,
+        algorithms: signatures::default_provider().signature_verification_algorithms,
+    })
+}
+
+pub(super) fn with_verifier(verifier: Arc<dyn ServerCertVerifier>) -> Result<ClientConfig, String> {
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
+    Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
 struct ApiTrust {
