@@ -2,7 +2,7 @@
 //!
 //! Throttling protects the hashing threads: after too many recent failures, a login is refused without hashing until
 //! the window ends. It applies only if neither the cache nor a fast verifier accepts the login, so an attacker's
-//! guesses cannot lock out a user who logged in recently.
+//! guesses cannot lock out a user who logged in recently. [`crate::guesses`] slows the guesses at those two.
 //!
 //! An attempt waits if it could exceed the limit together with those in progress. Parallel guesses therefore get no
 //! more tries than sequential ones, and one device with a stale password does not get the others refused during a
@@ -90,15 +90,14 @@ impl Brake {
         self.failed.contains_key(key)
     }
 
+    /// Whether a key has reached its limit.
+    pub fn is_braked(&self, key: &str) -> bool {
+        self.limit != 0 && self.failed.get(key).is_some_and(|failed| failed.load(Ordering::Acquire) >= self.limit)
+    }
+
     /// Clears a key's failures, after its password has changed.
     pub fn reset(&self, key: &str) {
         self.failed.invalidate(key);
-    }
-
-    #[cfg(test)]
-    fn is_braked(&self, key: &str) -> bool {
-        use futures::FutureExt as _;
-        matches!(self.attempt(key).now_or_never(), Some(None))
     }
 }
 

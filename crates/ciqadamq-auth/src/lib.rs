@@ -10,6 +10,7 @@ mod admission;
 mod brake;
 mod config;
 mod fast;
+mod guesses;
 mod hooks;
 mod imported;
 mod login;

@@ -158,6 +158,8 @@ pub(crate) struct Judge {
     fast: Arc<FastVerdicts>,
     throttle: Throttle,
     options: LoginOptions,
+    /// See [`AuthConfig::defer_unknown`].
+    defers_unknown: bool,
     /// Verified when the user does not exist, so that both take the same time.
     decoy: PasswordHash,
     /// The time that the decoy's hash took, divided by the hashing threads that can run at once.
@@ -185,6 +187,7 @@ impl Judge {
             fast: Arc::new(FastVerdicts::open(config.cache_ttl, config.pepper.clone(), &config.verifiers)),
             throttle: Throttle::new(config),
             options: LoginOptions::default(),
+            defers_unknown: config.defer_unknown,
             directory,
             rules,
             pool,
@@ -412,10 +415,10 @@ impl Judge {
         password: &Secret,
         login: &Login<'_>,
     ) -> Result<Account, Refusal> {
-        if let Some(user) = &user
-            && self.fast.knows(user, password)
-        {
-            return Ok(user.clone());
+        // An unknown name waits like a known one, so that the delay does not reveal the users.
+        let knows = || user.as_ref().is_some_and(|user| self.fast.knows(user, password));
+        if self.throttle.try_quickly(username, login.address, password.expose(), knows).await {
+            return user.ok_or(Refusal::UnknownUser);
         }
         let stored = user.as_ref().map_or(&self.decoy, |u| &u.password);
         let permit =
@@ -455,6 +458,7 @@ impl Judge {
             }
         }
         let Some(user) = user else { return Err(Refusal::UnknownUser) };
+        self.throttle.excuse(username, password.expose());
         // An imported hash is not remembered, so the next login repeats an upgrade that failed.
         let is_imported = imported::is_imported(&user.password);
         if !is_imported {

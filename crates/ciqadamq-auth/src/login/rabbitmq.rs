@@ -24,7 +24,14 @@ impl Judge {
         };
         let user = |name| self.user(name).map_err(|_| Refusal::DirectoryUnavailable);
         let is_native = user(name)?.is_some_and(|user| user.is_native());
-        let is_split = !is_native && (self.options.service.is_some() || user(username)?.is_some());
+        // An external name such as `f:1:bo` may end like a built-in user's. Only a real virtual host makes it that user's.
+        let has_external_names = self.defers_unknown || self.options.token_verifier.is_some();
+        let is_meant = |user: Account| {
+            !has_external_names
+                || self.options.rabbitmq_vhost.as_deref() == Some(vhost)
+                || user.profile().is_some_and(|profile| profile.vhost == vhost)
+        };
+        let is_split = !is_native && (self.options.service.is_some() || user(username)?.is_some_and(is_meant));
         Ok(if is_split { (Some(vhost), username) } else { (None, name) })
     }
 

@@ -174,8 +174,10 @@ async fn a_throttled_user_can_still_use_a_remembered_login() {
     for guess in ["a", "b", "c"] {
         assert_eq!(verdict(&judge, login("alice", guess), None).await.unwrap_err(), Refusal::WrongPassword);
     }
-    assert_eq!(verdict(&judge, login("alice", "no"), None).await.unwrap_err(), Refusal::Braked);
-    assert!(verdict(&judge, login("alice", "pw"), None).await.is_ok());
+    let (wrong, right) =
+        tokio::join!(verdict(&judge, login("alice", "no"), None), verdict(&judge, login("alice", "pw"), None));
+    assert_eq!(wrong.unwrap_err(), Refusal::Braked);
+    assert!(right.is_ok());
 }
 
 #[tokio::test]
@@ -187,8 +189,8 @@ async fn attempts_from_a_throttled_address_do_not_count_against_the_user() {
     }
     // This address is throttled now, so it may try these credentials only once.
     assert_eq!(verdict(&judge, login("alice", "no"), None).await.unwrap_err(), Refusal::WrongPassword);
-    for _ in 0..10 {
-        assert_eq!(verdict(&judge, login("alice", "no"), None).await.unwrap_err(), Refusal::Braked);
+    for repeated in futures::future::join_all((0..10).map(|_| verdict(&judge, login("alice", "no"), None))).await {
+        assert_eq!(repeated.unwrap_err(), Refusal::Braked);
     }
     let elsewhere = Login { address: Some(IpAddr::from([192, 0, 2, 2])), ..login("alice", "pw") };
     assert!(verdict(&judge, elsewhere, None).await.is_ok(), "she is locked out by what nobody hashed");

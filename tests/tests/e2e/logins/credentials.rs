@@ -102,7 +102,7 @@ fn guessing_is_throttled_and_locks_out_no_recent_user() {
     let broker = Broker::start(options);
     let (ua, ub) = (broker.user("ua"), broker.user("ub"));
     let mut phone = broker.client(&ua, Version::V5, "phone");
-    for guess in 0..30 {
+    for guess in 0..5 {
         let connect = Connect::new(Version::V5, Link::Tcp, format!("guesser{guess}"));
         assert!(!broker.connect(&connect.login(&ua.username, format!("guess{guess}"))).is_accepted());
         let connect = Connect::new(Version::V5, Link::Tcp, format!("guesser{guess}"));

@@ -140,8 +140,8 @@ fn guesses(guessers: usize, guesses_each: usize) {
             let broker = &broker;
             scope.spawn(move || {
                 for n in 0..guesses_each {
-                    // Alternate between unknown usernames and an existing one.
-                    let name = if n % 2 == 0 { format!("nobody{guesser}-{n}") } else { "ua-token".into() };
+                    // Most names are unknown, because each guess at an existing one takes seconds.
+                    let name = if n % 25 == 0 { "ua-token".into() } else { format!("nobody{guesser}-{n}") };
                     let connect = Connect::new(Version::COMMON[n % 2], Link::Tcp, format!("g{guesser}-{n}"));
                     assert!(!broker.connect(&connect.login(&name, format!("guess{n}"))).is_accepted());
                     thread::sleep(Duration::from_millis(20));

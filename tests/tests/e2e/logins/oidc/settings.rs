@@ -55,3 +55,13 @@ fn with_ignore_username_a_login_has_the_tokens_sub_whichever_name_it_sends() {
     client.publish(&from("ann")).unwrap();
     assert_eq!(client.publish(&from(&root.username)), Err(Closed::Channel(406)));
 }
+
+#[test]
+fn in_the_compatibility_mode_a_subject_may_end_like_a_built_in_users_name() {
+    let site = Site::start(BrokerOptions::new().set("rabbitmq.compatible", true).set("auth.oidc.hash_userid", true));
+    let bo = site.broker.create("bo", "bo", false, false);
+    let mut external = site.broker.connect(&site.login("f:1:bo", &json!({}))).accepted().0;
+    assert!(!external.may_subscribe("chat/bo/#"));
+    assert!(site.broker.connect(&login("/:bo", &bo.password)).accepted().0.may_subscribe("chat/bo/#"));
+    assert!(!site.broker.connect(&site.login("/:bo", &json!({}))).is_accepted());
+}
