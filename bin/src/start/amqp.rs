@@ -37,6 +37,7 @@ impl Node<'_> {
             connector: connections.queue_connector(),
             queues: connections.clone(),
             directory: self.users.clone(),
+            rules: self.rules.clone(),
             memory_pool: self.memory_pool.clone(),
         };
         let handler = ciqadamq_amqp::register(&self.scx, config, deps, &self.metrics).await?;

@@ -4,25 +4,29 @@
 //! MQTT would give it: exclusive queues of a limited length, with bindings that the ACL allows as subscriptions.
 
 mod imported;
+mod reply_addresses;
 mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ciqadamq_core::{
-    Binding, ExchangeName, ExchangeRequest, Permissions, Principal, Provenance, Publication, QueueConnection,
-    QueueError, QueueRequest, Queues, ResourceAccess, Routing, ServiceRights, covering_filter, names_event,
+    AccessRules, Binding, ExchangeName, ExchangeRequest, Permissions, Principal, Provenance, Publication,
+    QueueConnection, QueueError, QueueRequest, Queues, ResourceAccess, Routing, ServiceRights, covering_filter,
+    names_event,
 };
 use rmqtt::types::Publish;
 
 use self::service::Service;
 use crate::mapping::KeptHeaders;
-use crate::plugin::AmqpConfig;
+use crate::plugin::{AmqpConfig, AmqpDeps};
 use crate::protocol::{Content, DIRECT_REPLY_TO, mask};
 
 /// The most queues of one connection of a native user. This also limits the reply consumers of any user who may not
 /// read the pseudo-queue of direct reply-to.
 const OWN_QUEUES_MAX: usize = 16;
+/// The start of the queue names that the broker generates.
+pub(crate) const GENERATED_PREFIX: &str = "amq.gen-";
 const OWN_BINDINGS_MAX: usize = 1000;
 const ONLY_MQTT_EXCHANGE: &str = "a native user that is not a superuser may use only the MQTT exchange";
 
@@ -39,6 +43,7 @@ enum Rights<'a> {
 pub(crate) struct Access {
     config: AmqpConfig,
     queues: Arc<dyn Queues>,
+    rules: Arc<AccessRules>,
     /// The prefix of the queue names that only this connection can declare.
     name_prefix: String,
     /// The queues that a native user has declared, with their bindings.
@@ -57,8 +62,9 @@ pub(crate) enum DeliveryVerdict {
 }
 
 impl Access {
-    pub(crate) fn new(config: AmqpConfig, queues: Arc<dyn Queues>, name_prefix: String) -> Self {
-        Self { config, queues, name_prefix, own: BTreeMap::new(), replies: BTreeSet::new() }
+    pub(crate) fn new(config: AmqpConfig, deps: &AmqpDeps, name_prefix: String) -> Self {
+        let (queues, rules) = (deps.queues.clone(), deps.rules.clone());
+        Self { config, queues, rules, name_prefix, own: BTreeMap::new(), replies: BTreeSet::new() }
     }
 
     /// Checks a request about a queue, and returns the name under which the broker knows the queue. The check may

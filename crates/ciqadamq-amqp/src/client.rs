@@ -24,7 +24,7 @@ use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep, timeout};
 use tracing::{debug, info};
 
-use crate::access::Access;
+use crate::access::{Access, GENERATED_PREFIX};
 use crate::intake::Intake;
 use crate::plugin::Server;
 use crate::protocol::{
@@ -77,12 +77,12 @@ struct Work {
 
 pub(crate) async fn serve(server: Arc<Server>, Accepted { stream, peer, local, .. }: Accepted) {
     let config = &server.config;
-    let name_prefix = format!("amq.gen-{:024x}", rand::random::<u128>() >> 32);
+    let name_prefix = format!("{GENERATED_PREFIX}{:024x}", rand::random::<u128>() >> 32);
     let reply_prefix = format!("{DIRECT_REPLY_TO}.{:032x}-", rand::random::<u128>());
     let (product, version) =
         if config.announces_rabbitmq { ("RabbitMQ", RABBITMQ_VERSION) } else { ("ciqadamq", config.version) };
     let mut client = AmqpClient {
-        access: Access::new(config.clone(), server.deps.queues.clone(), name_prefix.clone()),
+        access: Access::new(config.clone(), &server.deps, name_prefix.clone()),
         amqp: Connection::new(Config {
             body_bytes_max: config.body_bytes_max,
             upload_bytes_min: UNCOUNTED_UPLOAD_BYTES,

@@ -34,7 +34,7 @@ use crate::protocol::{
 };
 
 const CORRELATION_HEADER: &str = "x-correlation-id";
-const RESPONSE_TOPIC_HEADER: &str = "x-reply-to-topic";
+pub(crate) const RESPONSE_TOPIC_HEADER: &str = "x-reply-to-topic";
 const PERSISTENT: u8 = 2;
 const TRANSIENT: u8 = 1;
 
@@ -211,7 +211,9 @@ fn amqp_properties(message: &Publish) -> AMQPProperties {
             amqp = amqp.with_timestamp(message.create_time.unwrap_or_default().unsigned_abs() / 1000);
         }
         // A worker that forwarded one of the copy headers would be refused for it, each time that it got the message.
-        let is_reserved = |name: &str| is_broker_header(name) || COPY_HEADERS.contains(&name);
+        // A User Property must not pose as the Response Topic, because the ACL has not checked it.
+        let is_reserved =
+            |name: &str| is_broker_header(name) || COPY_HEADERS.contains(&name) || name == RESPONSE_TOPIC_HEADER;
         for (name, value) in mqtt.user_properties.iter().filter(|(name, _)| !is_reserved(name)) {
             if let Some(name) = short(name) {
                 add(name, value.as_bytes());

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    DeathReason, Exchanges, LineBudgets, LoopbackUsers, Provenance, QueueConnector, Queues, Rate, UserDirectory,
+    AccessRules, DeathReason, Exchanges, LineBudgets, LoopbackUsers, Provenance, QueueConnector, Queues, Rate,
+    UserDirectory,
 };
 use ciqadamq_gate::Handler;
 use ciqadamq_memory_pool::MemoryPool;
@@ -62,6 +63,8 @@ pub struct AmqpDeps {
     pub queues: Arc<dyn Queues>,
     /// Knows the virtual host of each user.
     pub directory: Arc<dyn UserDirectory>,
+    /// The ACL, for the addresses at which a message asks for its response.
+    pub rules: Arc<AccessRules>,
     /// Limits the memory of the messages on their way in.
     pub memory_pool: Arc<MemoryPool>,
 }

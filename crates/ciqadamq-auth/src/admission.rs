@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ciqadamq_core::jwt::claims_superuser;
 use ciqadamq_core::{
     AUDIT, AccessRules, Account, Admission, Claim, FilterPrefix, Identity, InternalServices, LineBudgets, LoginVerdict,
     Peers, Permissions, Principal, Principals, Revision, ServiceAction, ServiceRefusal, SessionOwners, Subject,
@@ -71,8 +72,8 @@ impl Authenticator {
         self.logins.entry(tag).or_default().gone.clone()
     }
 
-    /// Decides on a login. `plugins` is polled only for a name that is not a built-in user's. Returns whether the
-    /// built-in ACL knows the client.
+    /// Decides on a login. `plugins` never gets the password of a built-in user. Returns whether the built-in ACL
+    /// knows the client.
     pub(crate) async fn authenticate(
         &self,
         login: &Login<'_>,
@@ -93,12 +94,15 @@ impl Authenticator {
         };
         let seen = self.judge.revision();
         let decision = async {
-            let may_defer = self.defer_unknown && stand_in.is_none();
-            if may_defer && self.judge.look_up(self.judge.split_vhost(username)?.1).await?.1.is_none() {
-                self.judge.decide_external(login, plugins, is_foreign).await
-            } else {
-                self.judge.decide(login, is_foreign).await.map(Some)
+            if self.defer_unknown && stand_in.is_none() {
+                let (_, user) = self.judge.look_up(self.judge.split_vhost(username)?.1).await?;
+                // Otherwise anybody who signs up under the name of a backend would lock it out.
+                let is_outranked = |user: &Account| !user.superuser && login.password.is_some_and(claims_superuser);
+                if user.as_ref().is_none_or(is_outranked) {
+                    return self.judge.decide_external(login, user.is_some(), plugins, is_foreign).await;
+                }
             }
+            self.judge.decide(login, is_foreign).await.map(Some)
         };
         let outcome = async {
             let decision = decision.await;
@@ -208,7 +212,7 @@ impl Admission for Authenticator {
         if owner.principal.as_ref().is_some_and(|principal| principal.is_withdrawn()) {
             return Claim::Replace;
         }
-        if self.is_owner(&login.username, &self.person(login), owner) {
+        if self.is_owner(&login.username, &self.person(login), owner) && !is_namesake_of_backend(login, owner) {
             if self.may_resume(login, owner) {
                 return Claim::Resume;
             }
@@ -294,6 +298,13 @@ impl Admission for Authenticator {
         rules.may_publish_with(&subject, account.permissions().as_ref(), topic).is_ok()
     }
 
+    async fn check_response_topic(&self, principal: &Principal, topic: &str) -> Result<(), ServiceRefusal> {
+        match &self.rules {
+            Some(rules) => rules.check_response_topic(principal, topic).await,
+            None => Ok(()),
+        }
+    }
+
     fn may_read(&self, principal: &Principal, topic: &str) -> bool {
         if principal.service().is_some() {
             return false;
@@ -325,4 +336,11 @@ impl UserObserver for Authenticator {
     fn revokes_principals(&self) -> bool {
         true
     }
+}
+
+/// Whether an ordinary built-in user asks for the session of an external superuser, whose name and userid it may have.
+fn is_namesake_of_backend(login: &Identity, owner: &Identity) -> bool {
+    let is_ordinary = |new: &Arc<Principal>| !new.login.is_external() && !new.subject().superuser;
+    owner.principal.as_ref().is_some_and(|old| old.login == Revision::EXTERNAL_SUPERUSER)
+        && login.principal.as_ref().is_some_and(is_ordinary)
 }

@@ -4,6 +4,8 @@
 //! admin prefixes. A user may publish only to the configured topics. A superuser may do anything that the protocol
 //! allows.
 
+mod response_topics;
+
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -97,6 +99,9 @@ pub enum PublishRefusal {
     /// The message is addressed to a client id instead of subscribers.
     #[error("messages to a single client id are for superusers")]
     Targeted,
+    /// The Response Topic is not one that the user may name.
+    #[error("the Response Topic must be one that the user may read, outside the prefixes for fan-out and admins")]
+    ResponseTopic,
     /// Only superusers may publish Retained Messages (`acl.retain`).
     #[error("retained messages are for superusers")]
     RetainNotAllowed,
@@ -130,6 +135,7 @@ impl PublishRefusal {
             Self::TopicName(_) => "invalid_topic",
             Self::NotGranted => "not_granted",
             Self::Targeted => "targeted",
+            Self::ResponseTopic => "response_topic",
             Self::RetainNotAllowed => "retain_not_allowed",
             Self::TooManyRetained => "too_many_retained",
             Self::TooManyProperties => "too_many_properties",
@@ -325,6 +331,7 @@ struct Settings {
     admin: Vec<Prefix>,
     limit_prefixes: bool,
     retain_for_superusers: bool,
+    has_p2p_topics: bool,
     disconnects: Option<bool>,
 }
 
@@ -373,6 +380,12 @@ impl AccessRules {
     #[must_use]
     pub fn with_retain_for_superusers(self, on: bool) -> Self {
         self.with(|settings| settings.retain_for_superusers = on)
+    }
+
+    /// Says that rmqtt-p2p-messaging runs. A Response Topic may then not have the form that addresses a client id.
+    #[must_use]
+    pub fn with_p2p_topics(self, on: bool) -> Self {
+        self.with(|settings| settings.has_p2p_topics = on)
     }
 
     /// Decides whether a refused publish closes the connection, in place of the ACL plugin's fixed setting.

@@ -100,6 +100,9 @@ pub trait Admission: Send + Sync {
     /// Whether the ACL allows this user to publish to a topic, from a client with this Client Identifier.
     fn may_publish(&self, account: &Account, client_id: &str, topic: &str) -> bool;
 
+    /// Whether the ACL allows a login to name this Response Topic.
+    async fn check_response_topic(&self, principal: &Principal, topic: &str) -> Result<(), ServiceRefusal>;
+
     /// Whether the ACL would allow a subscription to exactly this topic.
     fn may_read(&self, principal: &Principal, topic: &str) -> bool;
 }

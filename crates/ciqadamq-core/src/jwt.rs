@@ -59,6 +59,17 @@ pub fn is_security_event(token: &[u8]) -> bool {
     has_event || EVENT_TYPES.contains(&media_type.trim_start_matches("application/"))
 }
 
+/// Whether a token is bound to a key of its holder, as with DPoP or a client certificate (RFC 7800 §3.1). Its issuer
+/// intends that a stolen copy is useless, so only a server that checks that key may accept it.
+pub fn is_bound_to_key(token: &[u8]) -> bool {
+    claims(token).is_some_and(|claims| !claims["cnf"].is_null())
+}
+
+/// Whether rmqtt-auth-jwt would make a superuser of this token's holder. The token may be forged.
+pub fn claims_superuser(token: &[u8]) -> bool {
+    claims(token).is_some_and(|claims| claims["superuser"] == true)
+}
+
 /// The claims of a token, which may be forged.
 pub fn claims(token: &[u8]) -> Option<Value> {
     decode_object(parts(token).nth(1)?)

@@ -43,6 +43,7 @@ pub struct Principal {
     token_expiry: Option<Duration>,
     discards_will: bool,
     ends_at_promotion: bool,
+    is_trusted: AtomicBool,
     superuser: AtomicBool,
     admin: AtomicBool,
     revoked: AtomicBool,
@@ -76,6 +77,7 @@ impl Principal {
             token_expiry: None,
             discards_will: false,
             ends_at_promotion: false,
+            is_trusted: AtomicBool::new(false),
             superuser: AtomicBool::new(superuser),
             admin: AtomicBool::new(admin),
             revoked: AtomicBool::new(false),
@@ -99,6 +101,16 @@ impl Principal {
     /// Lets a service replace the permissions of a built-in user. Changes to that user still revoke this login.
     pub fn delegate(&self) {
         self.is_delegated.store(true, Ordering::Release);
+    }
+
+    /// Marks a login that belongs to the backend. The plugin that runs the sessions decides that.
+    pub fn trust(&self) {
+        self.is_trusted.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Self::trust`] has marked the login.
+    pub fn is_trusted(&self) -> bool {
+        self.is_trusted.load(Ordering::Relaxed)
     }
 
     /// Marks a login with the token of an identity provider. `expires_at` is the time since 1970.
@@ -225,11 +237,19 @@ impl Principal {
             }
             // An external login is valid only while no built-in user has its name.
             None if self.login.is_external() => !self.is_withdrawn(),
+            Some(user) if self.outranks(user) => !self.is_withdrawn(),
             _ => {
                 self.withdraw();
                 false
             }
         }
+    }
+
+    /// Whether this login stays valid although `user` has its name. Anybody may be able to sign up under a backend's name,
+    /// and that must not end the backend's sessions.
+    fn outranks(&self, user: &User) -> bool {
+        let disables_userid = user.disabled && user.userid == self.userid;
+        self.login == Revision::EXTERNAL_SUPERUSER && !user.superuser && !disables_userid
     }
 
     fn set_permissions(&self, permissions: Option<Permissions>) {

@@ -20,6 +20,8 @@ pub(crate) enum Refusal {
     CriticalHeader,
     #[error("the token reports a logout or another security event, and is no credential")]
     SecurityEvent,
+    #[error("the token's cnf binds it to a key, which the broker cannot check; have the provider issue bearer tokens")]
+    BoundToKey,
     #[error("the token's iss is {0}, which differs from auth.oidc.issuer")]
     Issuer(Quoted),
     #[error("the token's {0} is not a number of seconds")]
@@ -57,6 +59,7 @@ impl Refusal {
             Self::Malformed | Self::CriticalHeader | Self::InvalidTime(_) => "malformed",
             Self::Algorithm(_) => "wrong_algorithm",
             Self::SecurityEvent => "security_event",
+            Self::BoundToKey => "bound_to_key",
             Self::Issuer(_) => "wrong_issuer",
             Self::Expired(_) => "expired",
             Self::UnknownKey => "unknown_key",

@@ -1,6 +1,6 @@
 //! Parses a JSON Web Token in its compact form (RFC 7515 §7.1).
 
-use ciqadamq_core::jwt::{decode_object, is_security_event};
+use ciqadamq_core::jwt::{decode_object, is_bound_to_key, is_security_event};
 use jsonwebtoken::Algorithm;
 use serde_json::Value;
 
@@ -32,6 +32,9 @@ impl<'a> Token<'a> {
         }
         if is_security_event(password) {
             return Err(Refusal::SecurityEvent);
+        }
+        if is_bound_to_key(password) {
+            return Err(Refusal::BoundToKey);
         }
         let key_id = header["kid"].as_str().map(String::from);
         Ok(Self { algorithm, key_id, claims: Claims::new(claims), message, signature })

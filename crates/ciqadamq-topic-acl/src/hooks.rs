@@ -60,7 +60,7 @@ impl Handler for EgressFilter {
         let principal = self.0.principals.get(&session.id.client_id).filter(|_| matches!(from.typ(), FromType::Custom));
         let Some(principal) = principal else { return (true, acc) };
         let is_allowed = self.0.may_publish(&principal, publish).is_ok()
-            && ask_service(Some(&principal), ServiceAction::Publish(&publish.topic)).await.is_ok();
+            && self.0.ask_about_message(Some(&principal), publish).await == Some(Ok(()));
         (is_allowed, acc)
     }
 }
@@ -107,10 +107,10 @@ impl Acl {
         };
         // Only a user's own permissions or a service allow a message without a grant.
         if matches!(judged, Ok(None)) {
-            match ask_service(principal.as_deref(), ServiceAction::Publish(&publish.topic)).await {
-                Ok(()) => {}
-                Err(ServiceRefusal::Denied) => judged = Err(PublishRefusal::NotGranted),
-                Err(ServiceRefusal::Unavailable) => return self.publish_without_verdict(session, publish),
+            match self.ask_about_message(principal.as_deref(), publish).await {
+                Some(Ok(())) => {}
+                Some(Err(refusal)) => judged = Err(refusal),
+                None => return self.publish_without_verdict(session, publish),
             }
         }
         match judged {
@@ -126,6 +126,22 @@ impl Acl {
                 (refusal == PublishRefusal::Unknown, Some(HookResult::PublishAclResult(verdict)))
             }
         }
+    }
+
+    /// Asks a service user's service about the topic and the Response Topic. `None` if it has given no verdict.
+    async fn ask_about_message(
+        &self,
+        principal: Option<&Principal>,
+        publish: &Publish,
+    ) -> Option<Result<(), PublishRefusal>> {
+        let Some(user) = principal.filter(|user| user.service().is_some()) else { return Some(Ok(())) };
+        let mut refusal = PublishRefusal::NotGranted;
+        let mut verdict = ask_service(principal, ServiceAction::Publish(&publish.topic)).await;
+        if let (Ok(()), Some(topic)) = (verdict, response_topic(publish)) {
+            refusal = PublishRefusal::ResponseTopic;
+            verdict = self.rules.check_response_topic(user, topic).await;
+        }
+        (verdict != Err(ServiceRefusal::Unavailable)).then(|| verdict.map_err(|_| refusal))
     }
 
     /// Closes the connection whatever `on_deny` says, so that the client keeps the message and sends it again.
@@ -145,7 +161,7 @@ impl Acl {
         Ok(grant)
     }
 
-    /// A service user's message also needs [`ask_service`]. Its Will has had that check at the login.
+    /// A service user's message also needs [`Self::ask_about_message`]. Its Will has had that check at the login.
     fn may_publish(&self, principal: &Principal, publish: &Publish) -> Result<Option<Grant>, PublishRefusal> {
         if principal.is_withdrawn() {
             return Err(PublishRefusal::Withdrawn);
@@ -163,6 +179,9 @@ impl Acl {
             self.judge_retain(principal, publish)?;
         }
         judge_properties(publish, grant == Some(Grant::Superuser))?;
+        if let Some(topic) = response_topic(publish) {
+            self.rules.screen_response_topic(principal, topic)?;
+        }
         Ok(grant)
     }
 
@@ -315,6 +334,10 @@ async fn ask_service(principal: Option<&Principal>, action: ServiceAction<'_>) -
     }
 }
 
+fn response_topic(publish: &Publish) -> Option<&str> {
+    publish.properties.as_ref()?.response_topic.as_deref()
+}
+
 fn prefix_of(options: &SubscriptionOptions) -> Option<FilterPrefix<'_>> {
     FilterPrefix::of(options.shared_group().map(|name| &**name), options.limit_subs())
 }
@@ -367,6 +390,10 @@ fn answer(refusal: PublishRefusal, on_deny: OnDeny) -> PublishResult {
         }
         PublishRefusal::PayloadFormat => {
             PublishResult::reason_code(PublishAckReason::PayloadFormatInvalid, None, disconnect)
+        }
+        // The topic itself is allowed, so the client's history needs the reason.
+        PublishRefusal::ResponseTopic => {
+            PublishResult::reason_code(PublishAckReason::NotAuthorized, Some(refusal.to_string().into()), disconnect)
         }
         _ => PublishResult::reason_code(PublishAckReason::NotAuthorized, None, disconnect),
     }

@@ -38,7 +38,7 @@ from werkzeug.serving import make_server
 
 @app.post("/call/<name>")
 def call(name):
-    functions = {"register_device": register_device, "ban": ban, "history": history, "join": ROOMS["${room}"].add}
+    functions = {"register_device": register_device, "history": history, "join": ROOMS["${room}"].add}
     functions["use_token"] = lambda token: api.headers.update({"Authorization": "Bearer " + token})
     return {"result": functions[name](*request.json)}
 
@@ -144,8 +144,7 @@ async function send(device, body) {
 /** @type {(device: Device, payload: string, properties?: Json) => Promise<void>} Sends what the package cannot. */
 async function sendRaw({ login: { userid, username, password } }, payload, properties) {
   const client = await mqtt.connectAsync(process.env.CIQADAMQ_WS_URLS, { username, password, protocolVersion: 5 });
-  await client.publishAsync(`chatsync/${userid}`, payload, { qos: 1, properties });
-  await client.endAsync();
+  await client.publishAsync(`chatsync/${userid}`, payload, { qos: 1, properties }).finally(() => client.endAsync());
 }
 
 /** @type {(userid: string, previous?: string) => Promise<Device>} */
@@ -159,26 +158,6 @@ const received = (device, kind) => device.messages.filter((message) => message.k
 
 /** @type {Record<string, (first: Device, second: Device) => Promise<void>>} Each gets new devices of u1 and u2. */
 const STORIES = {
-  // This story is the first, so that no earlier message has caused a push event.
-  async "a banned member causes push events until it leaves the room"(first) {
-    assert.ok((await api("PATCH", "userids/u3", { disabled: true })).ok);
-    await say(first, "before");
-    await until(() => printed.includes("push to u3 (no_session)"));
-    assert.ok((await api("PATCH", "userids/u3", { disabled: false })).ok);
-
-    await call("ban", "u3");
-    assert.equal((await (await api("GET", "userids/u3")).json()).disabled, true);
-    await say(first, "after");
-    await see(first, "after");
-
-    // One user's events are in order, so this event with another reason follows any for that text.
-    assert.ok((await api("PATCH", "userids/u3", { disabled: false })).ok);
-    await (await install("u3")).client.pause();
-    assert.ok((await api("POST", "publish", { topic: "chat/u3/text", payload: "{}", qos: 1 })).ok);
-    await until(() => printed.some((line) => /u3 \((offline|disconnected)/.test(line)));
-    assert.equal(printed.filter((line) => line === "push to u3 (no_session)").length, 1);
-  },
-
   async "the first chat reaches the room"(_first, second) {
     const login = { username: "u1-tablet", userid: "u1", password: "trial-password" };
     assert.ok((await api("POST", "users", login)).ok);
@@ -255,9 +234,9 @@ const STORIES = {
   },
 
   async "a response goes only to the sender"(first, second) {
-    for (const responseTopic of ["chat/u2/response/r1", "chat/u1/response/r2"]) {
-      await sendRaw(first, '{"kind": "list-rooms"}', { responseTopic });
-    }
+    const ask = (responseTopic) => sendRaw(first, '{"kind": "list-rooms"}', { responseTopic });
+    await assert.rejects(ask("chat/u2/response/r1"), /Not authorized/);
+    await ask("chat/u1/response/r2");
     await until(() => first.messages.length > 0);
     assert.deepEqual(first.messages, [{ kind: "rooms", rooms: [room] }]);
     await say(first, "last");

@@ -7,5 +7,6 @@ mod filters;
 mod names;
 mod ownership;
 mod refusals;
+mod response_topics;
 mod scopes;
 mod withdrawal;

@@ -74,6 +74,18 @@ impl Service<'_> {
         Ok(())
     }
 
+    /// Whether the user may read a queue or publish to it. Fails if the service gives no verdict.
+    pub(super) async fn may_use_queue(&self, queue: &str) -> Result<bool, QueueError> {
+        let exchange = ExchangeName::Default;
+        for action in [ServiceAction::Queue(Read, queue), ServiceAction::Exchange(Write, exchange.resource())] {
+            match self.check(action).await {
+                Err(QueueError::Denied(_)) => {}
+                verdict => return verdict.map(|()| true),
+            }
+        }
+        Ok(false)
+    }
+
     /// Checks an exchange, and for a topic exchange also a routing key or a binding key.
     pub(super) async fn use_key(
         &self,

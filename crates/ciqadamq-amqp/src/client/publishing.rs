@@ -31,6 +31,7 @@ impl AmqpClient {
             {
                 routing = mapping::routing(&published, exchanges)?;
             }
+            self.access.check_reply_addresses(&**session, &published).await?;
             let priority = published.properties.priority().unwrap_or(0);
             let mut publication = mapping::to_mqtt(published, &routing)?;
             if let Some(list) = &list {

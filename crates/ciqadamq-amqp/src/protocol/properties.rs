@@ -76,8 +76,14 @@ impl<'a> RawProperties<'a> {
     }
 
     pub(crate) fn has_header(&self, name: &str) -> bool {
+        self.header_values(name).next().is_some()
+    }
+
+    /// The encoded values of all headers with this name. Libraries differ in which of several they take.
+    pub(crate) fn header_values(&self, name: &str) -> impl Iterator<Item = &'a [u8]> {
         let table = self.get(Property::Headers).unwrap_or_default();
-        fields(table, true).any(|field| table[field.name] == *name.as_bytes())
+        let named = fields(table, true).filter(move |field| table[field.name.clone()] == *name.as_bytes());
+        named.map(move |field| &table[field.value])
     }
 
     /// The value of [`Property::Headers`] without the headers whose names meet a condition.

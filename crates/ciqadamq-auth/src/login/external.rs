@@ -47,10 +47,13 @@ impl From<ServiceRefusal> for CheckFailure {
 }
 
 impl Judge {
-    /// Decides on a name that is not a built-in user's. `Ok(None)` accepts the client without a userid.
+    /// Decides on a login that is not a built-in user's. `Ok(None)` accepts the client without a userid.
+    ///
+    /// `is_name_taken` says that a built-in user has the name, which leaves it only to a superuser.
     pub(crate) async fn decide_external(
         &self,
         login: &Login<'_>,
+        is_name_taken: bool,
         plugins: impl Future<Output = ExternalVerdict>,
         is_foreign: impl AsyncFnOnce(&str, &str) -> bool,
     ) -> Result<Option<Arc<Principal>>, Refusal> {
@@ -60,6 +63,7 @@ impl Judge {
         let username = login.username.unwrap_or_default();
         let check = async {
             match plugins.await {
+                ExternalVerdict::Accepted { superuser: false } if is_name_taken => Err(CheckFailure::Wrong),
                 ExternalVerdict::Accepted { superuser } => Ok(superuser),
                 ExternalVerdict::Refused => Err(CheckFailure::Wrong),
                 ExternalVerdict::Expired => Err(CheckFailure::Expired),

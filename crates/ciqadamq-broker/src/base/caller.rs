@@ -24,6 +24,9 @@ impl Caller {
         if !caller.is_superuser() {
             caller.trust = settings.trust_of(id, caller.principal());
         }
+        if let Some(principal) = caller.principal().filter(|_| caller.is_trusted()) {
+            principal.trust();
+        }
         caller
     }
 

@@ -115,6 +115,10 @@ impl Wills {
             Err(reason) => return error!(client_id = &*client_id, %reason, "Will postponed: it cannot be read"),
         };
         let (who, standing) = self.owners.judge(&client_id, &owner);
+        if let Some(principal) = who.principal.as_ref().filter(|_| self.env.settings().is_named(Some(&owner.username)))
+        {
+            principal.trust();
+        }
         let stand_in = |state: &State| {
             let is_due = state.due_will(&client_id).is_some_and(|will| will.epoch == epoch);
             who.principal

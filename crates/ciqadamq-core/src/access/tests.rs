@@ -154,3 +154,20 @@ fn the_retain_flag_may_be_for_superusers_only() {
     assert_eq!(strict.may_retain(&A), Err(PublishRefusal::RetainNotAllowed));
     assert!(strict.may_retain(&root).is_ok());
 }
+
+#[test]
+fn a_response_topic_is_the_users_own_however_the_backend_reads_it() {
+    let admin = Subject { admin: true, ..A };
+    let is_allowed = |rules: &AccessRules, topic| rules.may_name_response_topic(&admin, None, topic).is_ok();
+    let (plain, with_p2p) = (rules(), rules().with_p2p_topics(true));
+    for topic in ["chat/ua", "chat/ua/response/1", "chat/ua/v1.2", "chat/ua/fanout"] {
+        assert!(is_allowed(&plain, topic) && is_allowed(&with_p2p, topic), "{topic}");
+    }
+    let shared = ["fanout/news", "fanout/ua/x", "adminfanout/ua", "news/all/x", "fanout.ua/ua"];
+    for topic in shared.into_iter().chain(["chat/ub", "chatsync", "chat.ub/ua", "chat.ua", "$delayed/ua/chat/ub"]) {
+        assert!(!is_allowed(&plain, topic), "{topic}");
+    }
+    for topic in ["chat/ua/p2p/phone", "p2p/ua/x"] {
+        assert!(is_allowed(&plain, topic) && !is_allowed(&with_p2p, topic), "{topic}");
+    }
+}

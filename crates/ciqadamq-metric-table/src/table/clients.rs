@@ -39,9 +39,9 @@ metrics! {
     /// `too_many_properties`, `will_not_allowed`.
     AUTH_LOGINS_TOTAL: IntCounterVec = "ciqadamq_auth_logins_total" by "result";
     /// CONNECTs refused outside the check of the credentials: `invalid_packet`, `client_id_too_long`,
-    /// `foreign_client_id`, `too_many_properties`, `retain_disabled`, `expired`, `invalid_token`, `logged_out`,
-    /// `banned`, `not_authenticated` (without `ciqadamq-auth`), `max_connections`, `memory`, `sessions_full`, `no_quorum`,
-    /// `unavailable`.
+    /// `foreign_client_id`, `too_many_properties`, `retain_disabled`, `response_topic`, `expired`, `invalid_token`,
+    /// `logged_out`, `banned`, `not_authenticated` (without `ciqadamq-auth`), `max_connections`, `memory`,
+    /// `sessions_full`, `no_quorum`, `unavailable`.
     CONNECT_REFUSED_TOTAL: IntCounterVec = "ciqadamq_connect_refused_total" by "reason";
     /// Time from CONNECT until the login is accepted or refused: about 0.0001 from the cache or fast verifier, 0.02
     /// with Argon2.
@@ -103,9 +103,9 @@ metrics! {
     AUTH_THROTTLED_TOTAL: IntCounter = "ciqadamq_auth_throttled_total";
     /// Clients disconnected after reading nothing for `limits.lag_secs`.
     AUTH_LAGGARDS_CLOSED_TOTAL: IntCounter = "ciqadamq_auth_laggards_closed_total";
-    /// Refused messages: `not_granted`, `invalid_topic`, `targeted`, `retain_not_allowed`, `too_many_retained`,
-    /// `too_many_properties`, `malformed_properties`, `payload_format`, `withdrawn`, `unknown_user`,
-    /// `service_unavailable`.
+    /// Refused messages: `not_granted`, `invalid_topic`, `targeted`, `response_topic`, `retain_not_allowed`,
+    /// `too_many_retained`, `too_many_properties`, `malformed_properties`, `payload_format`, `withdrawn`,
+    /// `unknown_user`, `service_unavailable`.
     ACL_PUBLISH_REFUSED_TOTAL: IntCounterVec = "ciqadamq_acl_publish_refused_total" by "reason";
     /// Refused filters: `not_granted`, `invalid_filter`, `reserved`, `prefix_disabled`, `too_many_subscriptions`,
     /// `withdrawn`, `unknown_user`, `service_unavailable`.

@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use ciqadamq_api::json::Kind;
-use ciqadamq_core::{ExchangeName, Subject, USER_PROPERTIES_MAX, excerpt, mqtt_exchange};
+use ciqadamq_core::{ExchangeName, Subject, USER_PROPERTIES_MAX, excerpt, mqtt_exchange, topic_name_fault};
 use ciqadamq_protocol::has_control_characters;
 use hyper::StatusCode;
 use rmqtt::codec::v5::PublishProperties;
@@ -21,6 +21,8 @@ use crate::fields::{Fields, Input};
 
 /// The Client Identifier that hooks see.
 const CLIENT_ID: &str = "rabbitmq-management";
+/// The header that has the Response Topic, as a routing key.
+const RESPONSE_TOPIC_HEADER: &str = "x-reply-to-topic";
 /// The Client Identifier that regexes see. RabbitMQ fills the variable only for MQTT clients.
 pub(super) const UNFILLED_CLIENT_ID: &str = "{client_id}";
 
@@ -45,7 +47,7 @@ impl Call {
         if !config.allow_control_characters && has_control_characters(&packet) {
             return Err(Reply::bad_request("control character in a string; see mqtt.allow_control_characters"));
         }
-        self.authorize(&key, &packet.topic)?;
+        self.authorize(&key, &packet)?;
         // RabbitMQ treats the key `a/b` as one word, so subscribers of the MQTT topic `a/b` do not receive the message.
         if key.contains('/') && !key.contains('.') {
             return Reply::ok(&json!({"routed": false}));
@@ -76,14 +78,19 @@ impl Call {
     }
 
     /// A slash in the key becomes a level separator, so both the key and the topic must be allowed.
-    fn authorize(&self, key: &str, topic: &str) -> Result<(), Reply> {
+    fn authorize(&self, key: &str, packet: &CodecPublish) -> Result<(), Reply> {
         self.require_stored_permissions()?;
         let (subject, own) = (Subject::of(&self.user, UNFILLED_CLIENT_ID), self.user.permissions());
         let ruling = own.as_ref().filter(|_| !subject.superuser).map(|own| own.write(&subject, || key.into()));
-        let reason = match (ruling, self.app.deps.rules.may_publish_with(&subject, own.as_ref(), topic)) {
+        let rules = &self.app.deps.rules;
+        let response_topic = packet.properties.as_ref().and_then(|all| all.response_topic.as_deref());
+        let verdict = rules.may_publish_with(&subject, own.as_ref(), &packet.topic).and_then(|_| {
+            response_topic.map_or(Ok(()), |topic| rules.may_name_response_topic(&subject, own.as_ref(), topic))
+        });
+        let reason = match (ruling, verdict) {
             (Some(ruling), _) if !ruling.allowed => ruling.to_string(),
             (_, Err(refusal)) => refusal.to_string(),
-            (_, Ok(_)) => return Ok(()),
+            (_, Ok(())) => return Ok(()),
         };
         Err(Reply::bad_request(format!("403 ACCESS_REFUSED - write access to topic '{}': {reason}", excerpt(key))))
     }
@@ -152,6 +159,8 @@ fn properties(amqp: Fields<'_>) -> Input<PublishProperties> {
             return Err(amqp.error("headers", format!("at most {USER_PROPERTIES_MAX} are allowed")));
         }
     }
+    let response_topic = headers.remove(RESPONSE_TOPIC_HEADER).map(|key| key.replace('.', "/"));
+    properties.response_topic = response_topic.filter(|topic| topic_name_fault(topic).is_none()).map(Into::into);
     properties.user_properties = headers.into_iter().map(|(name, text)| (name.into(), text.into())).collect();
     Ok(properties)
 }

@@ -87,7 +87,7 @@ fn properties_that_would_cost_a_strict_subscriber_its_connection_are_not_passed_
     // Valid properties are forwarded.
     let properties = Properties::new()
         .with(id::USER_PROPERTY, pair("name", "välue"))
-        .with(RESPONSE_TOPIC, text("reply/here"))
+        .with(RESPONSE_TOPIC, text("reply/ua"))
         .with(id::PAYLOAD_FORMAT, Value::Byte(1));
     client.publish(&Publish { properties, ..Publish::new("chatsync", "gööd", 1) });
     watcher.expect("chatsync", "gööd");

@@ -4,8 +4,8 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ciqadamq_core::jwt::is_security_event;
-use ciqadamq_core::{LoginVerdict, Principal, login_tag};
+use ciqadamq_core::jwt::{is_bound_to_key, is_security_event};
+use ciqadamq_core::{LoginVerdict, Principal, ServiceRefusal, login_tag};
 use ciqadamq_protocol::code;
 use rmqtt::codec::v3;
 use rmqtt::types::{ConnectAckReason, ConnectInfo};
@@ -35,7 +35,7 @@ pub(crate) async fn authenticate(
     departure: impl Future<Output = ()>,
 ) -> Result<Login, Denial> {
     let arrived_at = Instant::now();
-    let denial = if shortage::excludes(broker, info.id()) {
+    let denial = if shortage::excludes(broker, &info) {
         Denial::short_of_memory()
     } else {
         match run_hooks(broker, info, departure).await {
@@ -101,16 +101,16 @@ async fn run_hooks(
             if let Some(principal) = principal.as_ref().filter(|principal| principal.token_expiry().is_some()) {
                 check_token_userid(broker, principal)?;
             }
-            // rmqtt-auth-jwt does not tell a credential from the other tokens that its key has signed.
-            if auth_info.is_some() && official::token(scx, &info).await.is_some_and(is_security_event) {
-                return Err(invalid_token(
-                    "the token reports a logout or another security event, and is no credential",
-                ));
+            if auth_info.is_some()
+                && let Some(token) = official::token(scx, &info).await
+            {
+                check_token_kind(token)?;
             }
             if principal.as_ref().is_some_and(|principal| principal.discards_will()) {
                 discard_will(&mut info);
             }
             let caller = Caller::new(&broker.settings(), info.id(), principal, has_engine_flag);
+            check_response_topic_of_will(broker, &info, &caller).await?;
             return Ok(Login { info: Arc::new(info), caller, auth_info, arrival });
         }
         ConnectAckReason::V5(reason) => reason.into(),
@@ -130,6 +130,30 @@ fn check_token_userid(broker: &Broker, principal: &Principal) -> Result<(), Deni
         Ok(true) => Err(invalid_token("the token's userid belongs to a trusted login")),
         Err(failure) => Err(Denial::unavailable(failure.to_string())),
     }
+}
+
+/// rmqtt-auth-jwt does not tell a bearer's credential from the other tokens that its key has signed.
+fn check_token_kind(token: &[u8]) -> Result<(), Denial> {
+    if is_security_event(token) {
+        return Err(invalid_token("the token reports a logout or another security event, and is no credential"));
+    }
+    if is_bound_to_key(token) {
+        return Err(invalid_token("the token's cnf binds it to a key, which the broker cannot check"));
+    }
+    Ok(())
+}
+
+/// The authentication plugin checks the rest of a Will. It cannot check this, because it does not know who is trusted.
+async fn check_response_topic_of_will(broker: &Broker, info: &ConnectInfo, caller: &Caller) -> Result<(), Denial> {
+    let ConnectInfo::V5(_, connect) = info else { return Ok(()) };
+    let Some(topic) = connect.last_will.as_ref().and_then(|will| will.response_topic.as_deref()) else { return Ok(()) };
+    let Some((admission, principal)) = broker.owners().admission().zip(caller.principal()) else { return Ok(()) };
+    admission.check_response_topic(principal, topic).await.map_err(|refusal| match refusal {
+        ServiceRefusal::Denied => {
+            Denial::new(code::NOT_AUTHORIZED, "response_topic", "the user may not name the Will's Response Topic")
+        }
+        ServiceRefusal::Unavailable => Denial::unavailable(refusal.to_string()),
+    })
 }
 
 fn discard_will(info: &mut ConnectInfo) {

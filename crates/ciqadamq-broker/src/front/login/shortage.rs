@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
+use ciqadamq_core::jwt::claims_superuser;
 use ciqadamq_os::resources::Usage;
-use rmqtt::types::Id;
+use rmqtt::types::{ConnectInfo, Id};
 use tokio::time::{Instant, sleep_until};
 
 use crate::base::official;
@@ -18,8 +19,8 @@ use crate::front::login::denial::Denial;
 const REFUSAL_TIME: Duration = Duration::from_millis(250);
 
 /// Whether the node would refuse this login for lack of memory, whatever its password.
-pub(super) fn excludes(broker: &Broker, id: &Id) -> bool {
-    Usage::current().refuses_untrusted && !replaces_own_connection(broker, id) && !may_be_trusted(broker, id)
+pub(super) fn excludes(broker: &Broker, info: &ConnectInfo) -> bool {
+    Usage::current().refuses_untrusted && !replaces_own_connection(broker, info.id()) && !may_be_trusted(broker, info)
 }
 
 /// During a shortage, hides the reason for the refusal of a login that arrived at `arrived_at`.
@@ -35,9 +36,13 @@ fn replaces_own_connection(broker: &Broker, id: &Id) -> bool {
     broker.sessions().table().get(&id.client_id).is_some_and(|session| session.engine.id.username == id.username)
 }
 
-fn may_be_trusted(broker: &Broker, id: &Id) -> bool {
+fn may_be_trusted(broker: &Broker, info: &ConnectInfo) -> bool {
+    let id = info.id();
     let username = id.username.as_deref();
     if broker.owners().admission().is_none() || broker.settings().is_named(username) {
+        return true;
+    }
+    if official::may_grant_superuser(broker.scx()) && info.password().is_some_and(|token| claims_superuser(token)) {
         return true;
     }
     match broker.owners().find_account(username.unwrap_or_default()) {

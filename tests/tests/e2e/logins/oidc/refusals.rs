@@ -44,6 +44,7 @@ fn each_refusal_has_its_own_text_and_none_shows_the_token() {
             "logout",
         ),
         (with(json!({"events": {"urn:example:account-disabled": {}}})), "security_event", "security event"),
+        (with(json!({"cnf": {"jkt": "thumbprint"}})), "bound_to_key", "cnf binds it to a key"),
         (stranger.sign_with(&own_key, &valid), "wrong_signature", "signature is wrong"),
         (with(json!({"iss": "https://other.example"})), "wrong_issuer", "https://other.example"),
         (with(json!({"iss": null})), "wrong_issuer", "iss is missing"),

@@ -30,7 +30,8 @@ pub(super) fn of_most_userids(facts: &Facts<'_>) -> Vec<Finding> {
     );
     let step = "Make the app publish to a topic of acl.publish_topics, such as chatsync/{userid}. Or add its topic to \
                 that key and to the backend's filters, beside the values that `ciqadamq check-config --print` shows, \
-                and restart the nodes one at a time. The audit event `publish_refused` gives the reason of a denial.";
+                and restart the nodes one at a time. The audit event `publish_refused` gives the reason of a denial. \
+                If that is `response_topic`, make the app name one of its user's own topics as the Response Topic.";
     vec![Finding::new(Kind::DeniedPublishes, &Holder::acl(), fact, step)]
 }
 
