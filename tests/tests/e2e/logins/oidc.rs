@@ -12,7 +12,7 @@ mod refusals;
 mod rights;
 pub mod script;
 mod settings;
-mod signing;
+pub mod signing;
 mod stored_keys;
 
 use std::time::UNIX_EPOCH;
