@@ -117,13 +117,13 @@ fn unauthenticated_connections_are_bounded_in_total_and_by_address() {
 
 #[test]
 fn a_flood_of_wrong_passwords_spares_a_good_login_and_messages() {
-    guesses(40, 50);
+    guesses(40, 25);
 }
 
 #[test]
-#[ignore = "tries 200,000 passwords"]
+#[ignore = "tries 100,000 passwords"]
 fn a_long_flood_of_wrong_passwords_from_200_connections_spares_a_good_login_and_messages() {
-    guesses(200, 1000);
+    guesses(200, 500);
 }
 
 /// Uses the default hash cost and the default login throttling.

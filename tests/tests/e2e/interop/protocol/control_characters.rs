@@ -10,7 +10,7 @@ fn messages() -> [Publish; 4] {
         (id::USER_PROPERTY, Value::Pair("name".into(), "a\nb".into())),
         (id::USER_PROPERTY, Value::Pair("a\u{1}b".into(), "value".into())),
         (id::CONTENT_TYPE, Value::Bytes("a\u{7f}b".into())),
-        (id::RESPONSE_TOPIC, Value::Bytes("a\u{9f}b".into())),
+        (id::RESPONSE_TOPIC, Value::Bytes("chat/ua/a\u{9f}b".into())),
     ]
     .map(|(id, value)| Publish::new("chatsync", "control", 1).with(id, value))
 }
