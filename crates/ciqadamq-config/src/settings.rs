@@ -109,6 +109,7 @@ pub fn access_rules(config: &Config) -> anyhow::Result<AccessRules> {
                 .with_limit_prefixes(acl.limit_prefixes)
                 .with_levels_max(config.limits.topic_levels)
                 .with_retain_for_superusers(acl.retain == RetainFor::Superusers)
+                .with_p2p_topics(config.plugins.starts("rmqtt-p2p-messaging", false))
                 .with_disconnect(acl.on_deny == OnDeny::Disconnect)
         })
         .map_err(|errors| anyhow::anyhow!("{}", errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")))

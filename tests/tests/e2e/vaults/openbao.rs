@@ -188,7 +188,7 @@ fn system_roots_are_trusted_unless_a_ca_file_replaces_them() {
     let other = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap().cert;
     fs::write(dir.path().join("other.pem"), other.pem()).unwrap();
     let (_, said) = check(dir.path(), "secrets.ca_file = 'other.pem'", &env);
-    assert!(said.contains("certificate verify failed"), "{said}");
+    assert!(said.contains("invalid peer certificate"), "{said}");
 }
 
 #[test]
