@@ -9,7 +9,7 @@ use crate::cargo::root;
 
 /// The variants of `Operation` that are one of several forms of a command.
 const OPERATIONS: &str = "Attach Connect ConnectWithToken Publish PublishKeyed PublishRouted PublishWithPriority Yield \
-    Leave Flow QueueFlow Queue QueueFor Exchange Manage PublishOnce LeaveExcused Decline Nack";
+    Leave Flow QueueFlow Queue QueueFor Exchange Manage PublishOnce PublishRelayed LeaveExcused Decline Nack";
 /// The other forms.
 const NAMES: &str = "Command::Attach Command::Publish Request::Publish Request::Detach KeyedMessage RoutedMessage \
     Change::Configure DeliveryPolicy AccountPolicy BackendPolicy \

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_codec::{Encoder, from_qos, to_qos};
+use ciqadamq_core::Confirmation;
 use ciqadamq_session_state::{
     self as state, Audience, Feature, LossReason, Publication, Retain, SessionId, SessionIdentity, Submitter,
 };
@@ -60,6 +61,10 @@ impl Dispatcher {
 
     pub(crate) fn remote(&self) -> &Remote {
         &self.remote
+    }
+
+    pub(crate) fn is_clustered(&self) -> bool {
+        self.cluster.forwarding().is_some()
     }
 
     pub(crate) fn replica(&self) -> &Arc<Replica> {
@@ -129,7 +134,16 @@ impl Dispatcher {
     }
 
     /// Hands a message to its direct recipients. Other nodes do so after they have applied the entry `barrier`.
-    pub(crate) async fn deliver(&self, mut routed: Routed, barrier: u64) {
+    /// `confirmations` is given if the publisher's acknowledgement waits for them.
+    pub(crate) async fn deliver(
+        &self,
+        mut routed: Routed,
+        barrier: u64,
+        mut confirmations: Option<&mut Vec<Confirmation>>,
+    ) {
+        if let Some((forwarding, confirmations)) = self.cluster.forwarding().zip(confirmations.as_deref_mut()) {
+            forwarding.pass_over_absent(confirmations);
+        }
         if !routed.local.is_empty() {
             self.enqueue(std::mem::take(&mut routed.local)).await;
         }
@@ -139,7 +153,7 @@ impl Dispatcher {
             Box::pin(self.deliver_to(&routed.message, own)).await;
         }
         if routed.is_for_other_nodes() {
-            Box::pin(self.remote.send_to_nodes(routed, barrier)).await;
+            Box::pin(self.remote.send_to_nodes(routed, barrier, confirmations)).await;
         }
     }
 

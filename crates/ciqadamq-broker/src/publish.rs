@@ -4,6 +4,7 @@
 //! 2. [`Publisher::stage`] finds the recipients, and proposes the message if it needs the log.
 //! 3. The message waits in its sender's [`Pipeline`], so that one sender's messages share commits.
 //! 4. [`Publisher::complete`] hands it to the direct recipients, and returns the [`Outcome`].
+//! 5. The response waits in its sender's [`Unconfirmed`] until the other nodes have the message.
 //!
 //! A sender adds only its own responses. Wills and delayed messages end at [`Publisher::prepare`], because the log
 //! publishes them to all subscribers.
@@ -22,6 +23,7 @@ pub(crate) mod purpose;
 mod refusal;
 pub(crate) mod shortcuts;
 mod stage;
+mod unconfirmed;
 pub(crate) mod wills;
 
 use std::sync::Arc;
@@ -33,6 +35,7 @@ pub(crate) use self::origin::{Envelope, Origin};
 pub(crate) use self::pipeline::{Entry, Pipeline};
 pub(crate) use self::refusal::{Refused, Sender};
 use self::shortcuts::{HookShortcuts, UnusedHooks};
+pub(crate) use self::unconfirmed::Unconfirmed;
 use crate::base::env::Env;
 use crate::delivery::Dispatcher;
 use crate::delivery::cluster::surveys::Surveys;

@@ -31,6 +31,7 @@ use crate::base::metrics::Metrics;
 use crate::base::settings::Settings;
 use crate::base::tasks::Tasks;
 use crate::delivery::cluster::Cluster;
+use crate::delivery::cluster::lags::close_sessions_with_gaps;
 use crate::delivery::cluster::surveys::{self, Surveys};
 use crate::delivery::maintenance::Maintenance;
 use crate::delivery::turns;
@@ -288,6 +289,9 @@ impl Start {
         tasks.spawn("delayed messages", broker.delays().clone().run());
         tasks.spawn("Wills", broker.wills().clone().publish_due_wills());
         tasks.spawn("the log's messages to clean sessions", dispatcher.clone().deliver_published());
+        if self.is_clustered {
+            tasks.spawn("the gaps of clean sessions", close_sessions_with_gaps(sessions.clone()));
+        }
         tasks.spawn("new work queues", adopt_messages(replica.clone(), broker.owners().clone()));
         tasks.spawn("retries after a memory alarm", retry_after_alarms(env.clone(), replica.clone()));
         tasks.spawn("epochs after a rewind", replica.clone().renew_epochs_after_rewinds());

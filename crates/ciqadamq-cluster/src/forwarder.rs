@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{Forwarding, FrameHandler, NodeId, watched};
+use ciqadamq_core::{Confirmation, Forwarding, FrameHandler, NodeId, watched};
 use ciqadamq_os::ticks::sleep_to_tick;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -153,7 +153,16 @@ impl Forwarding for Forwarder {
     }
 
     async fn send(&self, node: NodeId, frame: Vec<u8>) -> bool {
-        self.links.send(node, frame).await
+        self.links.send(node, frame, None).await
+    }
+
+    async fn send_confirmed(&self, node: NodeId, frame: Vec<u8>, confirmations: &mut Vec<Confirmation>) -> bool {
+        self.links.send(node, frame, Some(confirmations)).await
+    }
+
+    fn pass_over_absent(&self, confirmations: &mut Vec<Confirmation>) {
+        let absent = self.member.liveness.non_targets();
+        confirmations.extend(absent.into_iter().filter_map(|node| self.links.pass_over(node)));
     }
 
     async fn flush(&self) {

@@ -208,6 +208,10 @@ impl Liveness {
         self.views.read().iter().filter(|(_, view)| view.serving.is_some()).map(|(node, _)| *node).collect()
     }
 
+    pub(crate) fn non_targets(&self) -> Vec<NodeId> {
+        self.views.read().iter().filter(|(_, view)| view.serving.is_none()).map(|(node, _)| *node).collect()
+    }
+
     pub(crate) fn is_target(&self, node: NodeId) -> bool {
         self.target_boot(node).is_some()
     }

@@ -119,7 +119,7 @@ pub use exchanges::{
     swap_mqtt_exchange,
 };
 pub use filter_cache::FilterCache;
-pub use forwarding::{Forwarding, FrameHandler};
+pub use forwarding::{Confirmation, Forwarding, FrameHandler, Lag};
 pub use groups::{DeclareOutcome, GroupDeclaration};
 pub use health::{Condition, Health};
 pub use host::host_key;

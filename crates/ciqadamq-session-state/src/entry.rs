@@ -18,8 +18,8 @@ pub use self::effect::{CloseReason, DropReason, Effect, Effects, EndReason, Noti
 pub use self::group::GroupChange;
 pub use self::identity::{Identities, SessionIdentity};
 pub use self::operation::{
-    Author, Client, Decline, Delay, FromAmqp, Idempotency, KeyedMessage, Leave, ListedUser, Management, Nack,
-    Operation, Publication, RoutedMessage, TopologyChange,
+    Author, Client, Decline, Delay, FromAmqp, Idempotency, KeyedMessage, LagReport, Leave, ListedUser, Management,
+    Nack, Operation, Publication, RoutedMessage, TopologyChange,
 };
 pub use self::policy::{AccountPolicy, Affinity, BackendPolicy, DeliveryPolicy, Overflow, Policy};
 pub use self::userid::{Token, UseridChange};

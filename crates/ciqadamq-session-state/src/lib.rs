@@ -36,10 +36,10 @@ pub use delayed::Delayed;
 pub use entry::{
     AccountPolicy, Ack, Affinity, Applied, Attach, Audience, Author, BackendPolicy, Change, Claim, Client, CloseReason,
     Command, Decline, Delay, DeliveryPolicy, Detach, Discard, DiscardCause, DropReason, Effect, Effects, EndReason,
-    Entry, FromAmqp, GroupChange, HolderKind, Idempotency, Identities, Inbound, KeyedMessage, LATEST_VERSION, Leave,
-    Limits, ListedUser, Management, Message, Nack, Notice, OfflineNotices, Operation, Overflow, Policy, Publication,
-    Record, Refusal, Reply, Request, Retain, RoutedMessage, SessionIdentity, Token, TopologyChange, UseridChange,
-    VersionedEntry, Will,
+    Entry, FromAmqp, GroupChange, HolderKind, Idempotency, Identities, Inbound, KeyedMessage, LATEST_VERSION,
+    LagReport, Leave, Limits, ListedUser, Management, Message, Nack, Notice, OfflineNotices, Operation, Overflow,
+    Policy, Publication, Record, Refusal, Reply, Request, Retain, RoutedMessage, SessionIdentity, Token,
+    TopologyChange, UseridChange, VersionedEntry, Will,
 };
 pub use events::{EVENT_PREFIX, LossReason, MessageEvent, MessageEventKind, Presence, PushReason, UserEvent};
 pub use gaps::{EPOCH_TOPIC, SessionEpoch};

@@ -17,8 +17,8 @@ use crate::sessions::Role;
 use crate::wire::SettingsPart;
 use crate::{
     Ack, Attach, Author, BackupId, Delay, Delayed, Epoch, ExchangeCommand, Flow, GroupChange, Handle, Idempotency,
-    Identities, Import, Inbound, Leave, ListedUser, LossReason, Message, Nack, PayloadId, Process, QueueCommand,
-    Resolution, Restore, SavedExtra, ShareId, Subscription, SubscriptionKey, Ticket, Token, UseridChange,
+    Identities, Import, Inbound, LagReport, Leave, ListedUser, LossReason, Message, Nack, PayloadId, Process,
+    QueueCommand, Resolution, Restore, SavedExtra, ShareId, Subscription, SubscriptionKey, Ticket, Token, UseridChange,
 };
 
 /// One change of an entry. [`crate::Record`] and [`crate::Change`] describe the variants.
@@ -55,6 +55,7 @@ pub(crate) enum Action<'a> {
     ChangeUserid(&'a str, &'a UseridChange),
     ForgetPresence(&'a str),
     RenewEpochs,
+    ReportLag(LagReport),
     ChangeGroup(&'a SubscriptionKey, &'a GroupChange),
     PurgeGroup(&'a SubscriptionKey),
     Resolve(Ticket, &'a Resolution),
@@ -101,6 +102,7 @@ pub(crate) struct Publish<'a> {
     pub(crate) expiry_millis: Option<u64>,
     pub(crate) idempotency: Option<&'a Idempotency>,
     pub(crate) events: AllowedEvents,
+    pub(crate) is_relayed: bool,
 }
 
 /// How a message finds its named queues.
@@ -152,7 +154,7 @@ impl<'a> Action<'a> {
             Self::Beat | Self::Rejoin | Self::Connect(_) | Self::PublishDelayed(..) | Self::PublishWill { .. } => None,
             Self::Revoke { .. } | Self::ChangeUserid(..) | Self::ForgetPresence(_) | Self::RenewEpochs => None,
             Self::ChangeGroup(..) | Self::PurgeGroup(_) | Self::Resolve(..) | Self::SetPolicy(..) => None,
-            Self::Import(_) | Self::Restore(..) | Self::RestoreExtra(..) => None,
+            Self::Import(_) | Self::Restore(..) | Self::RestoreExtra(..) | Self::ReportLag(_) => None,
         }
     }
 
@@ -164,7 +166,7 @@ impl<'a> Action<'a> {
             Self::Beat | Self::Rejoin | Self::Connect(_) | Self::Session(..) | Self::Manage(_) | Self::Delay(_) => None,
             Self::Revoke { .. } | Self::ChangeUserid(..) | Self::ForgetPresence(_) | Self::RenewEpochs => None,
             Self::ChangeGroup(..) | Self::PurgeGroup(_) | Self::Resolve(..) | Self::SetPolicy(..) => None,
-            Self::Import(_) | Self::Restore(..) | Self::RestoreExtra(..) => None,
+            Self::Import(_) | Self::Restore(..) | Self::RestoreExtra(..) | Self::ReportLag(_) => None,
         }
     }
 }

@@ -46,7 +46,11 @@ pub(crate) fn publish(cx: &mut Apply<'_>, message: &Message, quota: Quota) -> Ou
 /// Publishes a proposed message, unless its idempotency key is that of an accepted one.
 pub(crate) fn publish_fully(cx: &mut Apply<'_>, publish: &Publish<'_>, quota: Quota) -> Outcome {
     let Some(&Idempotency { key, has_clean_subscribers }) = publish.idempotency else {
-        return publish_new(cx, publish, quota);
+        let reply = publish_new(cx, publish, quota)?;
+        if publish.is_relayed {
+            relay(cx, publish);
+        }
+        return Ok(reply);
     };
     if idempotency::contains(cx.data, cx.index, key, cx.now) {
         return Ok(Reply::Duplicate);

@@ -10,6 +10,7 @@ mod ended;
 mod group_limits;
 mod groups;
 mod index;
+mod lags;
 mod lifecycle;
 mod marks;
 mod named;
@@ -43,6 +44,7 @@ pub(crate) use self::groups::{
     with_affinity_to,
 };
 pub(crate) use self::index::{index_sessions, recount_sessions};
+pub(crate) use self::lags::{Lag, report_lag};
 pub(crate) use self::lifecycle::{
     check_deadlines, cost_of, cost_of_deadline, detach, end, forget_revocation, revoke, suspend,
 };

@@ -107,6 +107,8 @@ pub(crate) struct Data {
     pub(crate) gaps: Owned<Gaps, ByGaps>,
     /// The Retained Messages that later entries give to new subscriptions.
     pub(crate) replays: Owned<Replays, BySessions>,
+    /// By the node that is behind.
+    pub(crate) lags: Owned<BTreeMap<NodeId, crate::sessions::Lag>, BySessions>,
 }
 
 /// Derived from [`Data`], and rebuilt when a snapshot is decoded.

@@ -1,5 +1,6 @@
 //! Several nodes as one broker, and what happens when some fail.
 
+mod clean_sessions;
 mod cluster;
 #[cfg(target_os = "linux")]
 mod dialling;

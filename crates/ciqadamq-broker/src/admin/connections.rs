@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ciqadamq_core::{FrameHandler, Health, OperationError, QueueConnector};
+use ciqadamq_core::{FrameHandler, Health, Lag, NodeId, OperationError, QueueConnector};
 use ciqadamq_gate::{Gate, GateHandle, Handler};
 use rmqtt::types::Publish;
 use tokio::time::{sleep, timeout};
@@ -18,6 +18,7 @@ use crate::base::env::Env;
 use crate::base::send_sync::impl_send_sync;
 use crate::base::settings::Settings;
 use crate::base::tasks::Tasks;
+use crate::delivery::cluster::lags::record_lag;
 use crate::delivery::cluster::surveys::Surveys;
 use crate::delivery::shedding::{self, Goal, Scope};
 use crate::engine::calls::Calls;
@@ -188,5 +189,10 @@ impl FrameHandler for Frames {
             Ok(broker) => broker.dispatcher().receive(frame).await,
             Err(_) => warn!("message from another node dropped: the sessions are not restored yet"),
         }
+    }
+
+    async fn record_lag(&self, node: NodeId, lag: Lag) -> bool {
+        let Ok(broker) = self.0.get() else { return false };
+        record_lag(broker.env(), broker.replica(), node, lag).await
     }
 }

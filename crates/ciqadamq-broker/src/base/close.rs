@@ -75,6 +75,13 @@ impl Close {
         Box::new(Self { reason_string: Some(REASON), ..*close })
     }
 
+    /// A clean session may have missed messages of another node. The client should connect again.
+    pub(crate) fn missed_messages() -> Box<Self> {
+        const REASON: &str = "messages from another node may have been lost; connect again";
+        let close = Self::new(code::UNSPECIFIED_ERROR, Reason::from_static(REASON));
+        Box::new(Self { reason_string: Some(REASON), ..*close })
+    }
+
     pub(crate) fn shutting_down() -> Box<Self> {
         Self::new(code::SERVER_SHUTTING_DOWN, Reason::from_static("server shutting down"))
     }

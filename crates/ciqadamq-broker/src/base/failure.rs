@@ -27,6 +27,8 @@ pub(crate) enum Failure {
     NoQuorum,
     #[error("the session log did not respond in time")]
     TimedOut,
+    #[error("another node has not confirmed the message, and this node is starting or has no quorum")]
+    Unconfirmed,
     /// An I/O error, which may be temporary.
     #[error("{0}")]
     ReadFailed(String),

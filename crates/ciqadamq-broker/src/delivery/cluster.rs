@@ -1,5 +1,6 @@
 //! Communication with the other nodes: our links for direct messages, and rmqtt's calls between its plugins.
 
+pub(crate) mod lags;
 pub(crate) mod remote;
 pub(crate) mod surveys;
 

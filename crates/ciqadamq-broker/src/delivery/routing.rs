@@ -48,7 +48,7 @@ pub(crate) struct Routed {
     pub(crate) must_follow_log: bool,
     /// Whether the message changes a Retained Message in the log. The log then delivers it to clean sessions too.
     pub(crate) is_retained: bool,
-    /// The clean subscribers and nodes that get a keyed message from the log.
+    /// The clean subscribers and nodes that get the message from the log.
     pub(crate) relayed: usize,
     pub(crate) listed: Option<Box<Listed>>,
 }
@@ -110,6 +110,15 @@ impl Routed {
         }
     }
 
+    /// Leaves the clean subscribers to the log, and returns whether there are any. A repeat then reaches none, and none
+    /// loses the message with this node.
+    pub(crate) fn leave_to_log(&mut self) -> bool {
+        self.relayed = self.local.len() + self.nodes.len();
+        self.local.clear();
+        self.nodes.clear();
+        self.relayed > 0
+    }
+
     /// The bytes that the message counts as while it waits for its commit. Each recipient adds to them, which limits
     /// the work that one connection can put into one log entry.
     pub(crate) fn weight(&self) -> usize {
@@ -164,6 +173,8 @@ pub(crate) struct Plan {
     /// Whether the only recipient is a named queue, which may then refuse the message.
     pub(crate) is_for_one_queue: bool,
     pub(crate) idempotency: Option<Idempotency>,
+    /// Whether the log gives a message without a key to the clean subscribers.
+    pub(crate) is_relayed: bool,
 }
 
 /// Says when a message goes through the log. At QoS 1 and 2, a message for persistent sessions or groups always does.
@@ -241,6 +252,7 @@ impl Plan {
             users: Vec::new(),
             is_for_one_queue: false,
             idempotency: None,
+            is_relayed: false,
         }
     }
 }

@@ -39,7 +39,7 @@ use crate::front::broker::Broker;
 use crate::front::reload;
 use crate::front::topology::exchange_changes;
 use crate::front::topology::queue_changes::{self, unavailable};
-use crate::publish::{Envelope, Pipeline};
+use crate::publish::{Envelope, Pipeline, Unconfirmed};
 use crate::replica::Flush;
 use crate::sessions::access::event_topics;
 use crate::sessions::session::Session;
@@ -55,7 +55,7 @@ struct QueueClient {
     /// The queues that the client reads. The client must be told when one of them is deleted.
     queues: BTreeSet<ShareId>,
     /// The outcomes of the completed messages that the client has not been told.
-    outcomes: Vec<PublishOutcome>,
+    outcomes: Unconfirmed<PublishOutcome>,
     throttled_until: Option<Instant>,
     /// A message that waits for its user's turn until `throttled_until`.
     held: Option<(Arc<Message>, Box<Envelope>)>,
@@ -147,7 +147,7 @@ impl QueueConnection<Publish> for QueueClient {
     }
 
     fn can_publish(&self) -> bool {
-        self.throttled_until.is_none() && !self.pipeline.is_full()
+        self.throttled_until.is_none() && !self.pipeline.is_full() && !self.outcomes.is_full()
     }
 
     fn awaits_turn(&self) -> bool {
@@ -246,7 +246,10 @@ impl QueueConnection<Publish> for QueueClient {
             state.waker.get_or_insert_with(|| cx.waker().clone());
             state.is_signalled || state.close.is_some() || state.queue.front().is_some()
         });
-        let is_ready = has_news || self.pipeline.poll_front(cx).is_ready() || self.poll_timer(cx);
+        let is_ready = has_news
+            || self.pipeline.poll_front(cx).is_ready()
+            || self.outcomes.poll_front(cx).is_ready()
+            || self.poll_timer(cx);
         if is_ready { Poll::Ready(()) } else { Poll::Pending }
     }
 
@@ -260,7 +263,9 @@ impl QueueConnection<Publish> for QueueClient {
         }
         let mut progress = QueueProgress::default();
         self.complete_publications().await?;
-        progress.outcomes = std::mem::take(&mut self.outcomes);
+        while let Some(outcome) = self.outcomes.pop().await {
+            progress.outcomes.push(outcome.map_err(unavailable)?);
+        }
         self.check_open()?;
         self.take_assignments(&mut progress).await;
         Ok(progress)

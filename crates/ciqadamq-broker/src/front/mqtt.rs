@@ -51,7 +51,7 @@ use crate::base::close::Close;
 use crate::base::env::boxed;
 use crate::base::mailbox::memory::Direction;
 use crate::front::broker::{Broker, Restored};
-use crate::publish::Pipeline;
+use crate::publish::{Pipeline, Unconfirmed};
 use crate::sessions::session::{EngineSession, Session};
 
 /// The number of packets after which a busy task lets the others run. A publisher therefore cannot run far ahead of the
@@ -78,6 +78,8 @@ struct Client {
     socket: Socket,
     encoder: Encoder,
     pipeline: Pipeline<Response>,
+    /// The responses that have left the pipeline, and wait for other nodes.
+    unconfirmed: Unconfirmed<Response>,
     /// Once a message has failed, no later one is delivered or acknowledged. The client sends them all again, in order.
     failure: Option<Box<Close>>,
     logged: Logged,
@@ -156,7 +158,7 @@ impl Client {
 
     async fn step(&mut self, has_messages: bool) -> Flow {
         self.spend(1).await;
-        if !self.pipeline.is_empty() {
+        if !self.pipeline.is_empty() || !self.unconfirmed.is_empty() {
             boxed(|| self.advance_pipeline()).await?;
         }
         if has_messages {
@@ -206,7 +208,8 @@ impl Client {
                 return Poll::Ready(Err(close));
             }
         }
-        let has_work = self.pipeline.poll_front(cx).is_ready() || may_read && self.has_input || self.has_due_packet();
+        let can_respond = self.pipeline.poll_front(cx).is_ready() || self.unconfirmed.poll_front(cx).is_ready();
+        let has_work = can_respond || may_read && self.has_input || self.has_due_packet();
         let has_fired = if has_waited && has_work { false } else { self.poll_timer(cx)? };
         if has_fired || has_work || has_messages {
             return Poll::Ready(Ok(has_messages));
@@ -292,7 +295,10 @@ impl Client {
     }
 
     fn may_handle(&self) -> bool {
-        self.throttled_until.is_none() && !self.pipeline.is_full() && !self.is_output_full()
+        self.throttled_until.is_none()
+            && !self.pipeline.is_full()
+            && !self.unconfirmed.is_full()
+            && !self.is_output_full()
     }
 
     fn is_output_full(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ciqadamq_core::Purpose;
+use ciqadamq_core::{Confirmation, Purpose};
 use ciqadamq_memory_pool::Permit;
 use ciqadamq_session_state::{Feature, Refusal, Reply, State};
 use rmqtt::types::{Publish, QoS};
@@ -23,6 +23,8 @@ pub(crate) struct Staged {
     /// See [`Origin::is_best_effort`]. This is never set for a Retained Message, because subscribers must not get a
     /// value that was not stored.
     pub(super) is_best_effort: bool,
+    /// See [`Origin::is_acknowledged`].
+    is_acknowledged: bool,
     /// The message's part of the memory pool, unless its sender keeps that.
     permit: Option<Permit>,
 }
@@ -36,6 +38,8 @@ pub(crate) struct Order {
     pub(super) has_forwarded: bool,
     /// Whether some of those messages are for persistent sessions or members of groups.
     pub(super) has_forwarded_to_targets: bool,
+    /// Whether the sender's QoS 2 messages open exchanges in the log, as those of a persistent session do.
+    pub(crate) logs_exchanges: bool,
 }
 
 /// What became of a message. A failure has already been logged.
@@ -57,6 +61,7 @@ impl Staged {
     pub(super) fn new(routed: Routed, origin: &Origin<'_>) -> Box<Self> {
         Box::new(Self {
             is_best_effort: origin.is_best_effort(routed.message.publish.qos) && !routed.is_retained,
+            is_acknowledged: origin.is_acknowledged(&routed.message),
             routed,
             commit: None,
             result: None,
@@ -66,7 +71,14 @@ impl Staged {
 
     /// A message that has no recipients now, because it is delayed or repeated.
     pub(crate) fn unrouted(message: Arc<Message>, commit: Option<Commit>) -> Box<Self> {
-        Box::new(Self { routed: Routed::nowhere(message), commit, result: None, is_best_effort: false, permit: None })
+        Box::new(Self {
+            routed: Routed::nowhere(message),
+            commit,
+            result: None,
+            is_best_effort: false,
+            is_acknowledged: false,
+            permit: None,
+        })
     }
 
     /// Keeps a permit until the message is complete.
@@ -82,9 +94,9 @@ impl Staged {
 
 impl Publisher {
     /// Waits for a message's commit if necessary, and hands the message to its direct recipients. Call it in the order
-    /// of the sender's messages.
-    pub(crate) async fn complete(&self, staged: Box<Staged>, order: &mut Order) -> Outcome {
-        let Staged { mut routed, commit, mut result, is_best_effort, permit: _permit } = *staged;
+    /// of the sender's messages. The sender's response must wait for the confirmations, in [`super::Unconfirmed`].
+    pub(crate) async fn complete(&self, staged: Box<Staged>, order: &mut Order) -> (Outcome, Vec<Confirmation>) {
+        let Staged { mut routed, commit, mut result, is_best_effort, is_acknowledged, permit: _permit } = *staged;
         if let Some(commit) = commit {
             result = Some(Box::pin(commit.done()).await);
         }
@@ -108,13 +120,14 @@ impl Publisher {
         }
         match outcome {
             Outcome::Published(_) | Outcome::Unstored(_) => {}
-            Outcome::Duplicate | Outcome::Refused(_) | Outcome::Unknown(_) => return outcome,
+            Outcome::Duplicate | Outcome::Refused(_) | Outcome::Unknown(_) => return (outcome, Vec::new()),
         }
         order.has_forwarded |= routed.is_for_other_nodes();
         order.has_forwarded_to_targets |=
             routed.targets.iter().any(|target| target.connection.0.node != self.env.scx().node.id());
-        self.dispatcher.deliver(routed, order.barrier).await;
-        outcome
+        let mut confirmations = Vec::new();
+        self.dispatcher.deliver(routed, order.barrier, is_acknowledged.then_some(&mut confirmations)).await;
+        (outcome, confirmations)
     }
 
     /// Whether the log could deliver this message before the sender's earlier direct messages. If so, the caller must
@@ -127,6 +140,9 @@ impl Publisher {
         pipeline: &Pipeline<R>,
     ) -> bool {
         if publish.retain && self.retention.logs_retained() {
+            return true;
+        }
+        if publish.qos == QoS::ExactlyOnce && pipeline.order.logs_exchanges && self.relays_exchanges() {
             return true;
         }
         // A QoS 0 message goes through the log if it has a list of userids, or matches a stream, a named queue or a work queue.

@@ -28,12 +28,9 @@ impl Publisher {
 }
 
 impl Routed {
-    /// Leaves the clean subscribers to the log. A repeat then reaches none, and none loses the message with this node.
+    /// See [`Self::leave_to_log`].
     pub(super) fn relay_through_log(&mut self, key: IdempotencyKey) -> Idempotency {
-        self.relayed = self.local.len() + self.nodes.len();
-        self.local.clear();
-        self.nodes.clear();
-        Idempotency { key, has_clean_subscribers: self.relayed > 0 }
+        Idempotency { key, has_clean_subscribers: self.leave_to_log() }
     }
 }
 

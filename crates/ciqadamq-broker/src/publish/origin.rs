@@ -3,8 +3,9 @@
 use ciqadamq_codec::Encoder;
 use ciqadamq_core::{Routing, UserList};
 use ciqadamq_session_state::{ConnectionId, Inbound, Submitter};
-use rmqtt::types::{MsgID, QoS};
+use rmqtt::types::{FromType, MsgID, QoS};
 
+use crate::base::message::Message;
 use crate::sessions::accounts::Account;
 use crate::sessions::session::EngineSession;
 
@@ -58,6 +59,17 @@ impl<'a> Origin<'a> {
             Self::Api(_, submitter) => *submitter,
             Self::Plugin(_) => Submitter::Plugins,
         }
+    }
+
+    /// Whether a client is told that the broker has taken a QoS 1 or 2 message. Of the plugins, only the HTTP APIs have
+    /// such a client.
+    pub(super) fn is_acknowledged(&self, message: &Message) -> bool {
+        let has_client = match self {
+            Self::Mqtt { .. } | Self::Api(..) => true,
+            Self::Amqp { envelope, .. } => envelope.is_confirmed && envelope.reaches_mqtt,
+            Self::Plugin(_) => matches!(message.from.typ(), FromType::Admin),
+        };
+        has_client && message.publish.qos != QoS::AtMostOnce
     }
 
     /// Whether the direct recipients get a message even if the log does not take it. That is so if its sender will not

@@ -40,7 +40,13 @@ impl Publisher {
             // Without a lease the replica may lack subscribers, so the plugin must not be told of success.
             staged.result.get_or_insert(Err(Failure::NoQuorum));
         }
-        match self.complete(staged, &mut Order::default()).await {
+        let (outcome, confirmations) = self.complete(staged, &mut Order::default()).await;
+        for confirmation in confirmations {
+            if !confirmation.await {
+                return Err(Failure::Unconfirmed);
+            }
+        }
+        match outcome {
             Outcome::Published(recipients) => Ok(recipients),
             Outcome::Duplicate => Ok(0),
             Outcome::Unstored(failure) | Outcome::Refused(failure) | Outcome::Unknown(failure) => Err(failure),

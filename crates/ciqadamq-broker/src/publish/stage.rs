@@ -150,14 +150,24 @@ impl Publisher {
         Ok(staged)
     }
 
+    /// Whether the log gives a persistent session's QoS 2 messages to the clean subscribers. If this node died before its
+    /// PUBREC, another node would acknowledge the repeat without delivering it.
+    pub(super) fn relays_exchanges(&self) -> bool {
+        self.dispatcher.is_clustered() && self.replica.has(state::Feature::LagReports)
+    }
+
     /// Proposes a routed message.
     pub(super) async fn add_commit(
         &self,
         staged: &mut Staged,
         origin: Origin<'_>,
         retain: Retain,
-        plan: Plan,
+        mut plan: Plan,
     ) -> Result<(), Failure> {
+        let opens_exchange = matches!(origin, Origin::Mqtt { inbound: Some(_), .. });
+        if opens_exchange && plan.idempotency.is_none() && !staged.routed.is_retained && self.relays_exchanges() {
+            plan.is_relayed = staged.routed.leave_to_log();
+        }
         match boxed(|| self.propose(&staged.routed.message, origin, retain, plan)).await {
             Ok(commit) => staged.commit = commit,
             Err(failure) if staged.is_best_effort => staged.result = Some(Err(failure)),
@@ -247,7 +257,7 @@ impl Publisher {
         if retain != Retain::Clear || plan.has_recipients || matches!(replica.log.fault(), Some(Fault::Broken(_))) {
             replica.check_disk()?;
         }
-        let Plan { mut flush, addressee, is_for_one_queue, idempotency, .. } = plan;
+        let Plan { mut flush, addressee, is_for_one_queue, idempotency, is_relayed, .. } = plan;
         let unawaited = plan.unawaited.filter(|_| !matches!(origin, Origin::Api(..)));
         let users = std::mem::take(&mut plan.users);
         let annex: &[u8] = if let Origin::Amqp { envelope, .. } = &origin { &envelope.annex } else { &[] };
@@ -264,6 +274,7 @@ impl Publisher {
         }
         publication.users = users;
         publication.idempotency = idempotency;
+        publication.is_relayed = is_relayed;
         publication.events = message.purpose.events;
         publication.has_direct_recipients = !is_for_one_queue;
         match origin {

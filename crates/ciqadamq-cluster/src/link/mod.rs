@@ -6,6 +6,7 @@
 
 pub(crate) mod dial;
 pub(crate) mod handshake;
+mod ledger;
 mod queue;
 mod receive;
 mod send;
@@ -15,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ciqadamq_core::{FrameHandler, NodeId, watched};
+use ciqadamq_core::{Confirmation, FrameHandler, NodeId, watched};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -45,23 +46,35 @@ impl Links {
 
     /// Starts sending and receiving. Returns `false` if that has happened before.
     pub fn start(&self, handler: Arc<dyn FrameHandler>) -> bool {
-        if self.started.set((handler, Instant::now())).is_err() {
+        if self.started.set((handler.clone(), Instant::now())).is_err() {
             return false;
         }
         for (node, queue) in &self.queues {
             queue.note_progress();
             tokio::spawn(watched("the link to a node", send::run(self.member.clone(), *node, queue.clone())));
+            tokio::spawn(watched("the lag of a node", send::record_lag(handler.clone(), *node, queue.clone())));
         }
         true
     }
 
-    /// Queues a frame, or drops it and returns `false`.
-    pub async fn send(&self, node: NodeId, frame: Vec<u8>) -> bool {
+    /// Queues a frame, or drops it and returns `false`. `confirmations` is given if a publisher waits for the frame.
+    pub async fn send(&self, node: NodeId, frame: Vec<u8>, mut confirmations: Option<&mut Vec<Confirmation>>) -> bool {
+        if let Some(confirmations) = confirmations.take_if(|_| self.started.get().is_none()) {
+            confirmations.push(refusal());
+        }
         let Member { liveness, metrics, .. } = &*self.member;
-        let queued = liveness.is_target(node) && self.queues[&node].push(frame).await;
+        let queued = liveness.is_target(node) && self.queues[&node].push(frame, confirmations.as_deref_mut()).await;
+        if let Some(confirmations) = confirmations.filter(|_| !queued) {
+            confirmations.extend(self.pass_over(node));
+        }
         let counter = if queued { &metrics.forwarded } else { &metrics.dropped };
         counter.inc();
         queued
+    }
+
+    /// Notes that a node misses a message for which a publisher waits.
+    pub(crate) fn pass_over(&self, node: NodeId) -> Option<Confirmation> {
+        if self.started.get().is_none() { Some(refusal()) } else { self.queues.get(&node)?.pass_over() }
     }
 
     pub async fn flush(&self) {
@@ -88,4 +101,9 @@ impl Links {
     pub(crate) fn silent_for(&self, node: NodeId) -> Duration {
         self.started.get().map_or(Duration::ZERO, |_| self.queues[&node].progress().elapsed())
     }
+}
+
+/// The confirmation of a node whose links have not started. Nothing would end the publisher's wait until they do.
+fn refusal() -> Confirmation {
+    Box::pin(std::future::ready(false))
 }

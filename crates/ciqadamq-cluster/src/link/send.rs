@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use ciqadamq_core::NodeId;
+use ciqadamq_core::{FrameHandler, NodeId};
 use ciqadamq_os::ticks::sleep_to_tick;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::time::{Instant, sleep, timeout};
@@ -14,6 +14,7 @@ use tracing::{debug, info};
 use super::Socket;
 use super::dial::{RETRY, connect};
 use super::handshake::{FRAMES, GREETING};
+use super::ledger::CHECK_EVERY;
 use super::queue::{BATCH_BYTES, Queue};
 use crate::member::Member;
 
@@ -44,6 +45,29 @@ pub(super) async fn run(member: Arc<Member>, node: NodeId, queue: Arc<Queue>) {
         tokio::select! {
             () = work => {}
             () = member.liveness.target_changed(node, boot) => {}
+        }
+    }
+}
+
+/// Tells the session log what the node lacks, whenever the queue's ledger asks for that.
+pub(super) async fn record_lag(handler: Arc<dyn FrameHandler>, node: NodeId, queue: Arc<Queue>) {
+    let mut was_behind = false;
+    loop {
+        tokio::select! {
+            () = sleep_to_tick(CHECK_EVERY) => {}
+            () = queue.urgent_record.notified() => {}
+        }
+        let Some(record) = queue.due_record() else { continue };
+        let lag = record.lag(Instant::now());
+        let is_stored = handler.record_lag(node, lag).await;
+        queue.recorded(record, is_stored);
+        if is_stored && lag.is_behind != was_behind {
+            was_behind = lag.is_behind;
+            if lag.is_behind {
+                info!(node, "node does not confirm messages; publishers no longer wait for it");
+            } else {
+                info!(node, "node has caught up; publishers wait for it again");
+            }
         }
     }
 }

@@ -80,13 +80,18 @@ impl UserDirectory for Broker {
     }
 }
 
-/// Records frames. Holding its lock stalls the receiver.
+/// Records frames and lags. Holding the first lock stalls the receiver.
 #[derive(Default)]
-pub struct Inbox(pub tokio::sync::Mutex<Vec<Vec<u8>>>);
+pub struct Inbox(pub tokio::sync::Mutex<Vec<Vec<u8>>>, pub Mutex<Vec<(NodeId, Lag)>>);
 
 #[async_trait]
 impl FrameHandler for Inbox {
     async fn handle(&self, frame: &[u8]) {
         self.0.lock().await.push(frame.to_vec());
+    }
+
+    async fn record_lag(&self, node: NodeId, lag: Lag) -> bool {
+        self.1.lock().push((node, lag));
+        true
     }
 }

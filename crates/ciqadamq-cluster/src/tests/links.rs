@@ -49,6 +49,30 @@ async fn a_stuck_link_delays_publishers_once_and_keeps_what_it_accepted() {
 }
 
 #[tokio::test]
+async fn a_confirmation_follows_the_frame_or_the_record_that_its_node_is_behind() {
+    let (network, one, two) = Network::pair().await;
+    let send = async || {
+        let mut confirmations = Vec::new();
+        assert!(one.forwarding.send_confirmed(2, b"text".into(), &mut confirmations).await);
+        confirmations.pop()
+    };
+    let records = || one.inbox.1.lock().iter().map(|(node, lag)| (*node, lag.is_behind)).collect::<Vec<_>>();
+    assert!(send().await.unwrap().await);
+    assert_eq!(records(), []);
+
+    network.allowance.send_replace(0);
+    assert!(send().await.unwrap().await);
+    assert_eq!(records(), [(2, true)]);
+    assert!(send().await.is_none());
+
+    network.allowance.send_replace(OPEN);
+    two.received(3).await;
+    eventually("the node has caught up", async || records() == [(2, true), (2, false)]).await;
+    assert!(one.inbox.1.lock().iter().all(|(_, lag)| lag.missed_age.is_none()));
+    assert!(send().await.unwrap().await);
+}
+
+#[tokio::test]
 async fn a_frame_may_be_longer_than_the_queue_but_not_than_any_packet() {
     let (_network, one, two) = Network::pair().await;
     assert!(!one.forwarding.send(2, vec![0; 301 << 20]).await);

@@ -66,6 +66,7 @@ impl Apply<'_> {
                 gaps::renew_all(self);
                 Ok(Reply::Done)
             }
+            Action::ReportLag(report) => sessions::report_lag(self, report),
             Action::ChangeGroup(key, change) => sessions::change_group(self, key, change),
             Action::PurgeGroup(key) => sessions::purge_group(self, key),
             Action::Resolve(ticket, resolution) => Ok(amqp::resolve(self, ticket, resolution)),

@@ -83,6 +83,21 @@ pub enum Operation {
     RenewEpochs,
     /// [`Self::PublishOnce`] with [`Publication::events`], and an optional key.
     PublishWithEvents(Option<Handle>, Box<(Publication, Option<Idempotency>, bool, AllowedEvents)>),
+    /// Says what another node lacks of the messages that bypass the log. This and the following operations need version 10.
+    ReportLag(LagReport),
+    /// [`Self::Publish`] with [`Publication::is_relayed`] and [`Publication::events`].
+    PublishRelayed(Option<Handle>, Box<(Publication, AllowedEvents)>),
+}
+
+/// What a node lacks of the messages for clean sessions that the proposing node has acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LagReport {
+    /// The node that the messages are for.
+    pub node: crate::NodeId,
+    /// Whether the proposing node may hold such messages from now on. They are lost if it is marked down.
+    pub is_behind: bool,
+    /// The time of the newest such message that it has dropped.
+    pub missed_until: Option<crate::Millis>,
 }
 
 /// The facts about a client that [`Attach`] lacks.
@@ -216,6 +231,10 @@ pub struct Publication {
     /// [`crate::Feature::Purposes`].
     #[serde(skip)]
     pub events: AllowedEvents,
+    /// Whether clean sessions get an MQTT client's message without a key through [`crate::Effects::wills`]. Only
+    /// [`crate::Node::propose_message`] reads this.
+    #[serde(skip)]
+    pub is_relayed: bool,
 }
 
 /// The idempotency key of a [`Publication`]. A repeat gets [`crate::Reply::Duplicate`].
@@ -289,6 +308,7 @@ impl Publication {
             users: Vec::new(),
             has_direct_recipients: true,
             skips_sessions: false,
+            is_relayed: false,
             idempotency: None,
             events: AllowedEvents::ALL,
         }

@@ -61,7 +61,7 @@ fn of_action(action: &Action<'_>, usual: Class) -> Class {
     match action {
         Action::Publish(_, publish) => Class { may_wait: publish.inbound.is_none(), may_cause_events: false, ..usual },
         Action::Session(handle, action) => of_session_action(handle.session, action, usual),
-        Action::Beat => Class { may_cause_events: false, ..usual },
+        Action::Beat | Action::ReportLag(_) => Class { may_cause_events: false, ..usual },
         Action::PublishWill { .. } | Action::RenewEpochs => Class { sync: SyncNeed::Always, ..usual },
         Action::Rejoin | Action::Connect(_) | Action::Delay(_) | Action::PublishDelayed(..) => usual,
         Action::Revoke { .. } | Action::ChangeUserid(..) | Action::ForgetPresence(_) => usual,

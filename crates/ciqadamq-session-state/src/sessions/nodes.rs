@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::lags::{forget_sender, lose_sender};
 use super::lifecycle::{check_deadlines, close_at, cost_of};
 use super::service::note_start;
 use crate::apply::{Apply, Outcome};
@@ -49,6 +50,7 @@ pub(crate) fn join(cx: &mut Apply<'_>, process: Process, replaces: Option<u64>) 
     cx.out.origin = process;
     if let Some(boot) = current {
         node_down(cx, Process { boot, ..process });
+        forget_sender(cx, process.node);
     }
     let member = Member { boot: process.boot, sequence: 0, is_down: false, seen: cx.now };
     cx.data.members.edit().insert(process.node, member);
@@ -75,6 +77,7 @@ pub(crate) fn node_down(cx: &mut Apply<'_>, process: Process) {
     // Sessions also age while the whole cluster is down.
     let since = after(member.seen, crate::BEAT_SECS).min(cx.now);
     let departure = Departure { process, since, last_epoch: Epoch(cx.data.last_id) };
+    lose_sender(cx, process.node);
     if !cx.data.rules.budgets_node_loss {
         return lose_all_at_once(cx, process, since);
     }

@@ -347,11 +347,12 @@ fn read_version_9(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 }
 
 fn version_10(data: &Data) -> impl Serialize {
-    &data.replays
+    (&data.replays, &data.lags)
 }
 
 fn read_version_10(reader: &mut Decoder<'_>, data: &mut Data) -> Result<(), EncodingError> {
     data.replays = reader.next()?;
+    data.lags = reader.next()?;
     Ok(())
 }
 

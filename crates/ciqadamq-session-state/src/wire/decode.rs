@@ -134,6 +134,10 @@ impl Operation {
                 };
                 (9, Action::Publish(*handle, publish))
             }
+            Self::PublishRelayed(handle, details) => {
+                let (publication, events) = &**details;
+                (10, Action::Publish(*handle, Publish { is_relayed: true, events: *events, ..published(publication) }))
+            }
 
             Self::Yield(handle, detach, unsent) => {
                 let leave = Leave { has_successor: true, ..Leave::new(*detach, *unsent) };
@@ -184,6 +188,7 @@ impl Operation {
             }
             Self::ChangeUserid(userid, change) => (7, Action::ChangeUserid(userid, change)),
             Self::RenewEpochs => (9, Action::RenewEpochs),
+            Self::ReportLag(report) => (10, Action::ReportLag(*report)),
         }
     }
 }
@@ -210,6 +215,7 @@ fn plain(message: &Message) -> Publish<'_> {
         expiry_millis: None,
         idempotency: None,
         events: AllowedEvents::ALL,
+        is_relayed: false,
     }
 }
 

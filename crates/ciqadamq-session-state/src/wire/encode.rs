@@ -66,6 +66,7 @@ impl Publication {
     pub fn version(&self) -> u16 {
         let has_addressee = matches!(self.message.audience, Audience::Direct(..));
         match self.from_amqp.as_ref().map(|from| &from.routing.address.exchange) {
+            _ if self.is_relayed => Feature::LagReports.first_version(),
             _ if self.idempotency.is_some() => Feature::IdempotencyKeys.first_version(),
             _ if !self.users.is_empty() => Feature::UserLists.first_version(),
             None => 1,
@@ -78,6 +79,9 @@ impl Publication {
     /// A plain message keeps the form of version 1, which is the shortest.
     pub(crate) fn encode(mut self, version: u16, handle: Option<Handle>) -> Encoded {
         let events = std::mem::take(&mut self.events);
+        if std::mem::take(&mut self.is_relayed) {
+            return Operation::PublishRelayed(handle, Box::new((self, events))).into();
+        }
         if events != AllowedEvents::ALL && Feature::Purposes.is_in(version) {
             let idempotency = self.idempotency.take();
             let skips_sessions = std::mem::take(&mut self.skips_sessions);
@@ -183,7 +187,7 @@ impl Change {
                 Operation::Purge(_) | Operation::ReportLoss(..) | Operation::Suspend(..) => {}
                 Operation::PurgeGroup(_) | Operation::ChangeGroup(..) | Operation::ChangeUserid(..) => {}
                 Operation::ForgetPresence(_) | Operation::Resolve(..) | Operation::SetPolicy(..) => {}
-                Operation::RenewEpochs => {}
+                Operation::RenewEpochs | Operation::ReportLag(_) | Operation::PublishRelayed(..) => {}
                 Operation::PublishOnce(..) | Operation::PublishWithEvents(..) | Operation::Restore(_) => {}
             },
             _ => {}

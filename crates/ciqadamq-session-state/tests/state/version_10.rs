@@ -3,6 +3,7 @@
 mod charges;
 mod costs;
 mod interleaving;
+mod lags;
 mod memory_limit;
 mod replays;
 

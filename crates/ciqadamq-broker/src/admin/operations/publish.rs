@@ -15,7 +15,7 @@ use crate::base::directives::Directives;
 use crate::base::failure::Failure;
 use crate::base::message::{Message, size_of_publish};
 use crate::front::broker::Broker;
-use crate::publish::{Entry, Origin, Outcome, Pipeline, Refused};
+use crate::publish::{Entry, Origin, Outcome, Pipeline, Refused, Unconfirmed};
 use crate::replica::view::View;
 use crate::sessions::session::EngineSession;
 
@@ -48,8 +48,10 @@ pub(super) async fn all(broker: &Broker, messages: Vec<PublishRequest>) -> Resul
         packet.rewrite(broker).await;
         refuse_reserved(&packet.publish.topic, index)?;
     }
-    let mut results = Vec::new();
-    match send(broker, packets, &mut results).await {
+    let mut unconfirmed = Unconfirmed::default();
+    let sent = send(broker, packets, &mut unconfirmed).await;
+    let (results, confirmed) = unconfirmed.finish().await;
+    match confirmed.and(sent) {
         Ok(()) => Ok(results),
         Err(failure) if total == 1 => Err(unavailable(format!("{failure}; the message may or may not be delivered"))),
         Err(failure) => Err(unavailable(format!(
@@ -81,7 +83,7 @@ pub(super) fn publisher(broker: &Broker) -> From {
 }
 
 /// Publishes the packets in order, and adds an entry to `results` for each message that is durable and delivered.
-async fn send(broker: &Broker, packets: Vec<Packet>, results: &mut Vec<PublishResult>) -> Result<(), Failure> {
+async fn send(broker: &Broker, packets: Vec<Packet>, results: &mut Unconfirmed<PublishResult>) -> Result<(), Failure> {
     let view = View { client_id: PUBLISHER.into(), node: broker.scx().node.id(), ..View::default() };
     let engine = broker.sessions().engine_of(&view).ok_or_else(|| Failure::other("the node is starting"))?;
     let bytes = packets.iter().map(|packet| size_of_publish(&packet.publish)).sum();
@@ -133,7 +135,7 @@ async fn stage(
 async fn complete(
     broker: &Broker,
     pipeline: &mut Pipeline<()>,
-    results: &mut Vec<PublishResult>,
+    results: &mut Unconfirmed<PublishResult>,
 ) -> Result<(), Failure> {
     let _open = pipeline.awaits_commit().then(|| broker.publisher().api_requests.open(&broker.replica().log));
     while pipeline.wait().await {
@@ -141,12 +143,14 @@ async fn complete(
         let message = staged.routed.message.clone();
         let listed = staged.routed.listed.as_mut();
         let without_session = listed.map(|listed| std::mem::take(&mut listed.without_session)).unwrap_or_default();
-        match broker.publisher().complete(staged, &mut pipeline.order).await {
-            Outcome::Published(recipients) => results.push(PublishResult::new(recipients > 0, without_session)),
-            Outcome::Duplicate => results.push(PublishResult::duplicate()),
+        let (outcome, confirmations) = broker.publisher().complete(staged, &mut pipeline.order).await;
+        let result = match outcome {
+            Outcome::Published(recipients) => PublishResult::new(recipients > 0, without_session),
+            Outcome::Duplicate => PublishResult::duplicate(),
             Outcome::Refused(failure) => return Err(refuse(broker, &message, failure).await),
             Outcome::Unstored(failure) | Outcome::Unknown(failure) => return Err(failure),
-        }
+        };
+        results.push(result, confirmations);
     }
     Ok(())
 }

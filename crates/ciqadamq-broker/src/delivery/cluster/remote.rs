@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ciqadamq_codec::encode_message;
+use ciqadamq_core::Confirmation;
 use ciqadamq_session_state::{NodeId, SessionIdentity};
 use rmqtt::retain::RetainSyncMode;
 use rmqtt::types::{MsgID, Reason, Retain};
@@ -103,14 +104,20 @@ impl Remote {
         Self { env, cluster }
     }
 
-    pub(crate) async fn send_to_nodes(&self, routed: Routed, barrier: u64) {
+    /// `confirmations` is given if the publisher's acknowledgement waits for the nodes.
+    pub(crate) async fn send_to_nodes(
+        &self,
+        routed: Routed,
+        barrier: u64,
+        confirmations: Option<&mut Vec<Confirmation>>,
+    ) {
         if routed.message.purpose.is_online_only {
-            return self.send_online_only(routed, barrier).await;
+            return self.send_online_only(routed, barrier, confirmations).await;
         }
         let Routed { message, msg_id, nodes, targets, listed, .. } = routed;
         if let Some(listed) = listed {
             let header = |(node, copies)| (node, Header::DeliverToUsers { barrier, copies });
-            return self.send_frames(&message, listed.by_node.into_iter().map(header).collect()).await;
+            return self.send_frames(&message, listed.by_node.into_iter().map(header).collect(), confirmations).await;
         }
         let mut by_node: BTreeMap<NodeId, Vec<Target>> = nodes.iter().map(|node| (*node, Vec::new())).collect();
         for target in targets {
@@ -119,11 +126,11 @@ impl Remote {
         let header = |(node, targets)| {
             (node, Header::Deliver { barrier, msg_id, to_subscribers: nodes.contains(&node), targets })
         };
-        self.send_frames(&message, by_node.into_iter().map(header).collect()).await;
+        self.send_frames(&message, by_node.into_iter().map(header).collect(), confirmations).await;
     }
 
     /// Sends one frame to each node, however many users of a list are connected there.
-    async fn send_online_only(&self, routed: Routed, barrier: u64) {
+    async fn send_online_only(&self, routed: Routed, barrier: u64, confirmations: Option<&mut Vec<Confirmation>>) {
         let Routed { message, nodes, targets, listed, .. } = routed;
         let mut by_node = BTreeMap::<NodeId, OnlineRecipients>::new();
         match listed {
@@ -138,7 +145,7 @@ impl Remote {
             by_node.entry(target.connection.0.node).or_default().targets.push(target.into());
         }
         let header = |(node, recipients)| (node, Header::DeliverOnline { barrier, recipients });
-        self.send_frames(&message, by_node.into_iter().map(header).collect()).await;
+        self.send_frames(&message, by_node.into_iter().map(header).collect(), confirmations).await;
     }
 
     /// Tells the other nodes about a message that a plugin has retained here.
@@ -162,10 +169,15 @@ impl Remote {
         let nodes = self.cluster.live_nodes();
         let headers =
             nodes.into_iter().map(|node| (node, Header::Retain { msg_id: retained.msg_id, expiry })).collect();
-        self.send_frames(&Message::new(retained.from.clone(), retained.publish.clone()), headers).await;
+        self.send_frames(&Message::new(retained.from.clone(), retained.publish.clone()), headers, None).await;
     }
 
-    async fn send_frames(&self, Message { from, publish, .. }: &Message, headers: Vec<(NodeId, Header)>) {
+    async fn send_frames(
+        &self,
+        Message { from, publish, .. }: &Message,
+        headers: Vec<(NodeId, Header)>,
+        mut confirmations: Option<&mut Vec<Confirmation>>,
+    ) {
         let Some(forwarding) = self.cluster.forwarding() else { return };
         let content = encode_message(from, publish);
         for (node, header) in headers {
@@ -174,9 +186,12 @@ impl Remote {
                 frame.extend_from_slice(content);
                 Some(frame)
             });
-            if let Some(frame) = frame
-                && forwarding.send(node, frame).await
-            {
+            let is_queued = match (frame, confirmations.as_deref_mut()) {
+                (Some(frame), Some(confirmations)) => forwarding.send_confirmed(node, frame, confirmations).await,
+                (Some(frame), None) => forwarding.send(node, frame).await,
+                (None, _) => false,
+            };
+            if is_queued {
                 continue;
             }
             let reason = Reason::from_static("the subscriber's node does not take messages");

@@ -94,7 +94,7 @@ async fn log_in(broker: &Arc<Broker>, info: ConnectInfo) -> Result<QueueClient, 
         pipeline: Pipeline::new(attached.barrier),
 
         unread: Default::default(),
-        outcomes: Vec::new(),
+        outcomes: Default::default(),
         queues: Default::default(),
         throttled_until: None,
         held: None,

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use ciqadamq_core::{
-    ExchangeName, Publication, PublishOutcome, PurposeFault, QueueError, Routing, ServiceRefusal, UserList,
+    Confirmation, ExchangeName, Publication, PublishOutcome, PurposeFault, QueueError, Routing, ServiceRefusal,
+    UserList,
 };
 use ciqadamq_protocol::code;
 use rmqtt::codec::v5::PublishAckReason;
@@ -127,8 +128,9 @@ impl QueueClient {
     pub(super) async fn complete_publications(&mut self) -> Result<(), QueueError> {
         while let Some((entry, ())) = self.pipeline.pop().await {
             // After a failure, the client gets no outcome for any later message either.
-            let outcome = self.complete(entry).await.inspect_err(|_| self.pipeline.clear());
-            self.outcomes.push(outcome.map_err(unavailable)?);
+            let completed = self.complete(entry).await.inspect_err(|_| self.pipeline.clear());
+            let (outcome, confirmations) = completed.map_err(unavailable)?;
+            self.outcomes.push(outcome, confirmations);
         }
         Ok(())
     }
@@ -147,24 +149,26 @@ impl QueueClient {
         while self.pipeline.wait().await && self.complete_publications().await.is_ok() {}
     }
 
-    async fn complete(&mut self, entry: Entry) -> Result<PublishOutcome, Failure> {
+    async fn complete(&mut self, entry: Entry) -> Result<(PublishOutcome, Vec<Confirmation>), Failure> {
         let staged = match entry {
             Entry::Message(staged) => staged,
             Entry::Done(Some(Err(failure))) if !matches!(failure, Failure::Disk(_)) => {
                 return Err(failure);
             }
-            Entry::Done(_) | Entry::Commit(_) => return Ok(PublishOutcome::Refused),
+            Entry::Done(_) | Entry::Commit(_) => return Ok((PublishOutcome::Refused, Vec::new())),
         };
         let message = staged.routed.message.clone();
-        match self.broker.publisher().complete(staged, &mut self.pipeline.order).await {
-            Outcome::Published(0) => Ok(PublishOutcome::Unroutable),
-            Outcome::Published(_) | Outcome::Duplicate => Ok(PublishOutcome::Routed),
+        let (outcome, confirmations) = self.broker.publisher().complete(staged, &mut self.pipeline.order).await;
+        let outcome = match outcome {
+            Outcome::Published(0) => PublishOutcome::Unroutable,
+            Outcome::Published(_) | Outcome::Duplicate => PublishOutcome::Routed,
             Outcome::Refused(failure) => {
                 self.broker.publisher().refuse(&message, &Refused::unstored(&failure)).await;
-                Ok(PublishOutcome::Refused)
+                PublishOutcome::Refused
             }
-            Outcome::Unstored(failure) | Outcome::Unknown(failure) => Err(failure),
-        }
+            Outcome::Unstored(failure) | Outcome::Unknown(failure) => return Err(failure),
+        };
+        Ok((outcome, confirmations))
     }
 
     /// Checks a message against the ACL, and reports a refusal.

@@ -23,7 +23,7 @@ use crate::base::message::{Message, validate};
 use crate::front::bridges::headroom::{Headroom, has_nearly_full_queue};
 use crate::front::broker::{Broker, Restored};
 use crate::publish::purpose::check_purpose;
-use crate::publish::{Entry, Origin, Outcome, Pipeline, Refused};
+use crate::publish::{Entry, Origin, Outcome, Pipeline, Refused, Unconfirmed};
 use crate::sessions::session::EngineSession;
 
 /// For this long after a failure, each message is proposed only when the previous one is committed.
@@ -129,19 +129,21 @@ impl BridgePublisher {
         &mut self,
         messages: impl Iterator<Item = &'a (From, Publish)> + Send,
     ) -> (usize, Result<(), BridgeError>) {
-        let mut published = 0;
-        let outcome = self.send(messages, &mut published).await;
+        let mut unconfirmed = Unconfirmed::default();
+        let sent = self.send(messages, &mut unconfirmed).await;
+        let (published, confirmed) = unconfirmed.finish().await;
+        let outcome = confirmed.and(sent);
         if outcome.is_err() {
             self.pipeline.clear();
             self.failed_at = Some(Instant::now());
         }
-        (published, outcome.map_err(BridgeError))
+        (published.len(), outcome.map_err(BridgeError))
     }
 
     async fn send<'a>(
         &mut self,
         messages: impl Iterator<Item = &'a (From, Publish)> + Send,
-        published: &mut usize,
+        published: &mut Unconfirmed<()>,
     ) -> Result<(), Failure> {
         let broker = self.restored.wait().await?.clone();
         let session = match &self.session {
@@ -162,7 +164,7 @@ impl BridgePublisher {
                 Err(fault) => {
                     self.complete(&broker, published).await?;
                     refuse_list(&broker, &message, fault).await?;
-                    *published += 1;
+                    published.push((), Vec::new());
                     continue;
                 }
             };
@@ -202,7 +204,7 @@ impl BridgePublisher {
         &mut self,
         broker: &Broker,
         claim: Claim,
-        published: &mut usize,
+        published: &mut Unconfirmed<()>,
     ) -> Result<Option<Permit>, Failure> {
         let pool = broker.env().pool();
         if let Some(permit) = pool.try_reserve(claim) {
@@ -239,11 +241,12 @@ impl BridgePublisher {
 
     /// Waits for the staged messages and delivers them, up to the first one that fails. No hook reports that message as
     /// dropped, because the bridge tries again.
-    async fn complete(&mut self, broker: &Broker, published: &mut usize) -> Result<(), Failure> {
+    async fn complete(&mut self, broker: &Broker, published: &mut Unconfirmed<()>) -> Result<(), Failure> {
         while self.pipeline.wait().await {
             let Some((Entry::Message(staged), ())) = self.pipeline.pop().await else { continue };
-            match broker.publisher().complete(staged, &mut self.pipeline.order).await {
-                Outcome::Published(_) | Outcome::Duplicate => *published += 1,
+            let (outcome, confirmations) = broker.publisher().complete(staged, &mut self.pipeline.order).await;
+            match outcome {
+                Outcome::Published(_) | Outcome::Duplicate => published.push((), confirmations),
                 Outcome::Refused(failure) | Outcome::Unstored(failure) | Outcome::Unknown(failure) => {
                     return Err(failure);
                 }

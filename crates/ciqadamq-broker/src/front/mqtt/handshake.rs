@@ -81,6 +81,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
     socket.mqtt.send_topic_aliases(broker.settings().server_topic_aliases);
     broker.scx().connections.inc();
     let mut pipeline = Pipeline::new(attached.barrier);
+    pipeline.order.logs_exchanges = session.is_persistent;
     pipeline.lockstep.has_nagle = !listener.nodelay;
     Some(Box::new(Client {
         engine: session.engine.clone(),
@@ -97,6 +98,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         session,
         socket,
         pipeline,
+        unconfirmed: Default::default(),
         failure: None,
         timer: None,
         throttled_until: None,

@@ -1,11 +1,14 @@
-//! Sends the responses to a client's packets in their order, each after its commit.
+//! Sends the responses to a client's packets in their order, each after its commit and its confirmations.
 
 use std::num::NonZeroU16;
 
+use ciqadamq_core::Confirmation;
 use ciqadamq_session_state::Reply;
 use rmqtt::types::QoS;
 
 use super::{Client, FAN_OUT_DISCOUNT, Flow};
+use crate::base::close::Close;
+use crate::base::failure::Failure;
 use crate::publish::{Entry, Outcome, Staged};
 use crate::replica::Commit;
 
@@ -39,7 +42,7 @@ impl Client {
     pub(super) fn respond(&mut self, commit: Option<Commit>, response: Response) {
         match commit {
             Some(commit) => self.pipeline.push(Entry::Commit(commit), response, &self.broker.replica().log),
-            None if self.pipeline.is_empty() => self.write(response),
+            None if self.pipeline.is_empty() => self.write_after(response, Vec::new()),
             None => self.pipeline.push(Entry::Done(None), response, &self.broker.replica().log),
         }
     }
@@ -51,15 +54,14 @@ impl Client {
         if staged.is_waiting() || !self.pipeline.is_empty() {
             self.pipeline.push(Entry::Message(staged), response, &self.broker.replica().log);
         } else {
-            let response = self.complete_message(staged, response).await?;
-            self.write(response);
+            self.complete_message(staged, response).await?;
         }
         Ok(())
     }
 
     /// The Reason Code of the latest response to a PUBLISH with this identifier that still waits.
     pub(super) fn waiting_code(&self, packet_id: NonZeroU16) -> Option<u8> {
-        self.pipeline.responses().rev().find_map(|response| match response {
+        self.unconfirmed.responses().chain(self.pipeline.responses()).rev().find_map(|response| match response {
             Response::Acknowledge(ack) if ack.packet_id == packet_id => Some(ack.code),
             _ => None,
         })
@@ -74,51 +76,76 @@ impl Client {
         Ok(())
     }
 
-    /// Completes the entries whose commits are done.
+    /// Completes the entries whose commits are done, and sends the responses that other nodes have confirmed.
     pub(super) async fn advance_pipeline(&mut self) -> Flow {
         while let Some((entry, response)) = self.pipeline.pop().await {
-            match self.complete(entry, response).await {
-                Ok(response) => self.write(response),
-                Err(close) => {
-                    self.pipeline.clear();
-                    self.failure = Some(close);
-                }
+            if let Err(close) = self.complete(entry, response).await {
+                self.fail(close);
             }
+        }
+        while let Some(confirmed) = self.unconfirmed.pop().await {
+            self.write_confirmed(confirmed);
         }
         self.failure.clone().map_or(Ok(()), Err)
     }
 
-    /// Waits until the pipeline is empty.
+    /// Waits until all responses are sent. After a failure, those before it still are.
     pub(super) async fn drain_pipeline(&mut self) -> Flow {
-        loop {
-            self.advance_pipeline().await?;
-            if !self.pipeline.wait().await {
-                return Ok(());
-            }
+        while self.advance_pipeline().await.is_ok() && self.pipeline.wait().await {}
+        while let Some(confirmed) = self.unconfirmed.next().await {
+            self.write_confirmed(confirmed);
         }
+        self.failure.clone().map_or(Ok(()), Err)
     }
 
-    async fn complete(&mut self, entry: Entry, response: Response) -> Flow<Response> {
+    fn fail(&mut self, close: Box<Close>) {
+        self.pipeline.clear();
+        self.failure = Some(close);
+    }
+
+    async fn complete(&mut self, entry: Entry, response: Response) -> Flow {
         let reply = match entry {
             Entry::Message(staged) => return self.complete_message(staged, response).await,
             Entry::Done(result) => result.transpose()?.map(|committed| committed.reply),
             Entry::Commit(_) => None,
         };
-        Ok(match response {
+        let response = match response {
             Response::Complete(id, is_known) => Response::Complete(id, is_known || reply == Some(Reply::Existed(true))),
             other => other,
-        })
+        };
+        self.write_after(response, Vec::new());
+        Ok(())
     }
 
-    async fn complete_message(&mut self, staged: Box<Staged>, response: Response) -> Flow<Response> {
+    async fn complete_message(&mut self, staged: Box<Staged>, response: Response) -> Flow {
         let message = staged.routed.message.clone();
-        match self.broker.publisher().complete(staged, &mut self.pipeline.order).await {
-            Outcome::Published(_) | Outcome::Duplicate | Outcome::Unstored(_) => Ok(response),
+        let (outcome, confirmations) = self.broker.publisher().complete(staged, &mut self.pipeline.order).await;
+        let response = match outcome {
+            Outcome::Published(_) | Outcome::Duplicate | Outcome::Unstored(_) => response,
             Outcome::Refused(failure) => {
                 let ack = if let Response::Acknowledge(ack) = response { Some(ack) } else { None };
-                Box::pin(self.refuse_unstored(&message, ack, &failure)).await
+                Box::pin(self.refuse_unstored(&message, ack, &failure)).await?
             }
-            Outcome::Unknown(failure) => Err(failure.into()),
+            Outcome::Unknown(failure) => return Err(failure.into()),
+        };
+        self.write_after(response, confirmations);
+        Ok(())
+    }
+
+    /// Sends a response after these confirmations, and after the responses that wait for earlier ones.
+    #[inline]
+    fn write_after(&mut self, response: Response, confirmations: Vec<Confirmation>) {
+        if confirmations.is_empty() && self.unconfirmed.is_empty() {
+            self.write(response);
+        } else if !matches!(response, Response::None) {
+            self.unconfirmed.push(response, confirmations);
+        }
+    }
+
+    fn write_confirmed(&mut self, confirmed: Result<Response, Failure>) {
+        match confirmed {
+            Ok(response) => self.write(response),
+            Err(failure) => self.fail(failure.into()),
         }
     }
 
