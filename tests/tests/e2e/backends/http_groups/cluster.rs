@@ -90,6 +90,7 @@ fn a_cluster_that_lost_a_node_before_its_version_rose_serves_nobody_without_its_
         cluster[node].set("cluster.version_max", i64::from(u16::MAX));
         cluster[node].set("http_groups.app.url", app.url());
         cluster[node].set(FILTERS, [TOPIC]);
+        cluster[node].set("http_groups.app.batches", false);
         cluster[node].set("http_groups.app.secret", SECRET);
     }
     cluster[1].spawn();
