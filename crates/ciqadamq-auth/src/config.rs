@@ -26,6 +26,8 @@ pub struct AuthConfig {
     pub pepper: Option<Secret>,
     /// The directory of the fast verifiers' sled database. Losing it costs one Argon2 hash per user.
     pub verifiers: PathBuf,
+    /// How long the name of a deleted user may stay in that database's files. Zero sets no limit.
+    pub erase_within: Duration,
     /// After this many failed logins of one user name within `brake_window`, further ones are refused without hashing.
     pub failures_per_user: u32,
     /// The same for one peer address.
@@ -85,6 +87,7 @@ impl Default for AuthConfig {
             cache_ttl: Duration::from_secs(300),
             pepper: None,
             verifiers: PathBuf::from("data/verifiers"),
+            erase_within: Duration::ZERO,
             failures_per_user: 10,
             failures_per_address: 100,
             brake_window: Duration::from_secs(60),

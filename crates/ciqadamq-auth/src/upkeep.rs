@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ciqadamq_core::{InternalServices, Peers, UserDirectory, watched};
 use tokio::sync::broadcast;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -23,6 +23,7 @@ const PAGE_PAUSE: Duration = Duration::from_millis(20);
 /// New verifiers that wait for one peer. With more, the peer is sent all verifiers again.
 const BACKLOG: usize = 16_384;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const ERASURE_CHECK_MAX: Duration = Duration::from_secs(60);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 /// Fewer users are hashed in under half a minute of one core, with the default parameters.
 const MANY_USERS: u64 = 1000;
@@ -49,6 +50,13 @@ impl Upkeep {
         };
     }
 
+    /// Starts to remove the names of deleted users from the verifiers' files within `limit`, unless that is zero.
+    pub(crate) fn erase_within(&self, tasks: &mut JoinSet<()>, limit: Duration) {
+        if let Some(verifiers) = self.fast.verifiers().filter(|_| !limit.is_zero()) {
+            tasks.spawn(watched("the erasure of verifiers", self.clone().erase_regularly(verifiers.clone(), limit)));
+        }
+    }
+
     /// Starts to exchange verifiers with the other nodes.
     pub(crate) fn share(&self, tasks: &mut JoinSet<()>, peers: Arc<dyn Peers>, services: &InternalServices) {
         services.offer(protocol::SERVICE, Arc::new(receiver::Receiver::new(self.clone())));
@@ -67,6 +75,21 @@ impl Upkeep {
         loop {
             let is_done = self.sweep(&verifiers).await.is_some();
             sleep(if is_done { SWEEP_INTERVAL } else { RETRY_INTERVAL }).await;
+        }
+    }
+
+    async fn erase_regularly(self, verifiers: Arc<Verifiers>, limit: Duration) {
+        loop {
+            sleep(ERASURE_CHECK_MAX.min(limit / 16)).await;
+            // The sweep finds the users who were deleted during the last rewrite, after it had copied their entries.
+            if !verifiers.has_removal_older_than(limit / 2) || self.sweep(&verifiers).await.is_none() {
+                continue;
+            }
+            let verifiers = verifiers.clone();
+            let rewritten = spawn_blocking(move || verifiers.rewrite()).await;
+            if let Err(error) = rewritten.unwrap_or_else(|panic| Err(panic.into())) {
+                warn!(%error, "the names of deleted users were not erased from the fast verifiers");
+            }
         }
     }
 

@@ -21,6 +21,8 @@ const CLOSED_FOR: Duration = Duration::from_secs(10);
 
 /// Tells which pepper the database was made with.
 const PEPPER_ID_FILE: &str = "pepper-id";
+/// Exists while sled's files may have the name of a deleted user. It is as old as the first such deletion.
+const REMOVED_FILE: &str = "removed";
 
 /// The size of an entry up to version 2.1: the user's `valid_from`, and the tag of the login.
 pub(crate) const UNSEALED_BYTES: usize = 40;
@@ -69,6 +71,9 @@ impl Verifiers {
     pub(crate) fn forget(self: &Arc<Self>, username: &str, valid_from: Option<Revision>) {
         let holds = |stored: &[u8]| valid_from.is_some_and(|v| stored.starts_with(&v.0.to_be_bytes()));
         self.with(|db| db.fetch_and_update(username, |stored| stored.filter(|s| holds(s)).map(<[u8]>::to_vec)));
+        if valid_from.is_none() {
+            self.note_removal();
+        }
     }
 
     /// Up to `limit` entries whose names sort after `after`. `None` if the database is unavailable.
@@ -79,6 +84,42 @@ impl Verifiers {
     /// Removes an entry, unless it has been replaced since it was read.
     pub(crate) fn remove(self: &Arc<Self>, username: &[u8], entry: &[u8]) {
         self.with(|db| db.compare_and_swap(username, Some(entry), None::<&[u8]>));
+        self.note_removal();
+    }
+
+    /// Whether the files may have had a removed name for this long. A clock that has gone back counts as yes.
+    pub(crate) fn has_removal_older_than(&self, age: Duration) -> bool {
+        let noted = std::fs::metadata(self.path.join(REMOVED_FILE)).and_then(|file| file.modified());
+        noted.is_ok_and(|noted| !noted.elapsed().is_ok_and(|elapsed| elapsed < age))
+    }
+
+    /// Copies the entries into new files and deletes the old ones, in which sled leaves removed names. Blocks.
+    ///
+    /// Logins use the old database meanwhile. A crash, or a verifier that is added meanwhile, costs only Argon2 hashes.
+    pub(crate) fn rewrite(self: &Arc<Self>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let old = self.with(|db| Ok(db.clone())).ok_or("the database is closed")?;
+        let retired = retired_path(&self.path);
+        std::fs::rename(&self.path, &retired)?;
+        let copied = open_files(&self.path, &self.pepper_id).and_then(|new| {
+            for entry in old.iter() {
+                let (name, stored) = entry?;
+                new.insert(name, stored)?;
+            }
+            new.flush()?;
+            Ok(new)
+        });
+        let (db, result) = match copied {
+            Ok(new) => (Db::Open(new), Ok(())),
+            Err(error) => (Db::Closed { since: Instant::now() }, Err(error)),
+        };
+        *self.db.lock() = db;
+        std::fs::remove_dir_all(retired)?;
+        result
+    }
+
+    fn note_removal(&self) {
+        // This fails if the file exists, which is intended, or if the disk fails. The next removal then tries again.
+        drop(std::fs::File::create_new(self.path.join(REMOVED_FILE)));
     }
 
     /// Writes what is only in memory to disk.
@@ -128,7 +169,20 @@ impl Verifiers {
     }
 }
 
+/// Where the old files are during a rewrite.
+fn retired_path(path: &Path) -> PathBuf {
+    path.with_extension("retired")
+}
+
+/// Also deletes the files that an interrupted rewrite has left.
 fn open(path: &Path, pepper_id: &[u8]) -> Result<sled::Db, Box<dyn std::error::Error + Send + Sync>> {
+    if retired_path(path).exists() {
+        std::fs::remove_dir_all(retired_path(path))?;
+    }
+    open_files(path, pepper_id)
+}
+
+fn open_files(path: &Path, pepper_id: &[u8]) -> Result<sled::Db, Box<dyn std::error::Error + Send + Sync>> {
     let id_file = path.join(PEPPER_ID_FILE);
     let stored_id = std::fs::read(&id_file).ok();
     if stored_id.as_ref().is_some_and(|stored| stored != pepper_id) {

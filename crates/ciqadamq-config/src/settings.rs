@@ -126,6 +126,7 @@ pub fn auth(config: &Config, pepper: Option<Secret>) -> AuthConfig {
         cache_ttl: Duration::from_secs(auth.cache_ttl_secs),
         pepper,
         verifiers: config.db.data_dir().join("verifiers"),
+        erase_within: Duration::from_secs(config.mqtt.erase_within_secs.into()),
         failures_per_user: auth.brake_failures_per_user,
         failures_per_address: auth.brake_failures_per_address,
         brake_window: Duration::from_secs(auth.brake_window_secs),
@@ -285,13 +286,14 @@ pub(crate) fn secrets_problem(config: &Config) -> Option<(&'static str, String)>
 pub fn users(config: &Config) -> RaftConfig {
     let cluster = &config.cluster;
     let node = cluster.node_id.into();
-    match cluster.enabled {
+    let raft = match cluster.enabled {
         true => {
             let nodes = cluster.api_urls(&config.api).into_iter().collect();
             RaftConfig::clustered(node, nodes, cluster.leader_id.into())
         }
         false => RaftConfig::alone(node),
-    }
+    };
+    RaftConfig { erase_within: Duration::from_secs(config.mqtt.erase_within_secs.into()), ..raft }
 }
 
 /// Returns a function that gives the tokens with which nodes authenticate to each other, the current one first.

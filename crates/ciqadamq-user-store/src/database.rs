@@ -18,6 +18,7 @@ use crate::codec::RecordError;
 use crate::disk::{self, Disk};
 use crate::error::WriteError;
 use crate::records::Users;
+use crate::rewrite::{self, Rewrite, Sealed};
 use crate::{OpenError, StoreConfig, codec};
 
 /// Version of the layout of trees and keys.
@@ -41,6 +42,8 @@ pub(crate) struct Database {
     /// Identifies the tree that holds the users. Installing a snapshot starts a new generation.
     generation: u64,
     replicated: bool,
+    /// The copy that is being made. It gets every commit too.
+    rewrite: Option<Rewrite>,
 }
 
 /// What an opened database holds.
@@ -103,7 +106,7 @@ impl Database {
         disk.sync_everything(last).map_err(|e| disk_error(&e))?;
         tracing::info!(path = %path.display(), users = users.len(), revision = last.0, "user store open");
         let replicated = contents.raft.is_some();
-        Ok((Self { db, tree, disk, generation, replicated }, contents))
+        Ok((Self { db, tree, disk, generation, replicated, rewrite: None }, contents))
     }
 
     /// Raises the format before raft state is first written, so that a version without replication cannot open the
@@ -119,10 +122,31 @@ impl Database {
 
     /// Applies a batch atomically and makes it durable.
     pub(crate) fn commit(&mut self, batch: Batch, last: Revision) -> Result<(), WriteError> {
+        // A copy that misses a change is worthless. The next step begins a new one.
+        self.rewrite.take_if(|rewrite| rewrite.apply(batch.clone()).is_err());
         self.tree.apply_batch(batch)?;
         self.sync()?;
         self.note(last);
         Ok(())
+    }
+
+    /// Begins or continues a copy of the database in `path`, and returns it when it is complete. An error abandons it.
+    pub(crate) fn continue_rewrite(&mut self, path: &Path) -> io::Result<Option<Sealed>> {
+        let mut rewrite = self.rewrite.take().map_or_else(|| Rewrite::begin(path, &self.tree), Ok)?;
+        if rewrite.step(&self.tree)? {
+            return rewrite.seal(&self.db).map(Some);
+        }
+        self.rewrite = Some(rewrite);
+        Ok(None)
+    }
+
+    /// Continues on the files of a complete copy.
+    pub(crate) fn replace_files(self, copy: Sealed, config: &StoreConfig, last: Revision) -> io::Result<Self> {
+        let Self { db, tree, disk, generation, replicated, .. } = self;
+        copy.commit()?;
+        drop((tree, db, disk));
+        let (db, disk) = reopen_sled(&config.path, config.cache_bytes, last)?;
+        Ok(Self { tree: db.open_tree(tree_name(generation))?, db, disk, generation, replicated, rewrite: None })
     }
 
     /// Makes all writes durable.
@@ -136,7 +160,8 @@ impl Database {
     }
 
     /// An empty tree for the users of the next generation.
-    pub(crate) fn begin_generation(&self) -> Result<Tree, WriteError> {
+    pub(crate) fn begin_generation(&mut self) -> Result<Tree, WriteError> {
+        self.rewrite = None;
         let name = tree_name(self.generation + 1);
         // An interrupted attempt may have left this tree.
         self.db.drop_tree(&name)?;
@@ -169,8 +194,18 @@ fn tree_name(generation: u64) -> String {
     format!("users.{generation}")
 }
 
-/// Opens sled's files. Waits up to [`LOCK_WAIT`] if another process holds the lock.
+/// Opens a database that this process has just closed for a rewrite. `watermark` is its present one.
+pub(crate) fn reopen_sled(path: &Path, cache_bytes: u64, watermark: Revision) -> io::Result<(Db, Disk)> {
+    let db = open_sled(path, cache_bytes).map_err(io::Error::other)?;
+    let (mut disk, _) = Disk::open(path)?;
+    disk.sync_everything(watermark)?;
+    Ok((db, disk))
+}
+
+/// Opens sled's files, after it has completed their rewrite. Waits up to [`LOCK_WAIT`] if another process holds the lock.
 pub(crate) fn open_sled(path: &Path, cache_bytes: u64) -> Result<Db, OpenError> {
+    let disk_error = |error: io::Error| OpenError::Disk { path: path.to_owned(), reason: error.to_string() };
+    rewrite::finish(path).map_err(disk_error)?;
     // Periodic flushes are not needed: each commit is flushed before it is acknowledged, and sled cleans up as it
     // writes.
     let settings = sled::Config::default().path(path).cache_capacity(cache_bytes).flush_every_ms(None);
@@ -178,7 +213,7 @@ pub(crate) fn open_sled(path: &Path, cache_bytes: u64) -> Result<Db, OpenError> 
     loop {
         // sled can panic on damaged files.
         let error = match catch_unwind(AssertUnwindSafe(|| settings.open())) {
-            Ok(Ok(db)) => return Ok(db),
+            Ok(Ok(db)) => return rewrite::remove_partial(path).map(|()| db).map_err(disk_error),
             Ok(Err(error)) => error,
             Err(_) => {
                 let reason = "the database panicked while it was reading its files, see the log".into();

@@ -100,6 +100,8 @@ pub(crate) enum StoreError {
     /// The database did not open again after a failed write.
     #[error(transparent)]
     Reopen(Arc<OpenError>),
+    #[error("the users were not copied: {0}")]
+    Rewrite(#[source] Arc<io::Error>),
     #[error(transparent)]
     Record(#[from] RecordError),
     #[error("revision {first} was already applied; the last one is {last}")]
@@ -132,6 +134,8 @@ pub(crate) enum WriteError {
     Fsync(#[source] io::Error),
     #[error("the database panicked, see the log")]
     Panicked,
+    #[error("its rewritten files were not opened: {0}")]
+    Replacement(#[source] io::Error),
 }
 
 impl WriteError {
@@ -140,8 +144,14 @@ impl WriteError {
     /// After any other error, the system may show bytes that the disk does not have. An operator must then check the disk.
     pub(crate) fn may_reopen(&self) -> bool {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
-        let Self::Database(sled::Error::Io(error)) = self else { return false };
-        matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
+        match self {
+            Self::Database(sled::Error::Io(error)) => {
+                matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
+            }
+            // Both the original and its copy are durable.
+            Self::Replacement(_) => true,
+            Self::Database(_) | Self::Fsync(_) | Self::Panicked => false,
+        }
     }
 
     /// What the operator should do.

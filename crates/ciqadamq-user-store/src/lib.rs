@@ -23,6 +23,7 @@
 //! | `records.rs` | the records in memory, which readers see |
 //! | `snapshot.rs` | all records as of one revision |
 //! | `database.rs`, `disk.rs`, `blobs.rs` | sled, opened with all its checks; directory, fsync, free space |
+//! | `rewrite.rs` | replaces a sled database with a copy that has no removed values |
 //! | `digest.rs` | a digest of all records, which replicas compare |
 //! | `codec.rs` | bytes on disk |
 //! | `error.rs` | why the store did not open or write |
@@ -41,6 +42,7 @@ mod metrics;
 mod plugin;
 mod raft;
 mod records;
+mod rewrite;
 mod snapshot;
 mod state_machine;
 mod store;

@@ -221,6 +221,19 @@ impl StateMachine {
         Ok(changed)
     }
 
+    /// Takes one step of rewriting the database's files. Returns `true` once they hold only the present records.
+    pub(crate) fn continue_rewrite(&mut self) -> Result<bool, StoreError> {
+        let path = self.config.path.clone();
+        let step = self.database()?.continue_rewrite(&path);
+        let Some(copy) = step.map_err(|error| StoreError::Rewrite(Arc::new(error)))? else { return Ok(false) };
+        let closed = State::GivenUp { error: StoreError::Write(Arc::new(WriteError::Panicked)) };
+        if let State::Open(database) = std::mem::replace(&mut self.database, closed) {
+            let replaced = database.replace_files(copy, &self.config, self.last_applied());
+            self.database = State::Open(replaced.map_err(|error| self.fail(WriteError::Replacement(error)))?);
+        }
+        Ok(true)
+    }
+
     /// Flushes and closes the database.
     pub(crate) fn close(mut self) {
         if let State::Open(database) = &mut self.database

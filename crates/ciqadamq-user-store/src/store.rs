@@ -160,6 +160,17 @@ impl UserStore {
         from_thread(outcome).await.unwrap_or_else(|_| Err(writer_gone()))
     }
 
+    /// Rewrites the files, so that they keep nothing of earlier records. Changes go on between the steps.
+    pub(crate) async fn rewrite(&self) -> Result<(), StoreError> {
+        loop {
+            let (responder, outcome) = oneshot::channel();
+            self.send(Job::Rewrite(responder)).map_err(StoreError::Queue)?;
+            if from_thread(outcome).await.unwrap_or_else(|_| Err(StoreError::Queue(writer_gone())))? {
+                return Ok(());
+            }
+        }
+    }
+
     /// The digest of all records.
     pub(crate) fn digest(&self) -> Digest {
         self.records.with_view(|view| view.digest)

@@ -38,6 +38,8 @@ pub(crate) enum Job {
     Install(Revision, Source, Option<Vec<u8>>, Responder),
     /// Replaces all users with those of another history, because this one has diverged.
     Discard(Revision, Source, Vec<u8>, Responder),
+    /// One step of rewriting the files. The response says whether it was the last.
+    Rewrite(oneshot::Sender<Result<bool, StoreError>>),
 }
 
 /// Receives one outcome for each committed command, or the reason why none could be written.
@@ -102,6 +104,11 @@ impl Writer {
                 }
                 Some(Job::Discard(last, source, raft_state, responder)) => {
                     respond(responder, self.discard(last, source, &raft_state).map_err(ExecuteError::from));
+                }
+                Some(Job::Rewrite(responder)) => {
+                    let step = self.recover(false).and_then(|()| self.guarded(StateMachine::continue_rewrite));
+                    // The caller may have stopped waiting.
+                    let _ = responder.send(step);
                 }
                 Some(Job::Execute(..)) | None => {}
             }

@@ -78,6 +78,7 @@ pub(crate) async fn authenticator(
     let upkeep = authenticator.judge.upkeep();
     authenticator.pool.remember_in(&upkeep.fast);
     upkeep.start(&mut authenticator.tasks.lock());
+    upkeep.erase_within(&mut authenticator.tasks.lock(), config.erase_within);
     directory.observe(authenticator.clone());
     Ok(authenticator)
 }

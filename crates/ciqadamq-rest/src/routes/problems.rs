@@ -153,7 +153,7 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
             "Add a node, or raise mqtt.max_connections if the node has the memory, which needs a restart. Trusted \
              logins have a small reserve beyond the limit."
         }
-        "session-erasure" => {
+        "session-erasure" | "user-erasure" => {
             "Free disk space, start the nodes that are down, and let a running backup end. If the disk is too slow for \
              the limit, raise the limit, which needs a restart."
         }

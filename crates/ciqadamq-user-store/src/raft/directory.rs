@@ -22,7 +22,7 @@ use super::network::SERVICE;
 use super::node::{Node, RaftConfig};
 use super::proposer::Proposer;
 use super::service::UsersService;
-use super::{formation, identity, members, probes, rewound, visibility};
+use super::{erasure, formation, identity, members, probes, rewound, visibility};
 use crate::{OpenError, UserStore, store};
 
 /// How long a single node may take to elect itself.
@@ -96,7 +96,7 @@ impl ReplicatedUsers {
     ) -> Result<Arc<Self>, StartError> {
         let is_alone = !config.is_clustered();
         peers.identify(services.identity().clone());
-        let node = Node::start(config, store, peers, services.identity().clone(), health).await?;
+        let node = Node::start(config, store, peers, services.identity().clone(), health.clone()).await?;
         identity::note_greeted(&node, []);
         identity::note_members(&node);
         services.offer(SERVICE, Arc::new(UsersService { node: node.clone() }));
@@ -105,6 +105,9 @@ impl ReplicatedUsers {
             spawn(watched("the user log's members", formation::run(node.clone(), proposer.clone()))),
             spawn(watched("the user log's heartbeats", node.clone().beat())),
         ];
+        if !node.config.erase_within.is_zero() {
+            tasks.push(spawn(watched("the erasure of users", erasure::run(node.clone(), health))));
+        }
         if !is_alone {
             tasks.push(spawn(watched("the user log's probes", probes::run(node.clone()))));
             tasks.push(spawn(watched("the user log's elections", run_campaigns(node.clone()))));

@@ -30,6 +30,10 @@ pub(crate) enum LogError {
     Write(#[source] Arc<WriteError>),
     #[error("cannot write {path:?}: {source}")]
     Marks { path: PathBuf, source: io::Error },
+    #[error("the replicated log is closed, because its rewritten files were not opened")]
+    Closed,
+    #[error("the replicated log was not copied: {0}")]
+    Rewrite(#[source] io::Error),
     #[error("the write panicked")]
     Panicked(#[source] JoinError),
 }

@@ -28,7 +28,7 @@ use openraft::{
     AnyError, ErrorSubject, ErrorVerb, LogId, LogState, OptionalSend, RaftLogReader, RaftTypeConfig, StorageError,
     StorageIOError, Vote,
 };
-use parking_lot::Mutex;
+use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use sled::transaction::{TransactionError, Transactional};
 use sled::{Batch, Db, Tree};
 use tokio::sync::watch;
@@ -40,9 +40,10 @@ use super::standing::Standing;
 use super::types::{Entry, Incarnation, Types, decode, encode};
 use super::wire;
 use crate::OpenError;
-use crate::database::open_sled;
+use crate::database::{open_sled, reopen_sled};
 use crate::disk::{self, Disk, LowSpace};
 use crate::error::WriteError;
+use crate::rewrite::{Rewrite, Sealed};
 
 const FORMAT: u32 = 1;
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
@@ -60,8 +61,8 @@ pub(crate) struct LogStore {
 struct Inner {
     path: PathBuf,
     incarnation: Incarnation,
-    db: Db,
-    log: Tree,
+    /// `None` if a rewrite has failed to open its files. Take `writer` first.
+    trees: RwLock<Option<Trees>>,
     /// The last entry that is durable in the state machine.
     applied: watch::Receiver<Option<LogId<NodeId>>>,
     /// Locked for each write.
@@ -69,6 +70,11 @@ struct Inner {
     /// Separate from the writer's lock, so that readers do not wait for the disk.
     extent: Mutex<Extent>,
     disk_watch: Arc<DiskWatch>,
+}
+
+struct Trees {
+    db: Db,
+    log: Tree,
 }
 
 /// What the log holds.
@@ -102,7 +108,7 @@ impl Drop for Inner {
     fn drop(&mut self) {
         if self.writer.lock().broken.as_ref().is_some_and(|broken| !broken.may_reopen()) {
             // Leak the database: sled syncs when it is dropped, and panics if that fails.
-            std::mem::forget((self.db.clone(), self.log.clone()));
+            std::mem::forget(self.trees.get_mut().take());
         }
     }
 }
@@ -176,8 +182,7 @@ impl LogStore {
         let inner = Inner {
             path: path.to_owned(),
             incarnation: Incarnation(incarnation),
-            db,
-            log,
+            trees: RwLock::new(Some(Trees { db, log })),
             applied: progress.applied(),
             writer: Mutex::new(Writer { disk, broken: None }),
             extent: Mutex::new(Extent { writes, vote, last, purged, deferred_purge: None, committed: None }),
@@ -245,7 +250,7 @@ impl LogStore {
     /// uncommitted entries of a later term.
     pub(crate) fn finish_purge(&self) -> Result<(), LogError> {
         let Some(applied) = self.applied().filter(|applied| Some(*applied) > self.purged()) else { return Ok(()) };
-        let has = |index: u64| self.inner.log.contains_key(index.to_be_bytes());
+        let has = |index: u64| Ok::<_, LogError>(self.trees()?.log.contains_key(index.to_be_bytes())?);
         if has(self.purged().map_or(0, |purged| purged.index + 1))? && has(applied.index)? {
             return Ok(());
         }
@@ -303,14 +308,40 @@ impl LogStore {
         self.write(batch, None, |extent| extent.vote = Some(*vote))
     }
 
+    /// Rewrites the files, so that they keep nothing of the dropped entries. Blocks, and so do the log's other users. Call
+    /// it after a purge, when few entries are left.
+    pub(crate) fn rewrite(&self) -> Result<(), LogError> {
+        let mut writer = self.inner.writer.lock();
+        if let Some(broken) = &writer.broken {
+            return Err(LogError::Write(broken.clone()));
+        }
+        let copy = self.trees()?.copy(&self.inner.path).map_err(LogError::Rewrite)?;
+        let writes = Revision(self.extent().writes);
+        let mut trees = self.inner.trees.write();
+        let replaced = copy.commit().and_then(|()| {
+            *trees = None;
+            let (db, disk) = reopen_sled(&self.inner.path, CACHE_BYTES, writes)?;
+            *trees = Some(Trees { log: db.open_tree("log")?, db });
+            writer.disk = disk;
+            Ok(())
+        });
+        // The next write then fails, and the raft restarts on whichever files are valid.
+        replaced
+            .map_err(|error| LogError::Write(writer.broken.insert(Arc::new(WriteError::Replacement(error))).clone()))
+    }
+
+    fn trees(&self) -> Result<MappedRwLockReadGuard<'_, Trees>, LogError> {
+        RwLockReadGuard::try_map(self.inner.trees.read(), Option::as_ref).map_err(|_| LogError::Closed)
+    }
+
     /// Drops the entries from `from` on: another leader's history won.
     fn cut(&self, from: &LogId<NodeId>) -> Result<(), LogError> {
         let mut batch = Batch::default();
-        for key in self.inner.log.range(from.index.to_be_bytes()..).keys() {
+        for key in self.trees()?.log.range(from.index.to_be_bytes()..).keys() {
             batch.remove(key?);
         }
         let before = match from.index.checked_sub(1) {
-            Some(index) => self.inner.log.get(index.to_be_bytes())?,
+            Some(index) => self.trees()?.log.get(index.to_be_bytes())?,
             None => None,
         };
         let last = match before {
@@ -333,7 +364,7 @@ impl LogStore {
     fn continue_after(&self, to: &LogId<NodeId>, last_dropped: u64) -> Result<(), LogError> {
         let (mut default, mut batch) = (Batch::default(), Batch::default());
         default.insert("purged", encode(&wire::Position::from(*to))?);
-        for key in self.inner.log.range(..=last_dropped.to_be_bytes()).keys() {
+        for key in self.trees()?.log.range(..=last_dropped.to_be_bytes()).keys() {
             batch.remove(key?);
         }
         self.write(default, Some(batch), |extent| {
@@ -349,7 +380,8 @@ impl LogStore {
             Bound::Unbounded => Bound::Unbounded,
         };
         let range = (bound(range.start_bound()), bound(range.end_bound()));
-        let entries = self.inner.log.range::<[u8; 8], _>(range).values().take(max);
+        let trees = self.trees()?;
+        let entries = trees.log.range::<[u8; 8], _>(range).values().take(max);
         entries.map(|bytes| read_entry(&bytes?)).collect()
     }
 
@@ -360,14 +392,15 @@ impl LogStore {
         }
         let writes = self.extent().writes + 1;
         default.insert("writes", &writes.to_be_bytes());
-        let staged = (&*self.inner.db, &self.inner.log).transaction(|(default_tree, log_tree)| {
+        let trees = self.trees()?;
+        let staged = (&*trees.db, &trees.log).transaction(|(default_tree, log_tree)| {
             if let Some(batch) = &log {
                 log_tree.apply_batch(batch)?;
             }
             Ok(default_tree.apply_batch(&default)?)
         });
         let written = match staged {
-            Ok(()) => writer.disk.sync(&self.inner.db),
+            Ok(()) => writer.disk.sync(&trees.db),
             Err(TransactionError::Abort(error) | TransactionError::Storage(error)) => Err(error.into()),
         };
         if let Err(cause) = written {
@@ -402,6 +435,14 @@ impl LogStore {
         let write = spawn_blocking(move || f(&this));
         let done = self.inner.disk_watch.time(Database::Log, write).await;
         done.unwrap_or_else(|panic| Err(LogError::Panicked(panic))).map_err(|e| failure(what, e))
+    }
+}
+
+impl Trees {
+    fn copy(&self, path: &Path) -> std::io::Result<Sealed> {
+        let mut rewrite = Rewrite::begin(path, &self.log)?;
+        while !rewrite.step(&self.log)? {}
+        rewrite.seal(&self.db)
     }
 }
 

@@ -28,6 +28,7 @@
 //! | `host.rs` | connects the group to the leadership layer of `ciqadamq-consensus` |
 //! | `comparison.rs` | detects a history that differs from the cluster's |
 //! | `recovery.rs`, `standing.rs`, `rewound.rs` | brings back a node that has diverged or forgotten |
+//! | `erasure.rs` | removes deleted users from the files within a time limit |
 //! | `events.rs` | the metrics of those faults |
 //! | `formation.rs` | how a cluster begins, and how a node learns that it has caught up |
 //! | `proposer.rs`, `proposed.rs` | proposes changes; the batches that a leader has received |
@@ -40,6 +41,7 @@
 mod comparison;
 mod directory;
 mod disk_watch;
+mod erasure;
 mod error;
 mod events;
 mod formation;

@@ -99,12 +99,22 @@ pub struct RaftConfig {
     /// The number of entries between snapshots. After a snapshot, the log keeps a fifth of that number. An entry holds
     /// up to 256 changes.
     pub snapshot_every: u64,
+    /// How long a deleted user or a replaced record may stay in this node's files. With zero, it stays until sled reuses
+    /// its space.
+    pub erase_within: Duration,
 }
 
 impl RaftConfig {
     /// The configuration of a single node.
     pub fn alone(node: NodeId) -> Self {
-        Self { node, nodes: BTreeMap::new(), founder: node, timing: Timing::default(), snapshot_every: SNAPSHOT_EVERY }
+        Self {
+            node,
+            nodes: BTreeMap::new(),
+            founder: node,
+            timing: Timing::default(),
+            snapshot_every: SNAPSHOT_EVERY,
+            erase_within: Duration::ZERO,
+        }
     }
 
     /// The configuration of a cluster node. `nodes` includes this node, and `founder` forms the cluster.

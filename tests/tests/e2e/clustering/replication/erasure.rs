@@ -9,9 +9,10 @@ use super::files;
 
 const TEXT: &str = "a text for the person who leaves";
 const CLIENT_ID: &str = "phone-of-the-person-who-leaves";
+const USERNAME: &str = "login-of-the-person-who-leaves";
 const OTHER_TEXT: &str = "a text for the person who stays";
 
-/// The files of a node's session store that have all of these texts.
+/// The files in a node's data directory that have all of these texts.
 fn files_with(node: &Broker, texts: &[&str]) -> Vec<PathBuf> {
     let has_texts = |file: &PathBuf| {
         // The node may have removed the file.
@@ -19,11 +20,18 @@ fn files_with(node: &Broker, texts: &[&str]) -> Vec<PathBuf> {
         let content = String::from_utf8_lossy(&content);
         texts.iter().all(|text| content.contains(text))
     };
-    files(&node.dir().join("data/sessions")).into_iter().filter(has_texts).collect()
+    files(&node.dir().join("data")).into_iter().filter(has_texts).collect()
+}
+
+fn options() -> BrokerOptions {
+    BrokerOptions::new().set("mqtt.erase_within_secs", "4s")
 }
 
 fn traces(node: &Broker) -> Vec<PathBuf> {
-    [files_with(node, &[TEXT]), files_with(node, &[CLIENT_ID])].concat()
+    let mut names = files_with(node, &[USERNAME]);
+    // The session store keeps the name of a revoked user for an hour.
+    names.retain(|file| !file.starts_with(node.dir().join("data/sessions")));
+    [files_with(node, &[TEXT]), files_with(node, &[CLIENT_ID]), names].concat()
 }
 
 #[track_caller]
@@ -33,10 +41,10 @@ fn wait_until_erased(node: &Broker) {
 
 #[test]
 fn a_deleted_user_leaves_the_files_of_all_nodes_and_the_other_messages_stay() {
-    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new().set("mqtt.erase_within_secs", "4s"));
+    let mut cluster = Cluster::start_lean(3, |_| options().set("auth.pepper", "the pepper of this cluster"));
     let node = &cluster[1];
-    let (root, leaver, other) = (node.superuser("backend"), node.user("leaver"), node.user("other"));
-    let erased = node.user("erased");
+    let (root, other) = (node.superuser("backend"), node.user("other"));
+    let [leaver, erased] = ["leaver", "erased"].map(|id| node.create(&format!("{USERNAME}-{id}"), id, false, false));
     let other_phone = other.connect(Version::V5, "other-phone").persistent(600);
     for (connect, filter) in [
         (&leaver.connect(Version::V5, CLIENT_ID).persistent(600), "chat/leaver/#"),
@@ -74,7 +82,7 @@ fn a_deleted_user_leaves_the_files_of_all_nodes_and_the_other_messages_stay() {
     cluster.wait_ready();
     wait_until_erased(&cluster[absent]);
     let problems = || cluster[leader].rest.get("/api/v1/problems").text();
-    eventually("no node reports the limit", || (!problems().contains("session-erasure")).then_some(()));
+    eventually("no node reports the limit", || (!problems().contains("-erasure")).then_some(()));
 
     cluster.ids().for_each(|id| cluster.kill(id));
     cluster.ids().for_each(|id| cluster[id].spawn());
@@ -88,4 +96,22 @@ fn a_deleted_user_leaves_the_files_of_all_nodes_and_the_other_messages_stay() {
     let (mut phone, connack) = cluster[absent].connect_when_available(&other_phone);
     assert!(connack.session_present);
     phone.expect("chat/other/x", &other_text);
+}
+
+#[test]
+fn an_erased_person_leaves_the_files_of_a_single_node_that_restarts_meanwhile() {
+    let mut node = Broker::start(options());
+    let (person, other) = (node.create(USERNAME, "person", false, false), node.user("other"));
+    let mut phone = node.connect(&person.connect(Version::V5, CLIENT_ID).persistent(600)).accepted().0;
+    phone.publish_ok("chatsync", TEXT, 2);
+    assert!(traces(&node).iter().any(|file| file.starts_with(node.dir().join("data/users"))));
+    assert_eq!(node.rest.delete("/api/v1/userids/person").status, 204);
+    node.restart();
+    wait_until_erased(&node);
+
+    let newcomer = node.user("newcomer");
+    node.kill9();
+    node.start_again();
+    assert!(!node.connect(&person.connect(Version::V5, "")).is_accepted());
+    assert!([other, newcomer].iter().all(|user| node.connect(&user.connect(Version::V5, "")).is_accepted()));
 }
