@@ -58,7 +58,9 @@ fn records_that_a_wrong_schema_refuses_are_parked_through_a_crash_until_the_oper
 #[test]
 fn a_short_refusal_of_a_backlog_needs_no_operator() {
     let mut kafka = Kafka::start_mock();
-    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[]);
+    // The records of a refused batch are sent one by one, which is slow.
+    let batches = ("[bridges.properties]", "[bridges.properties]\n'batch.num.messages' = '20'");
+    let broker = start(BrokerOptions::new(), EGRESS, &kafka, &[batches]);
     kafka.order("down");
     backend(&broker).publish_burst((0..BEYOND_WINDOW).map(|number| Publish::new("updates", number.to_string(), 1)));
     kafka.order(&format!("fail{}", format!(" {INVALID_RECORD}").repeat(10)));
