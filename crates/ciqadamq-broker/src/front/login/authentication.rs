@@ -9,7 +9,6 @@ use ciqadamq_core::{LoginVerdict, Principal, ServiceRefusal, login_tag};
 use ciqadamq_protocol::code;
 use rmqtt::codec::v3;
 use rmqtt::types::{ConnectAckReason, ConnectInfo};
-use rmqtt::utils::timestamp;
 use tokio::time::{Instant, timeout};
 
 use crate::base::caller::Caller;
@@ -168,12 +167,13 @@ fn discard_will(info: &mut ConnectInfo) {
 /// A credential that has already expired is refused here. rmqtt-auth-jwt accepts one for a minute or longer, and its
 /// holder could empty the session's queue in that time.
 pub(crate) async fn expiry(broker: &Broker, login: &Login) -> Result<Option<Instant>, Denial> {
+    let now = broker.replica().log.calendar_time();
     if let Some(at) = login.caller.principal().and_then(Principal::token_expiry) {
-        return lifetime(Time::At(at)).map(deadline);
+        return lifetime(Time::At(at), now).map(deadline);
     }
     let (scx, Some(auth)) = (broker.scx(), &login.auth_info) else { return Ok(None) };
     let times = official::token(scx, &login.info).await.map(TokenTimes::overlooked).unwrap_or_default();
-    if let Some(denial) = times.not_before.and_then(too_early)
+    if let Some(denial) = times.not_before.and_then(|time| too_early(time, now))
         && official::validates_claim(scx, "nbf")
     {
         return Err(denial);
@@ -181,7 +181,7 @@ pub(crate) async fn expiry(broker: &Broker, login: &Login) -> Result<Option<Inst
     let Some(expires) = auth.expire_at.map(Time::At).or(times.expires) else { return Ok(None) };
     // An unreadable time has no effect unless the file asks for a valid one.
     let disconnects = expires != Time::Unreadable && official::disconnects_at_expiry(scx).await;
-    match lifetime(expires) {
+    match lifetime(expires, now) {
         Ok(remaining) if disconnects => Ok(deadline(remaining)),
         Err(denial) if disconnects || official::validates_claim(scx, "exp") => Err(denial),
         _ => Ok(None),
@@ -192,14 +192,14 @@ fn deadline(remaining: Duration) -> Option<Instant> {
     Instant::now().checked_add(remaining.min(LIFETIME_MAX))
 }
 
-fn lifetime(expires: Time) -> Result<Duration, Denial> {
+fn lifetime(expires: Time, now: Duration) -> Result<Duration, Denial> {
     let Time::At(at) = expires else { return Err(invalid_token("the token's exp is not a number of seconds")) };
-    at.checked_sub(timestamp()).ok_or_else(|| Denial::new(code::NOT_AUTHORIZED, "expired", CREDENTIAL_EXPIRED))
+    at.checked_sub(now).ok_or_else(|| Denial::new(code::NOT_AUTHORIZED, "expired", CREDENTIAL_EXPIRED))
 }
 
-fn too_early(not_before: Time) -> Option<Denial> {
+fn too_early(not_before: Time, now: Duration) -> Option<Denial> {
     match not_before {
-        Time::At(at) if at <= timestamp() + NOT_BEFORE_LEEWAY => None,
+        Time::At(at) if at <= now + NOT_BEFORE_LEEWAY => None,
         Time::At(_) => Some(invalid_token("the token is not valid yet")),
         Time::Unreadable => Some(invalid_token("the token's nbf is not a number of seconds")),
     }

@@ -3,10 +3,10 @@
 use std::time::UNIX_EPOCH;
 
 use ciqadamq_tests::mqtt::{Packet, Value, id};
-use ciqadamq_tests::{BrokerOptions, Connect, Version};
+use ciqadamq_tests::{BrokerOptions, Cluster, Connect, Host, Version, eventually};
 use serde_json::json;
 
-use super::{Site, now};
+use super::{Key, Provider, Site, changed, claims, login, now, trusting};
 use crate::backends::chat::{leave_session, resume};
 use crate::storage::backup::run;
 
@@ -159,4 +159,27 @@ fn a_reload_keeps_the_connections_and_says_that_the_section_needs_a_restart() {
     assert!(site.broker.log().lines().any(|line| line.contains("restart") && line.contains("auth.oidc.audience")));
     assert!(phone.ping());
     site.broker.connect(&site.login("ann", &json!({}))).accepted();
+}
+
+#[test]
+fn a_node_with_a_wrong_clock_accepts_exactly_the_valid_tokens() {
+    let (key, host) = (Key::new("ES256", "first"), Host::build());
+    let provider = Provider::start(&[key.jwk()]);
+    let options = trusting(&provider.issuer(), BrokerOptions::new());
+    let cluster = Cluster::start_lean(3, |node| if node == 3 { host.run(options.clone()) } else { options.clone() });
+    cluster.wait_session_voters(&[1, 2, 3]);
+    let with = |times| login("ann", &key.sign(&changed(claims(&provider.issuer(), "ann"), &times)));
+    for offset_secs in [-86_400, 86_400] {
+        host.set_clock_offset(offset_secs);
+        eventually("the node has measured its skew", || {
+            let skew = cluster[3].rest.metric("ciqadamq_clock_skew_seconds", &[]);
+            ((skew - f64::from(offset_secs)).abs() < 60.0).then_some(())
+        });
+        let expired = with(json!({"iat": now() - 90_000, "exp": now() - 3600}));
+        assert_eq!(cluster[3].connect(&expired).refused(), 0x87);
+        let expiry = now() + 5;
+        let (mut client, _) = cluster[3].connect_when_available(&with(json!({"exp": expiry})));
+        assert_eq!(client.expect_closed(), Some(0x87));
+        assert!(now() + 1 >= expiry, "closed before the expiry");
+    }
 }
