@@ -1,7 +1,10 @@
 //! The official plugins whose behaviour this crate completes, and their settings.
 
+use std::sync::OnceLock;
+
 use rmqtt::context::ServerContext;
 use rmqtt::types::ConnectInfo;
+use serde::Deserialize;
 use serde_json::Value;
 
 pub(crate) const ACL: &str = "rmqtt-acl";
@@ -19,11 +22,28 @@ pub(crate) async fn settings(scx: &ServerContext, plugin: &str) -> Option<Value>
 /// Whether a connection ends when its credential expires. Each plugin applies its setting to the other's logins too.
 pub(crate) async fn disconnects_at_expiry(scx: &ServerContext) -> bool {
     for plugin in [AUTH_JWT, AUTH_HTTP] {
-        if settings(scx, plugin).await.is_some_and(|settings| settings["disconnect_if_expiry"] != false) {
+        let Some(settings) = settings(scx, plugin).await else { continue };
+        if settings["disconnect_if_expiry"] != false || !lasting_by_choice(scx).contains(&plugin) {
             return true;
         }
     }
     false
+}
+
+/// The plugins whose files say `disconnect_if_expiry = false`. A plugin reports that value for a missing key too.
+///
+/// The files are read only once, because every login asks.
+fn lasting_by_choice(scx: &ServerContext) -> &'static [&'static str] {
+    #[derive(Deserialize)]
+    struct Choice {
+        disconnect_if_expiry: Option<bool>,
+    }
+    static PLUGINS: OnceLock<Vec<&str>> = OnceLock::new();
+    let has_chosen = |plugin: &&str| {
+        let read = scx.plugins.read_config_with_required::<Choice>(plugin, false, &[]);
+        read.is_ok_and(|(choice, _)| choice.disconnect_if_expiry == Some(false))
+    };
+    PLUGINS.get_or_init(|| [AUTH_JWT, AUTH_HTTP].into_iter().filter(has_chosen).collect())
 }
 
 /// Whether a plugin runs that can call any name outside the user directory a superuser.

@@ -50,7 +50,8 @@ fn access_ends(first: &Broker, second: &Broker, mut backend: Client, password: i
 
 #[test]
 fn a_token_ends_a_silent_connection_and_is_refused_afterwards() {
-    let broker = start(BrokerOptions::new(), "rmqtt-auth-jwt", &jwt_settings(true));
+    let without_the_key = jwt_settings(true).replace("disconnect_if_expiry = true", "");
+    let broker = start(BrokerOptions::new(), "rmqtt-auth-jwt", &without_the_key);
     access_ends(&broker, &broker, backend(&broker), token);
     assert_eq!(broker.rest.metric("ciqadamq_connect_refused_total", &["expired"]), 1.0);
 }
@@ -68,8 +69,7 @@ fn the_expiry_of_a_web_service_ends_a_silent_connection() {
         json!({"result": "allow", "expire_at": expiry, "acl": []})
     });
     let settings = format!(
-        r#"disconnect_if_expiry = true
-        [http_auth_req]
+        r#"[http_auth_req]
         url = "http://{}/"
         method = "post"
         headers.content-type = "application/json"
@@ -81,7 +81,7 @@ fn the_expiry_of_a_web_service_ends_a_silent_connection() {
 }
 
 #[test]
-fn without_the_setting_a_connection_outlives_its_token() {
+fn with_the_setting_off_a_connection_outlives_its_token() {
     let broker = start(BrokerOptions::new(), "rmqtt-auth-jwt", &jwt_settings(false));
     let expiry = now() + 1;
     let (mut listener, _) = broker.connect(&phone(&token(expiry))).accepted();
