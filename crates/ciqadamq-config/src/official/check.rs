@@ -82,7 +82,10 @@ pub(super) fn inspect(config: &Config, plugin: &Official) -> Findings {
                 acl_rules::inspect(&settings, has_acl(config), &mut findings);
             }
             if name == AUTH_JWT {
-                findings.warnings.extend(jwt_claims::warning(&settings));
+                match jwt_claims::error(&settings) {
+                    Some(error) => findings.errors.push(error),
+                    None => findings.warnings.extend(jwt_claims::warning(&settings)),
+                }
             }
             #[cfg(feature = "bridge-kafka")]
             if findings.errors.is_empty() {

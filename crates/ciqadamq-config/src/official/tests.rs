@@ -213,7 +213,11 @@ fn invalid_settings_are_errors_that_show_no_secret() {
         (ACL, "rules = [['allow', { username = 'u', password = 'hunter2' }]]", "rules[0] would allow every client"),
         (ACL, "rules = [['allow', { user = 1001 }, 'pubsub']]", "rules[0] would allow every client"),
         (ACL, "rules = [['deny', { ipaddr = '10.0.0.0/8' }]]", "rules[0] would deny nobody"),
-        (AUTH_JWT, "hmac_base64 = false\nencrypt = 'public-key'\npublic_key = 'missing.pem'", "public_key"),
+        (
+            AUTH_JWT,
+            "hmac_base64 = false\nencrypt = 'public-key'\nvalidate_claims = { iss = [], aud = [] }",
+            "public_key",
+        ),
         (AUTH_HTTP, "priority = 200", "priority must be below 200"),
     ] {
         let problems = check(&with_files(dir.path(), &[(name, text)]));
