@@ -8,7 +8,8 @@
 #   node 2     1884   8084        8091
 #   node 3     1885   8085        8092
 #
-# The API is plain HTTP, so it is published only on 127.0.0.1 unless you set API_PUBLISH_ADDR.
+# Only HAProxy's TLS ports are public. The others are not encrypted, so they are published on 127.0.0.1 unless you set
+# PLAIN_PUBLISH_ADDR or API_PUBLISH_ADDR.
 # The cluster ports 5363 and 6003 stay on the Compose network. docker-compose.chat.yml adds the recommended settings.
 
 x-environment: &environment
@@ -62,8 +63,8 @@ services:
         FEATURES: ${FEATURES:-}
     environment: {<<: *environment, NODE_ID: 1}
     ports:
-      - ${PUBLISH_ADDR:-0.0.0.0}:1883:1883
-      - ${PUBLISH_ADDR:-0.0.0.0}:8083:8083
+      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:1883:1883
+      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:8083:8083
       - ${API_PUBLISH_ADDR:-127.0.0.1}:8090:8090
     volumes:
       - *configuration
@@ -74,8 +75,8 @@ services:
     pull_policy: never
     environment: {<<: *environment, NODE_ID: 2}
     ports:
-      - ${PUBLISH_ADDR:-0.0.0.0}:1884:1883
-      - ${PUBLISH_ADDR:-0.0.0.0}:8084:8083
+      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:1884:1883
+      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:8084:8083
       - ${API_PUBLISH_ADDR:-127.0.0.1}:8091:8090
     volumes:
       - *configuration
@@ -86,8 +87,8 @@ services:
     pull_policy: never
     environment: {<<: *environment, NODE_ID: 3}
     ports:
-      - ${PUBLISH_ADDR:-0.0.0.0}:1885:1883
-      - ${PUBLISH_ADDR:-0.0.0.0}:8085:8083
+      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:1885:1883
+      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:8085:8083
       - ${API_PUBLISH_ADDR:-127.0.0.1}:8092:8090
     volumes:
       - *configuration
@@ -110,8 +111,8 @@ services:
     tmpfs: [/tmp]
     volumes: ["./haproxy:/usr/local/etc/haproxy:ro"]
     ports:
-      - ${PUBLISH_ADDR:-0.0.0.0}:2883:2883
-      - ${PUBLISH_ADDR:-0.0.0.0}:9083:9083
+      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:2883:2883
+      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:9083:9083
       - ${PUBLISH_ADDR:-0.0.0.0}:8883:8883
       - ${PUBLISH_ADDR:-0.0.0.0}:8443:8443
     networks:

@@ -109,7 +109,8 @@ fn compare_sites(release: Release, machine: &Machine, compare: impl Fn(&Containe
         compare(&old[0], &chart::pods(machine, &values)[0]);
     }
 
-    let project = Project::new(&deploy, "PUBLISH_ADDR=192.0.2.1\nRUST_LOG=warn");
+    // The changelog asks a site without the preset for PLAIN_PUBLISH_ADDR, which its old files ignore.
+    let project = Project::new(&deploy, "PUBLISH_ADDR=192.0.2.1\nPLAIN_PUBLISH_ADDR=192.0.2.1\nRUST_LOG=warn");
     project.edit("cluster.toml", "[db]", &format!("msg_max_bytes = '1GB'\n{GROUP}[db]"));
     project.write("docker-compose.override.yml", OVERRIDE);
     compare_checkouts(&project, &compare);
@@ -118,6 +119,14 @@ fn compare_sites(release: Release, machine: &Machine, compare: impl Fn(&Containe
         project.edit(".env", "#COMPOSE_FILE=", "COMPOSE_FILE=");
         compare_checkouts(&project, &compare);
     }
+}
+
+#[test]
+fn compose_without_the_preset_publishes_its_plain_ports_only_after_the_upgrade_step() {
+    let public_ports = |lines| Project::new(Path::new(DEPLOY), lines).public_ports();
+    assert_eq!(public_ports(""), ["8443", "8883"]);
+    let all = ["1883", "1884", "1885", "2883", "8083", "8084", "8085", "8443", "8883", "9083"];
+    assert_eq!(public_ports("PLAIN_PUBLISH_ADDR=0.0.0.0"), all);
 }
 
 /// Calls `compare` with each node of a Compose project, before and after the operator updates the checkout.
