@@ -32,8 +32,8 @@ use crate::front::login::restrictions;
 use crate::replica::view::View;
 use crate::replica::{Attached, Flush};
 use crate::sessions::Sessions;
-use crate::sessions::access::kept;
 use crate::sessions::access::owners::{Owners, Standing};
+use crate::sessions::access::{kept, plugin_acl};
 use crate::sessions::session::{EngineSession, Session, identity, owner};
 use crate::sessions::slots::{Slot, Slots};
 use crate::sessions::table::{DISCONNECT_GRACE, LOCK_WAIT};
@@ -113,6 +113,9 @@ impl Logins {
         }
         let token = restrictions::token_of(self.sessions.replica(), login);
         restrictions::check(self.sessions.replica(), login, token)?;
+        self.check_userid(&login.caller)?;
+        let without_will = self.without_forbidden_will(login).await;
+        let login = without_will.as_ref().unwrap_or(login);
         let lock = self.sessions.table().lock(&id.client_id, LOCK_WAIT).await;
         let _lock = lock.ok_or_else(|| Denial::unavailable("another login with this client id has not finished"))?;
         if self.sessions.is_draining() {
@@ -152,6 +155,34 @@ impl Logins {
             self.audit_superuser(id);
         }
         Ok((session, attached))
+    }
+
+    /// Refuses a user of rmqtt's plugins who has a backend's userid, and so could read its topics and take its sessions.
+    ///
+    /// Only built-in users count. A trusted session may be the user's own, from a time when it was a superuser.
+    fn check_userid(&self, caller: &Caller) -> Result<(), Denial> {
+        let is_checked = !caller.is_trusted() && plugin_acl::is_of_plugin(caller.principal());
+        let Some(principal) = caller.principal().filter(|_| is_checked) else { return Ok(()) };
+        let detail = "the userid belongs to a built-in superuser or trusted user";
+        match self.owners.backend_user(&principal.userid) {
+            Ok(None) => Ok(()),
+            Ok(Some(_)) => Err(Denial::new(code::NOT_AUTHORIZED, "invalid_token", detail)),
+            Err(failure) => Err(Denial::unavailable(failure.to_string())),
+        }
+    }
+
+    /// Returns the login without its Will, if a plugin's rules forbid that Will.
+    async fn without_forbidden_will(&self, login: &Login) -> Option<Login> {
+        let Login { info, caller, auth_info, arrival } = login;
+        if plugin_acl::may_leave_will(&self.owners, info, auth_info.as_ref(), caller).await {
+            return None;
+        }
+        let mut info = ConnectInfo::clone(info);
+        match &mut info {
+            ConnectInfo::V3(_, connect) => connect.last_will = None,
+            ConnectInfo::V5(_, connect) => connect.last_will = None,
+        }
+        Some(Login { info: Arc::new(info), caller: caller.clone(), auth_info: auth_info.clone(), arrival: *arrival })
     }
 
     fn audit_superuser(&self, id: &Id) {

@@ -15,7 +15,7 @@ use parking_lot::RwLock;
 use rmqtt::acl::AuthInfo;
 use rmqtt::context::ServerContext;
 use rmqtt::session::Session as EngineSession;
-use rmqtt::types::{Id, Publish, QoS, Subscribe};
+use rmqtt::types::{ConnectInfo, Id, Publish, QoS, Subscribe};
 use tracing::warn;
 
 use self::rules::{Requester, Rules};
@@ -49,6 +49,7 @@ pub(crate) struct Attempt<'a> {
 pub(crate) enum Source {
     File,
     List,
+    Service,
 }
 
 impl<'a> Attempt<'a> {
@@ -113,25 +114,55 @@ pub(crate) async fn may_read(owners: &Owners, session: &Session, topic: &str, qo
     check_reading(owners, session, topic, qos).await.is_ok()
 }
 
-/// Whether rmqtt-acl allows a Will that is due.
+/// Whether a login that another plugin has accepted may have its Will.
+///
+/// The login's list is not stored, and another node may publish the Will, so this check cannot wait until it is due.
+pub(crate) async fn may_leave_will(
+    owners: &Owners,
+    info: &ConnectInfo,
+    list: Option<&AuthInfo>,
+    caller: &Caller,
+) -> bool {
+    let will = info.last_will().filter(|_| is_of_plugin(caller.principal()) && !is_exempt(owners, caller));
+    let Some(will) = will.and_then(|will| Publish::try_from(will).ok()) else { return true };
+    let Err(source) = check(owners, &Requester::at_login(info), list, Attempt::publish(&will)).await else {
+        return true;
+    };
+    report(owners.env().log_budget(), "will_refused", info.id(), &will.topic, source);
+    false
+}
+
+/// Whether the plugins allow a connection's Will when it is due. A hook may have rewritten its `topic`.
 pub(crate) async fn may_publish_will(
     owners: &Owners,
     engine: &EngineSession,
     principal: Option<&Principal>,
     topic: &str,
 ) -> bool {
+    let info = engine.connect_info().await.ok();
+    let Some(mut will) = info.and_then(|info| Publish::try_from(info.last_will()?).ok()) else { return false };
+    will.topic = topic.into();
+    let scx = owners.env().scx();
     let is_superuser = principal.is_some_and(|principal| principal.subject().superuser);
-    if is_of_plugin(principal) || is_superuser && owners.env().settings().has_acl {
-        return true;
-    }
-    let attempt = Attempt { action: Action::Publish, topic, qos: QoS::AtMostOnce, retain: false };
-    let Err(source) = check(owners, &Requester::of(engine).await, None, attempt).await else { return true };
+    let verdict = if is_superuser && (owners.env().settings().has_acl || is_of_plugin(principal)) {
+        Ok(())
+    } else if official::asks_http_about_topics(scx).await {
+        // Only the plugin's hook can ask its service.
+        let verdict = scx.extends.hook_mgr().hook(engine.clone()).message_publish_check_acl(&will).await;
+        if verdict.is_rejected() { Err(Source::Service) } else { Ok(()) }
+    } else if is_of_plugin(principal) {
+        // `may_leave_will` has decided.
+        Ok(())
+    } else {
+        check(owners, &Requester::of(engine).await, None, Attempt::publish(&will)).await
+    };
+    let Err(source) = verdict else { return true };
     report(owners.env().log_budget(), "will_refused", &engine.id, topic, source);
     false
 }
 
 /// Whether one of rmqtt's plugins has accepted the login, which can therefore have a list.
-fn is_of_plugin(principal: Option<&Principal>) -> bool {
+pub(crate) fn is_of_plugin(principal: Option<&Principal>) -> bool {
     principal
         .is_none_or(|known| known.login.is_external() && known.service().is_none() && known.token_expiry().is_none())
 }
@@ -188,6 +219,7 @@ pub(crate) fn report(lines: &LineBudgets, event: &'static str, id: &Id, topic: &
     let check = match source {
         Source::File => "the rules of rmqtt-acl",
         Source::List => "the login's acl list",
+        Source::Service => "http_acl_req of rmqtt-auth-http",
     };
     if let Some(suppressed) = lines.spend_for(event) {
         warn!(

@@ -4,11 +4,12 @@ use std::time::UNIX_EPOCH;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ciqadamq_tests::mqtt::{Answer, Publish};
+use ciqadamq_tests::mqtt::{Answer, Publish, Value as Property, id};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Outcome, Version, eventually, random_token};
 use hmac::{Hmac, Mac as _};
 use serde_json::{Value, json};
 
+use super::external::SECRET;
 use super::start;
 use super::web_service::WebService;
 
@@ -111,34 +112,106 @@ fn auth_http_asks_the_service_and_disconnects_at_expiry() {
     assert_closed_at(login(&broker, Version::V5, "expiring").accepted().0, expiry);
 }
 
-const SECRET: &str = "the key of these tests";
-
 fn start_jwt() -> Broker {
     start(without_acl(), "rmqtt-auth-jwt", &format!("hmac_secret = '{SECRET}'\nhmac_base64 = false"))
 }
 
-/// A persistent session whose token allows only these filters.
+/// A login whose token allows only these filters.
 fn listed(client_id: &str, filters: &[&str]) -> Connect {
     let rule = |permission, topic| json!({"permission": permission, "action": "all", "topic": topic});
     let rules: Vec<_> = filters.iter().map(|filter| rule("allow", *filter)).chain([rule("deny", "#")]).collect();
     let token = jwt(SECRET, &json!({"acl": rules}));
-    Connect::new(Version::V5, Link::Tcp, client_id).login("external", token).persistent(600)
+    Connect::new(Version::V5, Link::Tcp, client_id).login("external", token)
 }
 
 #[test]
 fn a_narrower_token_loses_the_subscriptions_and_messages_of_a_wider_one() {
     let broker = start_jwt();
-    let mut phone = broker.connect(&listed("phone", &["free", "premium"])).accepted().0;
+    let mut phone = broker.connect(&listed("phone", &["free", "premium"]).persistent(600)).accepted().0;
     phone.subscribe(&["free", "premium"]);
     phone.disconnect();
     broker.rest.wait_offline("phone");
     let mut backend = super::backend(&broker);
     let mut publish = |text| ["premium", "free"].map(|topic| backend.publish_ok(topic, text, 1));
     publish("queued");
-    let mut phone = broker.connect(&listed("phone", &["free"])).accepted().0;
+    let mut phone = broker.connect(&listed("phone", &["free"]).persistent(600)).accepted().0;
     phone.expect("free", "queued");
     publish("live");
     phone.expect("free", "live");
+}
+
+#[test]
+fn a_tokens_list_applies_to_its_will() {
+    let broker = start_jwt();
+    let mut backend = super::backend(&broker);
+    backend.subscribe(&["other", "own"]);
+    for delay_secs in [0, 1] {
+        for topic in ["other", "own"] {
+            let will = Publish::new(topic, "gone", 1).with(id::WILL_DELAY, Property::Int(delay_secs));
+            broker.connect(&listed("phone", &["own"]).persistent(1).will(will)).accepted().0.cut();
+            broker.rest.wait_gone("phone");
+        }
+        backend.expect("own", "gone");
+    }
+    assert!(broker.log().contains("the login's acl list"));
+}
+
+#[test]
+fn the_service_of_auth_http_decides_on_a_will() {
+    let service = WebService::start(|request| {
+        let is_denied = request["username"] == "external" && request["topic"] == "other";
+        json!({"result": if is_denied { "deny" } else { "allow" }})
+    });
+    let broker =
+        super::start_sample(without_acl(), "rmqtt-auth-http", &[("127.0.0.1:9090", &service.addr.to_string())]);
+    let mut backend = super::backend(&broker);
+    backend.subscribe(&["other", "own"]);
+    for delay_secs in [0, 1] {
+        for topic in ["other", "own"] {
+            let will = Publish::new(topic, "gone", 1).with(id::WILL_DELAY, Property::Int(delay_secs));
+            let phone = Connect::new(Version::V5, Link::Tcp, "phone").login("external", "right").persistent(1);
+            broker.connect(&phone.will(will)).accepted().0.cut();
+            broker.rest.wait_gone("phone");
+        }
+        backend.expect("own", "gone");
+    }
+}
+
+#[test]
+fn a_plugins_user_cannot_take_the_userid_of_a_built_in_backend() {
+    let broker = super::start_sample(super::external::with_secret(BrokerOptions::new()), "rmqtt-auth-jwt", &[]);
+    let service = broker.create("svc-1", "backend", true, false);
+    let mut backend = broker.connect(&service.connect(Version::V5, "worker").persistent(600)).accepted().0;
+    let login = |client_id, claims| {
+        Connect::new(Version::V5, Link::Tcp, client_id).login("backend", super::external::token(SECRET, &claims))
+    };
+    for client_id in ["worker", "phone"] {
+        assert_eq!(broker.connect(&login(client_id, json!({"sub": "backend"}))).refused(), 0x87);
+    }
+    assert!(backend.ping());
+    assert!(broker.connect(&login("other", json!({"sub": "backend", "superuser": true}))).is_accepted());
+}
+
+#[test]
+fn a_public_key_needs_a_choice_of_issuer_and_audience() {
+    let broker = start_jwt();
+    let key = rcgen::KeyPair::generate().unwrap();
+    std::fs::write(broker.dir().join("key.pem"), key.public_key_pem()).unwrap();
+    let config = broker.config();
+    for (claims, complaint) in [
+        ("exp = true", Some("needs iss and aud")),
+        ("iss = 'https://id.example.com', aud = '${username}'", Some("needs aud")),
+        ("iss = 'https://id.example.com', azp = 'chat'", None),
+        ("iss = [], aud = []", None),
+    ] {
+        let file = format!(
+            "encrypt = 'public-key'\npublic_key = 'key.pem'\nhmac_base64 = false\nvalidate_claims = {{ {claims} }}"
+        );
+        std::fs::write(broker.dir().join("plugins/rmqtt-auth-jwt.toml"), file).unwrap();
+        let output = broker.run(&["check-config", "--enable", "rmqtt-auth-jwt", "--config", config.to_str().unwrap()]);
+        assert_eq!(output.status.success(), complaint.is_none(), "{claims}: {output:?}");
+        assert!(complaint.is_none_or(|text| format!("{output:?}").contains(text)), "{claims}: {output:?}");
+    }
 }
 
 #[test]

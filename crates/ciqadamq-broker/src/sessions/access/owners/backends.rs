@@ -40,7 +40,7 @@ impl Owners {
     }
 
     /// The name of the first backend's user with this userid.
-    fn backend_user(&self, userid: &UserId) -> Result<Option<String>, Failure> {
+    pub(crate) fn backend_user(&self, userid: &UserId) -> Result<Option<String>, Failure> {
         let Some(directory) = &self.directory else { return Ok(None) };
         let settings = self.env.settings();
         let mut query = UserQuery { userid: Some(userid.clone()), limit: PAGE, ..UserQuery::default() };

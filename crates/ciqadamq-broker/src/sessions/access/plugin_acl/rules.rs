@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use rmqtt::session::Session;
-use rmqtt::types::{Id, Password};
+use rmqtt::types::{ConnectInfo, Id, Password};
 use serde_json::Value;
 
 use super::{Action, applies, applies_exactly};
@@ -65,6 +65,11 @@ impl Rules {
 impl<'a> Requester<'a> {
     pub(crate) async fn of(session: &'a Session) -> Self {
         Self { id: &session.id, password: session.password(), protocol: session.protocol().await.ok() }
+    }
+
+    /// A client that has no session yet.
+    pub(super) fn at_login(info: &'a ConnectInfo) -> Self {
+        Self { id: info.id(), password: info.password(), protocol: Some(info.proto_ver()) }
     }
 
     pub(super) fn id(&self) -> &'a Id {
