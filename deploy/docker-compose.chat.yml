@@ -1,7 +1,4 @@
 # Gives the nodes the preset `chat`. Name this file in COMPOSE_FILE in .env, directly after docker-compose.yml.
-# It needs Compose 2.24.4 or later.
-#
-# Only HAProxy's TLS ports are public. The plain ports are published on 127.0.0.1 unless you set PLAIN_PUBLISH_ADDR.
 
 x-node: &node
   # The store's limits follow from the two sizes.
@@ -21,28 +18,9 @@ x-node: &node
 services:
   node1:
     <<: *node
-    ports: !override
-      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:1883:1883
-      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:8083:8083
-      - ${API_PUBLISH_ADDR:-127.0.0.1}:8090:8090
 
   node2:
     <<: *node
-    ports: !override
-      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:1884:1883
-      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:8084:8083
-      - ${API_PUBLISH_ADDR:-127.0.0.1}:8091:8090
 
   node3:
     <<: *node
-    ports: !override
-      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:1885:1883
-      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:8085:8083
-      - ${API_PUBLISH_ADDR:-127.0.0.1}:8092:8090
-
-  haproxy:
-    ports: !override
-      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:2883:2883
-      - ${PLAIN_PUBLISH_ADDR:-127.0.0.1}:9083:9083
-      - ${PUBLISH_ADDR:-0.0.0.0}:8883:8883
-      - ${PUBLISH_ADDR:-0.0.0.0}:8443:8443
