@@ -209,7 +209,7 @@ groups:
             ciqadamq_backend_queue_messages
               and (
                 ciqadamq_backend_queue_oldest_seconds > 60
-                or (ciqadamq_backend_queue_messages{kind="group"} > 0 and ciqadamq_backend_queue_messages offset 2m > 0)
+                or (ciqadamq_backend_queue_messages{kind=~"group|session"} > 0 and ciqadamq_backend_queue_messages offset 2m > 0)
               )
               and ciqadamq_backend_queue_consumers == 0
               and ciqadamq_backend_queue_needs_consumer == 1

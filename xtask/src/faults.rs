@@ -11,6 +11,7 @@ use crate::tools;
 
 const FAULT_TEST: &str = "nothing_that_was_acknowledged_is_lost_";
 const PROMISE_TESTS: &str = "promise::";
+const PLAIN_PROMISE_TESTS: &str = "promise::on_plain_defaults_";
 
 /// The options of `cargo xtask faults`.
 #[derive(Debug, clap::Args)]
@@ -24,6 +25,9 @@ pub struct Args {
     /// Fail the nodes with MQTT workers, and then the recommended site with examples/chat-http and devices on clients/js, and check that each message arrives in order. The site needs nginx, Node.js, and root on Linux
     #[arg(long, conflicts_with_all = ["week", "round_trip_ms", "mixed_with"])]
     promise: bool,
+    /// Run only the promise runs on plain defaults, whose backend declares nothing
+    #[arg(long, requires = "promise", conflicts_with = "without")]
+    plain: bool,
     /// Leave out a part of the promise, so that the run must fail. Without the client, the devices use the one that the manual of 2.7.0 printed
     #[arg(long, value_name = "PART", requires = "promise", value_parser = ["keys", "work-queue", "client"])]
     without: Option<String>,
@@ -78,6 +82,7 @@ fn test_command(args: &Args, broker: &Path) -> anyhow::Result<Command> {
     let mut command = cargo(&["test", "--workspace", "--locked", "--test", "faults"])?;
     command.args(TEST_FEATURES).args(args.release.then_some("--release"));
     let tests = match (args.week, &args.example) {
+        (false, _) if args.plain => PLAIN_PROMISE_TESTS,
         (false, _) if args.promise => PROMISE_TESTS,
         (false, _) => FAULT_TEST,
         (true, None) => WEEK_TESTS,
@@ -89,7 +94,7 @@ fn test_command(args: &Args, broker: &Path) -> anyhow::Result<Command> {
             command.env(tool.variable, tool.provide()?);
         }
     }
-    if args.promise {
+    if args.promise && !args.plain {
         for tool in [tools::CHAT_PYTHON, tools::CLIENT_MODULES] {
             command.env(tool.variable, tool.provide()?);
         }

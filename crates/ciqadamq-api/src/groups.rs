@@ -19,6 +19,9 @@ pub struct Group {
     pub online: usize,
     /// messages that no member has taken yet; for an HTTP group, all that its backend has not acknowledged
     pub backlog: usize,
+    /// whether it is undeclared, and outlasts its members because it has got a user's message for the backend
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub input_queue: bool,
     /// only for a declared group
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(value_type = GroupDeclaration, required = false))]
@@ -122,13 +125,16 @@ impl DeclareGroup {
 }
 
 impl From<SharedGroup> for Group {
-    fn from(SharedGroup { name, filter, members, online, backlog, declaration, work, .. }: SharedGroup) -> Self {
+    fn from(
+        SharedGroup { name, filter, members, online, backlog, is_input_queue, declaration, work }: SharedGroup,
+    ) -> Self {
         Self {
             name,
             filter,
             members,
             online,
             backlog,
+            input_queue: is_input_queue,
             declaration: declaration.map(Into::into),
             work: work.map(Into::into),
         }

@@ -11,7 +11,7 @@ use thiserror::Error;
 const MAGIC: &[u8] = b"ciqadamq backup\n";
 /// The newest format version. Version 2 adds [`Record::Extra`]. From then on, format version N holds the items of
 /// cluster version N + 1. A backup has the lowest version that can hold it, so that earlier releases can restore it.
-const VERSION: u8 = 7;
+const VERSION: u8 = 9;
 /// Twice the largest MQTT packet.
 const RECORD_BYTES_MAX: usize = 512 << 20;
 
@@ -81,7 +81,8 @@ impl Encoder {
             5 => 4,
             6 => 5,
             7 => 6,
-            8.. => VERSION,
+            8 | 9 => 7,
+            10.. => VERSION,
         };
         let output = [MAGIC, &[version]].concat();
         Self { checksum: Sha256::new_with_prefix(&output), output }

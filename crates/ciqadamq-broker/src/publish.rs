@@ -23,6 +23,7 @@ pub(crate) mod purpose;
 mod refusal;
 pub(crate) mod shortcuts;
 mod stage;
+mod takers;
 mod unconfirmed;
 pub(crate) mod wills;
 

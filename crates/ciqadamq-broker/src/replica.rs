@@ -303,6 +303,7 @@ impl Replica {
     ) -> Result<Attached, Failure> {
         let (sender, outcome) = oneshot::channel();
         let version = self.version();
+        mailbox.is_trusted.store(client.is_superuser, Ordering::Relaxed);
         let proposed = self.when_there_is_room(Submitter::Urgent, flush, |inner| {
             let id = inner.node.connect(version, attach, holder, client)?;
             mailbox.connection.get_or_init(|| id);

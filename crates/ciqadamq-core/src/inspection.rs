@@ -153,6 +153,8 @@ pub struct SharedGroup {
     pub online: usize,
     /// Messages that wait for a member. For an HTTP group, all that its backend has not acknowledged.
     pub backlog: usize,
+    /// Whether it is undeclared, and outlasts its members because it has got a user's message for the backend.
+    pub is_input_queue: bool,
     /// `None` unless it is declared.
     pub declaration: Option<crate::GroupDeclaration>,
     /// `None` unless it is a work queue.

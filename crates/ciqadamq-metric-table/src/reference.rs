@@ -33,9 +33,9 @@ const SECTIONS: &[(&str, &str, &[Entry])] = &[
     ),
     (
         "The backend's queues",
-        "Each node reports [these groups and AMQP queues](../delivery.md#the-backends-queues) of the whole cluster \
+        "Each node reports [these groups, sessions and AMQP queues](../delivery.md#the-backends-queues) of the whole cluster \
          every five seconds, and the groups of ordinary logins that read a whole topic of `acl.publish_topics`. `kind` \
-         is `group` or `queue`. At most 500 have series: first those without a consumer, with a slow one or near their \
+         is `group`, `session` or `queue`. At most 500 have series: first those without a consumer, with a slow one or near their \
          limit, and then the longest.",
         table::BACKEND_SECTION,
     ),

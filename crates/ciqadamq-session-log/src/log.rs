@@ -269,6 +269,11 @@ impl SessionLog {
         self.group.refusing_fault()
     }
 
+    /// `false` while a single node cannot write, so that a restart would undo the entries that it applies.
+    pub fn is_durable(&self) -> bool {
+        self.group.store().is_durable(u64::MAX)
+    }
+
     /// Figures for metrics.
     pub fn status(&self) -> LogStatus {
         LogStatus {

@@ -103,6 +103,7 @@ pub(crate) struct Publish<'a> {
     pub(crate) idempotency: Option<&'a Idempotency>,
     pub(crate) events: AllowedEvents,
     pub(crate) is_relayed: bool,
+    pub(crate) reaches_clean_backend: bool,
 }
 
 /// How a message finds its named queues.

@@ -1,6 +1,7 @@
 //! Publishes a message: finds its recipients, checks their limits, stores it, and gives it to their queues.
 
 mod distribution;
+mod input;
 mod legacy;
 mod list;
 mod obstacles;
@@ -86,6 +87,7 @@ fn publish_new(cx: &mut Apply<'_>, publish: &Publish<'_>, quota: Quota) -> Outco
         expiry_millis,
         reaches_sessions,
         may_have_direct_recipients: has_direct_recipients,
+        reaches_clean_backend: publish.reaches_clean_backend,
         events,
         ..Entering::PLAIN
     };
@@ -152,7 +154,12 @@ pub(crate) fn fan_out(
         let replaces_copy =
             replaced.is_some_and(|replaced| cx.data.replays.would_copy(recipient.session, topic, replaced));
         let room = if replaces_copy { &Room::Unlimited } else { room };
-        sessions::enqueue(cx, recipient.session, delivery.copy_for(recipient), room);
+        let copy = delivery.copy_for(recipient);
+        if cx.data.input_queues.contains(recipient.session.as_queue()) {
+            sessions::enqueue_input(cx, recipient.session, Delivery { expires_at: own_expiry, ..copy }, room);
+        } else {
+            sessions::enqueue(cx, recipient.session, copy, room);
+        }
     }
     for share in &route.shares {
         let copy = sessions::copy_for_group(cx, *share, for_groups.unwrap_or(delivery), own_expiry);

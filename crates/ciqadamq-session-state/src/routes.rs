@@ -5,7 +5,7 @@ mod subscribers;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
 use ciqadamq_core::filter_matches;
@@ -15,7 +15,7 @@ use self::estimator::Path;
 pub use self::estimator::{Estimate, Estimator};
 use self::subscribers::Subscribers;
 use crate::collections::subtract;
-use crate::{EVENT_PREFIX, Options, QoS, SessionId, ShareId};
+use crate::{EVENT_PREFIX, Options, QoS, Session, SessionId, ShareId};
 
 /// The persistent sessions and the groups that match a topic.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -43,6 +43,13 @@ impl Matches {
     /// The number of recipients.
     pub(crate) fn count(&self) -> usize {
         self.route.recipients.len() + self.route.shares.len() + self.readers + self.queues.len()
+    }
+
+    /// Takes out these groups, named queues and input queues.
+    pub(crate) fn remove_queues(&mut self, ids: &BTreeSet<ShareId>) {
+        self.queues.retain(|id| !ids.contains(id));
+        self.route.shares.retain(|id| !ids.contains(id));
+        self.route.recipients.retain(|recipient| !ids.contains(&recipient.session.as_queue()));
     }
 
     /// The number of queues and streams that would hold the message.
@@ -93,6 +100,29 @@ impl Subscriber {
             Self::Share(_) => Estimate { groups: 1, ..Estimate::default() },
             Self::Clean(_) => Estimate::default(),
         }
+    }
+}
+
+/// What a member of a group means for the durability of its messages. It cannot change while a session lasts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MemberKind {
+    Persistent,
+    CleanWorker,
+    CleanUser,
+}
+
+impl MemberKind {
+    pub(crate) fn of(session: &Session) -> Self {
+        match (session.is_persistent, session.is_trusted()) {
+            (true, _) => Self::Persistent,
+            (false, true) => Self::CleanWorker,
+            (false, false) => Self::CleanUser,
+        }
+    }
+
+    fn estimate(self) -> Estimate {
+        let (durable, clean_workers) = ((self == Self::Persistent).into(), (self == Self::CleanWorker).into());
+        Estimate { shared: 1, durable, clean_workers, ..Estimate::default() }
     }
 }
 
@@ -163,12 +193,12 @@ impl Routes {
     }
 
     /// Counts a new member of a group with this filter.
-    pub(crate) fn add_member(&mut self, filter: &str, is_persistent: bool) {
-        self.estimator.write().change_estimate(Path::of(filter), Estimate::default(), member_estimate(is_persistent));
+    pub(crate) fn add_member(&mut self, filter: &str, member: MemberKind) {
+        self.estimator.write().change_estimate(Path::of(filter), Estimate::default(), member.estimate());
     }
 
-    pub(crate) fn remove_member(&mut self, filter: &str, is_persistent: bool) {
-        self.estimator.write().change_estimate(Path::of(filter), member_estimate(is_persistent), Estimate::default());
+    pub(crate) fn remove_member(&mut self, filter: &str, member: MemberKind) {
+        self.estimator.write().change_estimate(Path::of(filter), member.estimate(), Estimate::default());
     }
 
     /// All filters, sorted.
@@ -283,10 +313,6 @@ fn ranks(filter: &str) -> impl Iterator<Item = u8> {
             _ => 4,
         })
     })
-}
-
-fn member_estimate(is_persistent: bool) -> Estimate {
-    Estimate { shared: 1, durable: is_persistent.into(), ..Estimate::default() }
 }
 
 /// The second level of a filter that starts with [`EVENT_PREFIX`].

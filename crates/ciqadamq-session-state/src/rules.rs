@@ -241,6 +241,11 @@ rules! {
         shortens_relief: 10..,
         /// A full store drops nothing for a new message during a restore.
         spares_restored_messages: 10..,
+        /// A trusted session, or an undeclared group with a trusted member, becomes one of the backend's queues with its
+        /// first message from a user.
+        has_input_queues: 10..,
+        /// A declared group has no member at QoS 0.
+        refuses_members_at_qos_0: 10..,
         /// A banned userid gets no push event.
         withholds_banned_pushes: 10..,
     }

@@ -24,7 +24,7 @@ use crate::queue::Backlog;
 use crate::retained::ByRetained;
 use crate::routes::{Routes, Subscriber};
 use crate::rules::Rules;
-use crate::sessions::{BySessions, Departure, Member, Replays, Share};
+use crate::sessions::{BySessions, Departure, InputQueues, Member, Replays, Share};
 use crate::store::{Accounts, ByStore, Charges, Counts, Creation, Input, Payer, Payloads, Resource};
 use crate::streams::{ByStreams, Readers, Streams};
 use crate::timers::Timers;
@@ -107,6 +107,7 @@ pub(crate) struct Data {
     pub(crate) gaps: Owned<Gaps, ByGaps>,
     /// The Retained Messages that later entries give to new subscriptions.
     pub(crate) replays: Owned<Replays, BySessions>,
+    pub(crate) input_queues: Owned<InputQueues, BySessions>,
     /// By the node that is behind.
     pub(crate) lags: Owned<BTreeMap<NodeId, crate::sessions::Lag>, BySessions>,
 }

@@ -16,6 +16,7 @@ pub(crate) enum Timer {
     Stream(Box<str>),
     Absence(Box<str>),
     Watch(WatchKey),
+    InputQueues,
 }
 
 /// Each owner registers its own deadlines. The deadlines of sessions, groups and streams are updated with their counts.

@@ -29,6 +29,8 @@ pub mod reason {
     pub const SHUTTING_DOWN: u8 = 0x8B;
     /// v5: session taken over
     pub const TAKEN_OVER: u8 = 0x8E;
+    /// v5: no matching subscribers, which is no failure
+    pub const NO_MATCHING_SUBSCRIBERS: u8 = 0x10;
     /// v5: quota exceeded
     pub const QUOTA_EXCEEDED: u8 = 0x97;
     /// v5: administrative action

@@ -73,6 +73,8 @@ pub enum Mode {
     Running(Option<u8>),
     /// The client leaves its connection open, and never reads it again.
     Frozen,
+    /// The client has closed its socket without a word.
+    Killed,
 }
 
 /// Dropping the actor ends its thread.
@@ -203,6 +205,7 @@ impl Runner {
                         abandoned.clear();
                         open.into_iter().for_each(|open| R::leave(open.connection));
                     }
+                    (Mode::Killed, _) => abandoned.clear(),
                     (_, Some(open)) => abandoned = vec![open],
                     (_, None) => {}
                 }

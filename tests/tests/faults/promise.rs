@@ -4,7 +4,9 @@
 //! idempotency keys. The seed chooses the order of the [`steps`], in which workers and nodes fail. The [`ledger`] knows
 //! only what the phones have sent and got.
 //!
-//! A second run has the HTTP [`example`], on the site that the manual recommends. That site has batches if the seed is
+//! Two runs on [`plain`] defaults declare nothing. Their backend is a persistent session, or a group of clean workers.
+//!
+//! Another run has the HTTP [`example`], on the site that the manual recommends. That site has batches if the seed is
 //! odd. Its devices are [`apps`] on the package `ciqadamq-client`, which fail too, and have a ledger of their own.
 //!
 //! A run has one round, and further ones until `CIQADAMQ_FAULTS_SECS` are over. `CIQADAMQ_FAULTS_WITHOUT` checks the
@@ -18,6 +20,7 @@ mod ledger;
 mod letter;
 mod phone;
 mod phones;
+mod plain;
 mod queue;
 mod steps;
 mod workers;
@@ -34,7 +37,7 @@ use self::ledger::Ledger;
 use self::phones::Phones;
 use self::queue::Queue;
 use self::steps::Step;
-use self::workers::Workers;
+use self::workers::{Reading, Workers};
 use crate::actor::Node;
 use crate::routing::Routing;
 use crate::violations::Violations;
@@ -49,22 +52,18 @@ const QUEUE_MESSAGES: usize = 100;
 
 #[test]
 fn each_message_arrives_once_and_in_order_while_workers_and_nodes_fail() {
-    let seed = seed();
-    let routing = Routing::of_seed(seed);
-    println!("seed {seed}, routing {routing:?}");
-    let mut order = Random::new(seed);
     let options = BrokerOptions::new().set_all(CHAT_CONFIG).set("mqtt.max_mqueue_len", QUEUE_MESSAGES as i64);
-    let run = Run::start(order.fork(), |violations, random| {
-        let ledger = Arc::new(Ledger::new(violations.clone()));
-        let cluster = Cluster::start(3, |_| routing.apply(options.clone()));
-        let queue = Queue::declare(&cluster[1].rest, !runs_without("work-queue"));
-        let forwarder = Forwarder { token: cluster[1].rest.token.clone(), has_keys: !runs_without("keys") };
-        let router = cluster[1].superuser("router");
-        let workers = Workers::start(router, forwarder, nodes(&cluster), &ledger, random.fork());
-        let phones = Phones::start(&cluster, ledger, random);
-        (cluster, Mqtt { workers, queue }, phones)
-    });
-    run.take_rounds(|| steps::round(&mut order));
+    run_mqtt_workers(Reading::Declared, &options, steps::round);
+}
+
+#[test]
+fn on_plain_defaults_a_backend_with_a_persistent_session_loses_nothing() {
+    run_mqtt_workers(Reading::Session, &BrokerOptions::new(), plain::round);
+}
+
+#[test]
+fn on_plain_defaults_a_group_of_clean_workers_loses_nothing() {
+    run_mqtt_workers(Reading::Group, &BrokerOptions::new(), plain::round);
 }
 
 #[test]
@@ -79,6 +78,28 @@ fn the_http_example_and_the_client_lose_nothing_while_devices_and_the_recommende
         (cluster, example, apps)
     });
     run.take_rounds(|| example::faults::round(&mut order, has_batches));
+}
+
+fn run_mqtt_workers(reading: Reading, options: &BrokerOptions, round: fn(&mut Random) -> Vec<Step<Mqtt>>) {
+    let seed = seed();
+    let routing = Routing::of_seed(seed);
+    println!("seed {seed}, routing {routing:?}");
+    let mut order = Random::new(seed);
+    let run = Run::start(order.fork(), |violations, random| {
+        let ledger = Arc::new(Ledger::new(violations.clone(), reading != Reading::Group));
+        let cluster = Cluster::start(3, |_| routing.apply(options.clone()));
+        if reading == Reading::Declared {
+            Queue::of(&cluster[1].rest).declare(!runs_without("work-queue"));
+        }
+        let forwarder = Forwarder { token: cluster[1].rest.token.clone(), has_keys: !runs_without("keys") };
+        let router = cluster[1].superuser("router");
+        let workers = Workers::start(reading, router, forwarder, nodes(&cluster), &ledger, random.fork());
+        let phones = Phones::start(&cluster, reading, ledger, random);
+        (cluster, Mqtt { workers }, phones)
+    });
+    // MQTT 3 acknowledges a letter that nobody has subscribed to.
+    steps::wait_until(&run, "the workers subscribe", || run.backend.workers.have_obeyed());
+    run.take_rounds(|| round(&mut order));
 }
 
 fn seed() -> u64 {
@@ -136,7 +157,6 @@ trait Devices {
 /// The backend that speaks MQTT.
 struct Mqtt {
     workers: Workers,
-    queue: Queue,
 }
 
 impl Backend for Mqtt {

@@ -113,7 +113,13 @@ impl Backup {
                 continue;
             }
             cluster_version = cluster_version.max(extra.version());
-            if matches!(extra, SavedExtra::Queue(..) | SavedExtra::DeclaredGroup(..) | SavedExtra::WorkQueue(..)) {
+            if matches!(
+                extra,
+                SavedExtra::Queue(..)
+                    | SavedExtra::DeclaredGroup(..)
+                    | SavedExtra::WorkQueue(..)
+                    | SavedExtra::InputGroup(..)
+            ) {
                 summary.queued += extra.deliveries_mut().len();
             }
             sizes.extend(extra.deliveries_mut().into_iter().map(|delivery| (delivery.payload, delivery.size)));

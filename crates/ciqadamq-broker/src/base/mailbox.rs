@@ -30,6 +30,8 @@ pub(crate) struct Mailbox {
     pub(crate) id: Id,
     /// Set when the login is proposed.
     pub(crate) connection: OnceLock<ConnectionId>,
+    /// Whether the login is the backend's. Set when the login is proposed.
+    pub(crate) is_trusted: AtomicBool,
     /// Set when the login is accepted.
     pub(crate) outbox: OnceLock<Outbox>,
     /// The log's messages that were sent and are not acknowledged.
@@ -75,6 +77,7 @@ impl Mailbox {
         Self {
             id,
             connection: OnceLock::new(),
+            is_trusted: AtomicBool::new(false),
             outbox: OnceLock::new(),
             logged_in_flight: AtomicUsize::new(0),
             buffered_bytes: AtomicUsize::new(0),

@@ -10,7 +10,7 @@ use ciqadamq_core::{FilterCache, UserId};
 use ciqadamq_session_log::{Availability, SessionLog};
 use ciqadamq_session_state::{
     self as state, Audience, ConnectionId, Feature, Idempotency, ListedUser, Matches, NodeId, Process, Recipient,
-    Route, SessionId, SessionIdentity, ShareId, State,
+    Route, SessionId, SessionIdentity, ShareId, SharedQueue, State,
 };
 use rmqtt::router::Router;
 use rmqtt::types::{ClientId, ForwardedRecipients, Id, MsgID, QoS, SharedGroup, SubscriptionOptions, TopicFilter};
@@ -175,6 +175,10 @@ pub(crate) struct Plan {
     pub(crate) idempotency: Option<Idempotency>,
     /// Whether the log gives a message without a key to the clean subscribers.
     pub(crate) is_relayed: bool,
+    /// Whether a QoS 1 or 2 message is for a group that has a trusted member with a clean session.
+    pub(crate) has_clean_workers: bool,
+    /// See [`state::Publication::reaches_clean_backend`].
+    pub(crate) reaches_clean_backend: bool,
 }
 
 /// Says when a message goes through the log. At QoS 1 and 2, a message for persistent sessions or groups always does.
@@ -229,6 +233,7 @@ struct Found {
     is_online_only: bool,
     is_logged: bool,
     is_durable: bool,
+    has_clean_workers: bool,
     addressee: Option<(SessionId, SessionIdentity)>,
     names_targets: bool,
     online: Vec<Target>,
@@ -253,6 +258,8 @@ impl Plan {
             is_for_one_queue: false,
             idempotency: None,
             is_relayed: false,
+            has_clean_workers: false,
+            reaches_clean_backend: false,
         }
     }
 }
@@ -376,8 +383,15 @@ impl Routing {
             further_groups,
             is_logged,
             is_durable,
+            has_clean_workers: estimate.clean_workers > 0,
             ..Found::default()
         })
+    }
+
+    /// Whether another node may have a clean subscriber of a topic.
+    pub(crate) async fn is_read_on_other_nodes(&self, topic: &str) -> bool {
+        let Some(forwarding) = self.cluster.forwarding() else { return false };
+        !forwarding.nodes_for(topic).await.is_empty()
     }
 
     pub(crate) async fn find_clean_subscribers(&self, routed: &mut Routed) {
@@ -420,7 +434,16 @@ impl Routing {
         let addressee = found.addressee.map(|(_, identity)| identity);
         let is_for_one_queue = found.queues == 1 && routed.count == 1;
         let has_recipients = found.count > 0;
-        Some(Plan { addressee, members, flush, has_recipients, unawaited, is_for_one_queue, ..Plan::to(audience) })
+        Some(Plan {
+            addressee,
+            members,
+            flush,
+            has_recipients,
+            unawaited,
+            is_for_one_queue,
+            has_clean_workers: found.has_clean_workers,
+            ..Plan::to(audience)
+        })
     }
 
     /// Takes the member whose turn it is, or asks rmqtt-shared-subscription for one.
@@ -479,9 +502,11 @@ fn find(state: &State, log: &SessionLog, message: &Message, logging: Logging, wi
     for id in route.shares {
         let Some((key, sessions)) = state.group(id) else { continue };
         let name = SharedGroup::from(key.share.as_deref().unwrap_or_default());
-        found.is_durable |= is_acknowledged && state.group_declaration(key).is_some();
+        let is_lasting = |group: SharedQueue<'_>| group.declaration.is_some() || group.is_input_queue;
+        found.is_durable |= is_acknowledged && state.shared_queue(id).is_some_and(is_lasting);
         for session in sessions {
             found.is_durable |= is_acknowledged && session.is_persistent;
+            found.has_clean_workers |= is_acknowledged && !session.is_persistent && session.is_trusted();
             found
                 .names
                 .extend(with_names.then(|| ((*session.client_id).into(), Some(((*key.filter).into(), name.clone())))));

@@ -107,6 +107,8 @@ pub(crate) struct Changes<'a> {
     follows_pending: bool,
     /// Whether a subscription was not proposed, because the log has it already.
     has_redundant: bool,
+    /// The subscriptions that a persistent session did not have before.
+    additions: Vec<(TopicFilter, Option<SharedGroup>)>,
     has_removals: bool,
     has_routes: bool,
     /// The bytes that new logged subscriptions take in the user's account until the log has committed them.
@@ -138,6 +140,7 @@ impl<'a> Changes<'a> {
             failure: None,
             follows_pending: lock.may_be_pending,
             has_redundant: false,
+            additions: Vec::new(),
             has_removals: false,
             has_routes: false,
             uncommitted_bytes: 0,
@@ -156,8 +159,13 @@ impl<'a> Changes<'a> {
         if let Some(committed) = self.last_committed {
             // A connection's proposals are applied in order.
             self.lock.may_be_pending = false;
-            if self.has_removals && self.session.is_persistent {
-                committed.durable()?;
+            let must_last = self.has_removals && self.session.is_persistent || !self.additions.is_empty();
+            if must_last && let Err(failure) = committed.durable() {
+                // The client's next connection must not find these in memory, and take them for stored.
+                for (filter, group) in std::mem::take(&mut self.additions) {
+                    self.remove(&filter, group.as_ref()).await.map_err(Failure::other)?;
+                }
+                return Err(failure);
             }
             replica.reach_everywhere(committed.index).await?;
         } else if self.has_redundant
@@ -299,7 +307,7 @@ impl<'a> Changes<'a> {
         if !event_topics::allows(&parent.owners, &subscription.topic_filter, session.caller.is_superuser()) {
             return Ok(SubscribeReturn::new_failure(SubscribeAckReason::NotAuthorized));
         }
-        if let Err(reason) = self.fit_to_work_queue(&mut subscription) {
+        if let Err(reason) = self.fit_to_declared_group(&mut subscription) {
             return Ok(SubscribeReturn::new_failure(reason));
         }
         let mut logged = to_subscription(&subscription);
@@ -320,6 +328,11 @@ impl<'a> Changes<'a> {
         }
         let listed = session.engine.subscriptions().await?.read().await.get(&name).cloned();
         let is_new = listed.is_none();
+        if session.is_persistent && listed.as_ref() != Some(options) && !parent.replica.log.is_durable() {
+            let is_full = matches!(parent.replica.check_disk(), Err(Failure::Disk(Fault::DiskFull(_))));
+            let reason = if is_full { SubscribeAckReason::QuotaExceeded } else { SubscribeAckReason::UnspecifiedError };
+            return Ok(SubscribeReturn::new_failure(reason));
+        }
         self.wait_for_turn(&logged, is_new).await.inspect_err(|failure| self.failure = Some(failure.clone()))?;
         let bytes = if is_new { logged.key.memory_bytes() } else { 0 };
         if is_new && !(self.fits_store(bytes) && self.reserve(bytes)) {
@@ -339,6 +352,8 @@ impl<'a> Changes<'a> {
             // The log will never count this subscription, so its bytes must stay in this node's part of the account.
             self.uncommitted_bytes -= bytes;
         }
+        self.additions
+            .extend((is_new && session.is_persistent).then(|| (filter.clone(), options.shared_group().cloned())));
         let previous = session.engine.subscriptions_add(name, options.clone()).await?;
         parent.rewrites.schedule(session);
         let wants_retained = match options.retain_handling() {

@@ -7,6 +7,7 @@ use ciqadamq_memory_pool::Permit;
 use ciqadamq_session_state::{Feature, Refusal, Reply, State};
 use rmqtt::types::{Publish, QoS};
 
+use super::takers::Takers;
 use super::{Origin, Pipeline, Publisher};
 use crate::base::failure::Failure;
 use crate::base::message::Message;
@@ -25,6 +26,7 @@ pub(crate) struct Staged {
     pub(super) is_best_effort: bool,
     /// See [`Origin::is_acknowledged`].
     is_acknowledged: bool,
+    pub(crate) takers: Takers,
     /// The message's part of the memory pool, unless its sender keeps that.
     permit: Option<Permit>,
 }
@@ -62,6 +64,7 @@ impl Staged {
         Box::new(Self {
             is_best_effort: origin.is_best_effort(routed.message.publish.qos) && !routed.is_retained,
             is_acknowledged: origin.is_acknowledged(&routed.message),
+            takers: Takers::NotOnlySubscribers,
             routed,
             commit: None,
             result: None,
@@ -77,6 +80,7 @@ impl Staged {
             result: None,
             is_best_effort: false,
             is_acknowledged: false,
+            takers: Takers::NotOnlySubscribers,
             permit: None,
         })
     }
@@ -96,7 +100,7 @@ impl Publisher {
     /// Waits for a message's commit if necessary, and hands the message to its direct recipients. Call it in the order
     /// of the sender's messages. The sender's response must wait for the confirmations, in [`super::Unconfirmed`].
     pub(crate) async fn complete(&self, staged: Box<Staged>, order: &mut Order) -> (Outcome, Vec<Confirmation>) {
-        let Staged { mut routed, commit, mut result, is_best_effort, is_acknowledged, permit: _permit } = *staged;
+        let Staged { mut routed, commit, mut result, is_best_effort, is_acknowledged, permit: _permit, .. } = *staged;
         if let Some(commit) = commit {
             result = Some(Box::pin(commit.done()).await);
         }

@@ -5,6 +5,7 @@ use ciqadamq_core::{Routing, UserList};
 use ciqadamq_session_state::{ConnectionId, Inbound, Submitter};
 use rmqtt::types::{FromType, MsgID, QoS};
 
+use crate::base::caller::Caller;
 use crate::base::message::Message;
 use crate::sessions::accounts::Account;
 use crate::sessions::session::EngineSession;
@@ -14,6 +15,9 @@ pub(crate) enum Origin<'a> {
         engine: &'a EngineSession,
         connection: ConnectionId,
         account: Option<&'a Account>,
+        caller: &'a Caller,
+        /// Whether the message gets an acknowledgement that has a Reason Code.
+        has_reason_code: bool,
         encoder: &'a Encoder,
         /// The QoS 2 exchange, if the session must remember it.
         inbound: Option<Inbound>,
@@ -22,6 +26,7 @@ pub(crate) enum Origin<'a> {
         engine: &'a EngineSession,
         connection: ConnectionId,
         account: Option<&'a Account>,
+        caller: &'a Caller,
         envelope: Box<Envelope>,
     },
     /// The REST API or one of our bridges, and the turn that its messages take.
@@ -48,6 +53,16 @@ impl<'a> Origin<'a> {
     pub(super) fn account(&self) -> Option<&'a Account> {
         match self {
             Self::Mqtt { account, .. } | Self::Amqp { account, .. } => *account,
+            Self::Api(..) | Self::Plugin(_) => None,
+        }
+    }
+
+    /// The login of a client that is not trusted.
+    pub(super) fn user(&self) -> Option<&'a Caller> {
+        match self {
+            Self::Mqtt { caller, .. } | Self::Amqp { caller, .. } => {
+                Some(*caller).filter(|caller| !caller.is_trusted())
+            }
             Self::Api(..) | Self::Plugin(_) => None,
         }
     }

@@ -9,6 +9,7 @@ use ciqadamq_session_log::Fault;
 use ciqadamq_session_state::{self as state, Audience, Command, FromAmqp, Identities, Publication, Retain};
 use rmqtt::types::{self as engine, MsgID, QoS};
 
+use super::takers::Takers;
 use super::{Envelope, Origin, Publisher, Staged, idempotency};
 use crate::base::env::boxed;
 use crate::base::failure::Failure;
@@ -133,10 +134,20 @@ impl Publisher {
         if let Some(account) = origin.account() {
             account.charge_work(routed.work() + self.routing_work(&origin));
         }
+        if let Some((user, plan)) = origin.user().zip(plan.as_mut()) {
+            // This message may be the one that makes the backend's group outlast its clean members.
+            plan.flush = if plan.has_clean_workers { Flush::Now } else { plan.flush };
+            plan.reaches_clean_backend = self.reaches_clean_backend(&routed, user).await;
+        }
+        let takers = match origin {
+            Origin::Mqtt { caller, has_reason_code: true, .. } => self.takers_of(&routed, caller).await,
+            _ => Takers::NotOnlySubscribers,
+        };
         if let Some((key, plan)) = key.zip(plan.as_mut()) {
             plan.idempotency = Some(routed.relay_through_log(key));
         }
         let mut staged = Staged::new(routed, &origin);
+        staged.takers = takers;
         let submitter = origin.submitter();
         if let Some(plan) = plan {
             self.add_commit(&mut staged, origin, retain, plan).await?;
@@ -257,7 +268,7 @@ impl Publisher {
         if retain != Retain::Clear || plan.has_recipients || matches!(replica.log.fault(), Some(Fault::Broken(_))) {
             replica.check_disk()?;
         }
-        let Plan { mut flush, addressee, is_for_one_queue, idempotency, is_relayed, .. } = plan;
+        let Plan { mut flush, addressee, is_for_one_queue, idempotency, is_relayed, reaches_clean_backend, .. } = plan;
         let unawaited = plan.unawaited.filter(|_| !matches!(origin, Origin::Api(..)));
         let users = std::mem::take(&mut plan.users);
         let annex: &[u8] = if let Origin::Amqp { envelope, .. } = &origin { &envelope.annex } else { &[] };
@@ -275,6 +286,7 @@ impl Publisher {
         publication.users = users;
         publication.idempotency = idempotency;
         publication.is_relayed = is_relayed;
+        publication.reaches_clean_backend = reaches_clean_backend;
         publication.events = message.purpose.events;
         publication.has_direct_recipients = !is_for_one_queue;
         match origin {

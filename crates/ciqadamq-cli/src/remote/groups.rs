@@ -119,7 +119,7 @@ pub(super) fn pages(api: &Api) -> Pages<'_, GroupList> {
     Pages::new(api, "/api/v1/groups")
 }
 
-fn group_row(Group { name, filter, members, online, backlog, declaration, work }: &Group) -> [String; 6] {
+fn group_row(Group { name, filter, members, online, backlog, declaration, work, .. }: &Group) -> [String; 6] {
     let declared = declaration.as_ref().map(|declaration| with_terms("yes", declaration) + &work::terms(*work));
     [cell(name), cell(filter), cell(members), cell(online), cell(backlog), declared.unwrap_or_default()]
 }

@@ -150,7 +150,7 @@ async fn kick(api: &Api, clientid: &str, keep_session: bool) -> Result<(String, 
     Ok((text, report))
 }
 
-/// The undeclared groups that end with a session, because it is their only member. Each comes with its JSON.
+/// The groups that end with a session, because it is their only member. Each comes with its JSON.
 async fn groups_of_sole_member(api: &Api, session: &Diagnosis) -> Result<Vec<(Group, Value)>, Failure> {
     let filters = session.filters.iter().map(|subscription| &subscription.filter);
     let shared: Vec<_> = filters.filter_map(|filter| filter.strip_prefix("$share/")?.split_once('/')).collect();
@@ -158,7 +158,8 @@ async fn groups_of_sole_member(api: &Api, session: &Diagnosis) -> Result<Vec<(Gr
         return Ok(Vec::new());
     }
     let is_own = |group: &Group| {
-        group.members == 1 && group.declaration.is_none() && shared.contains(&(&group.name, &group.filter))
+        let needs_member = group.declaration.is_none() && !group.input_queue;
+        needs_member && group.members == 1 && shared.contains(&(&group.name, &group.filter))
     };
     let mut pages = groups::pages(api);
     let mut own = Vec::new();

@@ -28,6 +28,8 @@ pub(crate) struct Entering<'a> {
     pub(crate) reaches_sessions: bool,
     /// See [`crate::Publication::has_direct_recipients`]. Other commands lack that field, so they count as `true`.
     pub(crate) may_have_direct_recipients: bool,
+    /// See [`crate::Publication::reaches_clean_backend`].
+    pub(crate) reaches_clean_backend: bool,
     /// `None` for a message from MQTT, and before version 4.
     pub(crate) route: Option<&'a ExchangeRoute<'a>>,
     /// The events that its copies in sessions may cause.
@@ -41,6 +43,7 @@ impl Entering<'_> {
         is_refusable: false,
         reaches_sessions: true,
         may_have_direct_recipients: true,
+        reaches_clean_backend: false,
         route: None,
         events: AllowedEvents::ALL,
     };

@@ -122,6 +122,7 @@ impl Apply<'_> {
                 Timer::Session(id) => sessions::check_deadlines(self, *id),
                 Timer::Share(id) if self.data.queue(*id).is_some() => amqp::expire_queue(self, *id),
                 Timer::Share(id) => sessions::expire_share(self, *id),
+                Timer::InputQueues => sessions::review_input_queues(self),
                 Timer::Retained(topic) => retained::clear_retained(self, topic),
                 Timer::Will(client_id) => sessions::ask_for_will(self, client_id),
                 Timer::Revocation(username) => drop(sessions::forget_revocation(self, username)),

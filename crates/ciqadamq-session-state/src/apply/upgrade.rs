@@ -46,6 +46,13 @@ impl Apply<'_> {
         if self.data.rules.skips_held_ids && !superseded.skips_held_ids {
             sessions::begin_skipping_ids(self);
         }
+        if self.data.rules.refuses_members_at_qos_0 && !superseded.refuses_members_at_qos_0 {
+            self.change(|apply| {
+                for id in apply.index.shares.values().copied().collect::<Vec<_>>() {
+                    sessions::remove_members_at_qos_0(apply, id);
+                }
+            });
+        }
         if Ranking::new(None, self.data.rules) != Ranking::new(None, superseded) {
             self.recount();
             self.index.counts = Counts::of(self.data);

@@ -85,8 +85,9 @@ pub enum Operation {
     PublishWithEvents(Option<Handle>, Box<(Publication, Option<Idempotency>, bool, AllowedEvents)>),
     /// Says what another node lacks of the messages that bypass the log. This and the following operations need version 10.
     ReportLag(LagReport),
-    /// [`Self::Publish`] with [`Publication::is_relayed`] and [`Publication::events`].
-    PublishRelayed(Option<Handle>, Box<(Publication, AllowedEvents)>),
+    /// [`Self::Publish`] with [`Publication::events`], [`Publication::is_relayed`] and
+    /// [`Publication::reaches_clean_backend`].
+    PublishWithCleanSubscribers(Option<Handle>, Box<(Publication, AllowedEvents, bool, bool)>),
 }
 
 /// What a node lacks of the messages for clean sessions that the proposing node has acknowledged.
@@ -235,6 +236,10 @@ pub struct Publication {
     /// [`crate::Node::propose_message`] reads this.
     #[serde(skip)]
     pub is_relayed: bool,
+    /// Whether a clean session of the backend gets a user's message. An input queue without a consumer then does not
+    /// refuse it. Only [`crate::Node::propose_message`] reads this, and only from version 10 on.
+    #[serde(skip)]
+    pub reaches_clean_backend: bool,
 }
 
 /// The idempotency key of a [`Publication`]. A repeat gets [`crate::Reply::Duplicate`].
@@ -309,6 +314,7 @@ impl Publication {
             has_direct_recipients: true,
             skips_sessions: false,
             is_relayed: false,
+            reaches_clean_backend: false,
             idempotency: None,
             events: AllowedEvents::ALL,
         }

@@ -7,6 +7,7 @@ use ciqadamq_core::EventKind;
 use super::event::Loss;
 use super::publication::{event_message, publish_user_event};
 use crate::apply::Apply;
+use crate::sessions::QueueRef;
 use crate::store::{Demand, Quota};
 use crate::{
     DiscardCause, HolderKind, LossReason, Matches, Message, PayloadId, QoS, SessionId, Usage, UserEvent, gaps, publish,
@@ -143,7 +144,7 @@ fn has_room_for(cx: &Apply<'_>, event: &Message) -> bool {
     let mut shares = route.shares.iter().chain(queues).filter_map(|id| cx.data.shares.get(id));
     let is_blocked = shares.any(|share| {
         let must_drop = !room.keeps_all(share.kind()) && room.is_full(share.backlog.load(), share.kind());
-        must_drop || room.is_closed(share)
+        must_drop || room.is_closed(QueueRef::Share(share))
     });
     copies == 0 || !is_blocked && store::fits(cx, &demand, demand.reserve_tenths())
 }

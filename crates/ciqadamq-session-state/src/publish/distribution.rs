@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::input::{is_from_user, yielding_queues};
 use super::list::WaitingCopies;
 use super::obstacles::{Missed, abandoned_queues, check_recipients, set_sender};
 use super::recipients::are_all_online;
@@ -12,8 +13,8 @@ use crate::apply::{Apply, Outcome};
 use crate::store::{Demand, Quota, Room};
 use crate::types::after;
 use crate::{
-    Blob, Delivery, DiscardCause, Matches, Message, Millis, PayloadId, Refusal, Reply, Retain, ShareId, Usage, amqp,
-    events, retained, sessions, store, streams,
+    Blob, Delivery, DiscardCause, Matches, Message, Millis, PayloadId, QoS, Refusal, Reply, Retain, ShareId, Usage,
+    amqp, events, retained, sessions, store, streams,
 };
 
 /// A message on its way to the recipients of one topic.
@@ -27,7 +28,7 @@ pub(super) struct Leg<'a> {
     pub(super) is_unreached: bool,
     /// See [`crate::ListedUser::is_reached_directly`].
     pub(super) is_reached_directly: bool,
-    /// The abandoned queues that were taken out of `matches`.
+    /// The queues without a consumer that were taken out of `matches`.
     pub(super) missed: Missed,
     /// The Retained Message that this one replaces. It is set only while there are replays.
     pub(super) replaced: Option<PayloadId>,
@@ -50,8 +51,7 @@ impl<'a> Leg<'a> {
     fn miss(&mut self, queues: Missed) {
         if !queues.is_empty() {
             let missed = BTreeSet::from_iter(queues);
-            self.matches.queues.retain(|id| !missed.contains(id));
-            self.matches.route.shares.retain(|id| !missed.contains(id));
+            self.matches.remove_queues(&missed);
             self.missed.extend(missed);
         }
     }
@@ -64,7 +64,14 @@ pub(super) fn distribute(cx: &mut Apply<'_>, quota: Quota, stub: Option<&Blob>, 
     if count == 0 && !matches!(message.retain, Retain::Set { .. }) && !legs.iter().any(|leg| leg.is_unreached) {
         return Ok(Reply::Published(0));
     }
+    let is_from_user = is_from_user(cx, message, quota);
+    if is_from_user && message.qos != QoS::AtMostOnce {
+        sessions::protect_recipients(cx, &matches.route);
+    }
     set_sender(cx, message, matches, quota);
+    for leg in legs.iter_mut() {
+        leg.miss(yielding_queues(cx, &leg.message.topic, &leg.matches, leg.entering, is_from_user, quota));
+    }
     if entering.is_refusable {
         check_legs(cx, quota, legs)?;
         // The limit that has not refused it must not drop a copy either.
@@ -173,5 +180,5 @@ fn deliver(cx: &mut Apply<'_>, leg: &mut Leg<'_>, stub: Option<&Blob>, delivery:
         amqp::enqueue_all(cx, queues, delivery, &message.topic, leg.entering, room);
     }
     streams::append(cx, streams, message, delivery, room);
-    leg.missed.iter().for_each(|id| sessions::trace_shared(cx, *id, DiscardCause::Abandoned, 1));
+    leg.missed.iter().for_each(|id| sessions::trace_missed(cx, *id, DiscardCause::Abandoned, message.qos));
 }

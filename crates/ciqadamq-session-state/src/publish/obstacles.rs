@@ -1,19 +1,20 @@
-//! Why a group or a named queue does not take a message, and when that refuses the message for all its recipients.
+//! Why a group, a named queue or an input queue does not take a message, and when that refuses the message for all its recipients.
 
 use std::collections::BTreeSet;
 
 use ciqadamq_core::EventKind;
 
+use super::input::yielding_queues;
 use crate::amqp::{Entering, NamedQueue};
 use crate::apply::Apply;
-use crate::sessions::Share;
+use crate::sessions::{QueueRef, Share};
 use crate::store::{Cost, Quota, Room, Sender};
 use crate::{
     Delivery, DiscardCause, HolderKind, Matches, Message, Refusal, Service, ShareId, Usage, amqp, events, sessions,
     store,
 };
 
-/// The queues that would have refused a message, and miss it instead because they are abandoned.
+/// The queues that would have refused a message, and miss it instead because nobody reads them.
 pub(super) type Missed = Vec<ShareId>;
 
 /// Refuses a message whose publisher learns of that, if its sender or one of its queues has reached a limit.
@@ -32,7 +33,7 @@ pub(super) fn check_recipients(
     if let Some(headers) = amqp::routing_headers_to_keep(cx, &matches.queues, entering) {
         amqp::check_routing_headers(cx, headers)?;
     }
-    if matches.queues.is_empty() && matches.route.shares.is_empty() {
+    if !has_queues(cx, matches) {
         return Ok(Missed::new());
     }
     let room = store::room(cx, quota);
@@ -42,10 +43,11 @@ pub(super) fn check_recipients(
         true => !entering.may_have_direct_recipients && share.kind().is_rejecting && matches.count() == 1,
         false => matches.queues.len() == 1,
     };
-    refuse_or_miss(cx, matches, |cx, id, share| {
-        let may_refuse = share.creator().is_none_or(|user| is_only_recipient(share) || sender == Some(user));
+    let may_refuse =
+        |share: &Share| share.creator().is_none_or(|user| is_only_recipient(share) || sender == Some(user));
+    refuse_or_miss(cx, matches, |cx, id, queue| {
         let added = || Usage::new(copies(id), copies(id) * bytes);
-        may_refuse.then(|| limit_reached(cx, share, added(), &room))?
+        queue.share().is_none_or(may_refuse).then(|| limit_reached(cx, queue, added(), &room))?
     })
 }
 
@@ -54,38 +56,40 @@ pub(crate) fn check_delayed_input(cx: &mut Apply<'_>, message: &Message) -> Resu
     if store::sender_of(cx, message, Quota::Client).is_none() {
         return Ok(());
     }
-    let matches = cx.index.matches(cx.data, &message.topic, &message.publisher);
+    let mut matches = cx.index.matches(cx.data, &message.topic, &message.publisher);
     set_sender(cx, message, &matches, Quota::Client);
+    let yielding = yielding_queues(cx, &message.topic, &matches, Entering::PLAIN, true, Quota::Client);
+    matches.remove_queues(&BTreeSet::from_iter(yielding));
     check_sender(cx, message, &matches)?;
     let room = store::room(cx, Quota::Client);
-    refuse_or_miss(cx, &matches, |_, _, share| room.is_closed(share).then_some(DiscardCause::BackendFull)).map(drop)
+    refuse_or_miss(cx, &matches, |_, _, queue| room.is_closed(queue).then_some(DiscardCause::BackendFull)).map(drop)
 }
 
 /// Notes who pays for a message, and in which of its queues.
 pub(super) fn set_sender(cx: &mut Apply<'_>, message: &Message, matches: &Matches, quota: Quota) {
-    let has_queues = !matches.queues.is_empty() || !matches.route.shares.is_empty();
     let pays_for_events = !cx.data.rules.limits_senders_per_queue && cx.index.has_event_takers();
-    let sender = if has_queues || pays_for_events { store::sender_of(cx, message, quota) } else { None };
+    let sender = if has_queues(cx, matches) || pays_for_events { store::sender_of(cx, message, quota) } else { None };
     cx.sender = sender.map(|sender| Sender { service_min: best_service(cx, matches), ..sender });
 }
 
-/// Why a group or a queue misses a message. `None` if it takes it.
+/// Why a queue misses a message. `None` if it takes it.
 pub(crate) fn obstacle(cx: &Apply<'_>, id: ShareId, copy: &Delivery, room: &Room) -> Option<DiscardCause> {
-    let share = cx.data.shares.get(&id)?;
-    if copy.event().is_none() && store::is_over_quota_in(cx, id, share) {
+    let queue = cx.data.queue_ref(id)?;
+    if copy.event().is_none() && store::is_over_quota_in(cx, id, queue) {
         return Some(DiscardCause::InputQuota);
     }
-    if let Some(user) = share.creator().filter(|_| copy.is_dead_letter())
+    if let Some(user) = queue.share().and_then(Share::creator).filter(|_| copy.is_dead_letter())
         && !cx.index.can_afford(cx.data, user, &Cost::of_bytes(copy.history_bytes()))
     {
         return Some(DiscardCause::AccountFull);
     }
-    // Waiting events give way by themselves, unless their queue drops nothing.
-    let is_exempt = cx.data.rules.drops_outlived_events && copy.event().is_some() && !share.kind().is_rejecting;
+    // Waiting events give way by themselves, unless their queue is a session's or drops nothing.
+    let drops_events = queue.share().is_some_and(|share| !share.kind().is_rejecting);
+    let is_exempt = cx.data.rules.drops_outlived_events && copy.event().is_some() && drops_events;
     let room = if is_exempt { &room.without_refusals() } else { room };
     let added = Usage::new(1, u64::from(copy.size) - copy.envelope_bytes());
-    match limit_reached(cx, share, added, room)? {
-        DiscardCause::BackendFull if may_miss(cx, share) => Some(DiscardCause::Abandoned),
+    match limit_reached(cx, queue, added, room)? {
+        DiscardCause::BackendFull if may_miss(cx, queue) => Some(DiscardCause::Abandoned),
         cause => Some(cause),
     }
 }
@@ -95,7 +99,7 @@ pub(super) fn abandoned_queues(cx: &Apply<'_>, matches: &Matches) -> Missed {
     if best_service(cx, matches) == Service::Abandoned {
         return Missed::new();
     }
-    shares_of(cx, matches).filter(|(_, share)| may_miss(cx, share)).map(|(id, _)| id).collect()
+    queues_of(cx, matches).filter(|(_, queue)| may_miss(cx, *queue)).map(|(id, _)| id).collect()
 }
 
 /// Applies the sender's quota.
@@ -103,7 +107,7 @@ fn check_sender(cx: &mut Apply<'_>, message: &Message, matches: &Matches) -> Res
     let Some(sender) = cx.sender.as_ref().filter(|sender| sender.is_over_quota) else { return Ok(()) };
     let has_devices = !matches.route.recipients.is_empty() || matches.readers > 0;
     let may_push = has_devices && events::is_reported(cx, message) && cx.index.has_takers_of(EventKind::Offline);
-    let is_over_quota = shares_of(cx, matches).any(|(id, share)| store::is_over_quota_in(cx, id, share));
+    let is_over_quota = queues_of(cx, matches).any(|(id, queue)| store::is_over_quota_in(cx, id, queue));
     if is_over_quota || may_push && !cx.data.rules.limits_senders_per_queue {
         cx.out.refuse(HolderKind::User, &sender.payer.userid, DiscardCause::InputQuota);
         return Err(Refusal::StoreFull);
@@ -115,22 +119,23 @@ fn check_sender(cx: &mut Apply<'_>, message: &Message, matches: &Matches) -> Res
 fn refuse_or_miss(
     cx: &mut Apply<'_>,
     matches: &Matches,
-    limit: impl Fn(&Apply<'_>, ShareId, &Share) -> Option<DiscardCause>,
+    limit: impl Fn(&Apply<'_>, ShareId, QueueRef<'_>) -> Option<DiscardCause>,
 ) -> Result<Missed, Refusal> {
-    let limited: Vec<_> = shares_of(cx, matches).filter_map(|(id, share)| Some((id, limit(cx, id, share)?))).collect();
+    let limited: Vec<_> = queues_of(cx, matches).filter_map(|(id, queue)| Some((id, limit(cx, id, queue)?))).collect();
     let abandoned = if limited.is_empty() { Missed::new() } else { abandoned_queues(cx, matches) };
     let abandoned = BTreeSet::from_iter(abandoned);
     let Some((id, cause)) = limited.iter().find(|(id, _)| !abandoned.contains(id)) else {
         return Ok(limited.into_iter().map(|(id, _)| id).collect());
     };
-    if let Some((holder, name)) = cx.data.shares.get(id).map(Share::label) {
+    if let Some((holder, name)) = cx.data.queue_ref(*id).map(QueueRef::label) {
         cx.out.refuse(holder, &name, *cause);
     }
     Err(Refusal::StoreFull)
 }
 
 /// `added` is what the message counts as against the queue's own limits.
-fn limit_reached(cx: &Apply<'_>, share: &Share, added: Usage, room: &Room) -> Option<DiscardCause> {
+fn limit_reached(cx: &Apply<'_>, queue: QueueRef<'_>, added: Usage, room: &Room) -> Option<DiscardCause> {
+    let Some(share) = queue.share() else { return room.is_closed(queue).then_some(DiscardCause::BackendFull) };
     let rejecting = share.queue.as_deref().filter(|queue| queue.settings.rejects_publish);
     let is_too_long = |queue: &NamedQueue| {
         let held = &queue.extension.held.letters;
@@ -139,7 +144,7 @@ fn limit_reached(cx: &Apply<'_>, share: &Share, added: Usage, room: &Room) -> Op
     if rejecting.is_some_and(is_too_long) {
         return Some(DiscardCause::LengthLimit);
     }
-    if room.is_closed(share) {
+    if room.is_closed(queue) {
         return Some(DiscardCause::BackendFull);
     }
     if amqp::holds_too_much(cx, share) {
@@ -155,17 +160,29 @@ fn limit_reached(cx: &Apply<'_>, share: &Share, added: Usage, room: &Room) -> Op
 }
 
 /// Whether one of the backend's queues is abandoned, and has not asked to refuse messages.
-fn may_miss(cx: &Apply<'_>, share: &Share) -> bool {
-    let kind = share.kind();
-    kind.is_backend && !kind.is_rejecting && sessions::service_of(cx, share) == Service::Abandoned
+fn may_miss(cx: &Apply<'_>, queue: QueueRef<'_>) -> bool {
+    let kind = queue.kind();
+    kind.is_backend && !kind.is_rejecting && sessions::service_of(cx, queue) == Service::Abandoned
 }
 
 /// How well the best served of the backend's queues among the recipients is read.
 fn best_service(cx: &Apply<'_>, matches: &Matches) -> Service {
-    let of_backend = shares_of(cx, matches).filter(|(_, share)| share.kind().is_backend);
-    of_backend.map(|(_, share)| sessions::service_of(cx, share)).max().unwrap_or(Service::Abandoned)
+    let of_backend = queues_of(cx, matches).filter(|(_, queue)| queue.kind().is_backend);
+    of_backend.map(|(_, queue)| sessions::service_of(cx, queue)).max().unwrap_or(Service::Abandoned)
 }
 
-fn shares_of<'s>(cx: &'s Apply<'_>, matches: &'s Matches) -> impl Iterator<Item = (ShareId, &'s Share)> {
-    matches.queues.iter().chain(&matches.route.shares).filter_map(|id| Some((*id, cx.data.shares.get(id)?)))
+fn has_queues(cx: &Apply<'_>, matches: &Matches) -> bool {
+    ids_of(cx, matches).next().is_some()
+}
+
+/// The named queues, the groups, and the sessions that are input queues.
+pub(super) fn queues_of<'s>(cx: &'s Apply<'_>, matches: &'s Matches) -> impl Iterator<Item = (ShareId, QueueRef<'s>)> {
+    ids_of(cx, matches).filter_map(|id| Some((id, cx.data.queue_ref(id)?)))
+}
+
+fn ids_of<'s>(cx: &'s Apply<'_>, matches: &'s Matches) -> impl Iterator<Item = ShareId> {
+    let inputs = &cx.data.input_queues;
+    let sessions = matches.route.recipients.iter().take_while(|_| !inputs.is_empty());
+    let sessions = sessions.map(|recipient| recipient.session.as_queue()).filter(|id| inputs.contains(*id));
+    matches.queues.iter().chain(&matches.route.shares).copied().chain(sessions)
 }

@@ -31,6 +31,8 @@ pub struct Estimate {
     pub durable: u32,
     /// The groups of the Shared Subscriptions.
     pub groups: u32,
+    /// The Shared Subscriptions of trusted clean sessions. They make a user's QoS 1 message durable.
+    pub clean_workers: u32,
     pub(super) streams: u32,
 }
 
@@ -75,6 +77,7 @@ impl Estimate {
             shared: operation(self.shared, other.shared),
             durable: operation(self.durable, other.durable),
             groups: operation(self.groups, other.groups),
+            clean_workers: operation(self.clean_workers, other.clean_workers),
             streams: operation(self.streams, other.streams),
         }
     }

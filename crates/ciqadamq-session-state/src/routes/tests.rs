@@ -58,12 +58,12 @@ fn an_estimate_counts_what_a_search_would_find() {
 
     routes.insert("a/+", session(1), options(QoS::ExactlyOnce, false));
     routes.insert("+/b", Subscriber::Share(ShareId(4)), Options::default());
-    routes.add_member("+/b", true);
-    routes.add_member("+/b", false);
+    routes.add_member("+/b", MemberKind::Persistent);
+    routes.add_member("+/b", MemberKind::CleanUser);
     assert_eq!([counts("a/b"), counts("$a/b")], [Some((2, 2, 2)), Some((0, 0, 0))]);
 
     routes.insert("a/c", Subscriber::Stream, Options::default());
-    routes.remove_member("+/b", true);
+    routes.remove_member("+/b", MemberKind::Persistent);
     routes.remove("a/#", session(2));
     assert_eq!([counts("a/b"), counts("a/c")], [Some((1, 1, 1)), None]);
 

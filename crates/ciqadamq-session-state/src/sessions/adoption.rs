@@ -1,6 +1,6 @@
 //! Takes in the sessions of a backup or an import.
 
-use super::declared::leave_declared;
+use super::declared::{leave_declared, remove_members_at_qos_0};
 use super::delivery::refill;
 use super::index::list_session;
 use super::session::Role;
@@ -30,10 +30,12 @@ pub(crate) fn restore_role(cx: &mut Apply<'_>, client_id: &str, role: Role) {
             share.note_login(session);
         }
     }
-    let id = session.id;
+    let (id, groups) = (session.id, Vec::from_iter(session.shares.iter().copied()));
     if role == Role::User {
         leave_declared(cx, id);
     }
+    // A group may have been declared before the restore.
+    groups.into_iter().for_each(|group| remove_members_at_qos_0(cx, group));
 }
 
 pub(crate) fn restore_cursor(cx: &mut Apply<'_>, client_id: &str, next: PayloadId, keeps_backlog: bool) {

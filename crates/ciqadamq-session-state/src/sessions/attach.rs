@@ -6,6 +6,7 @@ use super::crowding::admit_session;
 use super::declared::leave_declared;
 use super::delivery::{limit_window, refill};
 use super::index::{list_session, unlist_session};
+use super::input_queues::unprotect_session;
 use super::lifecycle::{check_deadlines, close, end};
 use super::nodes::lose_if_departed;
 use super::session::{Link, Role, Standing};
@@ -105,6 +106,7 @@ pub(crate) fn attach(
         amqp::trust_own_queues(cx, handle.session);
     } else {
         leave_declared(cx, handle.session);
+        unprotect_session(cx, handle.session);
     }
     refill(cx, handle.session);
     if let Some(userid) = &attach.owner.userid {
@@ -176,9 +178,9 @@ fn evict(cx: &mut Apply<'_>, counted: Vec<SessionId>, max: usize) -> Result<(), 
     }
     let rank = |id| {
         let session = cx.data.sessions.get(&id).filter(|session| session.link.is_none())?;
-        // The last member of an undeclared group holds the group's messages.
+        // The last member of a group that is not lasting holds the group's messages.
         let shares = session.shares.iter().filter_map(|id| cx.data.shares.get(id));
-        let shares = shares.filter(|share| share.declaration.is_none());
+        let shares = shares.filter(|share| !share.is_lasting());
         let shared: usize =
             shares.filter(|share| share.members.len() <= excess).map(|share| share.backlog.items().len()).sum();
         let is_empty = session.queued() + session.in_flight().len() + session.inbound.len() + shared == 0

@@ -6,6 +6,7 @@ use super::ended::{forget_filter, forget_group};
 use super::group_limits::renew_waiting;
 use super::groups::{enqueue_shared, give_back};
 use super::index::{list_group, unlist_group};
+use super::input_queues::set_group_protection;
 use super::lifecycle::{check_deadlines, close};
 use super::subscribe::{find_or_create_group, remove_group, unsubscribe};
 use super::work;
@@ -13,8 +14,8 @@ use crate::apply::{Apply, Outcome};
 use crate::state::Data;
 use crate::store::Room;
 use crate::{
-    CloseReason, Delivery, Effect, GroupChange, GroupDeclaration, Millis, Notice, Refusal, Reply, Session, SessionId,
-    ShareId, SubscriptionKey,
+    CloseReason, Delivery, Effect, GroupChange, GroupDeclaration, Millis, Notice, QoS, Refusal, Reply, Session,
+    SessionId, ShareId, Subscription, SubscriptionKey,
 };
 
 pub(crate) fn change_group(cx: &mut Apply<'_>, key: &SubscriptionKey, change: &GroupChange) -> Outcome {
@@ -54,10 +55,26 @@ pub(crate) fn restore_declared(
     messages.into_iter().for_each(|delivery| enqueue_shared(cx, id, delivery, &Room::Unlimited));
 }
 
-/// Whether a session may subscribe with this key, as far as declarations go.
-pub(super) fn may_join(cx: &Apply<'_>, id: SessionId, key: &SubscriptionKey) -> bool {
+/// Whether a session may have this subscription, as far as declarations go.
+pub(super) fn may_join(cx: &Apply<'_>, id: SessionId, Subscription { key, options }: &Subscription) -> bool {
     let is_declared = cx.index.shares.get(key).is_some_and(|group| is_declared(cx.data, *group));
-    !is_declared || cx.data.sessions.get(&id).is_some_and(Session::may_join_declared)
+    let would_lose = cx.data.rules.refuses_members_at_qos_0 && options.qos == QoS::AtMostOnce;
+    !is_declared || !would_lose && cx.data.sessions.get(&id).is_some_and(Session::may_join_declared)
+}
+
+/// Takes the members at QoS 0 out of a declared group, because a message that is sent to one cannot return.
+///
+/// Their connections are closed, so that they subscribe again and learn of the refusal.
+pub(crate) fn remove_members_at_qos_0(cx: &mut Apply<'_>, id: ShareId) {
+    let group = cx.data.shares.get(&id).filter(|group| group.declaration.is_some());
+    let Some(group) = group.filter(|_| cx.data.rules.refuses_members_at_qos_0) else { return };
+    let members = group.members.iter().filter(|(_, options)| options.qos == QoS::AtMostOnce);
+    let (key, members) = (group.key.clone(), Vec::from_iter(members.map(|(member, _)| *member)));
+    for member in members {
+        unsubscribe(cx, member, &key);
+        close(cx, member, CloseReason::Administrative);
+        check_deadlines(cx, member);
+    }
 }
 
 /// Takes a session whose login is not trusted out of all declared groups.
@@ -70,7 +87,7 @@ pub(super) fn leave_declared(cx: &mut Apply<'_>, id: SessionId) {
     }
 }
 
-/// Returns the messages that wait in the queue of a member that leaves a declared group.
+/// Returns the messages that wait in the queue of a member that leaves a lasting group.
 pub(super) fn return_waiting(cx: &mut Apply<'_>, id: SessionId, group: ShareId) {
     let Some(session) = cx.data.sessions.edit().get_mut(&id) else { return };
     let waiting = session.backlog.extract_shared(|source| source.share == group);
@@ -81,16 +98,16 @@ pub(super) fn return_waiting(cx: &mut Apply<'_>, id: SessionId, group: ShareId) 
     return_all(cx, waiting);
 }
 
-/// Returns the messages of declared groups that an ending session's client has not confirmed.
+/// Returns the messages of lasting groups that an ending session's client has not confirmed.
 ///
-/// These are QoS 2 messages that it may have got. MQTT-4.8.2-5 would discard them, but a declared group repeats a
+/// These are QoS 2 messages that it may have got. MQTT-4.8.2-5 would discard them, but such a group repeats a
 /// message rather than lose it.
 pub(super) fn return_unconfirmed(cx: &mut Apply<'_>, id: SessionId) {
     let Data { sessions, shares, .. } = &mut *cx.data;
     let Some(session) = sessions.edit().get_mut(&id).filter(|session| session.window.shared() > 0) else { return };
     let unconfirmed = session.window.extract(|slot| {
         let group = slot.delivery.source().and_then(|source| shares.get(&source.share));
-        !slot.is_received && group.is_some_and(|group| group.declaration.is_some())
+        !slot.is_received && group.is_some_and(|group| group.is_lasting())
     });
     return_all(cx, unconfirmed.into_iter().map(|slot| slot.delivery).collect());
 }
@@ -117,12 +134,16 @@ fn declare(cx: &mut Apply<'_>, key: &SubscriptionKey, id: Option<ShareId>, decla
 pub(super) fn set_declaration(cx: &mut Apply<'_>, key: &SubscriptionKey, declaration: GroupDeclaration) -> ShareId {
     forget_filter(cx, &key.filter);
     let id = find_or_create_group(cx, key);
+    // The messages of an input queue have only their own expiry, as those of a durable group have.
+    let as_input_queue = cx.data.input_queues.contains(id).then(GroupDeclaration::default);
+    as_input_queue.inspect(|_| set_group_protection(cx, id, false));
     let Some(group) = cx.data.shares.edit().get_mut(&id) else { return id };
     unlist_group(cx.index, id, group);
-    let earlier = group.declaration.replace(declaration);
+    let earlier = group.declaration.replace(declaration).or(as_input_queue);
     group.ends_at = Millis::MAX;
     list_group(cx.index, id, group);
     renew_waiting(cx, id, earlier, declaration);
+    remove_members_at_qos_0(cx, id);
     cx.changed_shares.insert(id);
     id
 }

@@ -40,7 +40,8 @@ pub(crate) fn enqueue(cx: &mut Apply<'_>, id: SessionId, delivery: Delivery, roo
     let kind = session.kind();
     // A worker's queue must keep the messages of the backend's groups. If it is full, a new message for the worker
     // itself is dropped instead.
-    let is_left_out = room.keeps_all(kind) && !delivery.is_shared() && room.is_full(session.backlog.load(), kind);
+    let is_for_worker = !session.is_input_queue && !delivery.is_shared();
+    let is_left_out = room.keeps_all(kind) && is_for_worker && room.is_full(session.backlog.load(), kind);
     let dropped = if is_left_out { vec![delivery] } else { room.push(&mut session.backlog, delivery, kind) };
     cx.out.discard(Some(&session.client_id), dropped, DropReason::QueueFull);
     if has_room {
@@ -283,7 +284,7 @@ impl Output {
 /// Moves the first message of a group or a queue to a member's window, unless it has expired.
 pub(super) fn offer_shared(out: &mut Output, session: &mut Session, (id, share): (ShareId, &mut Share), now: Millis) {
     let Some(delivery) = share.backlog.pop() else { return };
-    if share.declaration.is_some() && delivery.expires_at <= now {
+    if share.is_lasting() && delivery.expires_at <= now {
         // The operator must see this under the group's name, and not under the member's.
         let (holder, name) = share.label();
         out.discard(None, [delivery], DropReason::Expired);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::delivery::refill;
 use super::groups::holds_up_to;
 use super::lifecycle::{check_deadlines, close};
+use super::queue_ref::QueueRef;
 use super::replay::cancel_replays;
 use super::share::Share;
 use super::work;
@@ -42,10 +43,18 @@ pub(crate) fn discard_shared(
 
 pub(crate) fn trace_shared(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause, count: usize) {
     if count > 0
-        && let Some(share) = cx.data.shares.get(&id)
+        && let Some(queue) = cx.data.queue_ref(id)
     {
-        let (holder, name) = share.label();
+        let (holder, name) = queue.label();
         cx.out.trace(holder, &name, cause, count as u64);
+    }
+}
+
+/// Traces a message that one of the backend's queues has not taken, although the broker has.
+pub(crate) fn trace_missed(cx: &mut Apply<'_>, id: ShareId, cause: DiscardCause, qos: QoS) {
+    trace_shared(cx, id, cause, 1);
+    if let Some(session) = cx.data.queue_ref(id).and_then(QueueRef::session).filter(|_| qos != QoS::AtMostOnce) {
+        gaps::note(cx, session.id);
     }
 }
 

@@ -79,7 +79,7 @@ pub(super) fn report_session(cx: &mut Apply<'_>, id: SessionId) {
     let session = cx.data.sessions.get(&id).filter(|session| session.is_trusted());
     let Some(session) = session.filter(|_| cx.data.rules.traces_ended_groups) else { return };
     let sent = session.window.slots().iter().filter(|slot| !slot.is_received).map(|slot| slot.delivery.clone());
-    let in_groups = waiting_in_declared_groups(cx.data, session);
+    let in_groups = waiting_in_lasting_groups(cx.data, session);
     let mut counts = BTreeMap::new();
     for delivery in sent.chain(session.backlog.items().iter()) {
         let group = delivery.source().map(|source| source.share);
@@ -101,16 +101,16 @@ pub(super) fn report_session(cx: &mut Apply<'_>, id: SessionId) {
     }
 }
 
-/// The messages of a session's QoS 2 exchanges that also wait in its declared groups.
+/// The messages of a session's QoS 2 exchanges that also wait in its lasting groups.
 ///
 /// A backup gives such a message back to its group, and the restored session's copy does not know its source.
-fn waiting_in_declared_groups(data: &Data, session: &Session) -> BTreeSet<PayloadId> {
+fn waiting_in_lasting_groups(data: &Data, session: &Session) -> BTreeSet<PayloadId> {
     let sent = session.window.slots().iter().map(|slot| &slot.delivery);
     let exchanges = sent.filter(|sent| sent.qos == QoS::ExactlyOnce && !sent.is_shared());
     let exchanges: BTreeSet<_> = exchanges.map(|sent| sent.payload).collect();
     let Some(newest) = exchanges.last() else { return exchanges };
     let groups = session.shares.iter().filter_map(|id| data.shares.get(id));
-    let groups = groups.filter(|group| group.declaration.is_some());
+    let groups = groups.filter(|group| group.is_lasting());
     let waiting = groups.flat_map(|group| {
         group.backlog.items().iter().map(|waiting| waiting.payload).take_while(|payload| payload <= newest)
     });

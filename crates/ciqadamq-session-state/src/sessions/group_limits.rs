@@ -10,7 +10,10 @@ use crate::{Delivery, DiscardCause, GroupDeclaration, Millis, ShareId};
 /// A message as it enters one group. `own_expiry` is the time at which its publisher lets it expire.
 pub(crate) fn copy_for_group(cx: &Apply<'_>, id: ShareId, delivery: &Delivery, own_expiry: Millis) -> Delivery {
     let mut copy = delivery.clone();
-    if let Some(declaration) = cx.data.shares.get(&id).and_then(|group| group.declaration) {
+    let Some(group) = cx.data.shares.get(&id) else { return copy };
+    if group.is_input_queue {
+        copy.expires_at = own_expiry;
+    } else if let Some(declaration) = group.declaration {
         let expires_at = if declaration.is_durable { own_expiry } else { delivery.expires_at };
         copy.expires_at = expires_at.min(after(cx.now, lifetime_secs(declaration)));
     }
@@ -63,7 +66,7 @@ fn lifetime_secs(declaration: GroupDeclaration) -> u32 {
     declaration.age_max_secs.map_or(u32::MAX, Into::into)
 }
 
-fn set_expiry(backlog: &mut Backlog, expiry_of: impl Fn(&Delivery) -> Millis) {
+pub(super) fn set_expiry(backlog: &mut Backlog, expiry_of: impl Fn(&Delivery) -> Millis) {
     for mut delivery in std::mem::take(backlog).items().iter() {
         delivery.expires_at = expiry_of(&delivery);
         backlog.insert(backlog.items().len(), delivery);

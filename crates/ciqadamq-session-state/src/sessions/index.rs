@@ -5,7 +5,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use super::share::Share;
 use crate::collections::Counted;
-use crate::routes::Subscriber;
+use crate::routes::{MemberKind, Subscriber};
 use crate::state::{Data, Index};
 use crate::store::user_key;
 use crate::timers::Timer;
@@ -14,7 +14,7 @@ use crate::{Epoch, Options, Process, Session, SessionId, ShareId, Subscription, 
 /// Brings the counts and the timers of the changed sessions and groups up to date.
 pub(crate) fn recount_sessions(data: &mut Data, Index { timers, counts, .. }: &mut Index) {
     let Data { sessions, shares, input, .. } = data;
-    sessions.edit().take_differences(timers, |id| Timer::Session(*id), |change| counts.change_session(change));
+    sessions.edit().take_differences(timers, |id| Timer::Session(*id), |change| counts.change_session(input, change));
     shares.edit().take_differences(timers, |id| Timer::Share(*id), |change| counts.change_share(input, change));
 }
 
@@ -37,13 +37,13 @@ pub(super) fn unlist_session(index: &mut Index, session: &Session) {
     index.charges.remove_session(session);
 }
 
-/// A closed group has no route. A declaration counts as a persistent member, so that the messages are durable.
+/// A closed group has no route. A lasting one counts as a persistent member, so that its messages are durable.
 pub(super) fn list_group(index: &mut Index, id: ShareId, group: &Share) {
     index.shares.edit().insert(group.key.clone(), id);
     if !group.is_closed() {
         index.routes.insert(&group.key.filter, Subscriber::Share(id), Options::default());
-        if group.declaration.is_some() {
-            index.routes.add_member(&group.key.filter, true);
+        if group.is_lasting() {
+            index.routes.add_member(&group.key.filter, MemberKind::Persistent);
         }
     }
 }
@@ -52,8 +52,8 @@ pub(super) fn unlist_group(index: &mut Index, id: ShareId, group: &Share) {
     index.shares.edit().remove(&group.key);
     if !group.is_closed() {
         index.routes.remove(&group.key.filter, Subscriber::Share(id));
-        if group.declaration.is_some() {
-            index.routes.remove_member(&group.key.filter, true);
+        if group.is_lasting() {
+            index.routes.remove_member(&group.key.filter, MemberKind::Persistent);
         }
     }
 }
@@ -68,6 +68,7 @@ pub(crate) fn index_sessions(data: &Data, index: &mut Index) {
         index.payloads.hold_all(share.backlog.items().iter());
     }
     data.sessions.values().for_each(|session| index_session(index, session));
+    index.timers.set(Timer::InputQueues, data.input_queues.deadline());
     for (client_id, will) in data.wills.iter() {
         index.payloads.hold(will.payload, 0);
         index.timers.set(Timer::Will(client_id.clone()), will.retry_at);
@@ -83,7 +84,7 @@ fn index_session(index: &mut Index, session: &Session) {
     index.timers.set(Timer::Session(session.id), session.deadline());
     for Subscription { key, options } in session.subscriptions.iter() {
         if key.share.is_some() {
-            index.routes.add_member(&key.filter, session.is_persistent);
+            index.routes.add_member(&key.filter, MemberKind::of(session));
         } else if !streams::index_reader(index, session, &key.filter) {
             index.routes.insert(&key.filter, session.subscriber(), *options);
         }

@@ -7,6 +7,7 @@ use super::discards::trace_session;
 use super::ended::report_session;
 use super::groups::take_back;
 use super::index::unlist_session;
+use super::input_queues::forget_input_queue;
 use super::replay::cancel_replays;
 use super::service::service_clock;
 use super::subscribe::unsubscribe;
@@ -40,7 +41,7 @@ pub(crate) fn detach(cx: &mut Apply<'_>, id: SessionId, leave: Leave) {
     if session.expiry_secs == 0 {
         return end(cx, id, EndReason::Detached, true);
     }
-    if detach.truncate {
+    if detach.truncate && !session.is_input_queue {
         let reader = session.reader();
         session.keeps_backlog = false;
         let len_max = cx.limits.queue_messages;
@@ -144,6 +145,7 @@ pub(crate) fn end(cx: &mut Apply<'_>, id: SessionId, reason: EndReason, publish_
     let Some(session) = cx.data.sessions.edit().remove(&id) else { return };
     unlist_session(cx.index, &session);
     gaps::forget_session(cx, id);
+    forget_input_queue(cx, id.as_queue());
     let Session { client_id, owner, details, will, mut window, mut backlog, .. } = session;
     cx.out.unused.extend(will.map(|will| will.payload));
     cx.out.unused.extend(window.extract(|slot| slot.is_received).iter().map(|slot| slot.delivery.payload));
@@ -203,8 +205,11 @@ pub(crate) fn check_deadlines(cx: &mut Apply<'_>, id: SessionId) {
     if cx.data.rules.weighs_expired_messages {
         cx.budget = cx.budget.saturating_sub(expired.len());
     }
+    let is_will_due = session.will_at() <= cx.now;
+    let input = if session.is_input_queue { expired.clone() } else { Vec::new() };
     cx.out.discard(Some(&session.client_id), expired, DropReason::Expired);
-    if session.will_at() <= cx.now {
+    input.iter().for_each(|delivery| store::forget_input(cx, id.as_queue(), delivery));
+    if is_will_due {
         make_will_due(cx, id);
     }
 }

@@ -1,5 +1,6 @@
-//! Tracks whether a group or a named queue has a consumer, and for how long it has had none.
+//! Tracks whether one of the backend's queues has a consumer, and for how long it has had none.
 
+use super::queue_ref::QueueRef;
 use super::share::Share;
 use super::subscribe::MEMBER_WAIT_SECS;
 use crate::apply::Apply;
@@ -20,57 +21,77 @@ pub enum Service {
 }
 
 impl State {
-    /// How well a group or a named queue is read at this log time. No queue is abandoned before version 6, and a
+    /// How well a [`crate::SharedQueue`] is read at this log time. No queue is abandoned before version 6, and a
     /// durable declared group never is.
     pub fn service(&self, id: ShareId, now: Millis) -> Option<Service> {
-        Some(self.data.service(self.data.shares.get(&id)?, now))
+        Some(self.data.service(self.data.queue_ref(id)?, now))
     }
 
-    /// When a group or a named queue without a consumer starts to lose messages, and why. The time may have passed.
+    /// When a [`crate::SharedQueue`] without a consumer starts to lose messages, and why. The time may have passed.
     ///
     /// An abandoned queue misses only the messages that the store has no room for. The result is `None` for a durable
     /// declared group, and leaves out the limits of a declaration.
     pub fn first_loss(&self, id: ShareId) -> Option<(Millis, DiscardCause)> {
-        let share = self.data.shares.get(&id).filter(|share| share.online.is_empty() && !share.is_durable())?;
-        let kind = share.kind();
-        let is_group = share.queue.is_none();
-        let may_miss = kind.is_backend && !kind.is_rejecting && !share.is_closed();
-        let abandonment = may_miss.then(|| (self.data.abandoned_at(share), DiscardCause::Abandoned));
-        let first = share.backlog.items().front().filter(|_| is_group);
-        let expiry = first.map(|first| (first.expires_at, DiscardCause::Expired));
-        let end = (is_group && share.declaration.is_none()).then(|| (self.end_of(share), DiscardCause::GroupEnded));
+        let queue = self.data.queue_ref(id).filter(|queue| !queue.has_consumer() && !is_durable(*queue))?;
+        let kind = queue.kind();
+        let may_miss = kind.is_backend && !kind.is_rejecting && !queue.share().is_some_and(Share::is_closed);
+        let abandonment = may_miss.then(|| (self.data.abandoned_at(queue), DiscardCause::Abandoned));
+        let is_named = queue.share().is_some_and(|share| share.queue.is_some());
+        let first = queue.backlog().items().front().filter(|_| !is_named);
+        let expires_at = first.map(|first| first.expires_at).into_iter().chain(self.data.unserved_expiry(queue)).min();
+        let expiry = expires_at.map(|at| (at, DiscardCause::Expired));
+        let end = match queue {
+            QueueRef::Session(session) => Some((session.expires_at(), DiscardCause::Ended)),
+            QueueRef::Share(share) if is_named || share.declaration.is_some() => None,
+            QueueRef::Share(group) => Some((self.end_of(group), DiscardCause::GroupEnded)),
+        };
         [end, expiry, abandonment].into_iter().flatten().filter(|(at, _)| *at < Millis::MAX).min_by_key(|(at, _)| *at)
     }
 
     /// When an undeclared group ends unless a member returns.
     fn end_of(&self, group: &Share) -> Millis {
         let members = group.members.keys().filter_map(|id| self.session_by_id(*id));
-        members.map(|member| after(member.expires_at(), MEMBER_WAIT_SECS)).max().unwrap_or(group.ends_at)
+        let ends = members.map(|member| after(member.expires_at(), MEMBER_WAIT_SECS));
+        let abandonment = group.is_input_queue.then(|| self.data.abandoned_at(QueueRef::Share(group)));
+        ends.chain(abandonment).max().unwrap_or(group.ends_at)
     }
 }
 
 impl Data {
-    fn service(&self, share: &Share, now: Millis) -> Service {
-        if !share.online.is_empty() {
+    fn service(&self, queue: QueueRef<'_>, now: Millis) -> Service {
+        if queue.has_consumer() {
             return Service::Served;
         }
-        if self.abandoned_at(share) <= now { Service::Abandoned } else { Service::Unserved }
+        if self.abandoned_at(queue) <= now { Service::Abandoned } else { Service::Unserved }
     }
 
     /// When a queue without a consumer is abandoned.
-    fn abandoned_at(&self, share: &Share) -> Millis {
+    fn abandoned_at(&self, queue: QueueRef<'_>) -> Millis {
         let secs = self.settings.abandoned_after_secs;
-        let can_be_abandoned = self.rules.abandons_queues && secs > 0 && !share.is_durable();
-        if can_be_abandoned { after(share.served_at.max(*self.started_at), secs) } else { Millis::MAX }
+        let can_be_abandoned = self.rules.abandons_queues && secs > 0 && !is_durable(queue);
+        if can_be_abandoned { after(self.unserved_since(queue), secs) } else { Millis::MAX }
+    }
+
+    /// Since when a consumer could have connected to a queue that has none.
+    pub(super) fn unserved_since(&self, queue: QueueRef<'_>) -> Millis {
+        queue.served_at().max(*self.started_at)
     }
 }
 
-pub(crate) fn service_of(cx: &Apply<'_>, share: &Share) -> Service {
-    match cx.data.service(share, cx.now) {
-        // The cluster is starting, and `note_start` follows.
-        Service::Abandoned if cx.data.member(cx.leader).is_none() => Service::Unserved,
+pub(crate) fn service_of(cx: &Apply<'_>, queue: QueueRef<'_>) -> Service {
+    match cx.data.service(queue, cx.now) {
+        Service::Abandoned if is_starting(cx) => Service::Unserved,
         service => service,
     }
+}
+
+/// Whether the cluster is starting, so that [`note_start`] follows.
+pub(super) fn is_starting(cx: &Apply<'_>) -> bool {
+    cx.data.member(cx.leader).is_none()
+}
+
+fn is_durable(queue: QueueRef<'_>) -> bool {
+    queue.share().is_some_and(Share::is_durable)
 }
 
 /// No consumer could connect while the cluster was down, so the time until a queue is abandoned starts again.

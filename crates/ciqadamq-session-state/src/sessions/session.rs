@@ -58,6 +58,9 @@ pub struct Session {
     /// Version 4 encodes it apart from the other fields.
     #[serde(skip)]
     pub(crate) standing: Standing,
+    /// Whether its own queue is one of the backend's. It follows from [`super::InputQueues`].
+    #[serde(skip)]
+    pub(crate) is_input_queue: bool,
     /// A hash of its userid, or 0 if it has none.
     #[serde(skip)]
     pub(crate) user_key: u64,
@@ -202,14 +205,15 @@ impl Session {
         self.limited_user().filter(|_| self.is_persistent && self.link.is_none())
     }
 
-    /// Whether its own queue may have the messages of the backend's groups. They return when its connection ends.
+    /// Whether its own queue is an input queue, or may have the messages of the backend's groups. Those return when its
+    /// connection ends.
     pub(crate) fn holds_backend_input(&self) -> bool {
-        self.standing.role != Role::User && self.link.is_some() && !self.shares.is_empty()
+        self.is_input_queue || self.standing.role != Role::User && self.link.is_some() && !self.shares.is_empty()
     }
 
     /// Whether a full store may take from its window. A group's QoS 2 message there has no other copy.
     pub(crate) fn may_drop_sent(&self) -> bool {
-        self.link.is_none() && (self.window.shared() == 0 || self.standing.role == Role::User)
+        self.link.is_none() && !self.is_input_queue && (self.window.shared() == 0 || self.standing.role == Role::User)
     }
 
     pub(crate) fn kind(&self) -> QueueKind {

@@ -24,7 +24,7 @@ pub(crate) struct Share {
     /// By priority, and then in the order of publication.
     pub(crate) backlog: Backlog,
     pub(crate) last_served: SessionId,
-    /// `Millis::MAX` while it has members or is declared.
+    /// `Millis::MAX` while it has members or [is lasting](Self::is_lasting).
     pub(crate) ends_at: Millis,
     /// Version 3 encodes it apart from the other fields.
     #[serde(skip)]
@@ -58,6 +58,9 @@ pub(crate) struct Share {
     /// Version 8 encodes it.
     #[serde(skip)]
     pub(crate) work: Option<Box<WorkQueue>>,
+    /// Whether it is undeclared and holds the users' messages for the backend. It follows from [`super::InputQueues`].
+    #[serde(skip)]
+    pub(crate) is_input_queue: bool,
 }
 
 impl Share {
@@ -78,6 +81,7 @@ impl Share {
             declaration: None,
             is_left_by_backend: false,
             work: None,
+            is_input_queue: false,
         }
     }
 
@@ -132,10 +136,11 @@ impl Share {
                 let is_backend = outlives_consumers && user.is_none();
                 QueueKind { lengths: None, is_online, is_backend, is_rejecting: settings.rejects_publish }
             }
-            // A group holds as many messages as its members could hold separately. One without members is declared,
+            // A group holds as many messages as its members could hold separately. One without members is lasting,
             // about to end, or about to get a restarted worker back.
             None => {
-                let is_backend = self.users.len() < self.members.len() || self.members.is_empty();
+                let is_backend =
+                    self.is_input_queue || self.users.len() < self.members.len() || self.members.is_empty();
                 QueueKind { lengths: Some(self.members.len() as u32), is_online, is_backend, is_rejecting: false }
             }
         }
@@ -185,9 +190,15 @@ impl Share {
         self.queue.is_some() || self.is_kept()
     }
 
-    /// Whether a member or a declaration keeps this group from ending.
+    /// Whether this group has a member or needs none.
     pub(crate) fn is_kept(&self) -> bool {
-        !self.members.is_empty() || self.declaration.is_some()
+        !self.members.is_empty() || self.is_lasting()
+    }
+
+    /// Whether this group outlives its members, because it is declared or an input queue. It then takes back all that a
+    /// leaving member has not confirmed.
+    pub(crate) fn is_lasting(&self) -> bool {
+        self.declaration.is_some() || self.is_input_queue
     }
 
     /// Whether it is a durable declared group.

@@ -6,12 +6,14 @@ use super::declared::{may_join, return_waiting};
 use super::discards::{discard_shared, purge_share};
 use super::ended::{forget_filter, remember_group};
 use super::index::{list_group, unlist_group};
+use super::input_queues::forget_input_queue;
 use super::replay::replay;
 use super::service::service_clock;
 use super::session::Role;
 use super::share::Share;
 use super::work;
 use crate::apply::{Apply, Outcome};
+use crate::routes::MemberKind;
 use crate::store::Quota;
 use crate::types::after;
 use crate::{
@@ -53,7 +55,7 @@ pub(crate) fn subscribe(cx: &mut Apply<'_>, id: SessionId, subscription: &Subscr
     if is_valid_filter(&key.filter).is_err() || key.share.is_some() && options.no_local {
         return Err(Refusal::Invalid);
     }
-    if !may_join(cx, id, key) {
+    if !may_join(cx, id, subscription) {
         return Err(Refusal::MayNotJoin);
     }
     let existed = cx.data.sessions.get(&id).is_some_and(|session| session.subscriptions.get(key).is_some());
@@ -95,7 +97,7 @@ pub(super) fn add_subscription(cx: &mut Apply<'_>, id: SessionId, subscription: 
     };
     let Some(share) = cx.data.shares.edit().get_mut(&share_id) else { return };
     if !share.members.contains_key(&id) {
-        cx.index.routes.add_member(&key.filter, session.is_persistent);
+        cx.index.routes.add_member(&key.filter, MemberKind::of(session));
     }
     share.add(share_id, session, *options);
     share.ends_at = Millis::MAX;
@@ -132,11 +134,12 @@ pub(super) fn remove_group(cx: &mut Apply<'_>, id: ShareId) -> usize {
     if let Some(group) = cx.data.shares.edit().remove(&id) {
         unlist_group(cx.index, id, &group);
     }
+    forget_input_queue(cx, id);
     discarded
 }
 
 /// Returns whether the subscription existed. Messages that the session already has stay with it, except those of a
-/// declared group that it has not begun to send.
+/// lasting group that it has not begun to send.
 pub(crate) fn unsubscribe(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionKey) -> bool {
     if key.share.is_none() && cx.data.sessions.get(&id).is_some_and(|session| session.subscriptions.get(key).is_some())
     {
@@ -153,7 +156,7 @@ pub(crate) fn unsubscribe(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionK
     {
         session.shares.remove(&share_id);
         share.members.remove(&id);
-        cx.index.routes.remove_member(&key.filter, session.is_persistent);
+        cx.index.routes.remove_member(&key.filter, MemberKind::of(session));
         share.remove_online(id, clock);
         share.users.remove(&id);
         // A retry may have waited for this member.
@@ -161,7 +164,7 @@ pub(crate) fn unsubscribe(cx: &mut Apply<'_>, id: SessionId, key: &SubscriptionK
         if share.members.is_empty() {
             share.is_left_by_backend = cx.data.rules.traces_ended_groups && session.standing.role != Role::User;
         }
-        if share.declaration.is_some() {
+        if share.is_lasting() {
             return_waiting(cx, id, share_id);
         } else if share.members.is_empty() {
             share.ends_at = after(cx.now, MEMBER_WAIT_SECS);

@@ -26,6 +26,7 @@ pub(super) use self::senders::{empty_lane, resume_lanes};
 pub use self::timeouts::FailingMember;
 pub(super) use self::timeouts::{disconnect_overdue, note_progress};
 use super::discards::discard_shared;
+use super::queue_ref::QueueRef;
 use super::share::Share;
 use crate::amqp::Order;
 use crate::apply::Apply;
@@ -56,7 +57,7 @@ pub(crate) fn with_lane(cx: &Apply<'_>, id: ShareId, delivery: Delivery, topic: 
     if let Some(sender) = cx.sender.as_ref().filter(|_| delivery.event().is_none()) {
         job.lane = sender.payer.key;
         job.sender = Some(Arc::from(&*sender.payer.userid));
-        job.payer = store::has_quota(cx, sender, group).then_some(sender.payer.key);
+        job.payer = store::has_quota(cx, sender, QueueRef::Share(group)).then_some(sender.payer.key);
     } else {
         job.lane = lane_of_topic(topic);
         // An event is published when the request that has caused it is over.

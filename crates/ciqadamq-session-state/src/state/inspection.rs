@@ -1,12 +1,12 @@
-//! Read-only queries about groups and named queues, for gauges and the operator's pages. No query visits all sessions.
+//! Read-only queries about groups, named queues and the backend's sessions, for gauges and the operator's pages. No query visits all sessions.
 
 use ciqadamq_core::{QueueDeclaration, WorkStatus};
 
-use crate::sessions::Share;
+use crate::sessions::{QueueRef, Share};
 use crate::store::{Resource, user_key};
 use crate::{Creator, Delivery, GroupDeclaration, Millis, QueueHolder, Session, ShareId, State, Usage};
 
-/// A group or a named queue.
+/// A group, a named queue, or a session whose own queue is one of the backend's.
 #[derive(Debug, Clone, Copy)]
 pub struct SharedQueue<'a> {
     /// The identifier, which is valid until the group or queue ends.
@@ -17,7 +17,7 @@ pub struct SharedQueue<'a> {
     pub load: Usage,
     /// The message that leaves next.
     pub first: Option<&'a Delivery>,
-    /// A queue's consumers, or a group's connected members.
+    /// A queue's consumers, a group's connected members, or a session's connection.
     pub consumers: usize,
     /// Whether it holds the backend's input.
     pub is_backend: bool,
@@ -28,6 +28,8 @@ pub struct SharedQueue<'a> {
     pub needs_consumer: bool,
     /// The used part of the length at which it refuses messages, from 0 to 1. 0 without `reject-publish`.
     pub length_ratio: f64,
+    /// Whether it is a session or an undeclared group that has become one of the backend's queues with a user's message.
+    pub is_input_queue: bool,
     /// `None` unless it is a declared group.
     pub declaration: Option<GroupDeclaration>,
     /// `None` unless it is a work queue.
@@ -48,15 +50,24 @@ pub struct SenderLoad<'a> {
 }
 
 impl State {
-    /// The backend's groups and named queues, including the empty ones. This visits all groups and queues.
+    /// The backend's queues, including the empty ones. This visits all groups and named queues.
     pub fn backend_queues(&self) -> impl Iterator<Item = SharedQueue<'_>> {
         let of_backend = self.data.shares.iter().filter(|(_, share)| share.kind().is_backend);
-        of_backend.map(|(id, share)| describe(*id, share))
+        let inputs = self.data.input_queues.ids().filter_map(|id| self.data.queue_ref(id)?.session());
+        of_backend.map(|(id, share)| describe(*id, share)).chain(inputs.map(describe_session))
     }
 
-    /// A group or a named queue that has not ended.
+    /// A queue that has not ended.
     pub fn shared_queue(&self, id: ShareId) -> Option<SharedQueue<'_>> {
-        Some(describe(id, self.data.shares.get(&id)?))
+        Some(match self.data.queue_ref(id)? {
+            QueueRef::Share(share) => describe(id, share),
+            QueueRef::Session(session) => describe_session(session),
+        })
+    }
+
+    /// The identifier of a session's own queue, if that is one of the backend's.
+    pub fn input_queue_of(&self, client_id: &str) -> Option<ShareId> {
+        self.session(client_id).filter(|session| session.is_input_queue).map(|session| session.id.as_queue())
     }
 
     /// The group or named queue from which a session has got this message, unless that has ended.
@@ -88,18 +99,18 @@ impl State {
         Some((&creation.username, creation.payer.is_none()))
     }
 
-    /// The sessions that consume from a named queue, or the members of a group. The connected ones come first.
+    /// The sessions that consume from a named queue, the members of a group, or the session itself. The connected ones come first.
     pub fn consumers_of(&self, id: ShareId) -> impl Iterator<Item = &Session> {
         let ids = self.data.shares.get(&id).into_iter().flat_map(|share| {
             let offline = share.members.keys().filter(|member| !share.online.contains(member));
             share.online.iter().chain(offline)
         });
-        ids.filter_map(|id| self.session_by_id(*id))
+        ids.filter_map(|id| self.session_by_id(*id)).chain(self.data.queue_ref(id).and_then(QueueRef::session))
     }
 
-    /// The messages that wait in a group or a named queue, in the order in which they leave.
+    /// The messages that wait in a queue, in the order in which they leave.
     pub fn backlog_of(&self, id: ShareId) -> Option<impl ExactSizeIterator<Item = Delivery> + use<'_>> {
-        Some(self.data.shares.get(&id)?.backlog.items().iter())
+        Some(self.data.queue_ref(id)?.backlog().items().iter())
     }
 
     /// The users who have used at least this part of their quota. This visits the users who have messages waiting.
@@ -142,8 +153,26 @@ fn describe(id: ShareId, share: &Share) -> SharedQueue<'_> {
         is_delaying,
         needs_consumer: !is_delaying && !only_keeps_messages(share),
         length_ratio: length_ratio(share),
+        is_input_queue: share.is_input_queue,
         declaration: share.declaration,
         work: share.work_status(),
+    }
+}
+
+fn describe_session(session: &Session) -> SharedQueue<'_> {
+    SharedQueue {
+        id: session.id.as_queue(),
+        holder: QueueHolder::Session(session),
+        load: session.backlog.load(),
+        first: session.backlog.items().front(),
+        consumers: session.link.iter().len(),
+        is_backend: true,
+        is_delaying: false,
+        needs_consumer: true,
+        length_ratio: 0.0,
+        is_input_queue: true,
+        declaration: None,
+        work: None,
     }
 }
 

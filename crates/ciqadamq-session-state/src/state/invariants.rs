@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::queue::{Backlog, MESSAGE_OVERHEAD};
 use crate::rules::Rules;
-use crate::sessions::{Role, Share};
+use crate::sessions::{QueueRef, Role, Share};
 use crate::store::{COPY_BYTES, WHOLE, window_max};
 use crate::{Delivery, Limits, Millis, PayloadId, RaftGroupId, Session, ShareId, State, Usage};
 
@@ -54,6 +54,9 @@ impl State {
         self.check_accounts()?;
         self.check_policies()?;
         self.check_declared_groups()?;
+        if !self.data.input_queues.ids().all(|id| self.data.queue_ref(id).is_some_and(QueueRef::is_input_queue)) {
+            return Err(Violation::Miscounted("the input queues".into()));
+        }
         if !self.data.replays.is_consistent(|id| self.data.sessions.contains_key(id)) {
             return Err(Violation::Miscounted("the replays of Retained Messages".into()));
         }
@@ -106,7 +109,7 @@ impl State {
             }
         }
         let input = &self.data.input;
-        let is_empty = |id: &ShareId| self.data.shares.get(id).is_none_or(|share| share.backlog.items().is_empty());
+        let is_empty = |id: &ShareId| self.data.queue_ref(*id).is_none_or(|queue| queue.backlog().items().is_empty());
         if let Some(id) = input.queues().find(is_empty).filter(|_| !input.has_work()) {
             return Err(Violation::Overcharged(format!("a message in {id:?}")));
         }
@@ -197,7 +200,7 @@ fn check_session(session: &Session, limits: &Limits) -> Result<(), Violation> {
     // A subscription gets all its Retained Messages, and a lost connection returns what it had not sent.
     let waiting = sum(session.backlog.items().iter().filter(|delivery| !delivery.retain));
     let window = window_max(limits).messages.min(u16::MAX.into());
-    ensure_within(waiting.messages <= length_max(limits) + window, name, waiting)?;
+    ensure_within(session.is_input_queue || waiting.messages <= length_max(limits) + window, name, waiting)?;
     let is_fair = session.standing.role != Role::User || leaves_room(&session.backlog, limits);
     ensure_within(is_fair, name, waiting + sent)
 }

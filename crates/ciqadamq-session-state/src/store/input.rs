@@ -14,9 +14,9 @@ use crate::amqp::Order;
 use crate::apply::Apply;
 use crate::collections::{PagedMap, Table};
 use crate::queue::Job;
-use crate::sessions::Share;
+use crate::sessions::QueueRef;
 use crate::state::Data;
-use crate::{Delivery, Message, PayloadId, QoS, Service, ShareId, Usage, sessions};
+use crate::{Delivery, Message, PayloadId, QoS, Service, SessionId, ShareId, Usage, sessions};
 
 /// A queue, and the place of a message in it.
 type Key = (ShareId, Order);
@@ -214,18 +214,18 @@ pub(crate) fn as_sender(cx: &Apply<'_>, payer: Payer) -> Sender {
 }
 
 /// Whether a queue takes no more messages from the current sender.
-pub(crate) fn is_over_quota_in(cx: &Apply<'_>, id: ShareId, share: &Share) -> bool {
+pub(crate) fn is_over_quota_in(cx: &Apply<'_>, id: ShareId, queue: QueueRef<'_>) -> bool {
     let Some(sender) = cx.sender.as_ref().filter(|sender| sender.is_over_quota) else { return false };
     let is_summed = !cx.data.rules.limits_senders_per_queue;
-    has_quota(cx, sender, share) && (is_summed || reaches_quota(cx, cx.data.input.load_in(sender.payer.key, id)))
+    has_quota(cx, sender, queue) && (is_summed || reaches_quota(cx, cx.data.input.load_in(sender.payer.key, id)))
 }
 
 /// Whether the sender's message counts in a queue. A length limit of its own makes the quota unnecessary, except in a
 /// work queue, where one waiting lane could displace all others.
-pub(crate) fn has_quota(cx: &Apply<'_>, sender: &Sender, share: &Share) -> bool {
-    let is_limited = share.has_length_limit() && share.work.is_none();
-    let is_exempt = || is_limited || sessions::service_of(cx, share) < sender.service_min;
-    share.kind().is_backend && !(cx.data.rules.limits_senders_per_queue && is_exempt())
+pub(crate) fn has_quota(cx: &Apply<'_>, sender: &Sender, queue: QueueRef<'_>) -> bool {
+    let is_limited = queue.share().is_some_and(|share| share.has_length_limit() && share.work.is_none());
+    let is_exempt = || is_limited || sessions::service_of(cx, queue) < sender.service_min;
+    queue.kind().is_backend && !(cx.data.rules.limits_senders_per_queue && is_exempt())
 }
 
 fn reaches_quota(cx: &Apply<'_>, load: Usage) -> bool {
@@ -238,8 +238,8 @@ fn reaches_quota(cx: &Apply<'_>, load: Usage) -> bool {
 pub(crate) fn charge_input(cx: &mut Apply<'_>, id: ShareId, delivery: &Delivery) {
     let is_counted = delivery.event().is_none() || !cx.data.rules.limits_senders_per_queue;
     let Some(sender) = cx.sender.as_ref().filter(|_| is_counted) else { return };
-    let Some(share) = cx.data.shares.get(&id).filter(|share| has_quota(cx, sender, share)) else { return };
-    if share.online.is_empty() || !share.backlog.items().is_empty() {
+    let Some(queue) = cx.data.queue_ref(id).filter(|queue| has_quota(cx, sender, *queue)) else { return };
+    if !queue.has_consumer() || !queue.backlog().items().is_empty() {
         cx.data.input.edit().insert((id, delivery.order()), sender.payer.key, &sender.payer.userid, delivery.size);
     }
 }
@@ -258,9 +258,13 @@ pub(crate) fn forget_input(cx: &mut Apply<'_>, id: ShareId, delivery: &Delivery)
 
 /// Stops counting the messages that the fronts of their queues have passed, within the entry's budget.
 pub(crate) fn forget_taken_input(cx: &mut Apply<'_>) {
-    let Data { input, shares, .. } = &mut *cx.data;
+    let Data { input, shares, sessions, .. } = &mut *cx.data;
     if input.has_work() {
-        let first_in = |id| Some(shares.get(&id)?.backlog.items().front()?.order());
+        let first_in = |id: ShareId| {
+            let session = || sessions.get(&SessionId(id.0)).filter(|session| session.is_input_queue);
+            let backlog = shares.get(&id).map(|share| &share.backlog).or_else(|| Some(&session()?.backlog))?;
+            Some(backlog.items().front()?.order())
+        };
         input.edit().forget_taken(&mut cx.budgets.releases, first_in);
     }
 }

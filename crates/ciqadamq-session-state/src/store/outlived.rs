@@ -7,6 +7,7 @@ use super::eviction::{DROPS_MAX, MESSAGES_PER_SEARCH_STEP};
 use super::room::FAIR_SHARE;
 use super::usage::WHOLE;
 use crate::apply::Apply;
+use crate::sessions::QueueRef;
 use crate::{Delivery, DiscardCause, MessageEventKind, Overflow, Service, ShareId, Usage, sessions};
 
 /// One search looks at this many messages of a queue.
@@ -58,7 +59,8 @@ fn fullest_queue(cx: &mut Apply<'_>, searched: &BTreeSet<ShareId>) -> Option<Sha
         let share = cx.data.shares.get(id)?;
         let repeats = share.backlog.repeats(cx.data.rules);
         let events = (share.events() - repeats.events).share(&cx.limits);
-        (events >= FAIR_SHARE || sessions::service_of(cx, share) == Service::Abandoned).then_some((events, *id))
+        let is_abandoned = || sessions::service_of(cx, QueueRef::Share(share)) == Service::Abandoned;
+        (events >= FAIR_SHARE || is_abandoned()).then_some((events, *id))
     });
     loads.max().map(|(_, id)| id)
 }

@@ -45,7 +45,7 @@ pub(crate) struct Holding {
     sent_age: PayloadId,
     /// See [`super::room::QueueKind::lengths`].
     lengths: u32,
-    is_backend: bool,
+    pub(super) is_backend: bool,
     /// See [`super::room::QueueKind::is_rejecting`].
     is_rejecting: bool,
     /// See [`Session::user_key`]. `None` for a superuser.

@@ -5,7 +5,7 @@ use super::memory::{MESSAGE_MEMORY, SLOT_MEMORY};
 use super::usage::WHOLE;
 use crate::queue::Backlog;
 use crate::rules::Rules;
-use crate::sessions::Share;
+use crate::sessions::QueueRef;
 use crate::{Delivery, Limits, QoS, Usage};
 
 /// The part of the store that one queue, one window or one user may have before it counts as too large.
@@ -87,18 +87,19 @@ impl Room {
         is_long && (is_heavy || !may_grow) || load.messages > 0 && budget.is_exceeded_by(load) && is_backlog()
     }
 
-    /// Whether a group or a named queue refuses new messages, so that it does not take the rest of the store.
-    pub(crate) fn is_closed(&self, share: &Share) -> bool {
+    /// Whether one of the backend's queues refuses new messages, so that it does not take the rest of the store.
+    pub(crate) fn is_closed(&self, queue: QueueRef<'_>) -> bool {
         let Self::Limited { limits, closed, rules, .. } = self else { return false };
-        if *closed == Closed::None || !share.kind().is_backend {
+        if *closed == Closed::None || !queue.kind().is_backend {
             return false;
         }
-        let repeats = share.backlog.repeats(*rules);
-        let mut load = share.load() - repeats.all;
-        if rules.keeps_backend_input && !self.keeps_rejecting(share.kind()) {
+        let repeats = queue.backlog().repeats(*rules);
+        let mut load = queue.share().map_or(queue.backlog().load(), |share| share.load()) - repeats.all;
+        let drops_events = rules.keeps_backend_input && !self.keeps_rejecting(queue.kind());
+        if let Some(share) = queue.share().filter(|_| drops_events) {
             load -= share.events() - repeats.events;
         }
-        let would_wait = load.messages > 0 || share.online.is_empty();
+        let would_wait = load.messages > 0 || !queue.has_consumer();
         load.share(limits) >= FAIR_SHARE || *closed == Closed::Waiting && would_wait
     }
 

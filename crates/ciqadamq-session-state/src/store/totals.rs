@@ -70,7 +70,7 @@ impl Counts {
     pub(crate) fn of(data: &Data) -> Self {
         let mut counts = Self { ranking: Ranking::new(data.limits, data.rules), ..Self::default() };
         for (id, session) in data.sessions.iter() {
-            counts.change_session(Difference { key: id, before: None, after: Some(&session.tally()) });
+            counts.count_session(Difference { key: id, before: None, after: Some(&session.tally()) });
         }
         for (id, share) in data.shares.iter() {
             counts.change_queue(&QueueId::Share(*id), None, share.tally().as_ref());
@@ -97,7 +97,18 @@ impl Counts {
         }
     }
 
-    pub(crate) fn change_session(&mut self, Difference { key, before, after }: Difference<'_, SessionId, Tally>) {
+    pub(crate) fn change_session(
+        &mut self,
+        input: &mut Owned<Input, ByStore>,
+        change: Difference<'_, SessionId, Tally>,
+    ) {
+        if change.before.and_then(|tally| tally.holding.as_ref()).is_some_and(|holding| holding.is_backend) {
+            input.edit().note_change(change.key.as_queue());
+        }
+        self.count_session(change);
+    }
+
+    fn count_session(&mut self, Difference { key, before, after }: Difference<'_, SessionId, Tally>) {
         match (before, after) {
             (Some(before), Some(after)) if before.node == after.node => {
                 self.change_node(after.node, &before.totals, &after.totals);

@@ -44,7 +44,7 @@ pub enum Saved {
     Content(PayloadId, u32, Blob),
     /// A persistent session, without its Will.
     Session(Box<SavedSession>),
-    /// Some of the messages that wait in an undeclared group.
+    /// Some of the messages that wait in a group that would end with its members.
     Group(SubscriptionKey, Vec<Delivery>),
     /// The Retained Message of a topic.
     Retained(Box<str>, Retained),
@@ -106,6 +106,11 @@ pub enum SavedExtra {
     IdempotencyKeys(Vec<(IdempotencyKey, u32)>),
     /// The Client Identifiers that have subscribed to [`crate::EPOCH_TOPIC`], each with its Subscription Identifier.
     EpochSubscriptions(Vec<(Box<str>, Option<NonZeroU32>)>),
+    /// An undeclared group that holds the users' messages for the backend, with some of them. This and the following
+    /// variants need version 10.
+    InputGroup(SubscriptionKey, Vec<Delivery>),
+    /// The Client Identifiers of the sessions that hold such messages.
+    InputSessions(Vec<Box<str>>),
 }
 
 /// The most messages or cursors in one [`SavedExtra`].
@@ -154,8 +159,8 @@ impl State {
         self.data.is_restoring()
     }
 
-    /// Whether there is no session, no named queue, no exchange, binding or policy, no message in a declared
-    /// group, and no Retained Message outside `$SYS`.
+    /// Whether there is no session, no named queue, no exchange, binding or policy, no message in a group
+    /// that outlives its members, and no Retained Message outside `$SYS`.
     pub fn is_empty(&self) -> bool {
         self.data.is_empty()
     }
@@ -167,8 +172,8 @@ impl State {
 
     /// The items that would remain if all nodes failed now, without the [`Saved::Content`] that they refer to.
     ///
-    /// Each session gets its own copies of its streams' messages, and delayed messages, named queues and declared
-    /// groups are left out. [`Self::into_backup`] does neither.
+    /// Each session gets its own copies of its streams' messages, and delayed messages, named queues and the groups
+    /// that outlive their members are left out. [`Self::into_backup`] does neither.
     pub fn into_saved(mut self, now: Millis) -> Vec<Saved> {
         self.fail_all_nodes(now);
         let queues = self.sessions().map(|session| self.waiting(session)).collect::<Vec<_>>();
@@ -217,7 +222,7 @@ impl SavedItems {
         let sessions = sessions.map(|(_, session)| Saved::Session(Box::new(save(session))));
         let shares = Table::clone(shares);
         let groups = shares.into_entries().map(|(_, share)| share);
-        let groups = groups.filter(|share| !share.members.is_empty() && share.declaration.is_none());
+        let groups = groups.filter(|share| !share.members.is_empty() && !share.is_lasting());
         let len_max = if self.0.rules.saves_groups_in_parts { EXTRA_LEN_MAX } else { usize::MAX };
         let groups = groups.flat_map(move |group| {
             group.backlog.into_parts(len_max).map(move |messages| Saved::Group(group.key.clone(), messages))
@@ -238,7 +243,7 @@ impl Data {
 
     fn has_only_sessions(&self) -> bool {
         self.queues().next().is_none()
-            && self.shares.values().all(|share| share.declaration.is_none() || share.backlog.items().is_empty())
+            && self.shares.values().all(|share| !share.is_lasting() || share.backlog.items().is_empty())
             && self.exchanges.is_empty()
             && self.queue_policies.all.is_empty()
             && self.retained.keys().all(|topic| is_system(topic))
@@ -276,13 +281,15 @@ impl SavedExtra {
             Self::Cursors(_) | Self::OrdinaryMembers(_) | Self::Receipts(_) => Vec::new(),
             Self::Exchange(..) | Self::Declaration(..) | Self::Bindings(..) => Vec::new(),
             Self::Creations(_) | Self::RoutingHeaders(..) | Self::FullDeclaration(..) => Vec::new(),
-            Self::Policy(..) | Self::Traffic(..) | Self::TrustedSessions(_) => Vec::new(),
+            Self::Policy(..) | Self::Traffic(..) | Self::TrustedSessions(_) | Self::InputSessions(_) => Vec::new(),
             Self::Bans(_) | Self::Logouts(_) | Self::IdempotencyKeys(_) | Self::EpochSubscriptions(_) => Vec::new(),
             Self::WorkQueue(.., messages) => messages.iter_mut().map(|(delivery, _)| delivery).collect(),
             Self::DeadLetters(saved) => saved.letters.iter_mut().collect(),
             Self::Stubs(stubs) => stubs.iter_mut().map(|(_, stub)| stub).collect(),
             Self::Delayed(_, delivery) | Self::OwnedDelayed(_, delivery, _) => vec![delivery],
-            Self::Queue(.., messages) | Self::DeclaredGroup(.., messages) => messages.iter_mut().collect(),
+            Self::Queue(.., messages) | Self::DeclaredGroup(.., messages) | Self::InputGroup(_, messages) => {
+                messages.iter_mut().collect()
+            }
         }
     }
 
@@ -305,6 +312,7 @@ impl SavedExtra {
             Self::Traffic(..) | Self::TrustedSessions(_) => return 7,
             Self::Bans(_) | Self::Logouts(_) => return 7,
             Self::WorkQueue(..) | Self::IdempotencyKeys(_) | Self::EpochSubscriptions(_) => return 8,
+            Self::InputGroup(..) | Self::InputSessions(_) => return 10,
             Self::DeadLetters(saved) => saved.letters.iter().map(Delivery::version).chain([5]).max(),
         };
         of_messages.unwrap_or(0).max(3)

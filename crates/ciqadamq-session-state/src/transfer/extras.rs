@@ -35,7 +35,7 @@ const SECTIONS: [fn(&Data) -> Section; 18] = [
     |data| dead_letters(data, data.rules.holds_letters_during_restore),
     |data| Box::new(shares(data).filter_map(save_queue).flatten()),
     traffic,
-    |data| Box::new(declared_groups(data).filter_map(save_declared_group).flatten()),
+    |data| Box::new(lasting_groups(data).flat_map(save_lasting_group)),
     roles,
     |data| Box::new(save_restrictions(Restrictions::clone(&data.restrictions))),
     |data| Box::new(in_parts(data.reports.receipts.clone().into_keys(), EXTRA_LEN_MAX).map(SavedExtra::Receipts)),
@@ -149,7 +149,7 @@ fn traffic(data: &Data) -> Section {
     }))
 }
 
-/// The group members that are ordinary users, and then the trusted sessions.
+/// The group members that are ordinary users, the trusted sessions, and then the input queues among those.
 fn roles(data: &Data) -> Section {
     let members =
         data.sessions.values().filter(|session| session.standing.role == Role::User && !session.shares.is_empty());
@@ -157,7 +157,10 @@ fn roles(data: &Data) -> Section {
     let trusted = data.sessions.values().filter(|session| data.rules.saves_workers && session.is_trusted());
     let receivers = trusted.filter(|session| session.is_persistent && !session.subscriptions.is_empty());
     let receivers = in_parts(receivers.map(|session| session.client_id.clone()), EXTRA_LEN_MAX);
-    collected(members.map(SavedExtra::OrdinaryMembers).chain(receivers.map(SavedExtra::TrustedSessions)))
+    let inputs = data.sessions.values().filter(|session| session.is_input_queue);
+    let inputs = in_parts(inputs.map(|session| session.client_id.clone()), EXTRA_LEN_MAX);
+    let roles = members.map(SavedExtra::OrdinaryMembers).chain(receivers.map(SavedExtra::TrustedSessions));
+    collected(roles.chain(inputs.map(SavedExtra::InputSessions)))
 }
 
 fn stubs(data: &Data) -> Section {
@@ -171,12 +174,12 @@ fn creations(data: &Data) -> Section {
     Box::new(in_parts(all, LARGE_EXTRA_LEN_MAX).map(SavedExtra::Creations))
 }
 
-/// The declared groups, with copies of the QoS 2 messages that their members have not confirmed.
+/// The groups that outlive their members, with copies of the QoS 2 messages that their members have not confirmed.
 ///
 /// A restored session does not know which group a message came from, so it could not return it when it ends.
-fn declared_groups(data: &Data) -> impl Iterator<Item = Share> + use<> {
-    let declared = data.shares.iter().filter(|(_, share)| share.declaration.is_some());
-    let mut groups: BTreeMap<_, _> = declared.map(|(id, group)| (*id, group.clone())).collect();
+fn lasting_groups(data: &Data) -> impl Iterator<Item = Share> + use<> {
+    let lasting = data.shares.iter().filter(|(_, share)| share.is_lasting());
+    let mut groups: BTreeMap<_, _> = lasting.map(|(id, group)| (*id, group.clone())).collect();
     let slots = data.sessions.values().flat_map(|session| session.window.slots().iter());
     for slot in slots.filter(|slot| !slot.is_received) {
         if let Some(source) = slot.delivery.source()
@@ -201,9 +204,11 @@ fn save_queue(share: Share) -> Option<impl Iterator<Item = SavedExtra>> {
     }))
 }
 
-fn save_declared_group(group: Share) -> Option<impl Iterator<Item = SavedExtra>> {
-    let declaration = group.declaration?;
+fn save_lasting_group(group: Share) -> impl Iterator<Item = SavedExtra> {
     let item = move |messages: Vec<Delivery>| {
+        let Some(declaration) = group.declaration else {
+            return SavedExtra::InputGroup(group.key.clone(), messages);
+        };
         let Some(work) = &group.work else {
             return SavedExtra::DeclaredGroup(group.key.clone(), declaration, messages);
         };
@@ -213,7 +218,7 @@ fn save_declared_group(group: Share) -> Option<impl Iterator<Item = SavedExtra>>
         });
         SavedExtra::WorkQueue(group.key.clone(), (declaration, work.scheduler.status().settings), messages.collect())
     };
-    Some(group.backlog.into_parts(EXTRA_LEN_MAX).map(item))
+    group.backlog.into_parts(EXTRA_LEN_MAX).map(item)
 }
 
 fn save_restrictions(all: Restrictions) -> impl Iterator<Item = SavedExtra> {

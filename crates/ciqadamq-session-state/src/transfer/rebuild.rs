@@ -30,6 +30,7 @@ impl Parts {
     pub(super) fn complete(mut self, data: Data) -> Option<Data> {
         let mut groups = BTreeMap::new();
         self.shares.uncounted().for_each_mut(|id, share| {
+            share.is_input_queue = data.input_queues.contains(*id);
             if let Some(mut queue) = self.queues.remove(id) {
                 let creation = data.creations.get(&Resource::Queue(share.key.filter.clone()));
                 queue.user = creation.and_then(|creation| Some(creation.payer.as_ref()?.key));
@@ -48,6 +49,7 @@ impl Parts {
                 link.identity = SessionIdentity::new(&session.client_id, &session.owner);
                 link.skips_held_ids = data.rules.skips_held_ids;
             }
+            session.is_input_queue = data.input_queues.contains(session.id.as_queue());
             session.derive_user_key();
             session.window.count_shared();
             let subscriptions = std::mem::take(&mut session.subscriptions);

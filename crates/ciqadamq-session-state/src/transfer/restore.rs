@@ -91,6 +91,8 @@ pub(crate) fn restore_extra(cx: &mut Apply<'_>, backup: BackupId, number: u64, e
         SavedExtra::DeclaredGroup(key, declaration, messages) => {
             sessions::restore_declared(cx, &key, declaration, messages);
         }
+        SavedExtra::InputGroup(key, messages) => sessions::restore_input_group(cx, &key, messages),
+        SavedExtra::InputSessions(client_ids) => sessions::restore_input_sessions(cx, &client_ids),
         SavedExtra::WorkQueue(key, settings, messages) => sessions::restore_work(cx, &key, settings, messages),
         SavedExtra::IdempotencyKeys(keys) => keys.into_iter().for_each(|dated| idempotency::insert(cx, dated)),
         SavedExtra::EpochSubscriptions(all) => gaps::restore(cx, all),

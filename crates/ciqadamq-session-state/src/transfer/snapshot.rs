@@ -347,12 +347,13 @@ fn read_version_9(reader: &mut Decoder<'_>, data: &mut Data, parts: &mut Parts) 
 }
 
 fn version_10(data: &Data) -> impl Serialize {
-    (&data.replays, &data.lags)
+    (&data.replays, &data.lags, &data.input_queues)
 }
 
 fn read_version_10(reader: &mut Decoder<'_>, data: &mut Data) -> Result<(), EncodingError> {
     data.replays = reader.next()?;
     data.lags = reader.next()?;
+    data.input_queues = reader.next()?;
     Ok(())
 }
 

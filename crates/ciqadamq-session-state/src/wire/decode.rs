@@ -134,9 +134,10 @@ impl Operation {
                 };
                 (9, Action::Publish(*handle, publish))
             }
-            Self::PublishRelayed(handle, details) => {
-                let (publication, events) = &**details;
-                (10, Action::Publish(*handle, Publish { is_relayed: true, events: *events, ..published(publication) }))
+            Self::PublishWithCleanSubscribers(handle, details) => {
+                let (ref publication, events, is_relayed, reaches_clean_backend) = **details;
+                let publish = Publish { events, is_relayed, reaches_clean_backend, ..published(publication) };
+                (10, Action::Publish(*handle, publish))
             }
 
             Self::Yield(handle, detach, unsent) => {
@@ -216,6 +217,7 @@ fn plain(message: &Message) -> Publish<'_> {
         idempotency: None,
         events: AllowedEvents::ALL,
         is_relayed: false,
+        reaches_clean_backend: false,
     }
 }
 

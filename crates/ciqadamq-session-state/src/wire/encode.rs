@@ -79,8 +79,13 @@ impl Publication {
     /// A plain message keeps the form of version 1, which is the shortest.
     pub(crate) fn encode(mut self, version: u16, handle: Option<Handle>) -> Encoded {
         let events = std::mem::take(&mut self.events);
-        if std::mem::take(&mut self.is_relayed) {
-            return Operation::PublishRelayed(handle, Box::new((self, events))).into();
+        let is_relayed = std::mem::take(&mut self.is_relayed);
+        // A user's message has no idempotency key, and one that reaches a clean session does not skip sessions.
+        let reaches_clean_backend =
+            std::mem::take(&mut self.reaches_clean_backend) && Rules::of(version).has_input_queues;
+        if is_relayed || reaches_clean_backend {
+            let details = Box::new((self, events, is_relayed, reaches_clean_backend));
+            return Operation::PublishWithCleanSubscribers(handle, details).into();
         }
         if events != AllowedEvents::ALL && Feature::Purposes.is_in(version) {
             let idempotency = self.idempotency.take();
@@ -187,7 +192,7 @@ impl Change {
                 Operation::Purge(_) | Operation::ReportLoss(..) | Operation::Suspend(..) => {}
                 Operation::PurgeGroup(_) | Operation::ChangeGroup(..) | Operation::ChangeUserid(..) => {}
                 Operation::ForgetPresence(_) | Operation::Resolve(..) | Operation::SetPolicy(..) => {}
-                Operation::RenewEpochs | Operation::ReportLag(_) | Operation::PublishRelayed(..) => {}
+                Operation::RenewEpochs | Operation::ReportLag(_) | Operation::PublishWithCleanSubscribers(..) => {}
                 Operation::PublishOnce(..) | Operation::PublishWithEvents(..) | Operation::Restore(_) => {}
             },
             _ => {}

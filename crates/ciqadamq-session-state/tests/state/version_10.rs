@@ -2,6 +2,7 @@
 
 mod charges;
 mod costs;
+mod input_queues;
 mod interleaving;
 mod lags;
 mod memory_limit;

@@ -32,7 +32,7 @@ fn post(node: &Broker, message: &Value) -> Value {
 
 /// Waits until the log has applied a cluster version.
 #[track_caller]
-fn wait_for_version(node: &Broker, version: u8) {
+pub fn wait_for_version(node: &Broker, version: u8) {
     eventually(&format!("cluster version {version} is in force"), || {
         (node.rest.metric("ciqadamq_sessions_cluster_version", &[]) >= version.into()).then_some(())
     });

@@ -4,9 +4,11 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use ciqadamq_tests::mqtt::{Publish, unsubscribe};
+use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
+use ciqadamq_tests::mqtt::{Event, Packet, Publish, kind, subscribe, unsubscribe};
 use ciqadamq_tests::{
-    Account, Broker, BrokerOptions, Cluster, Connect, Outcome, Version, WAIT, eventually, eventually_within,
+    Account, Broker, BrokerOptions, Cluster, Connect, DiskError, Host, Outcome, Version, WAIT, eventually,
+    eventually_within,
 };
 
 /// The size of the small disk. The broker keeps 64 MiB free, and its log needs about 48 MiB.
@@ -217,6 +219,37 @@ fn removals_are_not_acknowledged_while_the_log_cannot_be_written() {
     reader.subscribe(&["retained"]);
     reader.expect("retained", "there");
     assert!(matches!(publisher.publish(&retained("")), Outcome::Acked(0 | 0x10)));
+}
+
+#[test]
+fn what_a_restart_would_undo_is_not_confirmed_while_the_disk_takes_no_writes() {
+    let host = Host::build();
+    let mut broker = Broker::start(host.run(BrokerOptions::new()));
+    let (root, ua) = (broker.superuser("root"), broker.user("ua"));
+    let (mut phone, _) = broker.connect(&phone_of(&ua)).accepted();
+    phone.subscribe(&["chat/ua/old"]);
+    let (mut sender, _) = broker.connect(&root.connect(Version::V5, "sender").persistent(600)).accepted();
+    let exchange = sender.send_publish(&Publish::new("unheard", "text", 2));
+    sender.expect_ack(kind::PUBREC, exchange);
+
+    // The first write that fails is that of a subscription.
+    host.set_disk_error(Some(DiskError::NoSpace));
+    phone.send(&subscribe(Version::V5, 1, &[("chat/ua/new", 1)]));
+    if let Event::Packet(Packet::Suback { codes, .. }) = phone.next(WAIT) {
+        assert_eq!(codes, [QUOTA_EXCEEDED]);
+    }
+    let (mut phone, connack) = broker.connect(&phone_of(&ua)).accepted();
+    assert!(connack.session_present);
+    assert_eq!(phone.try_subscribe(&[("chat/ua/old", 1), ("chat/ua/new", 1)]), [1, QUOTA_EXCEEDED]);
+    broker.client(&ua, Version::V5, "tab").subscribe(&["chat/ua/new"]);
+    sender.ack(kind::PUBREL, exchange);
+    sender.expect_closed();
+
+    host.set_disk_error(None);
+    eventually("the subscription is granted", || (phone.try_subscribe(&[("chat/ua/new", 1)]) == [1]).then_some(()));
+    broker.kill9();
+    broker.start_again();
+    assert_eq!(broker.rest.session("phone").unwrap()["subscriptions"], 2);
 }
 
 #[test]

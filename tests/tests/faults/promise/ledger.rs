@@ -12,6 +12,8 @@ use crate::violations::{Kind, Violations};
 
 pub struct Ledger {
     pub violations: Arc<Violations>,
+    /// A plain group gives one sender's letters to several workers, which can change their order.
+    expects_order: bool,
     books: Mutex<Books>,
 }
 
@@ -39,8 +41,8 @@ struct Device {
 }
 
 impl Ledger {
-    pub fn new(violations: Arc<Violations>) -> Self {
-        Self { violations, books: Mutex::default() }
+    pub fn new(violations: Arc<Violations>, expects_order: bool) -> Self {
+        Self { violations, expects_order, books: Mutex::default() }
     }
 
     pub fn enrol(&self, client_id: &str, userid: &str) {
@@ -77,7 +79,7 @@ impl Ledger {
         let latest = device.latest.entry(letter.sender).or_default();
         if !device.got.insert(letter.number) {
             self.violations.add(Kind::Repeated, text);
-        } else if letter.number < *latest {
+        } else if self.expects_order && letter.number < *latest {
             self.violations.add(Kind::Reordered, format!("{text} after letter {latest}"));
         }
         *latest = letter.number.max(*latest);

@@ -27,6 +27,7 @@ struct App {
     connect: Connect,
     client_id: String,
     userid: String,
+    topic: String,
     has_subscribed: bool,
     has_epoch: bool,
     /// The Packet Identifiers that await PUBREL. They outlive a connection (MQTT 5.0 §4.3.3).
@@ -42,6 +43,7 @@ impl Phone {
     pub fn start(
         account: &Account,
         name: &str,
+        topic: String,
         version: Version,
         nodes: &[Node],
         ledger: &Arc<Ledger>,
@@ -54,6 +56,7 @@ impl Phone {
             connect: account.connect(version, &client_id).persistent(SESSION_EXPIRY_SECS),
             client_id: client_id.clone(),
             userid: account.userid.clone(),
+            topic,
             has_subscribed: false,
             has_epoch: false,
             unreleased: BTreeSet::new(),
@@ -125,7 +128,7 @@ impl App {
     fn send_next(&mut self, link: &mut Link) {
         self.letter = self.letter.take().or_else(|| self.outbox.try_recv().ok());
         if let Some(letter) = self.letter.as_ref().filter(|_| !self.awaits_puback) {
-            link.send(&Publish::new(format!("chatsync/{}", self.userid), letter.clone(), 1));
+            link.send(&Publish::new(&self.topic, letter.clone(), 1));
             self.awaits_puback = true;
         }
     }

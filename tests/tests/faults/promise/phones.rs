@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use ciqadamq_tests::{Cluster, Random, Version};
+use ciqadamq_tests::{Account, Cluster, Random, Version};
 
 use super::ledger::Ledger;
 use super::phone::Phone;
+use super::workers::Reading;
 use super::{Devices, nodes, userids};
 use crate::violations::Kind;
 
@@ -18,12 +19,12 @@ pub struct Phones {
 }
 
 impl Phones {
-    pub fn start(cluster: &Cluster, ledger: Arc<Ledger>, random: &mut Random) -> Self {
+    pub fn start(cluster: &Cluster, reading: Reading, ledger: Arc<Ledger>, random: &mut Random) -> Self {
         let nodes = nodes(cluster);
         let accounts: Vec<_> = userids().iter().map(|userid| cluster[1].user(userid)).collect();
-        let mut device = |account, name| {
+        let mut device = |account: &Account, name| {
             let version = *random.pick(&Version::COMMON);
-            Phone::start(account, name, version, &nodes, &ledger, random.fork())
+            Phone::start(account, name, reading.topic_of(&account.userid), version, &nodes, &ledger, random.fork())
         };
         let phones = accounts.iter().map(|account| device(account, "phone")).collect();
         let tablet = device(&accounts[0], "tablet");

@@ -19,13 +19,15 @@ const PARK_AFTER: Duration = Duration::from_secs(30);
 pub struct Queue(Rest);
 
 impl Queue {
+    pub fn of(rest: &Rest) -> Self {
+        Self(rest.clone())
+    }
+
     /// Declares a work queue or a plain group. A new cluster takes a moment to reach the version of work queues.
-    pub fn declare(rest: &Rest, is_work_queue: bool) -> Self {
+    pub fn declare(&self, is_work_queue: bool) {
         let work = json!({"ack_wait_secs": ACK_WAIT_SECS, "park_after_secs": PARK_AFTER.as_secs()});
         let body = if is_work_queue { json!({"work": work}) } else { json!({}) };
-        let queue = Self(rest.clone());
-        queue.call("PUT", "", Some(&body));
-        queue
+        self.call("PUT", "", Some(&body));
     }
 
     /// Retries the bad letters that have failed for long enough to be parked. Their own waits can last for minutes.

@@ -7,6 +7,7 @@ use ciqadamq_tests::{Random, Role};
 use super::letter::Flaw;
 use super::phone::Phone;
 use super::phones::Phones;
+use super::queue::Queue;
 use super::workers::{Mishap, Point};
 use super::{Backend, Devices as _, Mqtt, QUEUE_MESSAGES, Run, runs_without, userids};
 use crate::actor::Mode;
@@ -57,16 +58,17 @@ fn send_bad_letters(run: &mut Run<Mqtt>) {
 fn park(run: &mut Run<Mqtt>) {
     chat(run);
     let bad = run.devices.ledger.take_bad();
+    let queue = Queue::of(&run.cluster[1].rest);
     run.violations.expect(Kind::WronglyParked, || {
-        run.backend.queue.retry_overdue();
-        run.backend.queue.check_parked(&bad)
+        queue.retry_overdue();
+        queue.check_parked(&bad)
     });
     run.settle();
-    run.backend.queue.delete_parked();
+    queue.delete_parked();
 }
 
 /// At most two crashes come together. After a third return, a letter would wait for half a minute.
-fn crash_workers(run: &mut Run<Mqtt>) {
+pub fn crash_workers(run: &mut Run<Mqtt>) {
     for points in run.random.shuffled(Point::ALL).chunks(2) {
         points.iter().for_each(|point| run.backend.workers.plan(*point, Mishap::Crash));
         chat_through_mishaps(run);
@@ -83,13 +85,13 @@ fn hang_worker(run: &mut Run<Mqtt>) {
 fn replace_worker(run: &mut Run<Mqtt>) {
     chat_for_a_moment(run);
     run.backend.workers.add();
-    wait_until(run, "the workers connect", || run.backend.workers.are_connected());
+    wait_until(run, "the workers connect", || run.backend.workers.have_obeyed());
     chat_for_a_moment(run);
     run.backend.workers.remove_oldest();
 }
 
 /// Each device abandons its connection in the middle of its exchanges.
-fn move_phones(run: &mut Run<Mqtt>) {
+pub fn move_phones(run: &mut Run<Mqtt>) {
     chat_for_a_moment(run);
     run.devices.all().for_each(|phone| phone.actor.run());
 }
@@ -109,7 +111,7 @@ pub fn kill_node<B: Backend>(run: &mut Run<B>, node: u8) {
     run.cluster.wait_ready();
 }
 
-fn restart_node(run: &mut Run<Mqtt>) {
+pub fn restart_node(run: &mut Run<Mqtt>) {
     let node = choose_node(run);
     chat_for_a_moment(run);
     if run.random.below(3) == 0 {

@@ -1,6 +1,6 @@
 //! MQTT workers that keep their side of the promise, and crash or hang at a chosen point of their work.
 //!
-//! A crash closes the socket and forgets all exchanges. The worker then starts a clean session on any node.
+//! A crash closes the socket and forgets all exchanges. The worker then connects to any node.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -13,10 +13,21 @@ use super::forward::Forwarder;
 use super::ledger::Ledger;
 use super::letter::{Flaw, Letter};
 use super::queue::FILTER;
-use crate::actor::{Actor, Ended, Login, Node, Role};
-use crate::link::{Link, unexpected};
+use crate::actor::{Actor, Ended, Login, Mode, Node, Role};
+use crate::link::{Link, SESSION_EXPIRY_SECS, unexpected};
 
 const WORKERS: usize = 3;
+
+/// How the workers read the letters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reading {
+    /// Clean sessions share a declared group.
+    Declared,
+    /// One worker has a persistent session.
+    Session,
+    /// Clean sessions share a group that nobody has declared.
+    Group,
+}
 
 /// How far a worker has got with a letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +50,7 @@ pub enum Mishap {
 }
 
 pub struct Workers {
+    pub reading: Reading,
     /// Oldest first.
     actors: VecDeque<Actor>,
     started: usize,
@@ -57,6 +69,8 @@ struct Shared {
 
 struct Worker {
     connect: Connect,
+    username: String,
+    reading: Reading,
     shared: Arc<Shared>,
     random: Random,
 }
@@ -71,8 +85,29 @@ impl Point {
     pub const ALL: [Self; 5] = [Self::Received, Self::Published, Self::Recorded, Self::Confirmed, Self::Acknowledged];
 }
 
+impl Reading {
+    /// The topic of a user's letters. Without a declaration, it is the one that the ACL allows by default.
+    pub fn topic_of(self, userid: &str) -> String {
+        if self == Self::Declared { format!("chatsync/{userid}") } else { "chatsync".into() }
+    }
+
+    /// The name under which `status` lists the queue.
+    pub fn queue_name(self) -> &'static str {
+        self.filter().strip_prefix("$share/").unwrap_or("worker-1")
+    }
+
+    fn filter(self) -> &'static str {
+        match self {
+            Self::Declared => FILTER,
+            Self::Session => "chatsync",
+            Self::Group => "$share/routers/chatsync",
+        }
+    }
+}
+
 impl Workers {
     pub fn start(
+        reading: Reading,
         account: Account,
         forwarder: Forwarder,
         nodes: Vec<Node>,
@@ -80,8 +115,9 @@ impl Workers {
         random: Random,
     ) -> Self {
         let shared = Arc::new(Shared { forwarder, mishaps: Mutex::default(), ledger: ledger.clone() });
-        let mut workers = Self { actors: VecDeque::new(), started: 0, account, nodes, shared, random };
-        (0..WORKERS).for_each(|_| workers.add());
+        let mut workers = Self { reading, actors: VecDeque::new(), started: 0, account, nodes, shared, random };
+        let count = if reading == Reading::Session { 1 } else { WORKERS };
+        (0..count).for_each(|_| workers.add());
         workers
     }
 
@@ -89,7 +125,13 @@ impl Workers {
         self.started += 1;
         let name = format!("worker-{}", self.started);
         let connect = self.account.connect(Version::V5, &name);
-        let worker = Worker { connect, shared: self.shared.clone(), random: self.random.fork() };
+        let worker = Worker {
+            connect: if self.reading == Reading::Session { connect.persistent(SESSION_EXPIRY_SECS) } else { connect },
+            username: self.account.username.clone(),
+            reading: self.reading,
+            shared: self.shared.clone(),
+            random: self.random.fork(),
+        };
         let login = Login { name: &name, username: &self.account.username, secret: &self.account.password };
         let actor = Actor::start(worker, &login, &self.nodes, self.shared.ledger.clone(), self.random.fork());
         actor.run();
@@ -101,7 +143,20 @@ impl Workers {
         self.actors.pop_front();
     }
 
-    pub fn are_connected(&self) -> bool {
+    pub fn order(&self, mode: Mode) {
+        self.actors.iter().for_each(|actor| actor.order(mode));
+    }
+
+    pub fn username(&self) -> &str {
+        &self.account.username
+    }
+
+    pub fn set_password(&mut self, password: &str) {
+        self.account.password = password.into();
+        self.actors.iter().for_each(|actor| actor.set_secret(password));
+    }
+
+    pub fn have_obeyed(&self) -> bool {
         self.actors.iter().all(Actor::has_obeyed)
     }
 
@@ -118,8 +173,10 @@ impl Workers {
 impl Role for Worker {
     type Connection = Connection;
 
-    fn connect(&mut self, node: &Node, _: &str) -> Result<Connection, Ended> {
-        let link = Link::start_clean(Stream::open(&self.connect.link, node.mqtt), &self.connect, FILTER)?;
+    fn connect(&mut self, node: &Node, password: &str) -> Result<Connection, Ended> {
+        let connect = self.connect.clone().login(&self.username, password);
+        let (mut link, _) = Link::log_in(Stream::open(&connect.link, node.mqtt), &connect)?;
+        link.subscribe(self.reading.filter(), 1)?;
         Ok(Connection { link, api: node.api })
     }
 
@@ -132,6 +189,10 @@ impl Role for Worker {
             Some(Flaw::Refused) => false,
             None => self.forward(connection, &letter)?,
         };
+        if !is_confirmed && self.reading != Reading::Declared {
+            // A failure code would discard the letter, so the worker returns it by disconnecting.
+            return Err(Ended::Judged);
+        }
         if !is_confirmed {
             connection.link.refuse(&message);
             return Ok(());
@@ -139,6 +200,10 @@ impl Role for Worker {
         self.pass(Point::Confirmed, connection, &letter)?;
         connection.link.acknowledge(&message);
         self.pass(Point::Acknowledged, connection, &letter)
+    }
+
+    fn leave(connection: Connection) {
+        connection.link.disconnect();
     }
 }
 

@@ -15,7 +15,7 @@ use crate::replica::Replica;
 pub(super) fn page(state: &State, after: Option<&str>, limit: usize) -> Page<SharedGroup> {
     let after = after.and_then(|after| after.split_once('/')).map(|(name, filter)| key(name, filter));
     let mut groups = state.groups_after(after.as_ref());
-    let items: Vec<_> = groups.by_ref().take(limit).map(describe).collect();
+    let items: Vec<_> = groups.by_ref().take(limit).map(|group| describe(state, group)).collect();
     let next = groups.next().and(items.last()).map(|last| format!("{}/{}", last.name, last.filter));
     Page::new(items, next)
 }
@@ -24,7 +24,7 @@ pub(super) fn key(name: &str, filter: &str) -> SubscriptionKey {
     SubscriptionKey { filter: filter.into(), share: Some(name.into()) }
 }
 
-/// The undeclared groups whose members are all sessions of this user, and would all end.
+/// The groups that would end because their members are all sessions of this user.
 pub(super) fn ending_with(state: &State, username: &str, keep_sessions: bool, limit: usize) -> Vec<SharedGroup> {
     let would_end = |session: &Session| {
         let is_own = session.owner.userid.is_some() && *session.owner.username == *username;
@@ -33,7 +33,7 @@ pub(super) fn ending_with(state: &State, username: &str, keep_sessions: bool, li
     ending_with_sessions(state, state.sessions_of(username), would_end, limit)
 }
 
-/// The undeclared groups of `sessions` whose members would all end.
+/// The groups of `sessions` that need a member, and whose members would all end.
 pub(super) fn ending_with_sessions<'a>(
     state: &State,
     sessions: impl Iterator<Item = &'a Session>,
@@ -45,7 +45,8 @@ pub(super) fn ending_with_sessions<'a>(
     let subscriptions = sessions.flat_map(|session| session.subscriptions.iter());
     let keys: BTreeSet<_> = subscriptions.map(|subscription| &subscription.key).collect();
     let groups = keys.into_iter().filter(has_only_ending_members).filter_map(|key| state.group_summary(key));
-    groups.filter(|group| group.declaration.is_none()).take(limit).map(describe).collect()
+    let groups = groups.map(|group| describe(state, group));
+    groups.filter(|group| group.declaration.is_none() && !group.is_input_queue).take(limit).collect()
 }
 
 pub(super) async fn declare(
@@ -108,13 +109,15 @@ pub(super) async fn commit(replica: &Replica, operation: Operation) -> Result<Re
     Ok(committed.reply)
 }
 
-fn describe(summary: GroupSummary<'_>) -> SharedGroup {
+fn describe(state: &State, summary: GroupSummary<'_>) -> SharedGroup {
+    let queue = state.share(summary.key).and_then(|id| state.shared_queue(id));
     SharedGroup {
         name: summary.key.share.as_deref().unwrap_or_default().into(),
         filter: summary.key.filter.to_string(),
         members: summary.members,
         online: summary.online,
         backlog: summary.backlog + summary.held_by_reader,
+        is_input_queue: queue.is_some_and(|queue| queue.is_input_queue),
         declaration: summary.declaration,
         work: summary.work,
     }

@@ -19,10 +19,14 @@ pub(super) async fn of_group(
     let replica = connections.started()?.replica();
     connections.calls().refresh().await;
     let found = replica.read(|state| {
-        let mut details = describe(state, state.share(key)?, replica.log.now())?;
+        let group = state.shared_queue(state.share(key)?)?;
+        let mut details = describe(state, group.id, replica.log.now())?;
         details.declaration = state.group_declaration(key);
         details.work = state.work_status(key);
-        details.losses.extend(group_losses(state, details.declaration));
+        details.losses.extend(match group.is_input_queue {
+            true => input_queue_losses(state),
+            false => group_losses(state, details.declaration),
+        });
         details.losses.extend(members_at_qos_0(state, key).first().filter(|_| details.work.is_none()).map(|member| {
             format!("It forgets a message as it sends it to {}, which has QoS 0.", excerpt(&member.client_id))
         }));
@@ -87,6 +91,24 @@ fn describe_consumer(session: &Session) -> QueueConsumer {
         username: redact(&session.owner.username).into(),
         node: session.connection().map(|(process, _)| process.node),
     }
+}
+
+fn input_queue_losses(state: &State) -> Vec<String> {
+    let expiry_secs = Some(state.settings().message_expiry_secs).filter(|secs| *secs < u32::MAX);
+    let abandoned_secs = Some(state.settings().abandoned_after_secs).filter(|secs| *secs > 0);
+    let losses = [
+        expiry_secs
+            .map(|secs| format!("A message expires after {secs} s without a worker (mqtt.message_expiry_secs).")),
+        abandoned_secs.map(|secs| {
+            format!(
+                "Without members, the group ends {secs} s after its last worker has left (mqtt.abandoned_after_secs)."
+            )
+        }),
+        Some(
+            "Without a worker and in a crowded store, it misses a message that is meant for somebody else too.".into(),
+        ),
+    ];
+    losses.into_iter().flatten().collect()
 }
 
 fn group_losses(state: &State, declaration: Option<GroupDeclaration>) -> Vec<String> {

@@ -99,9 +99,15 @@ impl Holder {
         Some(SubscriptionKey { filter: filter.into(), share: Some(share_name.into()) })
     }
 
-    /// `None` unless it is a group or a named queue that has not ended.
+    /// `None` unless it is a group, a named queue or one of the backend's sessions, and has not ended.
     pub(crate) fn queue<'a>(&self, state: &'a State) -> Option<SharedQueue<'a>> {
-        let id = if self.is(HolderKind::Queue) { state.queue_id(&self.name) } else { state.share(&self.group_key()?) };
+        let id = if self.is(HolderKind::Queue) {
+            state.queue_id(&self.name)
+        } else if self.is(HolderKind::Session) {
+            state.input_queue_of(&self.name)
+        } else {
+            state.share(&self.group_key()?)
+        };
         state.shared_queue(id?)
     }
 

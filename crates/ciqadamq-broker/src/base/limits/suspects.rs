@@ -13,7 +13,7 @@ use crate::base::limits::incidents::{Incident, Incidents, Severity};
 
 /// A member at QoS 0 has left a declared group, and may have taken messages with it.
 pub(crate) const QOS_0: &str = "qos_0";
-/// A work queue has refused a subscription at QoS 0.
+/// A declared group has refused a subscription at QoS 0.
 pub(crate) const REFUSED_AT_QOS_0: &str = "refused_at_qos_0";
 /// A login was refused at `limits.sessions_per_user`. The user name follows in the reason, because a userid can have
 /// several logins.

@@ -1,4 +1,4 @@
-//! The QoS of a subscription to a work queue.
+//! The QoS of a subscription to a declared group.
 
 use ciqadamq_codec::to_subscription;
 use ciqadamq_core::excerpt;
@@ -11,17 +11,21 @@ use super::Changes;
 use crate::base::limits::holder::Holder;
 
 impl Changes<'_> {
+    /// A declared group refuses QoS 0, because a message that is sent at QoS 0 cannot return when its worker stops.
+    ///
     /// A work queue grants only QoS 1. At QoS 2, client libraries send PUBREC before they call the handler.
-    pub(super) fn fit_to_work_queue(&self, subscription: &mut Subscribe) -> Result<(), SubscribeAckReason> {
+    pub(super) fn fit_to_declared_group(&self, subscription: &mut Subscribe) -> Result<(), SubscribeAckReason> {
         if !subscription.opts.has_shared_group() || !self.session.caller.is_trusted() {
             return Ok(());
         }
         let key = to_subscription(subscription).key;
-        if self.parent.replica.read(|state| state.work_status(&key)).is_none() {
+        let (declaration, work) =
+            self.parent.replica.read(|state| (state.group_declaration(&key), state.work_status(&key)));
+        if declaration.is_none() {
             return Ok(());
         }
         if subscription.opts.qos() != QoS::AtMostOnce {
-            subscription.opts.set_qos(QoS::AtLeastOnce);
+            work.inspect(|_| subscription.opts.set_qos(QoS::AtLeastOnce));
             return Ok(());
         }
         // Many clients ignore a failure in SUBACK, so the operator must learn of it from the broker.
@@ -29,7 +33,12 @@ impl Changes<'_> {
         let group = Holder::of(QueueHolder::Group(&key));
         env.suspects().note_refusal_at_qos_0(&group, client_id);
         if let Some(suppressed) = env.log_budget().spend() {
-            warn!(client_id, group = excerpt(&group.name), suppressed, "a work queue needs a subscription at QoS 1");
+            warn!(
+                client_id,
+                group = excerpt(&group.name),
+                suppressed,
+                "a declared group needs a subscription at QoS 1"
+            );
         }
         Err(SubscribeAckReason::UnspecifiedError)
     }

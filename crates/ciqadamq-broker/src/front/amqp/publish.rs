@@ -106,6 +106,7 @@ impl QueueClient {
             engine: &self.session.engine,
             connection: self.session.connection,
             account: self.session.account.as_ref(),
+            caller: &self.session.caller,
             envelope,
         };
         let staged =

@@ -14,6 +14,7 @@ use super::{Client, Flow};
 use crate::base::close::Close;
 use crate::base::directives::DECODED_PROPERTIES_MAX;
 use crate::base::env::{OTHER_LISTENER, TCP_LISTENER};
+use crate::base::failure::Failure;
 use crate::base::message::validate;
 use crate::delivery::subscriptions::Changes;
 use crate::front::broker::Broker;
@@ -233,7 +234,11 @@ impl Client {
         if extends.auto_subscription().await.enable() {
             let automatic = extends.auto_subscription().await.subscribes(&self.engine.id).await;
             for subscription in automatic.map_err(unavailable)? {
-                changes.subscribe(subscription).await;
+                let is_refused = changes.subscribe(subscription).await.failure();
+                // The client would never learn that it lacks this subscription.
+                if is_refused && self.session.is_persistent && !self.broker.replica().log.is_durable() {
+                    return Err(unavailable(Failure::NotDurable.into()));
+                }
             }
         }
         changes.commit().await.map_err(|refusal| unavailable(refusal.into()))?;

@@ -175,17 +175,23 @@ impl Client {
             Box::pin(self.delay(message, inbound)).await
         } else {
             let follows_commit = self.pipeline.has_uncommitted_messages();
-            return self.broker.publisher().stage(message, list, self.origin(inbound), follows_commit).await;
+            return self
+                .broker
+                .publisher()
+                .stage(message, list, self.origin(inbound, ack.is_some()), follows_commit)
+                .await;
         };
         let commit = commit.inspect_err(|failure| self.broker.env().report_unstored(message, failure))?;
         Ok(Staged::unrouted(message.clone(), commit))
     }
 
-    fn origin(&self, inbound: Option<Inbound>) -> Origin<'_> {
+    fn origin(&self, inbound: Option<Inbound>, is_acknowledged: bool) -> Origin<'_> {
         Origin::Mqtt {
             engine: &self.engine,
             connection: self.session.connection,
             account: self.session.account.as_ref(),
+            caller: &self.session.caller,
+            has_reason_code: is_acknowledged && self.is_v5,
             encoder: &self.encoder,
             inbound,
         }
@@ -234,7 +240,7 @@ impl Client {
             return Ok(None);
         }
         let nobody = Plan::to(Audience::Only(Default::default(), Vec::new()));
-        self.broker.publisher().propose(message, self.origin(inbound), Retain::No, nobody).await
+        self.broker.publisher().propose(message, self.origin(inbound, false), Retain::No, nobody).await
     }
 
     async fn refuse(&self, message: &Message, ack: Option<Ack>, refused: Refused) -> Flow<Response> {

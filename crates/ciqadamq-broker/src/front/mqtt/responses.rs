@@ -3,6 +3,7 @@
 use std::num::NonZeroU16;
 
 use ciqadamq_core::Confirmation;
+use ciqadamq_protocol::code;
 use ciqadamq_session_state::Reply;
 use rmqtt::types::QoS;
 
@@ -106,8 +107,9 @@ impl Client {
     async fn complete(&mut self, entry: Entry, response: Response) -> Flow {
         let reply = match entry {
             Entry::Message(staged) => return self.complete_message(staged, response).await,
-            Entry::Done(result) => result.transpose()?.map(|committed| committed.reply),
-            Entry::Commit(_) => None,
+            // After a restart without this release, the session would take a later message for a repeat.
+            Entry::Done(Some(result)) => Some(result?.durable()?.reply),
+            Entry::Done(None) | Entry::Commit(_) => None,
         };
         let response = match response {
             Response::Complete(id, is_known) => Response::Complete(id, is_known || reply == Some(Reply::Existed(true))),
@@ -118,14 +120,15 @@ impl Client {
     }
 
     async fn complete_message(&mut self, staged: Box<Staged>, response: Response) -> Flow {
-        let message = staged.routed.message.clone();
+        let (message, takers) = (staged.routed.message.clone(), staged.takers);
         let (outcome, confirmations) = self.broker.publisher().complete(staged, &mut self.pipeline.order).await;
+        let ack = if let Response::Acknowledge(ack) = response { Some(ack) } else { None };
         let response = match outcome {
-            Outcome::Published(_) | Outcome::Duplicate | Outcome::Unstored(_) => response,
-            Outcome::Refused(failure) => {
-                let ack = if let Response::Acknowledge(ack) = response { Some(ack) } else { None };
-                Box::pin(self.refuse_unstored(&message, ack, &failure)).await?
+            Outcome::Published(recipients) if takers.are_none(recipients) => {
+                ack.map_or(response, |ack| Response::Acknowledge(Ack { code: code::NO_MATCHING_SUBSCRIBERS, ..ack }))
             }
+            Outcome::Published(_) | Outcome::Duplicate | Outcome::Unstored(_) => response,
+            Outcome::Refused(failure) => Box::pin(self.refuse_unstored(&message, ack, &failure)).await?,
             Outcome::Unknown(failure) => return Err(failure.into()),
         };
         self.write_after(response, confirmations);

@@ -45,10 +45,10 @@ impl State {
     /// The message whose age shows how far the consumers of a group or a queue are behind. In a work queue, that is none
     /// that is parked or waits because of a failure. It may be one that a reader inside the broker holds.
     pub fn oldest_due(&self, id: ShareId) -> Option<Delivery> {
-        let share = self.data.shares.get(&id)?;
-        match share.work.as_ref().filter(|work| !work.is_adopting) {
+        let queue = self.data.queue_ref(id)?;
+        match queue.share().and_then(|share| share.work.as_ref()).filter(|work| !work.is_adopting) {
             Some(work) => self.work_message(id, work.scheduler.oldest_due()?),
-            None => share.backlog.items().front().cloned(),
+            None => queue.backlog().items().front().cloned(),
         }
     }
 }

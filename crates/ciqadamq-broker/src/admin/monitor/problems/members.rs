@@ -59,14 +59,14 @@ fn of_present_member(facts: &Facts<'_>, group: &Holder) -> Option<Finding> {
 
 /// A refusal counts while its client is connected without being a member, or for a while if the queue has no worker.
 fn of_refused_member(facts: &Facts<'_>, suspect: &Incident) -> Option<Finding> {
-    let queue =
-        suspect.holder.queue(facts.state).filter(|queue| suspect.reason == REFUSED_AT_QOS_0 && queue.work.is_some())?;
+    let queue = suspect.holder.queue(facts.state);
+    let queue = queue.filter(|queue| suspect.reason == REFUSED_AT_QOS_0 && queue.declaration.is_some())?;
     let client_id = member_of(suspect);
     let is_idle = facts.state.session(client_id).is_some_and(|session| session.connection().is_some())
         && facts.state.consumers_of(queue.id).all(|member| *member.client_id != *client_id);
     let is_vacant = queue.consumers == 0 && suspect.age_secs < KEPT_FOR.as_secs();
     let fact = format!(
-        "The {} is a work queue, and has refused the client {client_id}, which asked for QoS 0.",
+        "The {} is declared, and has refused the client {client_id}, which asked for QoS 0.",
         label(&suspect.holder)
     );
     (is_idle || is_vacant)

@@ -47,6 +47,9 @@ pub(super) fn unserved(facts: &Facts<'_>) -> Vec<Finding> {
                     "If nobody needs the group, delete the sessions of its members."
                 };
                 ("connected worker", "Start a worker.", Some(removal))
+            } else if queue.holder.is(HolderKind::Session) {
+                let removal = "If nobody needs it, `ciqadamq sessions kick` ends the session and deletes its messages.";
+                ("connection", "Start its client, with the same Client Identifier.", Some(removal))
             } else {
                 let removal = "If nobody needs it, `ciqadamq queues delete` deletes the queue and its messages.";
                 ("consumer", "Start a consumer.", Some(removal))
@@ -115,6 +118,8 @@ pub(super) fn behind(facts: &Facts<'_>) -> Vec<Finding> {
             let step = if queue.holder.is_http_group() {
                 "Make the backend respond sooner. If it has idle workers, raise the group's max_requests. If it still \
                  takes single requests, let it take lists and set the group's `batches = true`."
+            } else if queue.holder.is(HolderKind::Session) {
+                "Check that the client acknowledges its messages, or let several workers subscribe through $share."
             } else {
                 "Check that the consumers acknowledge their messages, or add consumers."
             };
@@ -156,7 +161,8 @@ fn outlook(first_loss: Option<(Millis, DiscardCause)>, now: Millis) -> String {
     let Some((at, cause)) = first_loss else { return "It loses none, except by a declared limit or expiry.".into() };
     let how = match cause {
         DiscardCause::Expired => "they expire (mqtt.message_expiry_secs)",
-        DiscardCause::GroupEnded => "it ends with the session of its last worker",
+        DiscardCause::GroupEnded => "it ends for lack of workers",
+        DiscardCause::Ended => "the session expires",
         _ => "it is abandoned, and misses those that the store has no room for (mqtt.abandoned_after_secs)",
     };
     match u64::try_from(at - now) {

@@ -6,6 +6,8 @@ use ciqadamq_tests::{Broker, BrokerOptions, Client, Cluster, Version, eventually
 use super::super::backend;
 use super::{expect_problem, only_problem, problems};
 use crate::backends::chat::resume;
+use crate::backends::declared::{clean_client, numbers, send};
+use crate::backends::purpose::wait_for_version;
 use crate::storage::backup::run;
 
 const GROUP: &str = "workers/chatsync";
@@ -22,22 +24,42 @@ fn refuse_next(client: &mut Client) {
 }
 
 #[test]
+fn a_declared_group_refuses_qos_0_and_keeps_the_texts_for_the_next_worker() {
+    let broker = Broker::start_default();
+    let root = broker.superuser("root");
+    let mut early = clean_client(&broker, &root, "early");
+    assert_eq!(early.try_subscribe(&[(SHARED, 0)]), [0]);
+    run(&broker, &format!("groups declare {GROUP}"), 0);
+    early.expect_closed();
+    send(&mut clean_client(&broker, &broker.user("ann"), "phone"), 0..200);
+
+    for version in Version::COMMON {
+        let mut hasty = broker.client(&root, version, "hasty");
+        assert_eq!(hasty.try_subscribe(&[(SHARED, 0)]), [UNSPECIFIED_ERROR]);
+        expect_problem(&broker, "qos_0_member", GROUP, &["has refused the client hasty", "subscribe at QoS 1"]);
+    }
+    let mut worker = clean_client(&broker, &root, "careful");
+    worker.subscribe(&[SHARED]);
+    numbers(0..200).iter().for_each(|text| _ = worker.expect("chatsync", text));
+}
+
+/// Below cluster version 10, a member stays that has joined before the declaration.
+#[test]
 fn both_nodes_name_a_member_at_qos_0_also_after_it_has_left_and_until_it_subscribes_at_qos_1() {
-    let cluster = Cluster::start_lean(2, |_| BrokerOptions::new());
+    let cluster = Cluster::start_lean(2, |_| BrokerOptions::new().set("cluster.version_max", 9));
     cluster.wait_session_voters(&[1, 2]);
     let (first, second) = (&cluster[1], &cluster[2]);
-    let declare = || first.rest.call("PUT", "/api/v1/groups/workers%2Fchatsync", None).status;
-    eventually("the group is declared", || (declare() < 300).then_some(()));
+    wait_for_version(first, 9);
     let root = first.superuser("root");
     let join = |client_id: &str, filter: &str, qos: u8| {
         let mut client = first.connect_when_available(&root.connect(Version::V5, client_id).keep_alive(0)).0;
         assert_eq!(client.try_subscribe(&[(filter, qos)]), [qos]);
         client
     };
-    let _watcher = join("watcher", "$share/debug/chatsync", 0);
+    let worker = join("hasty", SHARED, 0);
     eventually("an undeclared group promises nothing", || problems(second).is_empty().then_some(()));
 
-    let worker = join("hasty", SHARED, 0);
+    run(first, &format!("groups declare {GROUP}"), 0);
     expect_problem(second, "qos_0_member", GROUP, &["The client hasty has joined", "subscribe at QoS 1"]);
     assert_eq!(only_problem(second)["severity"], "warning");
     assert_eq!(second.rest.metric("ciqadamq_backend_queue_qos_0_members", &[GROUP]), 1.0);

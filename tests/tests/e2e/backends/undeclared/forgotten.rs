@@ -1,0 +1,86 @@
+//! A forgotten session or group must stop nobody, although it is one of the backend's queues.
+
+use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
+use ciqadamq_tests::{Account, BrokerOptions, Cluster};
+
+use super::*;
+use crate::backends::chat::{leave_session, resume};
+use crate::backends::purpose::wait_for_version;
+use crate::storage::backup::run;
+use crate::storage::store::wait_for_problem;
+
+const STORE_MESSAGES: usize = 100;
+
+fn small_store() -> BrokerOptions {
+    BrokerOptions::new().set("mqtt.msg_max_msgs", STORE_MESSAGES as i64)
+}
+
+/// Leaves what `mosquitto_sub -c -q 1 -t '#'` leaves, and a group whose only member had a clean session.
+fn forget_watchers(node: &Broker, root: &Account, sender: &mut Client) {
+    leave_session(node, root, "forgotten", &["#"]);
+    let mut member = clean_client(node, root, "member");
+    member.subscribe(&["$share/forgotten/#"]);
+    assert_eq!(code_for(sender, TOPIC), 0);
+    member.disconnect();
+    node.rest.wait_gone("member");
+}
+
+/// Sends twice as many texts as the store holds. The backend answers each, and also writes to a user without a session.
+#[track_caller]
+fn chat(sender: &mut Client, worker: &mut Client, reader: &mut Client) {
+    for _ in 0..2 * STORE_MESSAGES {
+        assert_eq!(code_for(sender, TOPIC), 0);
+        worker.expect(TOPIC, "text");
+        worker.publish_ok("chat/bob/inbox", "text", 1);
+        worker.publish_ok("chat/nobody/inbox", "text", 1);
+        reader.expect("chat/bob/inbox", "text");
+    }
+}
+
+fn reader(node: &Broker) -> Client {
+    let mut reader = resume(node, &node.user("bob"), "bob");
+    reader.subscribe(&["chat/bob/#"]);
+    reader
+}
+
+#[test]
+fn they_stop_nobody_beside_any_kind_of_working_backend() {
+    for (filter, is_persistent) in [(TOPIC, false), (TOPIC, true), ("$share/workers/chatsync", false)] {
+        let broker = Broker::start(small_store());
+        let (root, mut ann) = (broker.superuser("root"), phone(&broker, "ann"));
+        forget_watchers(&broker, &root, &mut ann);
+        let connect = if is_persistent { resume } else { clean_client };
+        let mut worker = connect(&broker, &root, "worker");
+        worker.subscribe(&[filter]);
+        chat(&mut ann, &mut worker, &mut reader(&broker));
+
+        let problem = wait_for_problem(&broker, "discarded", "forgotten").to_string();
+        assert!(problem.contains("(abandoned)") || problem.contains("abandoned_after_secs"), "{problem}");
+        run(&broker, "sessions kick forgotten", 0);
+        assert_eq!(code_for(&mut ann, TOPIC), 0);
+    }
+}
+
+#[test]
+fn they_stop_nobody_beside_a_clean_backend_on_another_node() {
+    let cluster = Cluster::start_lean(2, |_| small_store());
+    cluster.wait_session_voters(&[1, 2]);
+    wait_for_version(&cluster[1], 10);
+    let (root, mut ann) = (cluster[1].superuser("root"), phone(&cluster[1], "ann"));
+    forget_watchers(&cluster[1], &root, &mut ann);
+    let mut worker = clean_client(&cluster[2], &root, "worker");
+    worker.subscribe(&[TOPIC]);
+    chat(&mut ann, &mut worker, &mut reader(&cluster[1]));
+}
+
+#[test]
+fn an_absent_backend_refuses_the_texts_that_only_it_takes_and_loses_none() {
+    let broker = Broker::start(small_store());
+    let (root, mut ann) = (broker.superuser("root"), phone(&broker, "ann"));
+    leave_session(&broker, &root, "worker", &["#"]);
+    let accepted = (0..=STORE_MESSAGES).take_while(|_| code_for(&mut ann, TOPIC) == 0).count();
+    assert!((STORE_MESSAGES / 2..STORE_MESSAGES).contains(&accepted), "{accepted}");
+    assert_eq!(code_for(&mut ann, TOPIC), QUOTA_EXCEEDED);
+    let mut worker = resume(&broker, &root, "worker");
+    (0..accepted).for_each(|_| _ = worker.expect(TOPIC, "text"));
+}
