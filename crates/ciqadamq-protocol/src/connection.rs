@@ -45,6 +45,8 @@ pub struct Connection {
     last_input: Millis,
     last_packet: Millis,
     failure_code: Option<u8>,
+    /// Whether a PUBCOMP may be the response to [`Self::release_stale`].
+    has_released_stale: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -97,6 +99,7 @@ impl Connection {
             last_input: 0,
             last_packet: 0,
             failure_code: None,
+            has_released_stale: false,
         }
     }
 
@@ -347,6 +350,13 @@ impl Connection {
         self.send(|writer| writer.ack(first_byte::PUBREL, packet_id, code::PACKET_IDENTIFIER_NOT_FOUND));
     }
 
+    /// Sends PUBREL for an unused identifier, in case the client still holds it. Opens no exchange, so a PUBLISH with the
+    /// identifier may follow at once. From now on, a PUBCOMP that no exchange awaits causes no event.
+    pub fn release_stale(&mut self, packet_id: NonZeroU16) {
+        self.has_released_stale = true;
+        self.send(|writer| writer.ack(first_byte::PUBREL, packet_id, code::SUCCESS));
+    }
+
     /// The bytes to write to the socket. The driver limits their number by pausing reads and deliveries.
     pub fn output(&self) -> &[u8] {
         self.writer.buffer.pending()
@@ -404,10 +414,18 @@ impl Connection {
     }
 
     fn read_packet(&mut self, version: Version) -> Result<Option<Event>, Violation> {
-        let packet = decode::packet(self.input.pending(), version, &self.config, self.is_v311_lenient)?;
-        let Some(decode::Packet { mut event, len, failure_code }) = packet else { return Ok(None) };
-        self.failure_code = failure_code;
-        self.input.consume(len);
+        let mut event = loop {
+            let packet = decode::packet(self.input.pending(), version, &self.config, self.is_v311_lenient)?;
+            let Some(decode::Packet { event, len, failure_code }) = packet else { return Ok(None) };
+            self.failure_code = failure_code;
+            self.input.consume(len);
+            match event {
+                Event::Completed(packet_id) if self.has_released_stale && !self.outbound.awaits_pubcomp(packet_id) => {
+                    self.touch(self.last_input);
+                }
+                event => break event,
+            }
+        };
         match event {
             Event::Publish(mut message) => {
                 self.aliases.resolve(&mut message, &self.config)?;

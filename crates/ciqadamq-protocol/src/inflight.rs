@@ -106,6 +106,10 @@ impl Outbound {
         }
     }
 
+    pub(crate) fn awaits_pubcomp(&self, packet_id: NonZeroU16) -> bool {
+        self.position(packet_id).is_ok_and(|at| self.0[at].1 == Awaiting::Pubcomp)
+    }
+
     /// Ends an exchange with `packet`.
     pub fn finish(&mut self, packet_id: NonZeroU16, packet: Awaiting) -> Result<(), Violation> {
         let Ok(at) = self.position(packet_id) else { return Ok(()) };

@@ -237,6 +237,8 @@ rules! {
         budgets_ended_backlogs: 10..,
         /// A session with very many overlapping filters keeps only its newest unread broadcasts when they leave the streams.
         limits_unstreaming: 10..,
+        /// A restored session allows for the QoS 2 exchanges that its client has begun or ended after the backup.
+        doubts_restored_exchanges: 10..,
         /// A member that relieves the working ones has only a part of `ack_wait_secs` for that message.
         shortens_relief: 10..,
         /// A full store drops nothing for a new message during a restore.

@@ -12,6 +12,8 @@ mod crash;
 mod data_directory;
 pub mod disk;
 pub mod durable;
+#[cfg(unix)]
+mod restored_exchanges;
 mod size;
 #[cfg(unix)]
 pub mod store;

@@ -188,6 +188,13 @@ impl OutboxGuard<'_> {
         Some(Outbound::Publish { delivery: slot.delivery.clone(), packet_id, dup: slot.position < link.start })
     }
 
+    /// Whether the session was restored from a backup. Its client may then hold any Packet Identifier for a QoS 2 message that
+    /// it got after the backup, and would discard a new message with that identifier as a repeat. The driver must release
+    /// the identifier before it first sends a QoS 2 message.
+    pub fn may_hold_unknown_ids(&self) -> bool {
+        self.session.window.is_restored()
+    }
+
     /// The oldest message that the connection has yet to send, in its window or behind it.
     pub fn next_payload(&self) -> Option<PayloadId> {
         let session = self.session;

@@ -11,6 +11,8 @@ use crate::{Delivery, PayloadId, QoS, Usage};
 /// The state assigns Packet Identifiers from 1 to this. The rest are for deliveries that bypass the log.
 pub const PACKET_IDS: u16 = 49_151;
 const CYCLE: u64 = PACKET_IDS as u64;
+/// The positions of a restored window begin here. Any other would need 50 years at 1,000 messages a second to get this far.
+const RESTORED_START: u64 = CYCLE << 25;
 
 /// A message that the attached node may send.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +100,15 @@ impl Window {
     /// Makes `id` the Packet Identifier of the next message.
     pub(crate) fn skip_to(&mut self, id: NonZeroU16) {
         self.end = position_of(id, self.end);
+    }
+
+    /// Marks the window as restored from a backup. The next Packet Identifier stays the same.
+    pub(crate) fn mark_restored(&mut self) {
+        self.end = position_of(packet_id_at(self.end), self.end.max(RESTORED_START));
+    }
+
+    pub(crate) fn is_restored(&self) -> bool {
+        self.end >= RESTORED_START
     }
 
     /// Gives the next message a Packet Identifier that no unfinished exchange has. The window must have an unused one.

@@ -1,11 +1,33 @@
 //! The facts that other owners record in a session: its QoS 2 exchanges, its place in the streams, and its reported
 //! losses.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use crate::apply::Apply;
 use crate::streams::Reader;
-use crate::{Inbound, PayloadId, SessionId};
+use crate::{Inbound, PayloadId, Session, SessionId};
+
+impl Session {
+    /// Whether this QoS 2 message was unreleased in the backup that the session comes from. The client may have released
+    /// it since, and sent the same text under the same identifier. Only the DUP flag can then tell a repeat.
+    pub fn had_unreleased(&self, inbound: Inbound) -> bool {
+        self.inbound.get(&inbound.packet_id) == Some(&restored_fingerprint(inbound.fingerprint))
+    }
+
+    /// Prepares a session from a backup for a client that has gone on after that backup. See [`Self::had_unreleased`] and
+    /// [`crate::OutboxGuard::may_hold_unknown_ids`].
+    pub(crate) fn doubt_exchanges(&mut self) {
+        let restored = self.inbound.iter().map(|(id, fingerprint)| (*id, restored_fingerprint(*fingerprint)));
+        self.inbound = restored.collect::<BTreeMap<_, _>>().into();
+        self.window.mark_restored();
+    }
+}
+
+/// The fingerprint of an exchange from a backup. It differs, so that the state discards no message as its repeat.
+fn restored_fingerprint(fingerprint: u32) -> u32 {
+    fingerprint.wrapping_add(1)
+}
 
 pub(crate) fn add_inbound(cx: &mut Apply<'_>, id: SessionId, inbound: Inbound) {
     if let Some(session) = cx.data.sessions.edit().get_mut(&id) {

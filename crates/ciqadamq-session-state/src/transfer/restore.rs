@@ -252,6 +252,9 @@ fn restore_session(cx: &mut Apply<'_>, saved: SavedSession) {
             session.window.mark_received(session.window.end() - 1);
         }
     }
+    if cx.data.rules.doubts_restored_exchanges {
+        session.doubt_exchanges();
+    }
     for delivery in saved.queue {
         cx.index.payloads.hold(delivery.payload, delivery.size);
         session.backlog.insert(session.queued(), delivery);

@@ -348,6 +348,7 @@ impl Client {
         let window_max = self.in_flight_max.saturating_add(WINDOW_SLACK).min(WINDOW_MAX);
         let Self { broker, session, logged, large, socket, engine, .. } = self;
         broker.replica().with_outbox(&session.mailbox, |mut outbox| {
+            let may_hold_unknown_ids = outbox.as_ref().is_some_and(|outbox| outbox.may_hold_unknown_ids());
             session.mailbox.with(|mailbox| {
                 mailbox.is_signalled = false;
                 logged.is_due = loop {
@@ -375,6 +376,12 @@ impl Client {
                         }
                         Some(state::Outbound::Publish { delivery, packet_id, dup }) => {
                             taken += usize::from(packet_id.is_some());
+                            // A repeat gets no PUBREL, because the client may hold its identifier for this very message.
+                            let may_be_stale = may_hold_unknown_ids && !dup && delivery.qos == state::QoS::ExactlyOnce;
+                            if let Some(packet_id) = packet_id.filter(|_| may_be_stale) {
+                                broker.recorder().sent(&engine.id, || format!("PUBREL id={packet_id}"));
+                                socket.mqtt.release_stale(packet_id);
+                            }
                             if delivery.size as usize > SMALL_BYTES {
                                 let stored = Bookmarked::new(&broker.replica().log, delivery);
                                 *large = Some(Large::new(Origin::Logged(stored, packet_id, dup)));

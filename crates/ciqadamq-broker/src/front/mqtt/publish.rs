@@ -166,7 +166,10 @@ impl Client {
         let inbound =
             exchange.map(|ack| Inbound { packet_id: ack.packet_id, fingerprint: (fingerprint(publish) >> 32) as u32 });
         let is_repeat = inbound.is_some_and(|inbound| {
-            replica.read(|state| self.session.logged(state).is_some_and(|session| session.has_unreleased(inbound)))
+            replica.read(|state| {
+                let Some(session) = self.session.logged(state) else { return false };
+                session.has_unreleased(inbound) || publish.dup && session.had_unreleased(inbound)
+            })
         });
         let commit = if is_repeat {
             // If the disk has failed, the first copy may be in memory only, and the repeat must not be acknowledged.
