@@ -35,8 +35,8 @@ pub(crate) use self::legacy::{LegacyDeadLetters, publish_legacy_dead_letters, qu
 pub use self::letters::SavedLetters;
 pub(crate) use self::letters::{DeadLetter, DeadLetters, Outgoing};
 pub(crate) use self::messages::{
-    Entering, ExchangeRoute, dispatch_by_rank, enqueue_all, expire_queue, restore_traffic, routing_headers_to_keep,
-    settle, trim_queue,
+    Entering, ExchangeRoute, begin_expiring_behind_front, dispatch_by_rank, enqueue_all, expire_queue, restore_traffic,
+    routing_headers_to_keep, settle, trim_queue,
 };
 pub(crate) use self::policies::{Policies, change_policy, review_policies};
 pub(crate) use self::queue::{Extension, NamedQueue, QueuePart, index_amqp};

@@ -55,7 +55,7 @@ pub(crate) use self::lifecycle::{
 };
 pub(crate) use self::marks::{add_inbound, release_inbound, set_cursor, set_has_lost};
 pub(crate) use self::named::{
-    add_named, offer_first, pop_shared, remove_named, renew_queue, restore_queued, set_consuming,
+    add_named, offer_first, pop_shared, remove_named, renew_queue, restore_queued, set_consuming, take_expired,
 };
 pub(crate) use self::nodes::{Departure, Member, continue_departures, join, node_down, rejoin, take_sequence};
 pub(crate) use self::queue_ref::QueueRef;

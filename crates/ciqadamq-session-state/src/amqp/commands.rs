@@ -155,7 +155,9 @@ pub(crate) fn create_queue(
         return Err(Refusal::TooManyObjects);
     }
     let mut queue = QueuePart::default();
-    *queue.edit() = Some(Box::new(NamedQueue { settings: settings.clone(), owner, ..NamedQueue::default() }));
+    let has_expiry_rule = cx.data.rules.expires_behind_front;
+    *queue.edit() =
+        Some(Box::new(NamedQueue { settings: settings.clone(), owner, has_expiry_rule, ..NamedQueue::default() }));
     let id = sessions::add_named(cx, name, queue);
     cx.index.queues.edit().insert(name.into(), id);
     if let Some(owner) = owner {

@@ -153,6 +153,7 @@ pub(super) fn enqueue_named(
 pub(super) fn assign_next(cx: &mut Apply<'_>, id: ShareId, session: SessionId) {
     if has_dead_lettering(cx, id) {
         expire_messages(cx, id);
+        expire_behind_front(cx, id);
     }
     let Some(end) = cx.data.sessions.get(&session).filter(|to| sessions::may_consume(cx, to)).map(|to| to.window.end())
     else {
@@ -274,6 +275,23 @@ fn expire_messages(cx: &mut Apply<'_>, id: ShareId) {
         cx.budget -= 1;
         give_up(cx, id, expired, DeathReason::Expired);
         publish_legacy_dead_letters(cx);
+    }
+}
+
+fn expire_behind_front(cx: &mut Apply<'_>, id: ShareId) {
+    if cx.data.queue(id).is_some_and(super::NamedQueue::expires_behind_front) {
+        for expired in sessions::take_expired(cx, id) {
+            give_up(cx, id, expired, DeathReason::Expired);
+        }
+    }
+}
+
+/// Adapts the existing queues to `Rules::expires_behind_front`.
+pub(crate) fn begin_expiring_behind_front(cx: &mut Apply<'_>) {
+    for id in cx.index.queues.values().copied().collect::<Vec<_>>() {
+        if let Some(queue) = cx.data.queue_mut(id) {
+            queue.has_expiry_rule = true;
+        }
     }
 }
 

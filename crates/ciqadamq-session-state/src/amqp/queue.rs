@@ -73,6 +73,9 @@ pub(crate) struct NamedQueue {
     /// Version 5 encodes it apart from the other fields.
     #[serde(skip)]
     pub(crate) extension: Extension,
+    /// A copy of [`Rules::expires_behind_front`], for the queue's deadline.
+    #[serde(skip)]
+    pub(crate) has_expiry_rule: bool,
 }
 
 /// The field of a [`crate::sessions::Share`] that makes it a named queue.
@@ -102,6 +105,12 @@ pub(crate) struct Consumption {
 }
 
 impl NamedQueue {
+    /// Whether an expired message leaves before it reaches the front, so that it does not stay on the disk for as long as
+    /// an older one waits. A message that becomes a dead letter has not ended, and keeps its order, as in RabbitMQ.
+    pub(crate) fn expires_behind_front(&self) -> bool {
+        self.has_expiry_rule && self.dead_lettering.is_none()
+    }
+
     /// The arguments that the queue was declared with, without its policies.
     pub(crate) fn declaration(&self) -> QueueDeclaration {
         match &self.extension.governed {

@@ -53,6 +53,9 @@ impl Apply<'_> {
                 }
             });
         }
+        if self.data.rules.expires_behind_front && !superseded.expires_behind_front {
+            amqp::begin_expiring_behind_front(self);
+        }
         if Ranking::new(None, self.data.rules) != Ranking::new(None, superseded) {
             self.recount();
             self.index.counts = Counts::of(self.data);

@@ -242,10 +242,28 @@ impl Backlog {
             return Vec::new();
         }
         let expired = self.remove_expired(now);
+        self.schedule_sweep(now);
+        expired
+    }
+
+    /// Like [`Self::expire`], for at most `count_max` messages. The deadline stays due while there may be more.
+    pub(crate) fn expire_some(&mut self, now: Millis, count_max: usize) -> Vec<Delivery> {
+        let (mut expired, mut start) = (Vec::new(), 0);
+        while self.deadline() <= now && expired.len() < count_max {
+            let Some(at) = self.items().next_expired(start, now) else {
+                self.schedule_sweep(now);
+                break;
+            };
+            expired.extend(self.remove(at));
+            start = at;
+        }
+        expired
+    }
+
+    fn schedule_sweep(&mut self, now: Millis) {
         if let Some(waiting) = self.0.allocated() {
             waiting.sweep_at = waiting.items.earliest_expiry().map(|at| at.max(now.saturating_add(SWEEP_INTERVAL)));
         }
-        expired
     }
 
     /// Removes the expired messages one by one, until rebuilding the queue would be less work.

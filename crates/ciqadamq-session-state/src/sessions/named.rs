@@ -44,6 +44,17 @@ pub(crate) fn pop_shared(cx: &mut Apply<'_>, id: ShareId) -> Option<Delivery> {
     cx.data.shares.edit().get_mut(&id)?.backlog.pop()
 }
 
+/// Removes expired messages from anywhere in a queue, within the budget.
+pub(crate) fn take_expired(cx: &mut Apply<'_>, id: ShareId) -> Vec<Delivery> {
+    /// Finding a message's place passes this many others for one unit of work.
+    const MESSAGES_PER_STEP: usize = 4096;
+    let Some(share) = cx.data.shares.edit().get_mut(&id) else { return Vec::new() };
+    let cost = 1 + share.backlog.items().len() / MESSAGES_PER_STEP;
+    let expired = share.backlog.expire_some(cx.now, cx.budget.div_ceil(cost));
+    cx.budget = cx.budget.saturating_sub(cost * expired.len());
+    expired
+}
+
 /// Gives the first message to a session, or discards it if it has expired.
 pub(crate) fn offer_first(cx: &mut Apply<'_>, id: ShareId, session: SessionId) {
     if let Some((session, share)) = cx.data.sessions.edit().get_mut(&session).zip(cx.data.shares.edit().get_mut(&id)) {

@@ -281,8 +281,10 @@ impl Counted for Share {
         if self.excess() > 0 || self.is_drained() {
             return 0;
         }
-        let expiry = match *self.queue {
-            Some(_) => self.backlog.items().front().map_or(Millis::MAX, |first| first.expires_at),
+        let first_expiry = || self.backlog.items().front().map_or(Millis::MAX, |first| first.expires_at);
+        let expiry = match &*self.queue {
+            Some(queue) if queue.expires_behind_front() => first_expiry().min(self.backlog.deadline()),
+            Some(_) => first_expiry(),
             None => self.backlog.deadline(),
         };
         let retry = self.queue.as_ref().map_or(Millis::MAX, |queue| queue.extension.held.deadline());

@@ -124,6 +124,7 @@ pub(super) fn decode_snapshot(group: RaftGroupId, input: ReadFlavor<'_>) -> Resu
         let store_memory = reader.next()?;
         data.limits = data.limits.map(|limits| Limits { store_memory, ..limits });
     }
+    parts.queues.values_mut().for_each(|queue| queue.has_expiry_rule = data.rules.expires_behind_front);
     if reader.0.finalize()? {
         return Err(EncodingError::Damaged("trailing bytes"));
     }

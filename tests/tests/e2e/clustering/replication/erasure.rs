@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
+use ciqadamq_tests::amqp::{self, Confirm, Queue};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Role, Version, WAIT, eventually, eventually_within};
 
 use super::files;
+use crate::backends::amqp::native::Native;
 
 const TEXT: &str = "a text for the person who leaves";
 const CLIENT_ID: &str = "phone-of-the-person-who-leaves";
@@ -96,6 +98,20 @@ fn a_deleted_user_leaves_the_files_of_all_nodes_and_the_other_messages_stay() {
     let (mut phone, connack) = cluster[absent].connect_when_available(&other_phone);
     assert!(connack.session_present);
     phone.expect("chat/other/x", &other_text);
+}
+
+#[test]
+fn a_message_that_expires_behind_an_older_one_in_an_amqp_queue_leaves_the_files() {
+    let node = Native::start(options());
+    let mut backend = node.backend();
+    backend.declare(&Queue::durable("jobs")).unwrap();
+    let expiring = amqp::Message::direct("jobs", TEXT).with(|properties| properties.expiration = Some("2000".into()));
+    for message in [amqp::Message::direct("jobs", "first"), expiring, amqp::Message::direct("jobs", "last")] {
+        assert_eq!(backend.publish(&message), Ok(Confirm::Routed));
+    }
+    assert!(!traces(&node.broker).is_empty());
+    wait_until_erased(&node.broker);
+    assert_eq!(backend.drain("jobs"), ["first", "last"]);
 }
 
 #[test]
