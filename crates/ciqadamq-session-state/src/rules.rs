@@ -243,6 +243,8 @@ rules! {
         shortens_relief: 10..,
         /// A full store drops nothing for a new message during a restore.
         spares_restored_messages: 10..,
+        /// A revocation is recorded under a digest of its user name, so that the name does not outlast an erasure.
+        hides_revoked_names: 10..,
         /// A named queue without dead-lettering also removes the expired messages behind its first one.
         expires_behind_front: 10..,
         /// A trusted session, or an undeclared group with a trusted member, becomes one of the backend's queues with its

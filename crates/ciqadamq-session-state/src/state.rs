@@ -59,7 +59,7 @@ pub(crate) struct Data {
     pub(crate) retained: Owned<Table<Box<str>, Retained>, ByRetained>,
     /// By Client Identifier.
     pub(crate) wills: Owned<Table<Box<str>, DueWill>, BySessions>,
-    /// By user name: the first valid login revision, and when it is forgotten.
+    /// By user name, or by its digest: the first valid login revision, and when it is forgotten.
     pub(crate) revocations: Owned<Table<Box<str>, (Revision, Millis)>, BySessions>,
     pub(crate) migration: Owned<Migration, ByTransfer>,
     pub(crate) restore: Owned<Option<RestoreProgress>, ByTransfer>,

@@ -116,7 +116,10 @@ pub(crate) fn attach(
 }
 
 pub(crate) fn is_revoked(cx: &Apply<'_>, owner: &Owner) -> bool {
-    owner.user().and_then(|user| cx.data.revocations.get(user)).is_some_and(|(before, _)| owner.login < *before)
+    let revocations = &cx.data.revocations;
+    let Some(user) = owner.user().filter(|_| !revocations.is_empty()) else { return false };
+    let revocation = revocations.get(user).or_else(|| revocations.get(&*super::lifecycle::revocation_key(user)));
+    revocation.is_some_and(|(before, _)| owner.login < *before)
 }
 
 pub(crate) fn holder<'a>(cx: &'a Apply<'_>, client_id: &str) -> Option<&'a Session> {

@@ -1,6 +1,7 @@
 //! The end of connections and sessions: detach, revocation and deadlines.
 
 use ciqadamq_core::Revision;
+use sha2::{Digest as _, Sha256};
 
 use super::declared::return_unconfirmed;
 use super::discards::trace_session;
@@ -167,9 +168,11 @@ pub(crate) fn end(cx: &mut Apply<'_>, id: SessionId, reason: EndReason, publish_
 
 pub(crate) fn revoke(cx: &mut Apply<'_>, username: &str, before: Revision, clear_retained: bool) {
     let until = after(cx.now, REVOCATION_SECS);
-    let floor = forget_revocation(cx, username).map_or(before, |earlier| earlier.max(before));
-    cx.data.revocations.edit().insert(username.into(), (floor, until));
-    cx.index.timers.set(Timer::Revocation(username.into()), until);
+    let key = if cx.data.rules.hides_revoked_names { revocation_key(username) } else { username.into() };
+    let earlier = forget_revocation(cx, username).max(forget_revocation(cx, &key));
+    let floor = earlier.map_or(before, |earlier| earlier.max(before));
+    cx.data.revocations.edit().insert(key.clone(), (floor, until));
+    cx.index.timers.set(Timer::Revocation(key), until);
 
     for id in cx.index.sessions_of(cx.data, username).map(|session| session.id).collect::<Vec<_>>() {
         if cx.data.sessions.get(&id).is_some_and(|session| session.owner.is_revoked_by(username, before)) {
@@ -188,10 +191,15 @@ pub(crate) fn revoke(cx: &mut Apply<'_>, username: &str, before: Revision, clear
     }
 }
 
+/// The key of a user's revocation under `Rules::hides_revoked_names`. It starts with U+0000, which no user name has.
+pub(super) fn revocation_key(username: &str) -> Box<str> {
+    format!("\0{:x}", Sha256::digest(username)).into()
+}
+
 /// Returns the first login revision that was valid.
-pub(crate) fn forget_revocation(cx: &mut Apply<'_>, username: &str) -> Option<Revision> {
-    let (floor, until) = cx.data.revocations.edit().remove(username)?;
-    cx.index.timers.cancel(Timer::Revocation(username.into()), until);
+pub(crate) fn forget_revocation(cx: &mut Apply<'_>, key: &str) -> Option<Revision> {
+    let (floor, until) = cx.data.revocations.edit().remove(key)?;
+    cx.index.timers.cancel(Timer::Revocation(key.into()), until);
     Some(floor)
 }
 

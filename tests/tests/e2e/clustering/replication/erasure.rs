@@ -30,10 +30,7 @@ fn options() -> BrokerOptions {
 }
 
 fn traces(node: &Broker) -> Vec<PathBuf> {
-    let mut names = files_with(node, &[USERNAME]);
-    // The session store keeps the name of a revoked user for an hour.
-    names.retain(|file| !file.starts_with(node.dir().join("data/sessions")));
-    [files_with(node, &[TEXT]), files_with(node, &[CLIENT_ID]), names].concat()
+    [TEXT, CLIENT_ID, USERNAME].into_iter().flat_map(|text| files_with(node, &[text])).collect()
 }
 
 #[track_caller]
