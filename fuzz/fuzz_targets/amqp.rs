@@ -112,6 +112,7 @@ impl Broker {
         match event {
             Event::Login { .. } => self.amqp.accept_login(),
             Event::Open { .. } => self.amqp.accept_open(),
+            Event::UpdateSecret(_) => self.amqp.accept_secret(),
             Event::Exchange(call) => self.amqp.complete_exchange(*call, Ok(())),
             Event::Close => self.amqp.accept_close(),
             Event::Upload(_) => self.amqp.allocate_upload(),

@@ -269,6 +269,7 @@ impl AmqpClient {
         match event {
             Event::Login { username, password } => self.log_in(username, password).await,
             Event::Open { vhost } => self.open(&vhost),
+            Event::UpdateSecret(secret) => self.update_secret(secret).await,
             Event::Exchange(call) => self.exchange_call(*call).await,
             Event::Request(request) => self.request(request).await,
             Event::Upload(bytes) => {

@@ -66,6 +66,8 @@ pub(crate) enum Event {
     Login { username: String, password: Secret },
     /// Call [`Connection::accept_open`] or [`Connection::fail`].
     Open { vhost: String },
+    /// Call [`Connection::accept_secret`] or [`Connection::fail`].
+    UpdateSecret(Secret),
     /// Call [`Connection::complete_exchange`].
     Exchange(Box<ExchangeCall>),
     /// Call [`Connection::complete`].

@@ -1,4 +1,4 @@
-//! Logs a connection in, and opens its virtual host.
+//! Logs a connection in, opens its virtual host, and renews its token.
 
 use ciqadamq_core::{QueueLogin, QueueLoginRefusal, Secret};
 use tokio::time::Instant;
@@ -59,6 +59,18 @@ impl AmqpClient {
             timer.as_mut().reset(deadline);
         }
         self.amqp.accept_login();
+    }
+
+    /// A refusal closes the connection, because the method has no other way to fail.
+    pub(super) async fn update_secret(&mut self, secret: Secret) {
+        let Some(session) = &mut self.session else { return };
+        match session.renew_credential(secret).await {
+            Ok(()) => self.amqp.accept_secret(),
+            Err(QueueLoginRefusal::Unavailable) => self.amqp.fail(Code::ConnectionForced.with(UNAVAILABLE)),
+            Err(_) => {
+                self.amqp.fail(Code::NotAllowed.with("the new secret is invalid, or has another user or other rights"))
+            }
+        }
     }
 
     pub(super) fn open(&mut self, wanted: &str) {

@@ -46,6 +46,10 @@ impl Connection {
         self.phase = Phase::Running;
     }
 
+    pub(crate) fn accept_secret(&mut self) {
+        self.send_connection(AMQPMethod::UpdateSecretOk(UpdateSecretOk {}));
+    }
+
     /// Tells a client of another protocol or version which one the server speaks (AMQP 0-9-1 §4.2.2).
     pub(super) fn refuse_header(&mut self) {
         self.output.raw(PROTOCOL_HEADER);
@@ -77,11 +81,8 @@ impl Connection {
             (Phase::Start, AMQPMethod::StartOk(start)) => self.login(&start).map(Some),
             (Phase::Tune, AMQPMethod::TuneOk(tune)) => self.tune(&tune).map(|()| None),
             (Phase::Open, AMQPMethod::Open(open)) => Ok(Some(Event::Open { vhost: open.virtual_host.into() })),
-            // `update-secret` renews a token that expires. A password does not expire, so the new secret is ignored, as
-            // in RabbitMQ.
-            (Phase::Running, AMQPMethod::UpdateSecret(_)) => {
-                self.send_connection(AMQPMethod::UpdateSecretOk(UpdateSecretOk {}));
-                Ok(None)
+            (Phase::Running, AMQPMethod::UpdateSecret(update)) => {
+                Ok(Some(Event::UpdateSecret(Secret::new(update.new_secret.as_bytes()))))
             }
             _ => Err(Code::CommandInvalid.with("this connection method is not expected now")),
         }

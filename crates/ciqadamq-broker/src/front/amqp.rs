@@ -18,8 +18,8 @@ use std::task::{Context, Poll};
 use async_trait::async_trait;
 use ciqadamq_core::{
     AUDIT, ConsumerRank, DeathReason, ExchangeName, ExchangeRequest, PayloadReader, Principal, Provenance, Publication,
-    PublishOutcome, QueueConnection, QueueError, QueueProgress, QueueReply, QueueRequest, Routing, Settlement,
-    StoredMessage, excerpt,
+    PublishOutcome, QueueConnection, QueueError, QueueLoginRefusal, QueueProgress, QueueReply, QueueRequest, Routing,
+    Secret, Settlement, StoredMessage, excerpt,
 };
 use ciqadamq_gate::transfer::SMALL_BYTES;
 use ciqadamq_protocol::code;
@@ -83,6 +83,10 @@ impl QueueConnection<Publish> for QueueClient {
         let Ok(request) = Subscribe::from_v3(&filter.into(), QoS::AtLeastOnce, false, false) else { return false };
         event_topics::allows(self.broker.owners(), filter, self.is_superuser())
             && self.hooks.client_subscribe_check_acl(&request).await.is_none_or(|verdict| verdict.success().is_some())
+    }
+
+    async fn renew_credential(&mut self, secret: Secret) -> Result<(), QueueLoginRefusal> {
+        self.renew(&secret).await
     }
 
     fn report_denial(&self, action: &'static str, subject: &str, reason: &str) {

@@ -6,6 +6,7 @@ pub(crate) mod client_events;
 pub(crate) mod denial;
 pub(crate) mod handover;
 pub(crate) mod pacing;
+pub(crate) mod renewal;
 mod restrictions;
 mod shortage;
 mod token_times;

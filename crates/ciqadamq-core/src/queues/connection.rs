@@ -62,6 +62,10 @@ pub trait QueueConnection<M>: Send + Sync {
     /// Whether the ACL would allow a subscription to this Topic Filter.
     async fn may_subscribe(&self, filter: &str) -> bool;
 
+    /// Replaces a credential that expires, so that the connection lasts until the new one does. The new one must give the
+    /// same user the same rights. A connection that does not expire ignores it.
+    async fn renew_credential(&mut self, secret: Secret) -> Result<(), QueueLoginRefusal>;
+
     /// Records a refusal that the ACL has not seen. `action` is `publish` or `subscribe`.
     fn report_denial(&self, action: &'static str, subject: &str, reason: &str);
 

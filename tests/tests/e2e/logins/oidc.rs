@@ -9,6 +9,7 @@ mod providers;
 mod real_provider;
 mod reconnects;
 mod refusals;
+pub mod renewal;
 mod rights;
 pub mod script;
 mod settings;

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use ciqadamq_core::{QueueConnection, QueueConnector, QueueLogin, QueueLoginRefusal};
+use ciqadamq_core::{QueueConnection, QueueConnector, QueueLogin, QueueLoginRefusal, Secret};
 use ciqadamq_protocol::code;
 use ciqadamq_session_state::{Detach, Submitter};
 use rmqtt::codec::v5;
@@ -17,6 +17,7 @@ use crate::base::failure::Failure;
 use crate::front::broker::{Broker, Restored};
 use crate::front::login::authentication::{authenticate, expiry};
 use crate::front::login::denial::Denial;
+use crate::front::login::renewal::renew;
 use crate::publish::Pipeline;
 
 pub(crate) struct Connector(pub(crate) Restored);
@@ -35,16 +36,7 @@ impl QueueConnector<Publish> for Connector {
             let pacing = broker.logins().pacing();
             pacing.before_refusal(pacing.key((login.peer.ip(), &login.username, login.password.expose()))).await;
         }
-        let client = outcome.map_err(|denial| {
-            denial.report(broker.env(), &id);
-            match denial.code {
-                _ if denial.is_concealed() => QueueLoginRefusal::Unavailable,
-                code::BAD_USER_NAME_OR_PASSWORD => QueueLoginRefusal::Credentials,
-                code::QUOTA_EXCEEDED => QueueLoginRefusal::TooManyConnections,
-                code::SERVER_UNAVAILABLE => QueueLoginRefusal::Unavailable,
-                _ => QueueLoginRefusal::NotAllowed,
-            }
-        })?;
+        let client = outcome.map_err(|denial| refuse(broker, &id, &denial))?;
         broker.scx().connections.inc();
         guarded(client.hooks.session_created()).await;
         guarded(client.hooks.client_connected()).await;
@@ -53,6 +45,17 @@ impl QueueConnector<Publish> for Connector {
             client.session.mailbox.request_close(Close::shutting_down());
         }
         Ok(Box::new(client))
+    }
+}
+
+fn refuse(broker: &Broker, id: &Id, denial: &Denial) -> QueueLoginRefusal {
+    denial.report(broker.env(), id);
+    match denial.code {
+        _ if denial.is_concealed() => QueueLoginRefusal::Unavailable,
+        code::BAD_USER_NAME_OR_PASSWORD => QueueLoginRefusal::Credentials,
+        code::QUOTA_EXCEEDED => QueueLoginRefusal::TooManyConnections,
+        code::SERVER_UNAVAILABLE => QueueLoginRefusal::Unavailable,
+        _ => QueueLoginRefusal::NotAllowed,
     }
 }
 
@@ -70,11 +73,15 @@ fn connect_info(broker: &Broker, login: &QueueLogin) -> ConnectInfo {
         client_id.as_str().into(),
         Some(username.into()),
     );
+    with_credentials(id, login_name, &login.password)
+}
+
+fn with_credentials(id: Id, login_name: &str, password: &Secret) -> ConnectInfo {
     let connect = v5::Connect {
         clean_start: true,
-        client_id: client_id.into(),
+        client_id: id.client_id.clone(),
         username: Some(login_name.into()),
-        password: Some(login.password.expose().to_vec().into()),
+        password: Some(password.expose().to_vec().into()),
         ..v5::Connect::default()
     };
     ConnectInfo::V5(id, Box::new(connect))
@@ -104,6 +111,18 @@ async fn log_in(broker: &Arc<Broker>, info: ConnectInfo) -> Result<QueueClient, 
 }
 
 impl QueueClient {
+    /// A password does not expire, so its connection ignores the new secret, as in RabbitMQ.
+    pub(super) async fn renew(&mut self, secret: &Secret) -> Result<(), QueueLoginRefusal> {
+        if self.expires_at.is_none() {
+            return Ok(());
+        }
+        let id = &self.session.engine.id;
+        let info = with_credentials(id.clone(), id.username.as_deref().unwrap_or_default(), secret);
+        let renewed = renew(&self.broker, &self.session, info).await;
+        self.expires_at = renewed.map_err(|denial| refuse(&self.broker, id, &denial))?;
+        Ok(())
+    }
+
     pub(super) async fn finish(mut self, error: Option<String>) {
         let broker = self.broker.clone();
         let session = self.session.clone();
