@@ -78,6 +78,7 @@ pub(crate) enum SessionAction<'a> {
     ReportLoss(LossReason),
     Suspend(bool),
     Purge,
+    Disconnect,
     Leave(Leave),
     End { publish_will: bool },
 }

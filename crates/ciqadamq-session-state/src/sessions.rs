@@ -51,7 +51,7 @@ pub(crate) use self::input_queues::{
 };
 pub(crate) use self::lags::{Lag, report_lag};
 pub(crate) use self::lifecycle::{
-    check_deadlines, cost_of, cost_of_deadline, detach, end, forget_revocation, revoke, suspend,
+    check_deadlines, cost_of, cost_of_deadline, detach, disconnect, end, forget_revocation, revoke, suspend,
 };
 pub(crate) use self::marks::{add_inbound, release_inbound, set_cursor, set_has_lost};
 pub(crate) use self::named::{

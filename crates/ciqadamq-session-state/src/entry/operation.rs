@@ -88,6 +88,8 @@ pub enum Operation {
     /// [`Self::Publish`] with [`Publication::events`], [`Publication::is_relayed`] and
     /// [`Publication::reaches_clean_backend`].
     PublishWithCleanSubscribers(Option<Handle>, Box<(Publication, AllowedEvents, bool, bool)>),
+    /// Closes a session's connection on whichever node it is, and discards its Will. Needs version 10.
+    Disconnect(Handle),
 }
 
 /// What a node lacks of the messages for clean sessions that the proposing node has acknowledged.

@@ -83,6 +83,6 @@ fn of_session_action(session: SessionId, action: &SessionAction<'_>, usual: Clas
         SessionAction::Release(_) | SessionAction::Nack(_) | SessionAction::Widen(_) => usual,
         SessionAction::Subscribe(_) | SessionAction::Unsubscribe(_) => usual,
         SessionAction::ReportLoss(_) | SessionAction::Suspend(_) | SessionAction::Purge => usual,
-        SessionAction::Leave(_) | SessionAction::End { .. } => usual,
+        SessionAction::Leave(_) | SessionAction::Disconnect | SessionAction::End { .. } => usual,
     }
 }

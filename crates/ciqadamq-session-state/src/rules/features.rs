@@ -65,6 +65,8 @@ pub enum Feature {
     MemoryLimit,
     /// The nodes record when they run, and tell each other of a long stop.
     LongStops,
+    /// The log takes [`crate::Operation::Disconnect`].
+    Disconnects,
     /// The log takes [`crate::Operation::ReportLag`], and a [`crate::Publication`] can be relayed without a key.
     LagReports,
 }
@@ -87,6 +89,7 @@ impl Feature {
             Self::DeclaredGroups | Self::ExpiryBySource => 7,
             Self::WorkQueues | Self::IdempotencyKeys | Self::SessionEpochs => 8,
             Self::LaneChanges | Self::EpochRenewal | Self::Purposes => 9,
+            Self::Disconnects => 10,
             Self::BudgetedReplays | Self::MemoryLimit | Self::LongStops | Self::LagReports => 10,
         }
     }

@@ -56,6 +56,12 @@ pub(crate) fn detach(cx: &mut Apply<'_>, id: SessionId, leave: Leave) {
     check_deadlines(cx, id);
 }
 
+/// See [`crate::Operation::Disconnect`].
+pub(crate) fn disconnect(cx: &mut Apply<'_>, id: SessionId) {
+    close(cx, id, CloseReason::Administrative);
+    detach(cx, id, Leave::new(Detach::default(), u64::MAX));
+}
+
 /// Takes a session offline without a report from its node, so the whole window counts as sent.
 pub(super) fn close(cx: &mut Apply<'_>, id: SessionId, reason: CloseReason) {
     close_at(cx, id, reason, cx.now);

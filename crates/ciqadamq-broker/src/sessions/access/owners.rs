@@ -14,7 +14,7 @@ use std::time::Duration;
 use ciqadamq_core::{
     Admission, FilterPrefix, Identity, Principal, Revision, UserChange, UserDirectory, UserId, UserObserver, UserQuery,
 };
-use ciqadamq_session_state::{self as state, Owner, Subscription};
+use ciqadamq_session_state::{self as state, Feature, Operation, Owner, Refusal, Subscription};
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -33,7 +33,7 @@ use crate::sessions::table::LOCK_WAIT;
 /// How often all sessions are checked. This finds the sessions that were committed after their user had changed.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// A kept session ends if the connection of its revoked login is still open after this long.
+/// How long a node has to close the connection of a kept session's revoked login, before the others do that.
 const CLOSE_WAIT: Duration = Duration::from_secs(10);
 /// Users or sessions that are handled at once, so that they share commits.
 const CONCURRENCY: usize = 256;
@@ -304,7 +304,7 @@ impl Owners {
             match self.judge(&client_id, &owner).1 {
                 Standing::Kept => {
                     if is_online {
-                        self.end_unless_closed(&client_id, &owner).await?;
+                        self.ensure_closed(&client_id, &owner).await?;
                     }
                     self.apply_rights(&client_id).await?;
                 }
@@ -321,19 +321,31 @@ impl Owners {
         self.clear_messages_of(username, deleted_at).await
     }
 
-    /// Waits for the connection of a revoked login to close, and ends its session after [`CLOSE_WAIT`] otherwise.
+    /// Waits for the connection of a revoked login to close, and closes it through the log after [`CLOSE_WAIT`].
     ///
-    /// The node that has the connection normally closes it. If that node's user directory lags, only ending the session
-    /// stops the deliveries.
-    async fn end_unless_closed(&self, client_id: &str, owner: &Owner) -> Result<(), Failure> {
+    /// The node that has the connection normally closes it, but its user directory may lag. Before cluster version 10, the
+    /// log can stop the deliveries only by ending the session.
+    async fn ensure_closed(&self, client_id: &str, owner: &Owner) -> Result<(), Failure> {
         let replica = self.sessions.replica();
-        let is_old_connection = |session: &state::Session| session.connection().is_some() && session.owner == *owner;
-        let is_open = || replica.read(|state| state.session(client_id).is_some_and(is_old_connection));
-        if !replica.until(CLOSE_WAIT, || !is_open()).await {
-            replica.catch_up().await?;
-            self.sessions.end(client_id, false, |_| is_open()).await?;
+        let is_old_connection = |session: &&state::Session| session.connection().is_some() && session.owner == *owner;
+        let find = || {
+            replica.read(|state| {
+                state.session(client_id).filter(is_old_connection).map(|session| (session.handle(), session.identity()))
+            })
+        };
+        if replica.until(CLOSE_WAIT, || find().is_none()).await {
+            return Ok(());
         }
-        Ok(())
+        replica.catch_up().await?;
+        if !replica.has(Feature::Disconnects) {
+            return self.sessions.end(client_id, false, |_| find().is_some()).await.map(drop);
+        }
+        let Some((handle, identity)) = find() else { return Ok(()) };
+        match replica.propose_operation(Operation::Disconnect(handle), Some(identity)).await?.done().await {
+            // Another node was faster.
+            Ok(_) | Err(Failure::Refused(Refusal::Stale)) => Ok(()),
+            Err(failure) => Err(failure),
+        }
     }
 }
 

@@ -26,6 +26,31 @@ fn slow_node_does_not_tell_a_new_user_that_its_password_is_wrong() {
 }
 
 #[test]
+fn a_node_whose_disk_hangs_costs_a_kept_session_no_message() {
+    let (site, [a, b, c]) = Site::start(Traffic::options());
+    let leader = site.cluster.rafts(a)["users"]["leader"].as_u64().unwrap() as u8;
+    let slow = if leader == b { c } else { b };
+    let (ann, root) = (site.cluster[a].user("ann"), create_superuser(&site.cluster[a]));
+    let phone = |user: &Account| user.connect(Version::V5, "phone").persistent(600);
+    let mut old = site.cluster[slow].connect_when_available(&phone(&ann)).0;
+    old.subscribe(&["chat/ann/#"]);
+    let mut backend = site.cluster[a].connect_when_available(&root.connect(Version::V5, "backend")).0;
+    backend.publish_ok("chat/ann/m", "unacknowledged", 1);
+
+    site.host(slow).set_sync_delay(Duration::MAX);
+    let rest = &site.cluster[a].rest;
+    rest.change_user(&ann.username, &json!({"password": "new password", "keep_sessions": true}));
+    eventually_within(PATIENCE, "the old connection is gone", || {
+        rest.session("phone").is_none_or(|session| session["online"] == false).then_some(())
+    });
+    site.host(slow).set_sync_delay(Duration::ZERO);
+    let new = Account { password: "new password".into(), ..ann };
+    let (mut client, connack) = site.cluster[a].connect_when_available(&phone(&new));
+    assert!(connack.session_present);
+    client.expect("chat/ann/m", "unacknowledged");
+}
+
+#[test]
 fn partitioned_node_refuses_no_password_that_it_cannot_check() {
     let (mut site, _) = Site::start(Traffic::options());
     // A change is acknowledged soonest after the partition if the others keep their leader.
