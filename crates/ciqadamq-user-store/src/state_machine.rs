@@ -42,7 +42,7 @@ pub(crate) struct StateMachine {
 }
 
 enum State {
-    Open(Database),
+    Open(Box<Database>),
     /// The database will be reopened, but not before `retry_at`.
     Broken {
         retry_at: Instant,
@@ -72,7 +72,7 @@ impl StateMachine {
         let (database, contents) = Database::open(&config)?;
         let records = Arc::new(Records::new(contents.users, contents.last));
         records.set_raft_state(contents.raft);
-        Ok((Self { config, records: records.clone(), database: State::Open(database) }, records))
+        Ok((Self { config, records: records.clone(), database: State::Open(Box::new(database)) }, records))
     }
 
     /// The revision of the last command, applied or rejected.
@@ -107,7 +107,7 @@ impl StateMachine {
                 }
                 self.records.set_raft_state(contents.raft);
                 self.records.set_fault(None);
-                self.database = State::Open(database);
+                self.database = State::Open(Box::new(database));
                 tracing::info!(path = %self.config.path.display(), "user store accepts changes again");
                 Ok(changed)
             }
@@ -229,7 +229,8 @@ impl StateMachine {
         let closed = State::GivenUp { error: StoreError::Write(Arc::new(WriteError::Panicked)) };
         if let State::Open(database) = std::mem::replace(&mut self.database, closed) {
             let replaced = database.replace_files(copy, &self.config, self.last_applied());
-            self.database = State::Open(replaced.map_err(|error| self.fail(WriteError::Replacement(error)))?);
+            let replaced = replaced.map_err(|error| self.fail(WriteError::Replacement(error)))?;
+            self.database = State::Open(Box::new(replaced));
         }
         Ok(true)
     }
