@@ -109,7 +109,7 @@ impl Trouble {
             }
             Self::Topic { waits: false, .. } => {
                 "Create the topic and the entry's partition, or let the Kafka user write there. \
-                 Its messages are dropped after 30 s."
+                 After 30 s, a durable entry parks its messages, and any other drops them."
             }
             Self::Unassigned => "Check the consumer group and its coordinator in Kafka.",
             Self::Read { .. } => {

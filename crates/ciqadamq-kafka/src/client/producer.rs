@@ -32,6 +32,7 @@ const HANDOVER_WAIT: Duration = Duration::from_secs(15);
 const PARK_AFTER: Duration = Duration::from_secs(30);
 const REPORTS_MAX: usize = 4096;
 /// The Reason Codes of MQTT that the operator sees for a parked message.
+const TOPIC_NAME_INVALID: u8 = 0x90;
 const PACKET_TOO_LARGE: u8 = 0x95;
 const PAYLOAD_FORMAT_INVALID: u8 = 0x99;
 
@@ -246,12 +247,12 @@ impl Forwarder<'_> {
         Some(message)
     }
 
-    /// Returns whether the queue keeps a refused message. No operator can make Kafka take an illegal topic name.
+    /// Returns whether the queue keeps a refused message.
     fn park(&mut self, message: &BridgeMessage, reason: Code) -> bool {
         let code = match reason {
-            Code::InvalidTopic => return false,
             Code::MessageSizeTooLarge | Code::MessageBatchTooLarge => PACKET_TOO_LARGE,
-            _ => PAYLOAD_FORMAT_INVALID,
+            Code::InvalidRecord | Code::InvalidMessage | Code::UnsupportedForMessageFormat => PAYLOAD_FORMAT_INVALID,
+            _ => TOPIC_NAME_INVALID,
         };
         let (failure, patience) = (FailureReason::FailureCode(code), timers::effective(PARK_AFTER));
         let is_kept = self.route.limits.is_durable && self.consumer.park(message, failure, patience);

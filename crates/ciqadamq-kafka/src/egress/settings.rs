@@ -13,6 +13,9 @@ use crate::properties::{Effective, Properties};
 const DURABLE_IS_REQUIRED: &str = "needs the key `durable`, as every entry does; with true, its messages wait for as long \
     as Kafka is down, and a full store refuses publishers; with false, they are lost after mqtt.message_expiry_secs";
 
+const FILTER_IS_REPEATED: &str = "local.topic_filter is that of an earlier entry, so an edit could give one entry the \
+    waiting messages of the other; move this entry to a bridge with another name, which takes over its queue";
+
 /// The whole file.
 #[derive(Deserialize, Serialize)]
 pub struct Settings {
@@ -106,12 +109,13 @@ impl EgressRoute {
             return Err(format!("remote.topic must have 1 to 249 letters, digits, `.`, `_` or `-`, or {LOCAL_TOPIC}"));
         }
         let is_durable = durable.ok_or(DURABLE_IS_REQUIRED)?;
-        let twins = bridge.entries[..index].iter().filter(|entry| entry.local.topic_filter == *filter).count();
-        let name = bridge.name.replace('%', "%25").replace('/', "%2F").replace('+', "%2B");
+        if bridge.entries[..index].iter().any(|entry| entry.local.topic_filter == *filter) {
+            return Err(FILTER_IS_REPEATED.into());
+        }
         Ok(Self {
             bridge: bridge.clone(),
             index,
-            queue_name: if twins == 0 { name } else { format!("{name}+{}", twins + 1) },
+            queue_name: bridge.name.replace('%', "%25").replace('/', "%2F").replace('+', "%2B"),
             filter: filter.clone(),
             limits: QueueLimits { is_durable, messages_max: NonZeroU64::new(*max_messages) },
             partition: remote.partition.filter(|partition| *partition >= 0),

@@ -77,11 +77,11 @@ fn a_queue_keeps_its_name_when_other_entries_or_its_kafka_topic_change() {
             .collect()
     };
     let to = |topic: &str| json!({"topic": topic});
-    assert_eq!(
-        names(&[("a", to("x")), ("b", to("x")), ("b", to("y"))]),
-        ["to%2Fkafka a", "to%2Fkafka b", "to%2Fkafka+2 b"]
-    );
+    assert_eq!(names(&[("a", to("x")), ("b", to("x"))]), ["to%2Fkafka a", "to%2Fkafka b"]);
     assert_eq!(names(&[("b", to("z"))]), ["to%2Fkafka b"]);
+    // Only their order would tell these two queues apart.
+    let problem = routes("out", &[("b", to("x")), ("b", to("y"))]).err().unwrap();
+    assert!(problem.contains("entry 2: local.topic_filter is that of an earlier entry"), "{problem}");
 }
 
 #[test]

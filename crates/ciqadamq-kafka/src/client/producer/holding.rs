@@ -54,7 +54,7 @@ impl Forwarder<'_> {
         }
     }
 
-    /// Whether a topic's messages are never skipped for its failure. Any other topic may be a publisher's invention.
+    /// Whether a topic's messages are never skipped or parked for its failure. Any other topic may be a publisher's invention.
     pub(super) fn waits_for(&self, topic: &str, reason: Code) -> bool {
         proves_topic(reason)
             || self.route.has_one_topic()
@@ -96,6 +96,7 @@ impl Forwarder<'_> {
         // The last failing topic is the listed one, and those that the entry waits for matter most.
         outcomes.sort_by_key(|(topic, (_, result))| self.waits_for(topic, reason_of(*result)));
         let mut receipts = Vec::new();
+        let mut given_up = 0;
         for (topic, (step, result)) in outcomes {
             let reason = reason_of(result);
             if proves_topic(reason) {
@@ -113,9 +114,12 @@ impl Forwarder<'_> {
                     let is_about_topic = judged == Err(Fault::Topic);
                     self.is_denied |= is_about_topic && patience == Patience::Unlimited;
                     self.report_failing(topic, reason, is_about_topic);
+                    given_up += skipped.len();
                     for message in skipped {
-                        self.report_refusal(&message, reason);
-                        receipts.push(message.receipt());
+                        if !self.park(&message, reason) {
+                            self.report_refusal(&message, reason);
+                            receipts.push(message.receipt());
+                        }
                     }
                 }
                 // The entry's own producer waits for a Kafka that does not respond, and deals with any other error.
@@ -123,10 +127,10 @@ impl Forwarder<'_> {
             }
         }
         self.consumer.acknowledge(&receipts);
-        if !receipts.is_empty() {
+        if !receipts.is_empty() || given_up > 0 {
             self.progress_at = Instant::now();
         }
-        if receipts.len() >= MANY_SKIPPED {
+        if given_up >= MANY_SKIPPED {
             self.probe_at = Instant::now();
         }
     }

@@ -44,7 +44,13 @@ impl Forwarder<'_> {
     pub(super) fn report_hold(&self, topic: &str, reason: Code) {
         self.worker.counters.errors.inc();
         if let Some(suppressed) = self.worker.log.spend() {
-            let fate = if self.waits_for(topic, reason) { "wait" } else { "are dropped if this lasts for 30 s" };
+            let fate = if self.waits_for(topic, reason) {
+                "wait"
+            } else if self.route.limits.is_durable {
+                "are parked if this lasts"
+            } else {
+                "are dropped if this lasts for 30 s"
+            };
             warn!(
                 bridge = self.worker.bridge,
                 topic,

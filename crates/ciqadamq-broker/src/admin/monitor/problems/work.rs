@@ -13,7 +13,7 @@ use crate::base::limits::holder::Holder;
 const KEY_SECS_MIN: u32 = 600;
 /// The search for a message that has failed repeatedly looks at this many.
 const SEARCHED: usize = 1000;
-const KAFKA_REPAIR: &str = "Correct the Kafka topic's schema or its max.message.bytes, as the nodes' logs say";
+const KAFKA_REPAIR: &str = "Create the Kafka topic, or correct its schema, its max.message.bytes or the entry's remote.topic, as the nodes' logs say";
 
 pub(super) fn failed(facts: &Facts<'_>) -> Vec<Finding> {
     let of_queue = |queue| [FailedState::Failing, FailedState::Parked].map(|state| describe(facts, queue, state));

@@ -1,5 +1,6 @@
 //! An egress entry whose publishers choose the Kafka topic, while topics are missing or forbidden.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use super::{
     write_file,
 };
 use crate::process::official_plugins::backend;
+use crate::storage::backup::run;
 
 const UNKNOWN_TOPIC_OR_PARTITION: u8 = 3;
 const INVALID_TOPIC: u8 = 17;
@@ -30,7 +32,7 @@ fn start(kafka: &Kafka, property: &str) -> Broker {
     crate::process::official_plugins::start(BrokerOptions::new(), EGRESS, &file)
 }
 
-/// A topic then fails for 6 s before its messages are skipped, and for 2 s before it is a problem.
+/// A topic then fails for 6 s before its messages are skipped or tried again, and for 2 s before it is a problem.
 fn start_with_short_timers(file: &str) -> Broker {
     crate::process::official_plugins::start(BrokerOptions::new().env("CIQADAMQ_TEST_SHORT_TIMERS", "1"), EGRESS, file)
 }
@@ -132,7 +134,7 @@ fn missing_topics_are_skipped_together_after_thirty_seconds_and_hold_up_no_other
 }
 
 #[test]
-fn a_durable_entry_waits_for_the_topics_that_have_worked_and_for_no_other() {
+fn a_durable_entry_waits_for_the_topics_that_have_worked_and_parks_the_messages_of_others() {
     let mut kafka = Kafka::start_mock();
     let topic = kafka.topic.clone();
     let mut broker = start_with_short_timers(&durable_file(&kafka));
@@ -153,19 +155,38 @@ fn a_durable_entry_waits_for_the_topics_that_have_worked_and_for_no_other() {
     publish(&mut client, "retired", 1..6);
     publish(&mut client, "open", 0..1);
     wait_for_count(&broker, "records", 1);
-    // These fail last, so the others have failed for longer than the limit when they are skipped.
+    // These fail last, so the others have failed for longer than the limit when they are parked.
     publish(&mut client, "invented", 0..10);
     publish(&mut client, &topic, 1000..BACKLOG);
-    wait_for_count(&broker, "skipped", 10);
+    wait_for_problem(&broker, "has parked 10 messages");
     let problem = wait_for_problem(&broker, &format!("Kafka topic {topic}: TopicAuthorizationFailed"));
-    assert!(problem.contains("Its messages wait.") && !problem.contains("dropped after"), "{problem}");
+    assert!(problem.contains("Its messages wait.") && !problem.contains("After 30 s"), "{problem}");
 
     kafka.order(&format!("deny {topic} 0"));
     repeats(&kafka, BACKLOG);
-    assert_eq!(count(&broker, "skipped"), 10);
     let forget = broker.run(&["--config", "ciqadamq.toml", "sessions", "kick", "$bridge/kafka+renamed"]);
     assert!(forget.status.success(), "{forget:?}");
-    wait_for_count(&broker, "skipped", 15);
+    wait_for_problem(&broker, "has parked 15 messages");
+
+    kafka.order("deny invented 0");
+    run(&broker, "groups parked kafka+renamed/to/+ --retry", 0);
+    kafka.topic = "invented".into();
+    assert_eq!(BTreeSet::from_iter(kafka.read(10).into_iter().map(|record| record.value)).len(), 10);
+    assert_eq!(count(&broker, "skipped"), 0);
+}
+
+#[test]
+fn a_durable_entry_parks_a_message_with_an_illegal_topic_name_until_the_entry_is_corrected() {
+    let kafka = Kafka::start_mock();
+    let mut broker = start_with_short_timers(&durable_file(&kafka));
+    publish(&mut backend(&broker), "not a name", 0..1);
+    wait_for_problem(&broker, "has parked");
+    assert_eq!(count(&broker, "skipped"), 0);
+
+    write_file(&broker, EGRESS, &durable_file(&kafka).replace("'${local.topic}'", &format!("'{}'", kafka.topic)));
+    broker.restart();
+    run(&broker, "groups parked kafka+to_kafka/to/+ --retry", 0);
+    repeats(&kafka, 1);
 }
 
 #[test]
@@ -177,12 +198,12 @@ fn a_topic_that_calls_every_record_invalid_is_no_invention_and_keeps_its_message
     let mut client = backend(&broker);
     client.publish_burst((0..10).map(|_| Publish::new("to/compacted", "keyless", 1)));
     wait_for_problem(&broker, "remote.key");
-    // These fail last, so the compacted topic has failed for longer than the limit when they are skipped.
+    // These fail last, so the compacted topic has failed for longer than the limit when they are parked.
     forbid(&mut kafka, "invented");
     publish(&mut client, "invented", 0..3);
-    wait_for_count(&broker, "skipped", 3);
+    wait_for_problem(&broker, "has parked 3 messages");
     let problems = broker.rest.get("/api/v1/problems").text();
-    assert!(!problems.contains("invalid for Kafka") && count(&broker, "skipped") == 3, "{problems}");
+    assert!(!problems.contains("invalid for Kafka") && count(&broker, "skipped") == 0, "{problems}");
 }
 
 #[test]
