@@ -153,7 +153,6 @@ pub(super) fn enqueue_named(
 pub(super) fn assign_next(cx: &mut Apply<'_>, id: ShareId, session: SessionId) {
     if has_dead_lettering(cx, id) {
         expire_messages(cx, id);
-        expire_behind_front(cx, id);
     }
     let Some(end) = cx.data.sessions.get(&session).filter(|to| sessions::may_consume(cx, to)).map(|to| to.window.end())
     else {
@@ -251,10 +250,11 @@ fn apply_flow(cx: &mut Apply<'_>, session: SessionId, flow: &Flow) {
     sessions::refill(cx, session);
 }
 
-/// Only the oldest messages expire, so the cost does not depend on the length. No consumer gets an expired one.
+/// Removes expired messages within the budget, and an unused queue. No consumer gets an expired message.
 pub(crate) fn expire_queue(cx: &mut Apply<'_>, id: ShareId) {
     retry_held(cx, id);
     expire_messages(cx, id);
+    expire_behind_front(cx, id);
     cx.changed_shares.insert(id);
     let Some(share) = cx.data.shares.get(&id).filter(|share| share.ends_at <= cx.now) else { return };
     let is_starting = cx.data.member(cx.leader).is_none();
@@ -281,6 +281,7 @@ fn expire_messages(cx: &mut Apply<'_>, id: ShareId) {
 fn expire_behind_front(cx: &mut Apply<'_>, id: ShareId) {
     if cx.data.queue(id).is_some_and(super::NamedQueue::expires_behind_front) {
         for expired in sessions::take_expired(cx, id) {
+            crate::store::forget_input(cx, id, &expired);
             give_up(cx, id, expired, DeathReason::Expired);
         }
     }

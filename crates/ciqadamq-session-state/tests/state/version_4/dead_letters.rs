@@ -166,6 +166,20 @@ fn a_consumer_does_not_make_an_expired_message_miss_its_exchange() {
 }
 
 #[test]
+fn a_queue_with_a_standing_backlog_leaves_no_deadline_due() {
+    let mut rig = roomy();
+    rig.queue("q", &[("x-message-ttl", Number(10_000))], &[]);
+    rig.send("", "q", "consumed").unwrap();
+    assert_eq!(rig.drain("q"), ["consumed"]);
+    for text in ["expired", "waiting"] {
+        rig.send("", "q", text).unwrap();
+        rig.advance(6000);
+    }
+    assert!(rig.state().next_deadline().is_some_and(|deadline| deadline > rig.now));
+    assert_eq!(rig.drain("q"), ["waiting"]);
+}
+
+#[test]
 fn a_message_that_expires_during_a_restore_finds_its_queue() {
     let mut rig = roomy();
     rig.queue("q", &[dead_letter_to(DEAD), ("x-message-ttl", Number(10))], &[]);
