@@ -95,13 +95,14 @@ impl<'a> OwnTopic<'a> {
             let mut own = state.sessions_with_userid(self.userid);
             own.any(|session| session.node == node && !session.is_persistent && !session.is_trusted())
         };
+        let has_only_own_consumers = |id| state.consumers_of(id).next().is_some() && state.consumers_of(id).all(is_own);
         let matches = state.matches(&routed.message.publish.topic, &routed.message.from.client_id);
         let stored = matches.route.recipients.iter().filter_map(|recipient| state.session_by_id(recipient.session));
         let local = routed.local.iter().filter_map(|(mailbox, _)| state.session(&mailbox.id.client_id));
         let mut shared = matches.route.shares.iter().chain(&matches.queues).filter_map(|id| state.shared_queue(*id));
         matches.readers == 0
             && stored.chain(local).all(is_own)
-            && shared.all(|queue| !queue.is_backend && state.consumers_of(queue.id).all(is_own))
+            && shared.all(|queue| !queue.is_backend && has_only_own_consumers(queue.id))
             && routed.nodes.iter().copied().all(has_own_clean_session)
     }
 }

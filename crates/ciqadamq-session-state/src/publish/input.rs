@@ -27,7 +27,8 @@ pub(super) fn is_from_user(cx: &Apply<'_>, message: &Message, quota: Quota) -> b
 /// The input queues without a consumer that have no room for a message which is meant for somebody else.
 ///
 /// Nobody has declared such a queue, so it may be the forgotten session of a tool that has watched `#`. If it refused
-/// these messages, or filled the store with them, it would stop the chat. It still refuses those that only it takes.
+/// these messages, or filled the store with them, it would stop the chat. It still refuses those that only it takes,
+/// because it may also be a backend on `#` that will be back.
 pub(super) fn yielding_queues(
     cx: &Apply<'_>,
     topic: &str,
@@ -44,10 +45,24 @@ pub(super) fn yielding_queues(
         store::is_over_quota_in(cx, *id, *queue) || has_no_spare_room(cx, *queue, &store::room(cx, quota))
     });
     let yielding = full.filter(|(_, queue)| {
-        let is_for_devices = || reaches_devices(cx, matches) || queue.only_watches(topic);
-        entering.reaches_clean_backend || reaches_connected_backend(cx, matches) || !is_from_user && is_for_devices()
+        let is_for_others = || match is_from_user {
+            true => queue.only_watches(topic) && is_dispensable(cx, *queue, topic, matches),
+            false => queue.only_watches(topic) || reaches_devices(cx, matches),
+        };
+        entering.reaches_clean_backend || reaches_connected_backend(cx, matches) || is_for_others()
     });
     yielding.map(|(id, _)| id).collect()
+}
+
+/// Whether a queue that only watches a topic is unlikely to be the reader that a user's message is meant for.
+///
+/// The sender's own devices prove nothing, because their filters also match what it sends to the backend.
+fn is_dispensable(cx: &Apply<'_>, watcher: QueueRef<'_>, topic: &str, matches: &Matches) -> bool {
+    let sender = cx.requester.and_then(|id| cx.data.sessions.get(&id)).map(|session| &session.owner.userid);
+    let mut sessions = matches.route.recipients.iter().filter_map(|to| cx.data.sessions.get(&to.session));
+    sessions::service_of(cx, watcher) == Service::Abandoned
+        || queues_of(cx, matches).any(|(_, queue)| queue.kind().is_backend && !queue.only_watches(topic))
+        || sessions.any(|session| !session.is_trusted() && sender.is_some_and(|own| *own != session.owner.userid))
 }
 
 /// The queue stops growing with the other backlogs. An abandoned session stops where a device's queue would.

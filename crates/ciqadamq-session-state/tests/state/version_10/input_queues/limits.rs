@@ -66,6 +66,29 @@ fn forgotten_watchers_refuse_nothing_that_a_connected_backend_takes() {
 }
 
 #[test]
+fn full_watchers_refuse_only_what_may_be_meant_for_them_and_only_until_they_are_abandoned() {
+    let mut policy = chat_policy(Overflow::Refuse, 256);
+    policy.message_expiry_secs = u32::MAX;
+    let mut rig = Rig::with_version(LATEST_VERSION, policy, SHORT_QUEUES);
+    rig.limit_accounts(|policy| policy.input_messages = 10);
+    rig.subscriber(worker("forgotten"), &["#"]);
+    rig.leave_backend(Reading::Group);
+    rig.disconnect("forgotten");
+    rig.subscriber(device("laptop", "ann"), &["own"]);
+    assert!(fill(&mut rig, "ann", "own") <= 10);
+
+    rig.offline("bob");
+    rig.write("ann", text_for("bob", "private")).unwrap();
+    assert_eq!(rig.fetch("bob"), ["private"]);
+    rig.write("ann", text_for("in", "second")).unwrap();
+    assert_eq!(rig.backlog(Reading::Group), ["first", "second"]);
+
+    assert_eq!(fill(&mut rig, "ann", "nobody"), 0);
+    rig.advance(HOUR);
+    assert_eq!(fill(&mut rig, "ann", "nobody"), 200);
+}
+
+#[test]
 fn forgotten_watchers_refuse_nothing_that_a_clean_backend_takes() {
     let mut rig = with_forgotten_watchers(Overflow::Refuse);
     rig.limit_accounts(|policy| policy.input_messages = 10);
