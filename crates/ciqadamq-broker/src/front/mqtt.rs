@@ -110,6 +110,8 @@ struct Client {
     has_waited: bool,
     /// Whether the protocol machine may hold further packets.
     has_input: bool,
+    /// Whether a QoS 2 message has been refused. Some libraries send PUBREL even then.
+    has_refused_exchange: bool,
     has_assigned_id: bool,
     is_v5: bool,
     /// Whether the client is a Mosquitto bridge, which must not get its own messages back.

@@ -242,6 +242,11 @@ fn what_a_restart_would_undo_is_not_confirmed_while_the_disk_takes_no_writes() {
     assert!(connack.session_present);
     assert_eq!(phone.try_subscribe(&[("chat/ua/old", 1), ("chat/ua/new", 1)]), [1, QUOTA_EXCEEDED]);
     broker.client(&ua, Version::V5, "tab").subscribe(&["chat/ua/new"]);
+    // paho releases even a refused message.
+    let refused = sender.send_publish(&Publish::new("chat/ua/old", "text", 2));
+    assert!(matches!(sender.packet(), Packet::Ack { kind: kind::PUBREC, code: QUOTA_EXCEEDED, .. }));
+    sender.ack(kind::PUBREL, refused);
+    assert!(matches!(sender.packet(), Packet::Ack { kind: kind::PUBCOMP, code: 0x92, .. }));
     sender.ack(kind::PUBREL, exchange);
     sender.expect_closed();
 

@@ -109,6 +109,7 @@ pub(super) async fn run(broker: Arc<Broker>, accepted: Accepted) -> Option<Box<C
         expires_at,
         work: 0,
         has_waited: false,
+        has_refused_exchange: false,
         has_input: true,
         has_assigned_id,
         is_v5: matches!(*login.info, ConnectInfo::V5(..)),

@@ -107,6 +107,8 @@ impl Client {
     async fn complete(&mut self, entry: Entry, response: Response) -> Flow {
         let reply = match entry {
             Entry::Message(staged) => return self.complete_message(staged, response).await,
+            // The release of a refused message changes nothing, so it needs no disk.
+            Entry::Done(Some(Ok(done))) if self.has_refused_exchange && done.reply == Reply::Existed(false) => None,
             // After a restart without this release, the session would take a later message for a repeat.
             Entry::Done(Some(result)) => Some(result?.durable()?.reply),
             Entry::Done(None) | Entry::Commit(_) => None,
@@ -156,6 +158,7 @@ impl Client {
         let mqtt = &mut self.socket.mqtt;
         match response {
             Response::Acknowledge(Ack { packet_id, qos, code, reason_string }) => {
+                self.has_refused_exchange |= qos == QoS::ExactlyOnce && code::is_failure(code);
                 self.broker.recorder().sent_ack(&self.engine.id, packet_id, qos, code);
                 mqtt.acknowledge_with_reason(packet_id, qos, code, reason_string);
             }
