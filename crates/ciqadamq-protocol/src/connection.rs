@@ -47,6 +47,7 @@ pub struct Connection {
     failure_code: Option<u8>,
     /// Whether a PUBCOMP may be the response to [`Self::release_stale`].
     has_released_stale: bool,
+    has_completed_stale: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,6 +101,7 @@ impl Connection {
             last_packet: 0,
             failure_code: None,
             has_released_stale: false,
+            has_completed_stale: false,
         }
     }
 
@@ -357,6 +359,11 @@ impl Connection {
         self.send(|writer| writer.ack(first_byte::PUBREL, packet_id, code::SUCCESS));
     }
 
+    /// Whether [`Self::release_stale`] was called, and the client has never responded to that.
+    pub fn has_ignored_stale_releases(&self) -> bool {
+        self.has_released_stale && !self.has_completed_stale
+    }
+
     /// The bytes to write to the socket. The driver limits their number by pausing reads and deliveries.
     pub fn output(&self) -> &[u8] {
         self.writer.buffer.pending()
@@ -421,6 +428,7 @@ impl Connection {
             self.input.consume(len);
             match event {
                 Event::Completed(packet_id) if self.has_released_stale && !self.outbound.awaits_pubcomp(packet_id) => {
+                    self.has_completed_stale = true;
                     self.touch(self.last_input);
                 }
                 event => break event,

@@ -79,6 +79,7 @@ pub(crate) enum SessionAction<'a> {
     Suspend(bool),
     Purge,
     Disconnect,
+    TrustPacketIds,
     Leave(Leave),
     End { publish_will: bool },
 }

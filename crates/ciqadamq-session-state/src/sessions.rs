@@ -53,7 +53,7 @@ pub(crate) use self::lags::{Lag, report_lag};
 pub(crate) use self::lifecycle::{
     check_deadlines, cost_of, cost_of_deadline, detach, disconnect, end, forget_revocation, revoke, suspend,
 };
-pub(crate) use self::marks::{add_inbound, release_inbound, set_cursor, set_has_lost};
+pub(crate) use self::marks::{add_inbound, release_inbound, set_cursor, set_has_lost, trust_packet_ids};
 pub(crate) use self::named::{
     add_named, offer_first, pop_shared, remove_named, renew_queue, restore_queued, set_consuming, take_expired,
 };

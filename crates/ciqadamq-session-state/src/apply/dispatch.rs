@@ -103,6 +103,7 @@ impl Apply<'_> {
             SessionAction::ReportLoss(reason) => events::note_loss(self, id, reason),
             SessionAction::Suspend(is_suspended) => sessions::suspend(self, id, is_suspended),
             SessionAction::Leave(leave) => sessions::detach(self, id, leave),
+            SessionAction::TrustPacketIds => sessions::trust_packet_ids(self, id),
             SessionAction::Disconnect => sessions::disconnect(self, id),
             SessionAction::End { publish_will } => sessions::end(self, id, EndReason::Deleted, publish_will),
         }

@@ -90,6 +90,9 @@ pub enum Operation {
     PublishWithCleanSubscribers(Option<Handle>, Box<(Publication, AllowedEvents, bool, bool)>),
     /// Closes a session's connection on whichever node it is, and discards its Will. Needs version 10.
     Disconnect(Handle),
+    /// Ends [`crate::OutboxGuard::may_hold_unknown_ids`] for a session, because its client takes a PUBREL for an unknown
+    /// identifier as an error. Needs version 10.
+    TrustPacketIds(Handle),
 }
 
 /// What a node lacks of the messages for clean sessions that the proposing node has acknowledged.

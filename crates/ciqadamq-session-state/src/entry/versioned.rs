@@ -14,7 +14,7 @@
 //! | 7 | [`Operation::ChangeGroup`]: declared groups. [`Operation::ChangeUserid`]: logouts, bans and erasures. Lists and their events count in a full store as it charges them, and held letters are tried less often. |
 //! | 8 | Work queues, idempotency keys, and the value of [`crate::EPOCH_TOPIC`]. |
 //! | 9 | Work queues that judge their members, changes to their lanes, [`Operation::RenewEpochs`], and publications that say what they are for. |
-//! | 10 | Retained Messages that a subscription gets over several entries, long queues that are freed after the end of their sessions, shorter trials in work queues, input queues, no push events for banned userids, a hash instead of a revoked name, [`Operation::ReportLag`], [`Operation::PublishWithCleanSubscribers`] and [`Operation::Disconnect`]. |
+//! | 10 | Retained Messages that a subscription gets over several entries, long queues that are freed after the end of their sessions, shorter trials in work queues, input queues, no push events for banned userids, a hash instead of a revoked name, [`Operation::ReportLag`], [`Operation::PublishWithCleanSubscribers`], [`Operation::Disconnect`] and [`Operation::TrustPacketIds`]. |
 
 use serde::{Deserialize, Serialize};
 

@@ -83,6 +83,7 @@ fn of_session_action(session: SessionId, action: &SessionAction<'_>, usual: Clas
         SessionAction::Release(_) | SessionAction::Nack(_) | SessionAction::Widen(_) => usual,
         SessionAction::Subscribe(_) | SessionAction::Unsubscribe(_) => usual,
         SessionAction::ReportLoss(_) | SessionAction::Suspend(_) | SessionAction::Purge => usual,
+        SessionAction::TrustPacketIds => usual,
         SessionAction::Leave(_) | SessionAction::Disconnect | SessionAction::End { .. } => usual,
     }
 }

@@ -13,6 +13,8 @@ pub const PACKET_IDS: u16 = 49_151;
 const CYCLE: u64 = PACKET_IDS as u64;
 /// The positions of a restored window begin here. Any other would need 50 years at 1,000 messages a second to get this far.
 const RESTORED_START: u64 = CYCLE << 25;
+/// A window that no longer counts as restored goes on from here.
+const RESTORED_END: u64 = 2 * RESTORED_START;
 
 /// A message that the attached node may send.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,7 +110,14 @@ impl Window {
     }
 
     pub(crate) fn is_restored(&self) -> bool {
-        self.end >= RESTORED_START
+        (RESTORED_START..RESTORED_END).contains(&self.end)
+    }
+
+    /// Undoes [`Self::mark_restored`]. The next Packet Identifier stays the same.
+    pub(crate) fn unmark_restored(&mut self) {
+        if self.is_restored() {
+            self.end = position_of(packet_id_at(self.end), RESTORED_END);
+        }
     }
 
     /// Gives the next message a Packet Identifier that no unfinished exchange has. The window must have an unused one.

@@ -29,6 +29,13 @@ fn restored_fingerprint(fingerprint: u32) -> u32 {
     fingerprint.wrapping_add(1)
 }
 
+/// See [`crate::Operation::TrustPacketIds`].
+pub(crate) fn trust_packet_ids(cx: &mut Apply<'_>, id: SessionId) {
+    if let Some(session) = cx.data.sessions.edit().get_mut(&id) {
+        session.window.unmark_restored();
+    }
+}
+
 pub(crate) fn add_inbound(cx: &mut Apply<'_>, id: SessionId, inbound: Inbound) {
     if let Some(session) = cx.data.sessions.edit().get_mut(&id) {
         session.inbound.insert(inbound.packet_id, inbound.fingerprint);

@@ -189,6 +189,7 @@ impl Operation {
             }
             Self::ChangeUserid(userid, change) => (7, Action::ChangeUserid(userid, change)),
             Self::RenewEpochs => (9, Action::RenewEpochs),
+            Self::TrustPacketIds(handle) => (10, Action::Session(*handle, SessionAction::TrustPacketIds)),
             Self::Disconnect(handle) => (10, Action::Session(*handle, SessionAction::Disconnect)),
             Self::ReportLag(report) => (10, Action::ReportLag(*report)),
         }

@@ -189,8 +189,8 @@ impl Change {
                 Operation::Publish(..) | Operation::PublishKeyed(..) | Operation::PublishRouted(..) => {}
                 Operation::PublishWithPriority(..) | Operation::Delay(_) | Operation::PublishDelayed(..) => {}
                 Operation::Queue(_) | Operation::QueueFor(..) | Operation::Exchange(_) | Operation::Manage(_) => {}
-                Operation::Disconnect(_) | Operation::Purge(_) | Operation::ReportLoss(..) | Operation::Suspend(..) => {
-                }
+                Operation::Purge(_) | Operation::ReportLoss(..) | Operation::Suspend(..) => {}
+                Operation::Disconnect(_) | Operation::TrustPacketIds(_) => {}
                 Operation::PurgeGroup(_) | Operation::ChangeGroup(..) | Operation::ChangeUserid(..) => {}
                 Operation::ForgetPresence(_) | Operation::Resolve(..) | Operation::SetPolicy(..) => {}
                 Operation::RenewEpochs | Operation::ReportLag(_) | Operation::PublishWithCleanSubscribers(..) => {}

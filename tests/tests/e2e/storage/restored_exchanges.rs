@@ -84,6 +84,39 @@ fn a_new_message_reaches_a_phone_that_holds_its_identifier_from_after_the_backup
 }
 
 #[test]
+fn rumqttc_loses_only_one_connection_to_the_release_of_an_identifier_that_it_does_not_hold() {
+    use rumqttc::{Event, MqttOptions, Packet};
+    let old = Broker::start_default();
+    let (root, ann) = (old.superuser("root"), old.user("ann"));
+    let mut first = old.connect(&ann.connect(Version::V311, "phone").persistent(600)).accepted().0;
+    assert_eq!(first.try_subscribe(&[(INBOX, 2)]), [2]);
+    run(&old, "backup saved", 0);
+
+    let new = restore(old);
+    let mut options = MqttOptions::new("phone", "127.0.0.1", new.tcp.port());
+    options.set_credentials(&ann.username, &ann.password).set_clean_session(false);
+    let (_client, mut events) = rumqttc::Client::new(options, 10);
+    let mut backend = new.client(&root, Version::V5, "backend");
+    let (mut texts, mut errors) = (Vec::new(), 0);
+    for text in ["one", "two", "three"] {
+        backend.publish_ok(INBOX, text, 2);
+        loop {
+            match events.recv_timeout(WAIT).unwrap() {
+                Ok(Event::Incoming(Packet::Publish(message))) => texts.push(message.payload),
+                Ok(Event::Outgoing(rumqttc::Outgoing::PubComp(_))) => break,
+                Ok(_) => {}
+                Err(error) => {
+                    errors += 1;
+                    assert_eq!(errors, 1, "{error}");
+                    new.rest.wait_offline("phone");
+                }
+            }
+        }
+    }
+    assert_eq!(texts, ["one", "two", "three"]);
+}
+
+#[test]
 fn a_text_that_repeats_an_exchange_of_the_backup_is_new_unless_it_has_the_dup_flag() {
     let old = Broker::start_default();
     let root = old.superuser("root");

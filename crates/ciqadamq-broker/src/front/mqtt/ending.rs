@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use ciqadamq_core::AUDIT;
 use ciqadamq_gate::transfer::SMALL_BYTES;
-use ciqadamq_session_state::Detach;
+use ciqadamq_session_state::{Detach, Operation};
 use rmqtt::inflight::{MomentStatus, OutInflightMessage};
 use rmqtt::types::{QoS, Reason};
 use tracing::{debug, warn};
@@ -60,6 +60,11 @@ impl Client {
         {
             broker.replica().with_node(|node, state| node.excuse(state, session.connection));
         }
+        if matches!(close.reason, Reason::ConnectRemoteClose | Reason::ConnectReadWriteError)
+            && self.socket.mqtt.has_ignored_stale_releases()
+        {
+            self.stop_stale_releases().await;
+        }
         guarded(self.leave(&close)).await;
         // Detach again, in case a hook in `leave` has panicked. The session must not stay attached.
         broker.replica().detach(session.connection, Detach { publish_will: close.publish_will, ..Detach::default() });
@@ -77,6 +82,16 @@ impl Client {
             && let Some(takeover) = takeover
         {
             takeover.confirm(broker.recorder());
+        }
+    }
+
+    /// rumqttc hangs up at a PUBREL for an identifier that it does not hold, so a restored session would lose its connection
+    /// at each QoS 2 message. If the proposal fails, the client hangs up once more.
+    async fn stop_stale_releases(&mut self) {
+        let replica = self.broker.replica();
+        let found = replica.read(|state| self.session.logged(state).map(|session| session.handle()));
+        if let Some(handle) = found {
+            drop(replica.propose_operation(Operation::TrustPacketIds(handle), None).await);
         }
     }
 
