@@ -108,13 +108,16 @@ impl Verifiers {
             new.flush()?;
             Ok(new)
         });
-        let (db, result) = match copied {
-            Ok(new) => (Db::Open(new), Ok(())),
-            Err(error) => (Db::Closed { since: Instant::now() }, Err(error)),
-        };
-        *self.db.lock() = db;
-        std::fs::remove_dir_all(retired)?;
-        result
+        match copied {
+            Ok(new) => *self.db.lock() = Db::Open(new),
+            Err(error) => {
+                // The old database is still open, and its directory still notes the removal.
+                drop(std::fs::remove_dir_all(&self.path));
+                std::fs::rename(retired, &self.path)?;
+                return Err(error);
+            }
+        }
+        Ok(std::fs::remove_dir_all(retired)?)
     }
 
     fn note_removal(&self) {

@@ -194,18 +194,19 @@ fn tree_name(generation: u64) -> String {
     format!("users.{generation}")
 }
 
-/// Opens a database that this process has just closed for a rewrite. `watermark` is its present one.
+/// Installs and opens the copy of a database that this process has just closed. `watermark` is its present one.
 pub(crate) fn reopen_sled(path: &Path, cache_bytes: u64, watermark: Revision) -> io::Result<(Db, Disk)> {
+    rewrite::install(path)?;
     let db = open_sled(path, cache_bytes).map_err(io::Error::other)?;
     let (mut disk, _) = Disk::open(path)?;
     disk.sync_everything(watermark)?;
     Ok((db, disk))
 }
 
-/// Opens sled's files, after it has completed their rewrite. Waits up to [`LOCK_WAIT`] if another process holds the lock.
+/// Opens sled's files, after it has cleaned up an interrupted rewrite. Waits up to [`LOCK_WAIT`] if another process holds the lock.
 pub(crate) fn open_sled(path: &Path, cache_bytes: u64) -> Result<Db, OpenError> {
     let disk_error = |error: io::Error| OpenError::Disk { path: path.to_owned(), reason: error.to_string() };
-    rewrite::finish(path).map_err(disk_error)?;
+    rewrite::recover(path).map_err(disk_error)?;
     // Periodic flushes are not needed: each commit is flushed before it is acknowledged, and sled cleans up as it
     // writes.
     let settings = sled::Config::default().path(path).cache_capacity(cache_bytes).flush_every_ms(None);

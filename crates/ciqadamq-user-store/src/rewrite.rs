@@ -1,8 +1,9 @@
 //! Replaces a sled database with a copy of its live entries.
 //!
 //! sled leaves removed and replaced values in its files until it happens to reuse their space, so only new files are free
-//! of them. The copy is built in `rewrite.new/` and becomes valid when that is renamed to `rewrite/`. Its files then
-//! replace the database's own. The database is closed meanwhile, and [`finish`] repeats that step after a crash.
+//! of them. The copy is built in `rewrite.new/`, and is renamed to `rewrite/` when it is complete. The database is then closed,
+//! and [`install`] moves the copy's files into place. The original counts until its file `db` is replaced, so [`recover`] discards
+//! a copy that has not got that far. That copy may be outdated, because an earlier release ignores it after a rollback.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,6 +20,10 @@ use crate::disk;
 
 const PARTIAL: &str = "rewrite.new";
 const COMPLETE: &str = "rewrite";
+/// Where the original's blobs are while the copy is installed, within [`COMPLETE`].
+const OLD_BLOBS: &str = "old-blobs";
+/// The free space that a copy leaves. The session store shares the disk, and refuses messages below 64 MiB.
+const SPARE_BYTES: u64 = 80 * 1024 * 1024;
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
 /// The entries of one step. Changes wait for one step at most.
 const STEP_ENTRIES: usize = 1000;
@@ -45,6 +50,7 @@ impl Rewrite {
     /// Begins a copy of the database in `path`, whose other tree is `tree`.
     pub(crate) fn begin(path: &Path, tree: &Tree) -> io::Result<Self> {
         remove_partial(path)?;
+        check_space(path, disk::size(path)?)?;
         let directory = Partial(path.to_owned());
         disk::prepare_directory(&path.join(PARTIAL))?;
         let settings = sled::Config::default().path(path.join(PARTIAL)).cache_capacity(CACHE_BYTES);
@@ -54,9 +60,7 @@ impl Rewrite {
 
     /// Copies the next entries of the other tree. Returns `true` if none is left.
     pub(crate) fn step(&mut self, from: &Tree) -> io::Result<bool> {
-        if let Some(low_space) = disk::space_problem(&self.directory.0) {
-            return Err(io::Error::new(io::ErrorKind::StorageFull, low_space));
-        }
+        check_space(&self.directory.0, 0)?;
         let start = self.copied.clone().map_or(Bound::Unbounded, Bound::Excluded);
         let mut count = 0;
         for entry in from.range((start, Bound::Unbounded)).take(STEP_ENTRIES) {
@@ -91,8 +95,7 @@ impl Rewrite {
 }
 
 impl Sealed {
-    /// Makes the copy replace the original when that is next opened. The original must take no further write, even if this
-    /// fails, because the write would be lost.
+    /// Makes the copy ready for [`install`]. The original must take no further write, because that would be lost.
     pub(crate) fn commit(self) -> io::Result<()> {
         let Self(Partial(path)) = &self;
         fs::rename(path.join(PARTIAL), path.join(COMPLETE))
@@ -107,12 +110,9 @@ impl Drop for Partial {
     }
 }
 
-/// Moves a committed copy into place, if there is one. Every step may be repeated.
-pub(crate) fn finish(path: &Path) -> io::Result<()> {
+/// Moves a committed copy into place. This process has closed the database since the commit.
+pub(crate) fn install(path: &Path) -> io::Result<()> {
     let copy = path.join(COMPLETE);
-    if !copy.try_exists()? {
-        return Ok(());
-    }
     // The original's threads may still delete blobs by their names, which the copy uses too.
     let _original = lock(path)?;
     sync_directory(path)?;
@@ -123,16 +123,51 @@ pub(crate) fn finish(path: &Path) -> io::Result<()> {
             fs::remove_file(entry.path())?;
         }
     }
-    if copy.join("blobs").try_exists()? {
-        remove_directory(&path.join("blobs"))?;
-        fs::rename(copy.join("blobs"), path.join("blobs"))?;
+    for (from, to) in renames(path) {
+        fs::rename(from, to)?;
+        sync_directory(&copy)?;
+        sync_directory(path)?;
     }
-    if copy.join("db").try_exists()? {
-        fs::rename(copy.join("db"), path.join("db"))?;
-    }
-    sync_directory(path)?;
     fs::remove_dir_all(copy)?;
     sync_directory(path)
+}
+
+/// The steps of [`install`]. The last one makes the copy count.
+fn renames(path: &Path) -> [(PathBuf, PathBuf); 3] {
+    let copy = path.join(COMPLETE);
+    [
+        (path.join("blobs"), copy.join(OLD_BLOBS)),
+        (copy.join("blobs"), path.join("blobs")),
+        (copy.join("db"), path.join("db")),
+    ]
+}
+
+/// Cleans up after an interrupted [`install`], and undoes it unless it has replaced `db`. Every step may be repeated.
+pub(crate) fn recover(path: &Path) -> io::Result<()> {
+    let copy = path.join(COMPLETE);
+    if !copy.try_exists()? {
+        return Ok(());
+    }
+    let _original = lock(path)?;
+    if copy.join("db").try_exists()? && copy.join(OLD_BLOBS).try_exists()? {
+        remove_directory(&path.join("blobs"))?;
+        fs::rename(copy.join(OLD_BLOBS), path.join("blobs"))?;
+        sync_directory(&copy)?;
+        sync_directory(path)?;
+    }
+    fs::remove_dir_all(copy)?;
+    sync_directory(path)
+}
+
+/// Fails unless the disk can take this many more bytes, and still has [`SPARE_BYTES`].
+fn check_space(path: &Path, bytes: u64) -> io::Result<()> {
+    let (free_bytes, needed_bytes) = (fs2::available_space(path)?, bytes + SPARE_BYTES);
+    if free_bytes >= needed_bytes {
+        return Ok(());
+    }
+    let text =
+        format!("disk of {path:?} has {free_bytes} bytes free, and a copy needs {needed_bytes}; free some space");
+    Err(io::Error::new(io::ErrorKind::StorageFull, text))
 }
 
 /// Deletes the copy that a crash has interrupted. The caller has opened the database, so no other process writes that copy.
@@ -198,22 +233,18 @@ mod tests {
         tree.apply_batch(batch.clone()).unwrap();
         rewrite.apply(batch).unwrap();
         assert!(rewrite.step(&tree).unwrap());
+        db.flush().unwrap();
         rewrite.seal(&db).unwrap().commit().unwrap();
     }
 
     #[test]
-    fn a_copy_replaces_its_original_wherever_a_crash_has_interrupted_that() {
+    fn either_the_original_or_its_copy_is_whole_wherever_a_crash_has_interrupted_the_installation() {
         for steps_done in 0..=3 {
             let directory = tempfile::tempdir().unwrap();
-            let (path, copy) = (directory.path(), directory.path().join(COMPLETE));
+            let path = directory.path();
             commit_copy(path);
             drop(lock(path).unwrap());
-            let steps: [&dyn Fn() -> io::Result<()>; 3] = [
-                &|| fs::remove_dir_all(path.join("blobs")),
-                &|| fs::rename(copy.join("blobs"), path.join("blobs")),
-                &|| fs::rename(copy.join("db"), path.join("db")),
-            ];
-            steps[..steps_done].iter().for_each(|step| step().unwrap());
+            renames(path)[..steps_done].iter().for_each(|(from, to)| fs::rename(from, to).unwrap());
 
             let db = open_sled(path, CACHE_BYTES).unwrap();
             let tree = db.open_tree("users").unwrap();
@@ -221,7 +252,21 @@ mod tests {
             assert_eq!(tree.get(0_usize.to_be_bytes()).unwrap().unwrap(), "new");
             assert_eq!(tree.get("large").unwrap().unwrap().len(), 600_000);
             assert_eq!(tree.len(), STEP_ENTRIES + 1);
-            assert!(!has_removed_value(path) && !copy.exists());
+            assert_eq!(has_removed_value(path), steps_done < 3);
+            assert!(!path.join(COMPLETE).exists());
         }
+    }
+
+    #[test]
+    fn a_copy_from_before_a_rollback_does_not_replace_the_changes_of_the_earlier_release() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        commit_copy(path);
+        drop(lock(path).unwrap());
+        let earlier = sled::Config::default().path(path).flush_every_ms(None).open().unwrap();
+        earlier.insert("change", "kept").unwrap();
+        earlier.flush().unwrap();
+        drop(earlier);
+        assert_eq!(open_sled(path, CACHE_BYTES).unwrap().get("change").unwrap().unwrap(), "kept");
     }
 }
