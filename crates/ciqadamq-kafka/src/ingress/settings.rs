@@ -117,11 +117,12 @@ impl Source {
         &self.bridge.name
     }
 
-    /// One line that names what it reads, and in which group. With another one, it counts as new.
+    /// One line that names what it reads, from which servers, and in which group. With another one, it counts as new.
     pub fn identity(&self) -> String {
         let ranges =
             self.targets.iter().map(|target| format!(" {}-{}", target.partitions.start(), target.partitions.end()));
-        format!("{} {}{}", self.group_id.escape_default(), self.topic.escape_default(), String::from_iter(ranges))
+        let names = [&self.bridge.servers, &self.group_id, &self.topic].map(|name| name.escape_default().to_string());
+        names.join(" ") + &String::from_iter(ranges)
     }
 
     /// librdkafka takes a topic that starts with `^` for a regular expression.
