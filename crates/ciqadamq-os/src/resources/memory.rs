@@ -74,7 +74,7 @@ impl Limits {
 
     /// Measures how much of the lowest limit is used, which is that limit minus the least room under any limit.
     ///
-    /// A cgroup counts what the kernel charges to it and cannot reclaim. The machine counts all that the kernel does not call
+    /// A cgroup counts what the kernel charges to it and cannot reclaim. Without such a limit, the machine counts all that the kernel does not call
     /// available, which includes other processes and the buffers of sockets. The configured limit counts [`own_bytes`].
     pub fn used_bytes(&self, open_files: u64) -> Option<u64> {
         self.used_with(Pages::read()?, machine_size("MemAvailable:"), open_files)
@@ -85,6 +85,8 @@ impl Limits {
         let own = pages.with_sockets(open_files);
         let in_cgroups =
             self.cgroups.iter().map(|(cgroup, limit)| (cgroup.unreclaimable_bytes(open_files).unwrap_or(own), *limit));
+        // Under a cgroup's limit, whoever has set that limit has also provided the memory.
+        let available_bytes = available_bytes.filter(|_| self.cgroups.is_empty());
         let on_machine = self.machine_bytes.map(|total| {
             let taken = available_bytes.map_or(0, |available| total.saturating_sub(available) + pages.swapped_bytes);
             (taken.max(own), total)

@@ -56,7 +56,7 @@ fn measure(group: &str, root: &str, kind: &str, files: &[(&str, &str)]) -> (u64,
     let mounts = MountInfos::from_read(mount.as_bytes()).unwrap();
     let groups = ProcessCGroups::from_read(group.as_bytes()).unwrap();
     let limits = MemoryLimit { configured_bytes: CONFIGURED, cgroups: cgroup::find(&groups, &mounts) }.read();
-    (limits.lowest_bytes().unwrap(), limits.used_with(PAGES, None, 1000).unwrap())
+    (limits.lowest_bytes().unwrap(), limits.used_with(PAGES, (!limits.cgroups.is_empty()).then_some(0), 1000).unwrap())
 }
 
 #[test]
