@@ -341,9 +341,9 @@ async fn find_end(api: &Api, credential: &Credential, lease: &mut Lease, details
         lease.note_end(life.saturating_sub(lease.age()));
     }
     // The limits of the vault and of a role show only in a renewal that asks for more. The second one restores the
-    // lease that the operator has chosen.
+    // lease that the operator has chosen. The present lease may be that of another node's first renewal.
     renew(api, lease, Some(LEASE_SECS_MAX)).await?;
-    renew(api, lease, Some(details.ttl.max(details.creation_ttl))).await
+    renew(api, lease, Some(details.creation_ttl)).await
 }
 
 async fn look_up(api: &Api, lease: &Lease) -> Result<Details, ReadError> {
