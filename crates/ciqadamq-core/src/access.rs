@@ -100,7 +100,9 @@ pub enum PublishRefusal {
     #[error("messages to a single client id are for superusers")]
     Targeted,
     /// The Response Topic is not one that the user may name.
-    #[error("the Response Topic must be one that the user may read, outside the prefixes for fan-out and admins")]
+    #[error(
+        "the Response Topic must be one that the user may read, also with its dots as slashes, outside the prefixes for fan-out and admins"
+    )]
     ResponseTopic,
     /// Only superusers may publish Retained Messages (`acl.retain`).
     #[error("retained messages are for superusers")]

@@ -77,6 +77,11 @@ impl Call {
         self.online_sessions(Some(self.user.username.as_str())).await.len() >= max
     }
 
+    fn is_trusted_by_name(&self) -> bool {
+        let names = self.app.deps.sessions.operations().map(|operations| operations.trusted_names());
+        names.unwrap_or_default().iter().any(|name| name == self.user.username.as_str())
+    }
+
     /// A slash in the key becomes a level separator, so both the key and the topic must be allowed.
     fn authorize(&self, key: &str, packet: &CodecPublish) -> Result<(), Reply> {
         self.require_stored_permissions()?;
@@ -84,6 +89,7 @@ impl Call {
         let ruling = own.as_ref().filter(|_| !subject.superuser).map(|own| own.write(&subject, || key.into()));
         let rules = &self.app.deps.rules;
         let response_topic = packet.properties.as_ref().and_then(|all| all.response_topic.as_deref());
+        let response_topic = response_topic.filter(|_| !self.is_trusted_by_name());
         let verdict = rules.may_publish_with(&subject, own.as_ref(), &packet.topic).and_then(|_| {
             response_topic.map_or(Ok(()), |topic| rules.may_name_response_topic(&subject, own.as_ref(), topic))
         });

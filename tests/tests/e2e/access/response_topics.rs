@@ -134,6 +134,19 @@ fn an_imported_user_may_name_what_its_permissions_let_it_read() {
 }
 
 #[test]
+fn a_trusted_name_may_name_any_topic_over_the_management_api() {
+    let (_broker, site) = Site::start(BrokerOptions::new().set("limits.trusted_users", vec!["ua"]));
+    site.create_user("ua", [r"^amq\.topic$"; 3]);
+    site.api.ok("PUT", "users/ua", &json!({"password": PASSWORD, "tags": "management"}));
+    site.api.set_topics("ua", "^chatsync$", r"^own\.");
+    let properties = json!({"headers": {HEADER: FOREIGN.replace('/', ".")}});
+    let body =
+        json!({"routing_key": "chatsync", "payload": "", "payload_encoding": "string", "properties": properties});
+    let path = "/api/exchanges/%2F/amq.topic/publish";
+    assert_eq!(site.api.send(Some(("ua", PASSWORD)), "POST", path, &body.to_string()).status, 200);
+}
+
+#[test]
 fn a_service_user_may_name_what_its_service_lets_it_read() {
     let service = Service::start();
     let broker = Broker::start(asking(&service, BrokerOptions::new()));
