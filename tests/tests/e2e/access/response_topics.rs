@@ -135,7 +135,7 @@ fn an_imported_user_may_name_what_its_permissions_let_it_read() {
 
 #[test]
 fn a_trusted_name_may_name_any_topic_over_the_management_api() {
-    let (_broker, site) = Site::start(BrokerOptions::new().set("limits.trusted_users", vec!["ua"]));
+    let (_broker, site) = Site::start(BrokerOptions::new().set("limits.trusted_users", ["ua"]));
     site.create_user("ua", [r"^amq\.topic$"; 3]);
     site.api.ok("PUT", "users/ua", &json!({"password": PASSWORD, "tags": "management"}));
     site.api.set_topics("ua", "^chatsync$", r"^own\.");

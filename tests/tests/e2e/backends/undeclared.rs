@@ -20,7 +20,7 @@ fn phone(node: &Broker, userid: &str) -> Client {
 /// The texts of a worker's messages so far. The worker must have subscribed to the users' topic.
 #[track_caller]
 fn texts(worker: &mut Client) -> Vec<String> {
-    worker.send_publish(&Publish::new(TOPIC, "end", 1));
+    worker.publish_ok(TOPIC, "end", 1);
     worker.until(TOPIC, "end").iter().map(|message| message.text()).collect()
 }
 

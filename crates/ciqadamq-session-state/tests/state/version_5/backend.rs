@@ -160,6 +160,8 @@ fn a_slow_worker_loses_nothing_of_its_group() {
     for affinity in [None, Some(Affinity::Topic)] {
         let mut rig = rig(Overflow::DropOldest, Limits { queue_messages: 3, ..LIMITS });
         rig.configure(|policy| policy.affinity = affinity);
+        // A user's message would make the session an input queue, which has no such limit.
+        rig.connect(worker("publisher"), 1);
         rig.subscriber(Attach { window: 1.try_into().unwrap(), ..worker("backend") }, &["$share/g/in", "own"]);
         let share = rig.state().share(&subscription("$share/g/in", Q1).key).unwrap();
         let members = vec![(share, rig.state().session("backend").unwrap().handle().session)];

@@ -287,7 +287,8 @@ fn the_message_behind_a_parked_one_starts_with_a_short_wait() {
 
 #[test]
 fn an_existing_member_at_qos_0_gets_nothing() {
-    let mut rig = rig(Overflow::Refuse, ROOMY);
+    // From version 10 on, the declaration removes such a member.
+    let mut rig = Rig::with_version(9, crate::version_4::chat_policy(Overflow::Refuse, 256), ROOMY);
     rig.connect(worker("w"), 10);
     rig.request("w", Request::Subscribe(subscription(SHARED, QoS::AtMostOnce))).unwrap();
     rig.declare_work();

@@ -18,7 +18,8 @@ fn a_new_password_of_the_backend_loses_nothing() {
     let broker = Broker::start_default();
     let mut backend = broker.superuser("backend");
     leave_session(&broker, &backend, "worker", &[SHARED]);
-    leave_witness(&broker, &backend);
+    // A group that gets no user's message ends with its last member.
+    leave_session(&broker, &backend, "witness", &["$share/witness/unused"]);
     declare(&broker);
     let mut phone = clean_client(&broker, &broker.user("ann"), "phone");
     send(&mut phone, 0..50);

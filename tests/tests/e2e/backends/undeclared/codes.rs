@@ -11,7 +11,7 @@ use crate::process::official_plugins::start;
 const OWN_TOPIC: &str = "chatsync/ann";
 
 fn with_own_topics() -> BrokerOptions {
-    BrokerOptions::new().set_all("acl.publish_topics = ['chatsync/{userid}']")
+    BrokerOptions::new().set("acl.publish_topics", ["chatsync/{userid}"])
 }
 
 #[test]

@@ -33,7 +33,8 @@ fn a_declaration_without_the_field_keeps_the_work_queue() {
 
 #[test]
 fn existing_members_get_qos_1_or_nothing() {
-    let broker = Broker::start_default();
+    // From version 10 on, the declaration removes a member at QoS 0.
+    let broker = Broker::start(BrokerOptions::new().set("cluster.version_max", 9));
     let backend = broker.superuser("backend");
     let [mut at_qos_0, mut at_qos_2] = [0, 2].map(|qos| {
         let mut member = resume(&broker, &backend, &format!("qos{qos}"));

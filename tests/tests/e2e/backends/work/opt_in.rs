@@ -10,9 +10,7 @@ fn a_site_without_keys_has_plain_groups_and_an_ordinary_property() {
     assert_eq!(put(&broker, PATH, &json!({})).json().get("work"), None);
     let mut worker = clean_client(&broker, &broker.superuser("backend"), "worker");
     worker.auto_ack = false;
-    for qos in [0, 2] {
-        assert_eq!(worker.try_subscribe(&[(SHARED, qos)]), [qos]);
-    }
+    assert_eq!(worker.try_subscribe(&[(SHARED, 2)]), [2]);
     let mut tab = online(&broker, &bob);
     send(&mut tab, 0..4);
     respond(&mut worker, "0", UNSPECIFIED_ERROR);

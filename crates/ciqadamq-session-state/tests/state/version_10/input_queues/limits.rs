@@ -94,8 +94,8 @@ fn forgotten_watchers_refuse_nothing_that_a_clean_backend_takes() {
     rig.limit_accounts(|policy| policy.input_messages = 10);
     fill(&mut rig, "ann", "in");
     let publication = Publication { reaches_clean_backend: true, ..Publication::new(text_for("in", "new")) };
-    let submitter = Submitter::Connection(rig.connections["ann"]);
-    rig.node.propose_message(rig.version, submitter, None, publication, None).unwrap();
+    let id = rig.connections["ann"];
+    rig.node.propose_message(rig.version, Submitter::Connection(id), Some(id), publication, None).unwrap();
     assert!(rig.reply().is_ok());
     assert_eq!(rig.discarded("forgotten", "abandoned"), 1);
 }
