@@ -1,5 +1,6 @@
 //! Clients that set flags without a meaning, the edge of the packet size, and the reason for each refused CONNECT.
 
+use ciqadamq_tests::mqtt::reason::NO_MATCHING_SUBSCRIBERS;
 use ciqadamq_tests::mqtt::{Answer, Publish, kind, packet, publish};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Outcome, Version, eventually};
 
@@ -50,7 +51,7 @@ fn an_mqtt_5_packet_may_have_the_announced_size_and_no_byte_more() {
         let overhead = publish(Version::V5, &Publish::new("updates", [0; 1000], 1), 1).len() - 1000;
         Publish::new("updates", vec![0; size - overhead], 1)
     };
-    assert_eq!(phone.publish(&of_size(2048)), Outcome::Acked(0));
+    assert_eq!(phone.publish(&of_size(2048)), Outcome::Acked(NO_MATCHING_SUBSCRIBERS));
     assert_eq!(phone.publish(&of_size(2049)), Outcome::Closed(Some(0x95)));
 }
 

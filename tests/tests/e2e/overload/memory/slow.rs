@@ -53,7 +53,7 @@ fn stalled_receivers_are_disconnected_but_no_slow_reader_or_sender_beside_them()
             sender.send(piece);
             thread::sleep(TICK);
         }
-        assert_eq!(sender.expect_ack(kind::PUBACK, 1), 0);
+        assert_eq!(sender.expect_ack(kind::PUBACK, 1), mqtt::reason::NO_MATCHING_SUBSCRIBERS);
     });
 
     eventually("stalled receivers are disconnected", || (shed_connections(&node) > 0.0).then_some(()));

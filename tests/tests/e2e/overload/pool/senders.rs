@@ -4,6 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use ciqadamq_tests::amqp::{Login, Message, method};
+use ciqadamq_tests::mqtt::reason::NO_MATCHING_SUBSCRIBERS;
 use ciqadamq_tests::mqtt::{Publish, kind};
 use ciqadamq_tests::{Host, Outcome, Rest, Version, eventually};
 use serde_json::json;
@@ -71,7 +72,7 @@ fn a_body_that_has_stopped_gets_408_and_delays_no_phone() {
     senders.iter_mut().for_each(|sender| sender.begin(Some(LARGE_BYTES)).unwrap());
     wait_for_use(&site, 6 * LARGE_BYTES);
     let photo = Publish::new("bulk/photo", payload("photo", 1_000_000), 1);
-    assert_eq!(site.backend("phone").publish(&photo), Outcome::Acked(0));
+    assert_eq!(site.backend("phone").publish(&photo), Outcome::Acked(NO_MATCHING_SUBSCRIBERS));
     assert_eq!(site.metric("ciqadamq_memory_pool_waits_total"), 0.0);
     assert_eq!(senders[0].response().unwrap().status, 408);
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::mqtt::reason::NO_MATCHING_SUBSCRIBERS;
 use ciqadamq_tests::mqtt::{Answer, Event, Packet, Publish};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cgroup, Client, Host, Version, eventually, eventually_within};
 
@@ -135,7 +136,7 @@ fn in_the_last_of_the_memory_only_consumers_are_read_far_beyond_a_waiting_messag
     assert!(matches!(backend.packet(), Packet::Pingresp));
     host.set_resident_bytes(None);
     for sent in ids {
-        assert!(matches!(backend.packet(), Packet::Ack { id, code: 0, .. } if id == sent));
+        assert!(matches!(backend.packet(), Packet::Ack { id, code: NO_MATCHING_SUBSCRIBERS, .. } if id == sent));
     }
 }
 
