@@ -87,13 +87,14 @@ fn messages_of_an_ended_member_go_to_another() {
 #[test]
 fn a_sent_qos_2_message_is_not_redistributed() {
     let broker = Broker::start_default();
-    let (root, ua) = (broker.superuser("root"), broker.user("ua"));
+    let root = broker.superuser("root");
     let mut worker = broker.connect(&root.connect(Version::V5, "idle").receive_maximum(2)).accepted().0;
     worker.auto_ack = false;
     assert_eq!(worker.try_subscribe(&[("$share/workers/chatsync", 2)]), [2]);
     let mut busy = broker.client(&root, Version::V5, "busy");
     assert_eq!(busy.try_subscribe(&[("$share/workers/chatsync", 2)]), [2]);
-    publish(&mut broker.client(&ua, Version::V5, "device"), 2);
+    // A user's message would make the group an input queue, which takes such a message back.
+    publish(&mut broker.client(&root, Version::V5, "sender"), 2);
     let sent = [worker.message(), worker.message()].map(|message| message.text().parse::<u32>().unwrap());
     worker.cut();
     let others: Vec<u32> = (0..JOBS).filter(|job| !sent.contains(job)).collect();

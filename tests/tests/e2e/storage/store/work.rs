@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use ciqadamq_tests::amqp::{Confirm, Message, Queue};
-use ciqadamq_tests::mqtt::{Publish, kind};
+use ciqadamq_tests::mqtt::{Publish, kind, reason};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Version, eventually};
 use serde_json::Value;
 
@@ -51,7 +51,8 @@ fn only_the_wide_messages_of_a_login_wait_and_none_is_refused() {
         last.expect("chat/fleet/one", text);
     }
     assert!(last.pending().is_empty());
-    assert_eq!(gateways[1].expect_ack(kind::PUBACK, 1), 0);
+    // All recipients are the sender's own devices.
+    assert_eq!(gateways[1].expect_ack(kind::PUBACK, 1), reason::NO_MATCHING_SUBSCRIBERS);
 }
 
 #[test]

@@ -9,8 +9,8 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Version, eventually_within};
 
 use super::{
-    EGRESS, Kafka, WAIT, count, repeats, sample, start_cluster, wait_for_count, wait_for_log, wait_for_problem,
-    write_file,
+    EGRESS, Kafka, WAIT, count, problems, repeats, sample, start_cluster, wait_for_count, wait_for_log,
+    wait_for_problem, write_file,
 };
 use crate::process::official_plugins::backend;
 use crate::storage::backup::run;
@@ -47,6 +47,12 @@ fn forbid(kafka: &mut Kafka, topic: &str) {
 
 fn publish(client: &mut Client, topic: &str, numbers: Range<usize>) {
     client.publish_burst(numbers.map(|number| Publish::new(format!("to/{topic}"), number.to_string(), 1)));
+}
+
+/// Waits for a problem with this text, beside any others.
+#[track_caller]
+fn wait_for_row(broker: &Broker, text: &str) -> String {
+    eventually_within(WAIT, text, || problems(broker).into_iter().find(|row| row.contains(text)))
 }
 
 /// Kafka returns from an outage, and gives this error for the topic until three seconds after the bridge has met it.
@@ -158,15 +164,15 @@ fn a_durable_entry_waits_for_the_topics_that_have_worked_and_parks_the_messages_
     // These fail last, so the others have failed for longer than the limit when they are parked.
     publish(&mut client, "invented", 0..10);
     publish(&mut client, &topic, 1000..BACKLOG);
-    wait_for_problem(&broker, "has parked 10 messages");
-    let problem = wait_for_problem(&broker, &format!("Kafka topic {topic}: TopicAuthorizationFailed"));
+    wait_for_row(&broker, "has parked 10 messages");
+    let problem = wait_for_row(&broker, &format!("Kafka topic {topic}: TopicAuthorizationFailed"));
     assert!(problem.contains("Its messages wait.") && !problem.contains("After 30 s"), "{problem}");
 
     kafka.order(&format!("deny {topic} 0"));
     repeats(&kafka, BACKLOG);
     let forget = broker.run(&["--config", "ciqadamq.toml", "sessions", "kick", "$bridge/kafka+renamed"]);
     assert!(forget.status.success(), "{forget:?}");
-    wait_for_problem(&broker, "has parked 15 messages");
+    wait_for_row(&broker, "has parked 15 messages");
 
     kafka.order("deny invented 0");
     run(&broker, "groups parked kafka+renamed/to/+ --retry", 0);
@@ -201,7 +207,7 @@ fn a_topic_that_calls_every_record_invalid_is_no_invention_and_keeps_its_message
     // These fail last, so the compacted topic has failed for longer than the limit when they are parked.
     forbid(&mut kafka, "invented");
     publish(&mut client, "invented", 0..3);
-    wait_for_problem(&broker, "has parked 3 messages");
+    wait_for_row(&broker, "has parked 3 messages");
     let problems = broker.rest.get("/api/v1/problems").text();
     assert!(!problems.contains("invalid for Kafka") && count(&broker, "skipped") == 0, "{problems}");
 }

@@ -35,7 +35,9 @@ fn a_new_password_that_ends_a_group_is_one_problem_with_the_later_messages() {
     let broker = Broker::start_default();
     leave_session(&broker, &broker.superuser("root"), "worker", &[SHARED]);
     let mut phone = broker.client(&broker.user("ann"), Version::V5, "phone");
-    phone.publish_burst(vec![Publish::new("chatsync", "private", 1); 100]);
+    // A user's message would make the group an input queue, which outlasts its members.
+    let mut sender = broker.client(&broker.superuser("sender"), Version::V5, "sender");
+    sender.publish_burst(vec![Publish::new("chatsync", "private", 1); 100]);
     broker.rest.change_user("root", &json!({"password": "another password of the backend"}));
     wait_for_end_of_group(&broker);
     phone.publish_burst(vec![Publish::new("chatsync", "private", 1); 3]);
