@@ -10,6 +10,8 @@ from settings import Settings
 
 # The broker waits 15 s for the backend, which leaves time to try other nodes.
 REQUEST_SECS = 4
+# The broker refuses a message with more userids.
+USERIDS_MAX = 1000
 
 Json = dict[str, Any]
 
@@ -28,6 +30,13 @@ class Unavailable(BrokerError):
     """No node can serve the request now. It may still take effect."""
 
 
+def split(message: Json) -> list[Json]:
+    """A retry must have the same lists, because an idempotency key covers only a message with the same userids."""
+    userids = sorted(set(message["userids"]))
+    starts = range(0, len(userids), USERIDS_MAX)
+    return [message | {"userids": userids[start : start + USERIDS_MAX]} for start in starts]
+
+
 class Broker:
     def __init__(self, settings: Settings) -> None:
         self.urls = settings.api_urls
@@ -41,19 +50,24 @@ class Broker:
 
     def publish(self, messages: dict[str, list[Json]]) -> list[str]:
         """Takes the messages of each item by its id, and returns the ids whose messages the broker has stored."""
-        in_order = [message for of_item in messages.values() for message in of_item]
+        parts = [(item_id, part) for item_id in messages for message in messages[item_id] for part in split(message)]
+        refused = self.publish_parts(parts)
+        return [item_id for item_id in messages if item_id not in refused]
+
+    def publish_parts(self, parts: list[tuple[str, Json]]) -> set[str]:
+        """Publishes messages in order. Each comes with the id of its item, and the result has the ids that failed."""
         try:
-            if in_order:
-                self.post("publish", {"messages": in_order})
-            return list(messages)
+            if parts:
+                self.post("publish", {"messages": [message for _, message in parts]})
+            return set()
         except Refused as error:
-            if len(messages) == 1:
-                log.warning("the item %s failed: %s", *messages, error)
-                return []
-        # The broker refuses a whole call for one bad message, so each half gets a call of its own.
-        pairs = list(messages.items())
-        middle = len(pairs) // 2
-        return self.publish(dict(pairs[:middle])) + self.publish(dict(pairs[middle:]))
+            if len(parts) == 1:
+                item_id, _ = parts[0]
+                log.warning("the item %s failed: %s", item_id, error)
+                return {item_id}
+        # The broker refuses a whole call that is too large or has one bad message, so each half gets a call of its own.
+        middle = len(parts) // 2
+        return self.publish_parts(parts[:middle]) | self.publish_parts(parts[middle:])
 
     def check(self) -> None:
         """Publishes to nobody."""

@@ -30,13 +30,15 @@ class InvalidText(Exception):
 
 def handle(database: Database, broker: Broker, items: list[Json]) -> list[str]:
     """Returns the ids of the items that are done. A list takes one commit and, as a rule, one call of the API."""
+    # A probe is an empty list, and must fail while the API or the database is down.
+    if not items:
+        broker.check()
+        database.check()
+        return []
     pushes = [item for item in items if item["type"] == "offline"]
     others = [item for item in items if item["type"] != "offline"]
     messages = {}
-    # A probe is an empty list, and must fail while the API or the database is down. The transaction checks the latter.
-    if not items:
-        broker.check()
-    with database.transaction(writes=not items or any(item["type"] == "message" for item in items)) as transaction:
+    with database.transaction(writes=any(item["type"] == "message" for item in items)) as transaction:
         for item in others:
             try:
                 messages[item["id"]] = messages_for(transaction, item)

@@ -11,6 +11,8 @@ from broker import Json
 
 # After this wait for another writer, the database counts as down.
 LOCK_SECS = 3
+# A probe must need more space than the longest text, or it would pass on a disk that is too full for that text.
+PROBE_BYTES = 1 << 20
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS texts (
@@ -26,6 +28,7 @@ CREATE TABLE IF NOT EXISTS recipients (
     PRIMARY KEY (userid, position)
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS recipients_of_text ON recipients (position);
+CREATE TABLE IF NOT EXISTS probe (id INTEGER PRIMARY KEY, filler BLOB NOT NULL);
 """
 
 
@@ -69,11 +72,16 @@ class Database:
 
     @contextmanager
     def transaction(self, writes: bool) -> Iterator[Transaction]:
-        """A writer takes its lock at once, so even an empty transaction fails while the database is down."""
+        """A writer takes its lock at once, because SQLite does not wait for it after a read."""
         with closing(self.connect()) as connection:
             connection.execute("BEGIN IMMEDIATE" if writes else "BEGIN")
             yield Transaction(connection)
             connection.commit()
+
+    def check(self) -> None:
+        """Commits a write. A lock or a read would also succeed on a full disk."""
+        with self.transaction(writes=True) as transaction:
+            transaction.connection.execute("REPLACE INTO probe VALUES (1, randomblob(?))", (PROBE_BYTES,))
 
     def history(self, userid: str, before: int, limit: int) -> list[Json]:
         """The newest texts of a user below a position."""

@@ -262,7 +262,7 @@ const REQUIRED: &[Row] = &[
     // Privileges
     (&[OTHER_USERS], &["file_permissions::"]),
     (&[Programs(&["setpriv"]), OTHER_USERS, MOUNT], &[CONTAINER_TEST, "runner::tests::root_"]),
-    (&[MOUNT], &["disk::a_", "deployment::update::"]),
+    (&[MOUNT], &["disk::a_", "both_backends::a_full_disk_", "deployment::update::"]),
     (&[NETWORK_NAMESPACE], &["middleboxes::", "helm::addresses::"]),
     (&[ZONES], &[ZONE_TESTS, "servers::outages::allowed_nodes_"]),
     (&[ZONES, MOUNT], SITE_TESTS),

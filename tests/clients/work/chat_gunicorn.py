@@ -1,11 +1,13 @@
 """A configuration file for gunicorn, which changes examples/chat-http for its tests. The example must be on PYTHONPATH.
 
 The variable ROOMS has further rooms in JSON. The push service hangs for a user while the file `hang-USERID` exists.
+A push to a user whose name starts with `together` waits until 20 such pushes run.
 Each query of the history hangs while the file `slow-history` exists.
 """
 
 import json
 import os
+import threading
 import time
 from pathlib import Path
 
@@ -23,6 +25,7 @@ post = Broker.post
 handle = chat.handle
 call_push_service = push.call_push_service
 history = Database.history
+together = threading.Barrier(20)
 
 
 def post_aloud(broker: Broker, path: str, body: Json) -> Json:
@@ -39,6 +42,8 @@ def handle_aloud(database: Database, broker: Broker, items: list[Json]) -> list[
 
 
 def hang_and_push(userid: str, reason: str, line: str) -> None:
+    if userid.startswith("together"):
+        together.wait(timeout=push.CALL_SECS)
     flag = Path(f"hang-{userid}")
     if flag.exists():
         say(f"the push service hangs for {userid}")

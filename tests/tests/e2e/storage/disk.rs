@@ -26,7 +26,11 @@ impl SmallDisk {
 
     /// `options` are those of tmpfs.
     pub(crate) fn mount_with(broker: &Broker, what: &str, options: &str) -> Self {
-        let at = broker.dir().join("data").join(what);
+        Self::mount_at(broker.dir().join("data").join(what), options)
+    }
+
+    /// Mounts the disk in place of any directory.
+    pub(crate) fn mount_at(at: PathBuf, options: &str) -> Self {
         if at.exists() {
             fs::remove_dir_all(&at).unwrap();
         }

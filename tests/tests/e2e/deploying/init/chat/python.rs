@@ -1,5 +1,6 @@
 //! The behaviour of `examples/chat-http`. A test posts a list itself if it must choose the list's items.
 
+mod both_backends;
 mod reloads;
 
 use std::fs;

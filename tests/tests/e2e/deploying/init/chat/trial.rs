@@ -18,6 +18,7 @@ use super::{Node, Operator, loopback_host};
 use crate::backends::chat::resume;
 
 const README: &str = include_str!("../../../../../../examples/chat-http/README.md");
+const GUIDE: &str = include_str!("../../../../../../docs/chat-backend.md");
 const LOG: &str = "backend.log";
 /// MQTT, MQTT over WebSocket, and the API.
 const PORTS: [u16; 3] = [1883, 8083, 8090];
@@ -64,6 +65,22 @@ impl<'a> Trial<'a> {
         let mut command = self.operator.shell(&format!("exec {line} --config \"$CHANGES\""));
         command.env("CHANGES", script("work/chat_gunicorn.py"));
         command.env("PYTHONPATH", "examples/chat-http").env("ROOMS", rooms.to_string());
+        self.start_backend(command);
+    }
+
+    /// Runs the guide's backend with the guide's command, in a directory that gets its database. `more` is appended to the code.
+    pub fn start_guide(&mut self, directory: &str, more: &str) {
+        let (_, rest) = GUIDE.split_once("```python\n").unwrap();
+        let (code, _) = rest.split_once("```").unwrap();
+        self.operator.write(&format!("{directory}/backend.py"), &format!("{code}{more}"));
+        // All servers of an account would share this socket's path.
+        self.operator.write("gunicorn.conf.py", "control_socket_disable = True\n");
+        let line = GUIDE.lines().find(|line| line.starts_with("venv/bin/gunicorn ")).unwrap();
+        let line = line.trim_end_matches(" &").replace("127.0.0.1:3000", &self.backend_addr.to_string());
+        let line = format!("set -a; . site/backend.env; exec {line} --chdir {directory}");
+        let mut command = self.operator.shell(&line);
+        // The tests' commands trust an empty file, which httpx cannot load.
+        command.env_remove("SSL_CERT_FILE");
         self.start_backend(command);
     }
 
