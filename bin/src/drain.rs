@@ -12,7 +12,7 @@ use ciqadamq_cluster::Cluster;
 use ciqadamq_core::{AccessRules, Condition, Health};
 use ciqadamq_gate::GateHandle;
 use ciqadamq_http_groups::HttpGroups;
-use ciqadamq_rest::RestHandle;
+use ciqadamq_rest::{OpenRequests, RestHandle};
 use ciqadamq_secrets::Secrets;
 use ciqadamq_session_log::SessionLog;
 use ciqadamq_user_store::ReplicatedUsers;
@@ -28,6 +28,8 @@ const PER_CLIENT: Duration = Duration::from_micros(50);
 const CLIENTS_MAX: Duration = Duration::from_secs(60);
 /// How long bridges may take to finish what they have sent, and to leave their consumer groups.
 const BRIDGES: Duration = Duration::from_secs(5);
+/// How long the HTTP requests in progress may take once the clients are gone.
+const REQUESTS: Duration = Duration::from_secs(2);
 /// How long the gate may take to forward the data that it still holds.
 const GATE: Duration = Duration::from_secs(2);
 /// rmqtt-retainer writes to disk every half a second and cannot be asked to do it now.
@@ -42,6 +44,7 @@ pub struct Running {
     pub auth: Option<Arc<Authenticator>>,
     pub gate: Option<GateHandle>,
     pub rest: Option<RestHandle>,
+    pub requests: OpenRequests,
     pub listeners: Listeners,
     pub log: Arc<SessionLog>,
     /// A plugin may be keeping the Retained Messages.
@@ -81,6 +84,11 @@ impl Running {
         if !self.connections.drain(limit.min(CLIENTS_MAX)).await {
             warn!("some clients did not disconnect in time");
         }
+        // A request may wait for the broker's tasks and for both logs, so it must end before them.
+        if !self.requests.finish(REQUESTS).await {
+            warn!("some HTTP requests did not end in time, and got 503");
+        }
+        self.connections.stop().await;
         if let Some(gate) = &self.gate {
             gate.shutdown(GATE).await;
         }

@@ -33,6 +33,7 @@ impl Node<'_> {
             refresh: rotates.then(|| self.secrets.clone() as _),
             metrics: self.metrics.clone(),
             memory_pool: self.memory_pool.clone(),
+            requests: self.requests.clone(),
         };
         let config = settings::rest(self.config, has_acl(self.config), env!("CARGO_PKG_VERSION"));
         let transport = RestTransport {

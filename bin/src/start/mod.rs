@@ -30,6 +30,7 @@ use ciqadamq_core::{AccessRules, ClusterParts, Condition, Health, InternalServic
 use ciqadamq_http_groups::HttpGroups;
 use ciqadamq_memory_pool::MemoryPool;
 use ciqadamq_peers::Rotation;
+use ciqadamq_rest::OpenRequests;
 use ciqadamq_secrets::Secrets;
 use ciqadamq_session_log::SessionLog;
 use ciqadamq_user_store::ReplicatedUsers;
@@ -65,6 +66,7 @@ struct Node<'a> {
     auth: AuthConfig,
     pool: Arc<HashPool>,
     memory_pool: Arc<MemoryPool>,
+    requests: OpenRequests,
     users: Arc<ReplicatedUsers>,
     log: Arc<SessionLog>,
     scx: ServerContext,
@@ -131,7 +133,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     crate::listeners::record(config, &node.listeners);
     node.health.set(LISTENERS, Condition::Met);
     let has_retainer = !node.logs_retained();
-    let Node { health, log, users, secrets, rules, certificates, rotation_tasks, listeners, .. } = node;
+    let Node { health, log, users, secrets, rules, certificates, rotation_tasks, listeners, requests, .. } = node;
     Ok(Running {
         health,
         connections,
@@ -140,6 +142,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
         auth: plugins.auth,
         gate,
         rest,
+        requests,
         listeners,
         log,
         has_retainer,

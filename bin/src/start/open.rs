@@ -15,6 +15,7 @@ use ciqadamq_core::{
 };
 use ciqadamq_gate::Gate;
 use ciqadamq_memory_pool::MemoryPool;
+use ciqadamq_rest::OpenRequests;
 use ciqadamq_session_log::{Durability, LogConfig, SessionLog};
 use ciqadamq_session_store::OldStore;
 use ciqadamq_user_store::{ReplicatedUsers, StoreConfig, UserStore};
@@ -101,6 +102,7 @@ impl<'a> Node<'a> {
             auth,
             pool,
             memory_pool,
+            requests: OpenRequests::default(),
             users,
             log,
             scx,

@@ -56,6 +56,7 @@ impl Node<'_> {
             health: self.health.clone(),
             cluster: self.parts.clone(),
             memory_pool: self.memory_pool.clone(),
+            requests: self.requests.clone(),
         };
         ciqadamq_rabbitmq::register(&self.scx, config, listener, deps, &self.internal).await
     }

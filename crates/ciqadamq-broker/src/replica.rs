@@ -534,11 +534,12 @@ impl Replica {
     ) -> Result<T, Failure> {
         let (mut propose, mut outcome) = (Some(propose), Err(Failure::TimedOut));
         let mut attempt = || {
+            // The lock comes first, so that `give_up` finds every proposal that has passed this check.
+            let mut inner = self.inner.lock();
             if self.is_cut_off() {
                 outcome = Err(Failure::NoQuorum);
                 return true;
             }
-            let mut inner = self.inner.lock();
             let Some(propose) = propose.take_if(|_| inner.node.has_room_for(submitter)) else { return false };
             outcome = propose(&mut inner).map_err(|_| state::Refusal::Stale.into());
             if outcome.is_ok() && flush == Flush::Now {

@@ -12,6 +12,7 @@ use ciqadamq_core::{
     Pattern, RABBITMQ_IMPORT_SERVICE, SessionControl, UserDirectory, watched,
 };
 use ciqadamq_gate::{ProxyProtocol, ServerTls};
+use ciqadamq_http::OpenRequests;
 use ciqadamq_memory_pool::MemoryPool;
 use rmqtt::Result;
 use rmqtt::context::ServerContext;
@@ -105,6 +106,8 @@ pub struct RabbitmqDeps {
     pub cluster: Arc<ClusterParts>,
     /// Limits the memory of the requests on their way in.
     pub memory_pool: Arc<MemoryPool>,
+    /// Lets the launcher end the requests before the logs.
+    pub requests: OpenRequests,
 }
 
 /// The state that the import and the management API share.

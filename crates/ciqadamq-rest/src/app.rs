@@ -7,7 +7,7 @@ use ciqadamq_core::{
     AUDIT, AccessRules, Applied, ClusterParts, Command, Health, InternalServices, LineBudgets, LogBudget, NewValues,
     Operations, PasswordHashing, Peers, SecretRefresh, SessionControl, User, UserDirectory, Userids,
 };
-use ciqadamq_http::BodyReader;
+use ciqadamq_http::{BodyReader, OpenRequests};
 use ciqadamq_memory_pool::MemoryPool;
 use salvo::Depot;
 use salvo::http::{Method, StatusCode};
@@ -52,6 +52,8 @@ pub struct RestDeps {
     pub metrics: prometheus::Registry,
     /// Limits the memory of the large requests on their way in.
     pub memory_pool: Arc<MemoryPool>,
+    /// Lets the launcher end the requests before the logs.
+    pub requests: OpenRequests,
 }
 
 /// The state that all handlers share.

@@ -48,6 +48,7 @@ mod upgrade;
 mod waiting;
 
 pub use app::RestDeps;
+pub use ciqadamq_http::OpenRequests;
 pub use config::{RestConfig, RestTransport};
 pub use docs::openapi;
 pub use plugin::{PLUGIN_NAME, RestHandle, register};

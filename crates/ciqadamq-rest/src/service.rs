@@ -76,9 +76,22 @@ impl Handler for Pipeline {
                 let is_from_client = found.is_some_and(|(route, _)| route.guard != Guard::Replication);
                 let steps = if is_from_client && BodyReader::may_wait(req.body()) { 4 } else { 2 };
                 let patience = self.app.config.request_timeout.saturating_mul(steps);
-                if tokio::time::timeout(patience, ctrl.call_next(req, depot, res)).await.is_err() {
-                    let error = "the request timed out; a requested change may still be applied";
-                    late(found, error).closing().render(res);
+                let handler = tokio::time::timeout(patience, ctrl.call_next(req, depot, res));
+                let outcome = if found.is_some_and(|(route, _)| outlasts_drain(route)) {
+                    Ok(handler.await)
+                } else {
+                    self.app.deps.requests.run(handler).await
+                };
+                match outcome {
+                    Ok(Ok(_)) => {}
+                    Ok(Err(_)) => {
+                        let error = "the request timed out; a requested change may still be applied";
+                        late(found, error).closing().render(res);
+                    }
+                    Err(stopped) => {
+                        ApiError::unavailable(stopped.to_string()).closing().render(res);
+                        ctrl.skip_rest();
+                    }
                 }
             }
             Err(refusal) => {
@@ -97,6 +110,12 @@ impl Handler for Pipeline {
         self.app.metrics.answered(route, &method, status, started.elapsed().as_secs_f64());
         tracing::debug!(%method, route, status = status.as_u16(), peer = ?peer, "REST request");
     }
+}
+
+/// Whether a route is served until the listener closes. The logs need the other nodes' calls to the end, and probes and
+/// metrics wait for no log.
+fn outlasts_drain(route: &Route) -> bool {
+    route.path == routes::SERVICE_CALL || matches!(route.guard, Guard::Open | Guard::Metrics)
 }
 
 /// The response after a timeout. Another node gets a 504, because it takes a 503 to mean that its call had no effect.

@@ -34,6 +34,9 @@ pub trait Driver: Send + Sync {
     /// The changes that have not been applied may be lost, and must be polled again.
     fn retry(&self);
 
+    /// The log is being closed, and takes no further changes. Nothing should wait for the result of earlier ones.
+    fn closed(&self) {}
+
     /// An entry was applied. The state is write-locked, and both stored and released payloads are readable.
     /// `is_durable` is `false` if a single node could not write the entry.
     fn applied(&self, state: &State, effects: Effects, is_durable: bool);

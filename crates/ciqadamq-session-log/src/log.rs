@@ -342,6 +342,8 @@ impl SessionLog {
         }
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
+        self.group.replica.driver().inspect(|driver| driver.closed());
+        self.group.replica.lease.changed.notify_waiters();
         true
     }
 }

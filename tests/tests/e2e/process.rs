@@ -5,6 +5,8 @@ mod config;
 mod file_permissions;
 #[cfg(unix)]
 mod journal;
+#[cfg(unix)]
+mod last_requests;
 mod lifecycle;
 pub mod official_plugins;
 mod plugins;

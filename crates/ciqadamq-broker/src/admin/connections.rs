@@ -148,16 +148,21 @@ impl Connections {
             drop(self.sessions.replica().catch_up().await);
             let Ok(broker) = self.started() else { return };
             broker.parked().release_parked();
-            if let Some(forwarding) = broker.cluster().forwarding() {
-                forwarding.flush().await;
-            }
             broker.subscriptions().rewrites().finish().await;
         };
         let is_drained = timeout(limit, all_closed).await.is_ok();
         // The time limit may have passed before the last batch of connections was asked to close.
         self.sessions.table().all().for_each(|session| session.mailbox.request_close(Close::shutting_down()));
-        self.tasks.cancel_all();
         is_drained
+    }
+
+    /// Forwards the last direct messages, and cancels the broker's tasks. Call it after [`Self::drain`], once the APIs
+    /// publish nothing more.
+    pub async fn stop(&self) {
+        if let Some(forwarding) = self.started().ok().and_then(|broker| broker.cluster().forwarding()) {
+            forwarding.flush().await;
+        }
+        self.tasks.cancel_all();
     }
 
     /// Returns the broker, or an error while the node starts. The API opens before the sessions are restored.

@@ -43,6 +43,10 @@ impl Driver for Replica {
         self.inner.lock().node.retry();
     }
 
+    fn closed(&self) {
+        self.give_up();
+    }
+
     fn applied(&self, state: &State, effects: Effects, is_durable: bool) {
         let mut inner = self.inner.lock();
         if !inner.mailboxes.is_empty() {

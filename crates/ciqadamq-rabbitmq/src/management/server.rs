@@ -83,7 +83,9 @@ impl Server {
         // The listener reads on after a response that closes the connection, so that a client which is still sending gets it.
         let may_leave_body = BodyReader::may_wait(request.body());
         let late = |_| Err(Reply::unavailable("the request took too long and may be partly applied; repeat it"));
-        let (Ok(reply) | Err(reply)) = timeout(REQUEST_TIMEOUT, self.handle(request, peer)).await.unwrap_or_else(late);
+        let handler = async { timeout(REQUEST_TIMEOUT, self.handle(request, peer)).await.unwrap_or_else(late) };
+        let outcome = self.app.deps.requests.run(handler).await;
+        let (Ok(reply) | Err(reply)) = outcome.unwrap_or_else(|stopped| Err(Reply::unavailable(stopped.to_string())));
         let mut response = reply.into_http();
         // A load balancer moves only new connections to another node.
         if self.app.deps.health.is_stopping() || (may_leave_body && !response.status().is_success()) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ciqadamq_core::{AccessRules, ClusterParts, Health, InternalServices, Secret, SecretRefresh};
 use ciqadamq_memory_pool::MemoryPool;
-use ciqadamq_rest::{RestConfig, RestDeps, Server, Tokens};
+use ciqadamq_rest::{OpenRequests, RestConfig, RestDeps, Server, Tokens};
 use reqwest::Method;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -75,6 +75,7 @@ impl Parts {
             refresh: None,
             metrics: prometheus::Registry::new(),
             memory_pool: MemoryPool::new(u64::MAX, &prometheus::Registry::new()).unwrap(),
+            requests: OpenRequests::default(),
         }
     }
 }
