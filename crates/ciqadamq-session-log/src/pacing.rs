@@ -30,8 +30,6 @@ const STEPS_MAX: u32 = 3;
 const CLUSTER_ENOUGH: usize = 4;
 /// A batch of this [`Load::size`] is sent at once.
 const BATCH_ENOUGH: usize = 32;
-/// A pause ends when the batch has this size. Each message brings a second change, its acknowledgement.
-const PAUSE_ENOUGH: usize = 128;
 /// Commits count as frequent while the average gap between them is below this.
 const FREQUENT: Duration = Duration::from_millis(2);
 /// Pauses begin when the gaps have been shorter than that by this much in all, which takes at least eight commits.
@@ -79,7 +77,6 @@ impl Load {
 pub(crate) struct Pause {
     steps: u32,
     changes: usize,
-    is_suspect: bool,
 }
 
 pub(crate) struct Pacing {
@@ -121,7 +118,7 @@ impl Pacing {
     pub(crate) fn begin(&mut self, now: Instant, load: Load) -> Option<Pause> {
         self.lead = (self.lead + FREQUENT).saturating_sub(now - self.last_commit).min(LEAD_MAX);
         if self.lead >= LEAD_MIN && self.trial.is_none() && load.size() < BATCH_ENOUGH && !load.is_urgent {
-            return Some(Pause { steps: 0, changes: load.changes, is_suspect: false });
+            return Some(Pause { steps: 0, changes: load.changes });
         }
         self.note_batch(now, load);
         None
@@ -131,15 +128,13 @@ impl Pacing {
     pub(crate) fn after_step(&mut self, now: Instant, pause: Pause, load: Load) -> Option<Pause> {
         let steps = pause.steps + 1;
         let is_silent = load.changes == pause.changes;
-        let must_go = load.is_urgent || load.size() >= PAUSE_ENOUGH;
-        // Clients that wait for each commit act in the first step, and are silent afterwards.
-        let is_suspect = pause.is_suspect || is_silent || (must_go && steps == 1) || load.awaited > 0;
         let steps_max = STEPS_MAX - u32::from(self.is_clustered && load.messages >= CLUSTER_ENOUGH);
-        if !must_go && steps < steps_max && (!is_silent || self.confidence >= PATIENT_FROM) {
-            return Some(Pause { steps, changes: load.changes, is_suspect });
+        if !load.is_urgent && steps < steps_max && (!is_silent || self.confidence >= PATIENT_FROM) {
+            return Some(Pause { steps, changes: load.changes });
         }
         self.note_batch(now, load);
-        self.note_pause(now, is_suspect);
+        // Clients that wait for each commit act in the first step, and are silent afterwards.
+        self.note_pause(now, is_silent || load.awaited > 0);
         None
     }
 
@@ -165,9 +160,8 @@ impl Pacing {
             self.confidence = (self.confidence + 1).min(CONFIDENCE_MAX);
             self.next_trial = now + period(self.confidence);
         } else if now >= trial.ends {
-            // Holding a client back is the worse error, so one such trial ends all confidence.
             self.trial = None;
-            self.confidence = (self.confidence - 1).clamp(-CONFIDENCE_MAX, 0);
+            self.confidence = (self.confidence - 1).max(-CONFIDENCE_MAX);
         }
     }
 

@@ -47,6 +47,8 @@ pub(super) struct Site {
 
 pub(super) struct Figures {
     pub(super) commits_per_request: f64,
+    /// The mean time from a request to its commit.
+    pub(super) wait: f64,
     /// Each client's committed requests a second.
     pub(super) rates: Vec<f64>,
 }
@@ -66,6 +68,7 @@ pub(super) fn run(seed: u64, site: Site, clients: &[Client]) -> Figures {
         waiting: Vec::new(),
         load: Load::default(),
         commits: 0,
+        waited: 0,
     };
     for (index, client) in clients.iter().enumerate() {
         // A loop joins traffic that is being paused already.
@@ -76,12 +79,15 @@ pub(super) fn run(seed: u64, site: Site, clients: &[Client]) -> Figures {
     while let Some(Reverse((at, event))) = model.events.pop()
         && at < RUN_SECS * SECOND
     {
+        let open: u64 = model.senders.iter().map(|sender| sender.open).sum();
+        model.waited += open * (at - model.now);
         model.now = at;
         model.handle(event);
     }
     let done = model.senders.iter().map(|sender| sender.done as f64);
     Figures {
         commits_per_request: f64::from(model.commits) / done.clone().sum::<f64>(),
+        wait: model.waited as f64 / done.clone().sum::<f64>(),
         rates: done.map(|done| done / RUN_SECS as f64).collect(),
     }
 }
@@ -99,6 +105,8 @@ struct Model {
     waiting: Vec<usize>,
     load: Load,
     commits: u32,
+    /// The sum of all requests' waits so far.
+    waited: u64,
 }
 
 struct Sender {

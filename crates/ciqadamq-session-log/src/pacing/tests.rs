@@ -84,6 +84,30 @@ fn workers_and_logins_keep_their_rate_beside_other_traffic() {
 }
 
 #[test]
+fn many_clients_that_each_await_a_response_keep_their_rate() {
+    assert_keeps(0.9, &[Loop { request: Request::Response, window: 200, think: 6000 }]);
+}
+
+#[test]
+fn the_round_of_a_publisher_with_a_window_shares_commits() {
+    let commits =
+        run(1, SINGLE, &[Loop { request: Request::Publish, window: 64, think: 3000 }, EVEN]).commits_per_request;
+    assert!(commits <= 0.06, "{commits} commits a message");
+}
+
+#[test]
+fn a_short_chain_of_commits_on_a_quiet_node_hardly_waits() {
+    let wait = run(1, SINGLE, &[Backend { tick: SECOND / 5, in_a_row: 14 }]).wait;
+    assert!(wait <= 1.5 * SINGLE.commit as f64, "{wait} microseconds");
+}
+
+#[test]
+fn a_cluster_with_enough_messages_in_each_batch_pauses_briefly() {
+    let wait = run(2, CLUSTERED, &[Steady { tick: 5000, burst: 1 }; 10]).wait;
+    assert!(wait <= 3.0 * CLUSTERED.commit as f64, "{wait} microseconds");
+}
+
+#[test]
 fn rare_commits_never_wait() {
     assert_keeps(1.0, &[Loop { request: Request::Response, window: 1, think: 5000 }]);
 }
