@@ -253,6 +253,12 @@ impl SessionLog {
         tokio::time::timeout(SETTLE_WITHIN, settled).await.unwrap_or(Availability::Waiting)
     }
 
+    /// The other nodes that lack an entry which this node had applied `lag_max` before it asked them. A silent node is not
+    /// listed. `lag_max` must be below the length of a lease.
+    pub fn lagging_nodes(&self, lag_max: Duration) -> Vec<NodeId> {
+        self.group.lagging_nodes(lag_max)
+    }
+
     /// Waits until every node has applied this index or lost its lease: at most 1.55 s after this node has applied it.
     pub async fn applied_everywhere(&self, index: u64) {
         self.group.applied_everywhere(index).await;

@@ -19,6 +19,7 @@ mod publisher;
 mod queue;
 mod reporter;
 mod roster;
+mod takeover;
 mod upkeep;
 mod window;
 mod work_consumer;
@@ -44,6 +45,7 @@ pub use self::queue::BridgeQueue;
 pub use self::reporter::BridgeReporter;
 pub use self::roster::QueueLimits;
 use self::roster::Roster;
+use self::takeover::LastTurn;
 use self::upkeep::Upkeep;
 pub use self::work_consumer::{Job, Verdict, WorkConsumer};
 pub use self::work_queue::WorkQueue;
@@ -126,7 +128,8 @@ impl Bridges {
         work: WorkSettings,
         requests_max: u16,
     ) -> WorkQueue {
-        let queue = WorkQueue { queue: self.queue(kind, name, filter, Some(limits)), store: self.store };
+        let queue = self.queue(kind, name, filter, Some(limits));
+        let queue = WorkQueue { queue, store: self.store, last_turn: LastTurn::Never };
         queue.configure(limits, work, requests_max);
         queue
     }

@@ -6,13 +6,12 @@
 //! A commit needs only a quorum, so its time says nothing about a node with a thinner link. Such a node would lose its
 //! lease, so the limit also falls when the probes show that a node is behind.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::lag::Timeline;
 use super::window::{BATCH_BYTES_MAX, Window};
-use crate::lease::LEASE;
 
 /// A limit that has not been reached for this long says nothing about the present.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(1);
@@ -25,15 +24,15 @@ const SLOW_GROWTH: Duration = Duration::from_secs(1);
 pub(super) struct Congestion {
     batches: usize,
     reached_at: Instant,
-    /// When this node had applied which index, during the last [`LEASE`].
-    progress: VecDeque<(Instant, u64)>,
+    /// When this node has applied its batches.
+    timeline: Timeline,
     /// When another node was last seen to be behind.
     lagged_at: Option<Instant>,
 }
 
 impl Congestion {
     pub(super) fn new(now: Instant) -> Self {
-        Self { batches: 1, reached_at: now, progress: VecDeque::new(), lagged_at: None }
+        Self { batches: 1, reached_at: now, timeline: Timeline::default(), lagged_at: None }
     }
 
     /// The size limit of the next batch, unless there is too little room for one.
@@ -56,13 +55,8 @@ impl Congestion {
 
     /// Compares this node's applied index with those of the others. Each comes with the time at which it was asked for.
     pub(super) fn compare(&mut self, now: Instant, own: u64, mut others: impl Iterator<Item = (Instant, u64)>) {
-        while self.progress.pop_front_if(|(at, _)| *at + LEASE < now).is_some() {}
-        self.progress.push_back((now, own));
-        let is_behind = |(asked, applied): (Instant, u64)| {
-            let first_missing = self.progress.partition_point(|(_, index)| *index <= applied);
-            self.progress.get(first_missing).is_some_and(|(at, _)| *at + LAG_MAX < asked)
-        };
-        if others.any(is_behind) {
+        self.timeline.note(now, own);
+        if others.any(|(asked, applied)| self.timeline.lag(asked, applied) > LAG_MAX) {
             self.lagged_at = Some(now);
         }
     }
@@ -77,6 +71,8 @@ impl Congestion {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+
     use super::*;
 
     const WINDOW: Window = Window { round_trip: Duration::from_millis(20) };

@@ -9,6 +9,7 @@ use ciqadamq_core::NodeId;
 use ciqadamq_session_state::Process;
 use tokio::time::Instant;
 
+use super::lag::Timeline;
 use super::watchdog::Watchdog;
 use crate::digests::Digest;
 use crate::status::{Details, Status};
@@ -36,6 +37,8 @@ pub(super) struct Contacts {
     /// The last index that each node has reported as applied. Unlike the node's response, the index is kept while the
     /// node is down.
     pub(super) last_applied: BTreeMap<NodeId, (Incarnation, u64)>,
+    /// This node's own progress, with which the others' is compared.
+    pub(super) timeline: Timeline,
     /// The last lease request of each process.
     pub(super) requests: BTreeMap<Process, Uptime>,
     /// The processes whose `NodeDown` is being written. They get no lease.
@@ -52,6 +55,7 @@ impl Contacts {
             watchdog: Watchdog::default(),
             digests_ahead: BTreeMap::new(),
             last_applied: BTreeMap::new(),
+            timeline: Timeline::default(),
             requests: BTreeMap::new(),
             marking_down: Vec::new(),
         }

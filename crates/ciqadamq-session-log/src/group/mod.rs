@@ -16,6 +16,7 @@ pub(crate) mod flush;
 mod formation;
 mod host;
 mod install;
+mod lag;
 mod lifecycle;
 pub(crate) mod limits;
 mod machine;

@@ -103,6 +103,7 @@ impl Monitor {
         group.keep_time(contacts, &self.directory, leader);
         group.compare_replicas(contacts, own);
         contacts.note_applied();
+        contacts.timeline.note(Instant::now(), own.status.applied.unwrap_or(0));
         group.reserves.review(own, &self.directory, contacts);
         self.follow_leader(group, own, observed, contacts);
         self.watch_commits(group, own, contacts);

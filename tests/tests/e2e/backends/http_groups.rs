@@ -8,6 +8,8 @@ mod configuration;
 mod edits;
 mod failures;
 mod headers;
+#[cfg(target_os = "linux")]
+mod lag;
 mod requests;
 mod rollouts;
 mod security;

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use ciqadamq_codec::encode_details;
 use ciqadamq_session_log::Availability;
-use ciqadamq_session_state::{Attach, Claim, Client, Owner, Refusal};
+use ciqadamq_session_state::{Attach, Claim, Client, NodeId, Owner, Refusal, Session, State};
 use rmqtt::codec::v5;
 use rmqtt::types::{ConnectInfo, Id};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tracing::warn;
 
 use super::name::QueueName;
 use super::roster::Roster;
@@ -58,13 +59,21 @@ impl BridgeQueue {
     ///
     /// Returns `None` while another node consumes, or while this one starts or has no quorum. Call it several times a second.
     pub async fn try_consume(&mut self) -> Result<Option<BridgeConsumer>, BridgeError> {
+        self.try_consume_instead_of(&[]).await
+    }
+
+    /// Like [`Self::try_consume`], but a consumer on one of the `lagging` nodes loses the queue.
+    pub(super) async fn try_consume_instead_of(
+        &mut self,
+        lagging: &[NodeId],
+    ) -> Result<Option<BridgeConsumer>, BridgeError> {
         let Ok(broker) = self.restored.get().cloned() else { return Ok(None) };
         let replica = broker.replica();
         let is_paused = || broker.sessions().login_pause().is_in_force(replica);
-        if replica.log.availability() != Availability::Leased || !self.is_vacant(replica) || is_paused() {
+        if replica.log.availability() != Availability::Leased || !self.is_available(replica, lagging) || is_paused() {
             return Ok(None);
         }
-        match self.attach(broker).await {
+        match self.attach(broker, lagging).await {
             // Another node was faster.
             Err(Failure::Refused(Refusal::Conflict)) => Ok(None),
             outcome => outcome.map_err(BridgeError),
@@ -77,31 +86,33 @@ impl BridgeQueue {
         BridgeMemory::new(self.restored.clone(), share_name, Some(self.name.clone()))
     }
 
-    fn is_vacant(&mut self, replica: &Replica) -> bool {
-        let (is_online, is_restoring) = replica.read(|state| {
-            (state.session(&self.name.client_id).map(|session| session.connection().is_some()), state.is_restoring())
+    fn is_available(&mut self, replica: &Replica, lagging: &[NodeId]) -> bool {
+        let (is_taken, is_restoring) = replica.read(|state| {
+            (state.session(&self.name.client_id).map(|session| keeps_consumer(session, lagging)), state.is_restoring())
         });
-        self.presence = match (is_online, self.presence) {
+        self.presence = match (is_taken, self.presence) {
             (Some(_), _) => Presence::Exists,
             (None, Presence::Exists) => Presence::MissingSince(Instant::now()),
             (None, unchanged) => unchanged,
         };
         let must_wait = matches!(self.presence, Presence::MissingSince(since) if since.elapsed() < RETURN_DELAY);
-        is_online != Some(true) && !is_restoring && !must_wait
+        is_taken != Some(true) && !is_restoring && !must_wait
     }
 
-    async fn attach(&mut self, broker: Arc<Broker>) -> Result<Option<BridgeConsumer>, Failure> {
+    async fn attach(&mut self, broker: Arc<Broker>, lagging: &[NodeId]) -> Result<Option<BridgeConsumer>, Failure> {
         let replica = broker.replica();
         let id = Id::from(broker.scx().node.id(), (*self.name.client_id).into());
         let mut attach = command(&id)?;
         let mut holder = None;
+        let mut displaced = None;
         let is_taken = replica.read(|state| {
             self.roster.look(state);
             let Some(session) = state.session(&self.name.client_id) else { return false };
             let is_ours = self.name.member(state).is_some();
             attach.claim = Some((session.attach_epoch, if is_ours { Claim::Resume } else { Claim::Replace }));
             holder = Some(session.identity());
-            session.connection().is_some()
+            displaced = consuming_node(session);
+            keeps_consumer(session, lagging)
         });
         if is_taken {
             return Ok(None);
@@ -114,8 +125,25 @@ impl BridgeQueue {
         if !attached.is_present {
             replica.request(attached.connection, self.name.subscription(), Flush::Now).await?.done().await?;
         }
+        if let Some(node) = displaced {
+            warn!(
+                group = self.name.as_str(),
+                node, "taking a queue from a node that lags; check its disk and its links"
+            );
+            // That node must first know of the takeover or lose its lease. It could otherwise send an old message after
+            // this node has sent the next one.
+            replica.reach_everywhere(replica.read(State::applied)).await?;
+        }
         Ok(Some(consumer))
     }
+}
+
+fn consuming_node(session: &Session) -> Option<NodeId> {
+    session.connection().map(|(process, _)| process.node)
+}
+
+fn keeps_consumer(session: &Session, lagging: &[NodeId]) -> bool {
+    consuming_node(session).is_some_and(|node| !lagging.contains(&node))
 }
 
 /// Like [`attachment`], with the details of a consumer.

@@ -3,8 +3,10 @@
 use ciqadamq_core::WorkSettings;
 use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{Feature, Limits, State};
+use tokio::time::Instant;
 
 use super::former::FormerQueues;
+use super::takeover::{LAG_MAX, LastTurn};
 use super::upkeep::Step;
 use super::window::Width;
 use super::{BridgeError, BridgeQueue, QueueLimits, WorkConsumer};
@@ -16,6 +18,7 @@ use crate::replica::Replica;
 pub struct WorkQueue {
     pub(super) queue: BridgeQueue,
     pub(super) store: Limits,
+    pub(super) last_turn: LastTurn,
 }
 
 impl WorkQueue {
@@ -54,10 +57,11 @@ impl WorkQueue {
         (!replica.has(Feature::WorkQueues)).then(|| Feature::WorkQueues.first_version())
     }
 
-    /// See [`BridgeQueue::try_consume`].
+    /// Like [`BridgeQueue::try_consume`], but also takes the queue from a node whose replica lags. Drop the last consumer first.
     pub async fn try_consume(&mut self) -> Result<Option<WorkConsumer>, BridgeError> {
         let Ok(broker) = self.queue.restored.get().cloned() else { return Ok(None) };
         let replica = broker.replica();
+        let may_take_over = self.last_turn.allows_takeover(Instant::now());
         if broker.sessions().login_pause().is_in_force(replica) {
             return Ok(None);
         }
@@ -66,7 +70,9 @@ impl WorkQueue {
         if !replica.read(|state| self.is_work_queue(state)) {
             return Ok(None);
         }
-        let Some(consumer) = self.queue.try_consume().await? else { return Ok(None) };
+        let lagging = if may_take_over { replica.log.lagging_nodes(LAG_MAX) } else { Vec::new() };
+        let Some(consumer) = self.queue.try_consume_instead_of(&lagging).await? else { return Ok(None) };
+        self.last_turn = LastTurn::Running;
         let name = &self.queue.name;
         let entries = self.queue.roster.entries();
         let former = replica.read(|state| FormerQueues::find(state, name.clone(), &entries));
