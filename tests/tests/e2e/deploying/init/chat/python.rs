@@ -5,7 +5,8 @@ mod reloads;
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::process::Stdio;
+use std::path::Path;
+use std::process::{Child, Stdio};
 
 use ciqadamq_tests::eventually;
 use ciqadamq_tests::fixtures::Release;
@@ -230,10 +231,7 @@ fn texts_wait_while_the_database_is_down() {
     recipient.expect("inbox", "before");
     let probe = json!({"type": "batch", "items": []});
 
-    let mut lock = chat_python();
-    lock.args(["-c", LOCK]).arg(operator.path("site/chat.db")).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut lock = lock.spawn().unwrap();
-    BufReader::new(lock.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    let mut lock = lock_database(&operator.path("site/chat.db"));
     sender.send(&to_person("u2", "first"));
     sender.send(&to_person("u2", "second"));
     assert_eq!(trial.post(&probe).status, 503);
@@ -244,7 +242,6 @@ fn texts_wait_while_the_database_is_down() {
     let failing = trial.broker.rest.get("/api/v1/groups/http%2Bbackend%2Fchatsync%2F%2B/failed?state=failing").json();
     assert_eq!(failing["total"], 0, "{failing}");
 
-    // This closes the program's input.
     assert!(lock.wait().unwrap().success());
     recipient.expect("inbox", "first");
     recipient.expect("inbox", "second");
@@ -284,6 +281,15 @@ fn chat(trial: &Trial<'_>) {
     sender.expect("room", "public");
     recipient.expect("room", "public");
     trial.wait_for_line("push to u3 (no_session): u1 wrote \"public\"");
+}
+
+/// Takes the database's write lock. Waiting for the result closes the program's input, which releases the lock.
+fn lock_database(file: &Path) -> Child {
+    let mut lock = chat_python();
+    lock.args(["-c", LOCK]).arg(file).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut lock = lock.spawn().unwrap();
+    BufReader::new(lock.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    lock
 }
 
 fn operator_with_example() -> Operator {

@@ -5,7 +5,7 @@ use std::fs;
 use ciqadamq_tests::{WAIT, eventually, eventually_within, request};
 use serde_json::{Value, json};
 
-use super::{item, operator_with_example, push_event};
+use super::{item, lock_database, operator_with_example, push_event};
 use crate::deploying::init::Operator;
 use crate::deploying::init::chat::trial::{Trial, now_ms};
 use crate::storage::disk::SmallDisk;
@@ -68,6 +68,7 @@ fn the_guides_backend_splits_a_large_room() {
 
 /// Each of the eight lists has the payload of 700 kB, and one call of the API may have 4 MiB.
 #[test]
+#[ignore = "causes 14,000 push events"]
 fn the_example_splits_a_room_that_exceeds_one_call() {
     large_room_gets_each_text_once(Backend::Example, 7001, &"\u{1f600}".repeat(50_000));
 }
@@ -81,8 +82,11 @@ fn texts_wait_for_free_space(backend: Backend) {
     sender.send(&text("lobby", "before", "short"));
     recipient.expect(backend.level(), "before");
 
+    // Each queue begins with a probe, which must not write while the free space is measured.
+    let mut lock = lock_database(&operator.path(DATABASE).join("chat.db"));
     // The remaining space is enough for a write of one page, but not for these texts.
     disk.fill_but(24 << 10);
+    assert!(lock.wait().unwrap().success());
     let ids = ["first", "second"];
     for id in ids {
         sender.send(&text("lobby", id, &"\u{e9}".repeat(10_000)));
