@@ -19,9 +19,10 @@ use crate::storage::store::wait_for_problem;
 
 const PAGE_TEXTS: usize = 50;
 const HOUR_MS: u64 = 3_600_000;
-/// Holds the database's write lock until its input ends.
+/// Holds the database's write lock until its input ends. It first empties SQLite's log, whose space later writes would reuse.
 const LOCK: &str = "import sqlite3, sys; db = sqlite3.connect(sys.argv[1], timeout=60); \
-    db.execute('BEGIN IMMEDIATE'); print(flush=True); sys.stdin.read()";
+    db.execute('PRAGMA wal_checkpoint(TRUNCATE)').fetchall(); db.execute('BEGIN IMMEDIATE'); \
+    print(flush=True); sys.stdin.read()";
 
 #[test]
 fn the_released_examples_work_unchanged_without_batches() {
