@@ -8,7 +8,6 @@ use ciqadamq_core::with_causes;
 use ciqadamq_gate::ca_file_config;
 use ciqadamq_os::dns::Endpoint;
 use ciqadamq_secrets::SetupError;
-use parking_lot::Mutex;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, TRANSFER_ENCODING};
 use reqwest::{Client, Response, Url, redirect};
 use tokio::time::Instant;
@@ -16,7 +15,6 @@ use tokio::time::Instant;
 use crate::addresses::Addresses;
 use crate::body::{self, Body};
 use crate::credentials::Credentials;
-use crate::health::Load;
 use crate::response::{RequestError, Valid};
 use crate::settings::Settings;
 
@@ -33,7 +31,6 @@ const BYTE_ORDER_MARK: char = '\u{FEFF}';
 /// The web application behind one group.
 pub struct Backend {
     pub(crate) settings: Settings,
-    pub(crate) load: Mutex<Load>,
     /// Every node looks the name up, so that it has an address if it takes a queue while the DNS fails.
     pub(crate) endpoint: Endpoint,
     url: Url,
@@ -50,7 +47,7 @@ impl Backend {
         let addresses = Arc::new(Addresses::of(&url));
         let pools = [client(&settings, &url, &addresses)?, client(&settings, &url, &addresses)?];
         let endpoint = Endpoint::new(url.host_str().unwrap_or_default(), 0).with_tls(url.scheme() == "https");
-        Ok(Self { settings, load: Mutex::default(), endpoint, url, addresses, pools, created: Instant::now() })
+        Ok(Self { settings, endpoint, url, addresses, pools, created: Instant::now() })
     }
 
     /// The scheme, the host and the port.

@@ -1,17 +1,16 @@
 //! Decides what one queue sends to its backend, and whether a failure is the backend's or a message's. It has no I/O and no clock.
 //!
 //! With batches, an empty list tells the two apart: the queue waits after a request without a valid response, until
-//! such a *probe* succeeds. Without batches, only the failures of several lanes show an outage, and messages are the probes.
+//! such a *probe* succeeds. In both forms, the backend is also down if many senders fail and none succeeds. The retries
+//! are then the probes. The crate's README explains each [`Rule`].
 
-mod headroom;
 mod limits;
 mod lines;
 mod outage;
+mod rule;
 #[cfg(test)]
 mod tests;
-mod timeouts;
 
-use std::collections::BTreeSet;
 use std::mem::take;
 use std::time::Duration;
 
@@ -19,39 +18,43 @@ use ciqadamq_broker::Verdict;
 use ciqadamq_core::FailureReason;
 use tokio::time::Instant;
 
-pub(crate) use self::limits::{LIST_MAX, Load};
+pub(crate) use self::limits::LIST_MAX;
 use self::limits::{Limits, is_abandoned};
 pub(crate) use self::lines::{Admission, History, Item};
 use self::lines::{Line, Lines};
-use self::outage::Outage;
+use self::outage::{Failures, Outage, RESUMED_MAX};
+use self::rule::Rule;
 use crate::response::{RequestError, Valid};
 
-/// The most probes whose lanes are resumed after an outage. The others keep their waits of up to 30 s.
-const PROBES_REMEMBERED: usize = 1024;
+/// A node whose requests have failed for this long offers the queue to the others.
+const TURN: Duration = Duration::from_secs(10);
+/// Fewer messages that wait after a timeout may all be bad ones.
+const STALLED_MIN: usize = 4;
 
 /// The settings that matter for one queue.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Rules {
+pub(crate) struct Config {
     pub(crate) has_batches: bool,
-    /// Whether the queue has events, which leave the backend's workers to the messages.
-    pub(crate) has_events: bool,
     pub(crate) requests_max: u16,
+    /// A further limit for a queue of events, which must leave workers to the messages.
+    pub(crate) event_requests_max: Option<u16>,
     pub(crate) timeout: Duration,
 }
 
 /// The state of one queue on one node. `T` is a message.
 pub(crate) struct Health<T> {
-    rules: Rules,
+    config: Config,
     lines: Lines<T>,
     limits: Limits,
-    /// The failures since the latest success.
+    failures: Failures,
+    /// It is present while the backend is down.
     outage: Option<Outage>,
     /// Whether the latest request of this node has had a valid response. Only then may a batch go.
     is_confirmed: bool,
-    has_other_nodes: bool,
-    open: Open,
-    /// The numbers of the messages that have failed as probes.
-    probes: BTreeSet<u64>,
+    has_open_probe: bool,
+    /// The first and the latest time of a series of failures that may be this node's own.
+    turn: Option<(Instant, Instant)>,
+    pub(crate) has_other_nodes: bool,
     effects: Effects<T>,
 }
 
@@ -66,33 +69,11 @@ pub(crate) struct Effects<T> {
 pub(crate) struct Request<T> {
     /// It is empty for a probe with batches, and has one item without batches.
     pub(crate) items: Vec<Item<T>>,
-    pub(crate) is_batch: bool,
     pub(crate) began: Instant,
-    purpose: Purpose,
+    /// The line of its items, if it has any.
+    line: Option<Line>,
     /// Whether it follows the pauses of an outage, or has no message.
     is_probe: bool,
-    /// Whether it left messages of its line behind, or was the last free request and had no room for more.
-    is_full: bool,
-    /// Whether the queue had no other request when it began.
-    is_first: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    Send(Line),
-    /// An empty list asks whether the backend is up.
-    Confirm,
-    /// An empty list asks whether the backend has [`headroom`].
-    FindWorker,
-}
-
-#[derive(Default)]
-struct Open {
-    all: usize,
-    retries: usize,
-    timed_out: usize,
-    suspect: usize,
-    has_empty_probe: bool,
 }
 
 impl<T> Default for Effects<T> {
@@ -101,88 +82,71 @@ impl<T> Default for Effects<T> {
     }
 }
 
-impl<T> Request<T> {
-    fn is_from(&self, line: Line) -> bool {
-        self.purpose == Purpose::Send(line)
-    }
-
-    /// Whether it has a message that has been sent in vain before.
-    fn is_suspect(&self) -> bool {
-        self.items.iter().any(Item::is_suspect)
-    }
-}
-
 impl<T> Health<T> {
-    pub(crate) fn new(rules: Rules) -> Self {
+    pub(crate) fn new(config: Config) -> Self {
         Self {
-            rules,
+            config,
             lines: Lines::default(),
-            limits: Limits::new(rules),
+            limits: Limits::new(config, Default::default()),
+            failures: Failures::default(),
             outage: None,
             is_confirmed: false,
+            has_open_probe: false,
+            turn: None,
             has_other_nodes: false,
-            open: Open::default(),
-            probes: BTreeSet::new(),
             effects: Effects::default(),
         }
     }
 
     /// Forgets what it has learnt about the backend, which may be another one now.
-    pub(crate) fn configure(&mut self, rules: Rules) {
-        self.rules = rules;
-        self.limits = Limits::new(rules);
-        self.outage = None;
+    pub(crate) fn configure(&mut self, config: Config) {
+        self.config = config;
+        self.limits = Limits::new(config, self.limits.open);
+        self.end_outage();
         self.is_confirmed = false;
-    }
-
-    pub(crate) fn set_other_nodes(&mut self, has_other_nodes: bool) {
-        self.has_other_nodes = has_other_nodes;
     }
 
     /// Takes a message that the queue has assigned to this node.
     pub(crate) fn hold(&mut self, item: Item<T>) {
         self.lines.receive(item);
+        self.limits.arrived = self.lines.get(Line::Fresh).len();
     }
 
     /// Begins the next request, if one is due. `admit` sees each message before it joins the request.
     pub(crate) fn start(&mut self, now: Instant, mut admit: impl FnMut(&T) -> Admission) -> Option<Request<T>> {
-        if self.is_down() && self.is_handover_due(now) {
+        if self.is_turn_over(now) {
             return None;
         }
-        if self.rules.has_batches && !self.is_confirmed {
-            // A node that has just taken the queue probes too. Each handover would otherwise count against some messages.
-            let is_needed = self.outage.is_some() || !self.lines.is_empty();
-            let is_due = is_needed && !self.is_pausing(now) && !self.open.has_empty_probe;
-            return is_due.then(|| self.open(Vec::new(), Purpose::Confirm, true, now));
+        if self.config.has_batches && !self.is_confirmed && Rule::ProbesWithEmptyList.holds() {
+            return self.start_empty_probe(now);
         }
-        while self.has_room(now) {
-            let is_probe = self.is_down() && !self.lets_fresh_pass();
-            let Some(line) = self.next_line(is_probe, now) else { break };
-            let items = self.lines.take(line, self.limits.list(), &mut admit, &mut self.effects.verdicts);
-            if !items.is_empty() {
-                return Some(self.send(items, line, is_probe, now));
+        while let Some((line, is_probe)) = self.next_line(now) {
+            let length = self.limits.list_length(line, self.lines.get(line).len());
+            let items = self.lines.take(line, length, &mut admit, &mut self.effects.verdicts);
+            if items.is_empty() {
+                continue;
             }
+            if let Some(outage) = self.outage.as_mut().filter(|_| is_probe) {
+                // The next probe does not wait for this one's end, because the backend may be up and hang on this message.
+                outage.pause(now);
+            }
+            self.limits.open[line as usize] += 1;
+            return Some(Request { items, began: now, line: Some(line), is_probe });
         }
-        let is_due = self.next_search_for_worker().is_some_and(|due| due <= now);
-        is_due.then(|| self.open(Vec::new(), Purpose::FindWorker, true, now))
+        self.fetch_retries(now);
+        None
     }
 
-    /// Ends a request. All queues of a group on this node share `load`.
-    pub(crate) fn finish(
-        &mut self,
-        request: Request<T>,
-        result: Result<Valid, RequestError>,
-        load: &mut Load,
-        now: Instant,
-    ) {
-        self.open.all -= 1;
-        self.open.retries -= usize::from(request.is_from(Line::Retry));
-        self.open.timed_out -= usize::from(request.is_from(Line::TimedOut));
-        self.open.suspect -= usize::from(request.is_suspect());
-        self.open.has_empty_probe &= !request.items.is_empty();
+    /// Ends a request.
+    pub(crate) fn finish(&mut self, request: Request<T>, result: Result<Valid, RequestError>, now: Instant) {
+        match request.line {
+            Some(line) => self.limits.open[line as usize] -= 1,
+            None => self.has_open_probe = false,
+        }
+        self.is_confirmed = result.is_ok();
         match result {
-            Ok(valid) => self.succeed(request, &valid, load, now),
-            Err(error) => self.fail(request, error, load, now),
+            Ok(valid) => self.succeed(request, &valid, now),
+            Err(error) => self.fail(request, &error, now),
         }
     }
 
@@ -192,15 +156,14 @@ impl<T> Health<T> {
 
     /// When [`Self::start`] may have a request although nothing else has happened.
     pub(crate) fn wake_at(&self, now: Instant) -> Option<Instant> {
-        let probes = [self.next_probe(), self.next_search_for_worker()];
-        let rests = [self.limits.retries_rest_until, self.limits.timeouts.rest_until];
-        probes.into_iter().chain(rests).flatten().filter(|at| *at > now).min()
+        let next_probe = self.outage.as_ref().map(|outage| outage.next_probe);
+        next_probe.into_iter().chain(self.limits.held_until.iter().copied()).filter(|at| *at > now).min()
     }
 
     /// Frees the window of these messages, and of too many bytes of retries. Call it about once a second.
     pub(crate) fn tidy(&mut self, must_return: impl Fn(&T) -> bool) {
-        let mut returned = self.lines.remove(must_return);
-        if !self.is_down() {
+        let mut returned = self.lines.remove(|item| must_return(&item.message));
+        if self.outage.is_none() && Rule::LimitsRetryBytes.holds() {
             returned.extend(self.lines.remove_excess_retries());
         }
         self.effects.verdicts.extend(returned.into_iter().map(|item| (item.message, Verdict::Returned)));
@@ -208,130 +171,97 @@ impl<T> Health<T> {
 
     /// Whether another node should try now, because the fault may be this node's own. Ask after [`Self::start`].
     pub(crate) fn should_hand_over(&self, now: Instant) -> bool {
-        self.open.all == 0 && self.is_handover_due(now)
+        self.is_idle() && self.is_turn_over(now)
     }
 
     /// Forgets the messages and the open requests, because this node has lost the queue or gives it up.
     pub(crate) fn release(&mut self) {
-        self.lines.release();
-        self.limits.timeouts.end_reports();
-        self.open = Open::default();
+        self.lines.remove(|_| true);
+        self.limits.open.fill(0);
         self.is_confirmed = false;
+        self.has_open_probe = false;
+        self.turn = None;
         self.effects = Effects::default();
-        if let Some(outage) = &mut self.outage {
-            outage.end_turn();
-        }
     }
 
     /// The latest error of a backend that is down. Call it several times a second, also without the queue.
     pub(crate) fn fault(&mut self, now: Instant) -> Option<&RequestError> {
-        self.outage.take_if(|outage| outage.is_stale(now) && outage.is_of_earlier_turn());
-        let outage = self.outage.as_ref().filter(|_| self.is_down())?;
-        let is_current = self.open.has_empty_probe || !outage.is_stale(now);
-        (is_current && outage.is_lasting(self.rules.has_batches)).then(|| outage.error())
-    }
-
-    /// Whether all lists time out, as when a service behind the backend hangs. Their messages would take long to fail one by one.
-    pub(crate) fn is_stalled(&mut self, now: Instant) -> bool {
-        self.rules.has_batches && self.limits.timeouts.is_stalled(now)
-    }
-
-    /// Whether several messages have timed out in a list and alone, and the queue does not name them yet.
-    /// It does so after a second failure, which comes only when all items of those lists have gone alone.
-    pub(crate) fn has_hanging_messages(&self, now: Instant) -> bool {
-        let has_some_left = self.open.timed_out > 0 || self.lines.has(Line::TimedOut);
-        self.rules.has_batches && has_some_left && self.limits.timeouts.keep_recurring(now)
-    }
-
-    fn has_room(&self, now: Instant) -> bool {
-        self.limits.takes_request(self.open.all - usize::from(self.open.has_empty_probe), self.open.suspect, now)
-    }
-
-    fn line_in_turn(&self, now: Instant) -> Option<Line> {
-        self.lines.in_turn(|line| self.limits.allows(line, &self.open, now))
-    }
-
-    fn next_line(&mut self, is_probe: bool, now: Instant) -> Option<Line> {
-        if !self.is_down() {
-            return self.line_in_turn(now);
+        if self.is_idle() && self.outage.as_ref().is_some_and(|outage| outage.is_stale(now)) {
+            self.end_outage();
         }
-        if is_probe && self.is_pausing(now) {
-            return None;
-        }
-        // Bad messages come in runs, such as the push events of one text. So the newest is the most likely to be good.
-        if is_probe && self.outage.as_ref().is_some_and(|outage| outage.error().failure_reason().is_some()) {
-            self.lines.put_newest_first();
-        }
-        self.lines.untried_first()
+        self.outage.as_ref().filter(|outage| outage.is_lasting()).map(|outage| &outage.error)
     }
 
-    /// An application that responds may refuse only some messages, however many. The untried ones must not wait for those.
-    fn lets_fresh_pass(&self) -> bool {
-        self.lines.has(Line::Fresh) && self.outage.as_ref().is_some_and(|outage| !outage.error().is_unreachable())
+    /// Whether many messages have waited for a whole timeout since their lists timed out. They go alone, so the queue
+    /// would take long to name those that hang.
+    pub(crate) fn is_stalled(&self, now: Instant) -> bool {
+        let is_overdue = |timed_out_at: &Instant| now > *timed_out_at + self.config.timeout;
+        Rule::ReportsStall.holds() && self.lines.first_timeouts().filter(is_overdue).count() >= STALLED_MIN
+    }
+
+    fn is_idle(&self) -> bool {
+        self.limits.all_open() == 0 && !self.has_open_probe
     }
 
     fn is_pausing(&self, now: Instant) -> bool {
-        self.next_probe().is_some_and(|due| now < due)
+        self.outage.as_ref().is_some_and(|outage| now < outage.next_probe) && Rule::PausesProbes.holds()
     }
 
-    fn next_search_for_worker(&self) -> Option<Instant> {
-        let (line, due) = self.limits.headroom.as_ref()?.next_probe()?;
-        (self.lines.has(line) && self.open.all > 0 && !self.open.has_empty_probe).then_some(due)
+    /// The next node sends at once, so it must not get the queue while the backend asks for a wait.
+    fn is_turn_over(&self, now: Instant) -> bool {
+        let Some((first, latest)) = self.turn.filter(|_| self.has_other_nodes) else { return false };
+        Rule::HandsOver.holds() && (first + TURN..=now).contains(&latest)
     }
 
-    fn is_down(&self) -> bool {
-        self.outage.as_ref().is_some_and(|outage| self.rules.has_batches || outage.affects_all_lanes())
+    /// A node that has just taken the queue probes too. Each handover would otherwise count against some messages.
+    fn start_empty_probe(&mut self, now: Instant) -> Option<Request<T>> {
+        let is_due = match &self.outage {
+            Some(outage) => !outage.is_total || !self.is_pausing(now),
+            None => !self.lines.is_empty(),
+        };
+        if !is_due || self.has_open_probe {
+            return None;
+        }
+        self.has_open_probe = true;
+        Some(Request { items: Vec::new(), began: now, line: None, is_probe: true })
     }
 
-    fn is_handover_due(&self, now: Instant) -> bool {
-        let Some(outage) = self.outage.as_ref().filter(|_| self.has_other_nodes) else { return false };
-        // Without batches, bad messages must not pass the queue around, and the next node would retry them all at once.
-        let error = outage.error();
-        let may_be_own_fault = error.is_denial() || self.is_down() && !error.is_of_application();
-        (self.rules.has_batches || may_be_own_fault) && outage.has_had_its_turn(now)
+    /// The line of the next request, and whether that request is a probe.
+    fn next_line(&self, now: Instant) -> Option<(Line, bool)> {
+        let first = |line: &Line| self.lines.get(*line).values().next();
+        let is_ready = |line: &Line| first(line).is_some_and(|item| self.limits.allows(item, now));
+        let Some(outage) = &self.outage else {
+            return self.lines.in_turn().find(is_ready).map(|line| (line, false));
+        };
+        let line = Line::ALL.into_iter().find(is_ready)?;
+        let passes = line == Line::Fresh && !outage.is_total && Rule::PassesFreshMessages.holds();
+        (passes || !self.is_pausing(now)).then_some((line, !passes))
     }
 
-    fn next_probe(&self) -> Option<Instant> {
-        self.outage.as_ref().filter(|_| self.is_down()).map(Outage::next_probe)
-    }
-
-    fn send(&mut self, items: Vec<Item<T>>, line: Line, is_probe: bool, now: Instant) -> Request<T> {
-        if let Some(outage) = self.outage.as_mut().filter(|_| is_probe) {
-            // The next probe does not wait for this one's end, because the backend may be up and hang on this message.
+    /// The queue lets a failed message wait for up to 30 s, but an outage needs a probe sooner.
+    fn fetch_retries(&mut self, now: Instant) {
+        let lacks_probe = self.lines.is_empty() && !self.is_pausing(now) && Rule::FetchesRetries.holds();
+        if let Some(outage) = self.outage.as_mut().filter(|_| lacks_probe) {
+            self.effects.resumed.extend(&self.failures.numbers);
             outage.pause(now);
         }
-        let is_long = line == Line::Fresh && items.len() >= self.limits.list();
-        let request = self.open(items, Purpose::Send(line), is_probe, now);
-        let is_full = is_long && !self.has_room(now) || self.lines.has(line);
-        if let Some(headroom) = &mut self.limits.headroom {
-            headroom.note_start(is_full, request.is_first, now);
+    }
+
+    fn succeed(&mut self, request: Request<T>, valid: &Valid, now: Instant) {
+        self.turn = None;
+        if self.outage.as_ref().is_some_and(|outage| outage.is_total) {
+            self.end_outage();
         }
-        Request { is_full, ..request }
-    }
-
-    fn open(&mut self, items: Vec<Item<T>>, purpose: Purpose, is_probe: bool, began: Instant) -> Request<T> {
-        let is_batch = self.rules.has_batches;
-        let request =
-            Request { items, is_batch, began, purpose, is_probe, is_full: false, is_first: self.open.all == 0 };
-        self.open.all += 1;
-        self.open.retries += usize::from(request.is_from(Line::Retry));
-        self.open.timed_out += usize::from(request.is_from(Line::TimedOut));
-        self.open.suspect += usize::from(request.is_suspect());
-        self.open.has_empty_probe |= request.items.is_empty();
-        request
-    }
-
-    fn succeed(&mut self, request: Request<T>, valid: &Valid, load: &mut Load, now: Instant) {
-        self.outage = None;
-        self.is_confirmed = true;
-        // Ending the waits of all lanes would turn a message that crashes the backend into a loop.
-        self.effects.resumed.extend(take(&mut self.probes));
-        if self.limits.timeouts.is_silent() {
-            // The backend has got over a stall, and the retry that caused it may cause the next.
-            self.lines.postpone_timed_out();
+        if request.items.is_empty() {
+            return;
         }
         let has_done = request.items.iter().any(|item| valid.acknowledges(item.id));
-        self.limits.note_success(&request, has_done, load, now);
+        self.limits.note_response(&request, has_done, now);
+        if has_done {
+            self.end_outage();
+        } else {
+            self.judge(&request, &RequestError::NothingDone(valid.status), now);
+        }
         for item in request.items {
             if valid.acknowledges(item.id) {
                 self.effects.verdicts.push((item.message, Verdict::Done));
@@ -341,51 +271,60 @@ impl<T> Health<T> {
         }
     }
 
-    fn fail(&mut self, request: Request<T>, error: RequestError, load: &Load, now: Instant) {
-        self.limits.note_failure(&request, &error, load, now);
-        self.note_in_outage(&request, &error, now);
-        self.is_confirmed = false;
+    fn fail(&mut self, request: Request<T>, error: &RequestError, now: Instant) {
+        self.limits.note_failure(&request, error, now);
+        self.judge(&request, error, now);
         let Some(reason) = error.failure_reason() else {
-            return self.lines.put_back(request.items);
+            return request.items.into_iter().for_each(|item| self.lines.add(item));
         };
         let is_alone = request.items.len() == 1;
-        let has_timed_out = is_abandoned(&error, now - request.began);
         for mut item in request.items {
-            item.history.timeouts = item.history.timeouts.saturating_add(has_timed_out.into());
-            if request.is_batch && !(is_alone && item.is_suspect()) {
-                item.history.doubts = item.history.doubts.saturating_add(1);
+            let is_spared = self.config.has_batches && !(is_alone && item.is_suspect());
+            item.history.note_failure(is_abandoned(error, now - request.began), now);
+            if is_spared && Rule::SparesFirstFailure.holds() {
                 self.lines.add(item);
-                continue;
+            } else {
+                self.fail_item(item, reason);
             }
-            if request.is_probe && self.probes.len() < PROBES_REMEMBERED {
-                self.probes.insert(item.number);
-            }
-            self.fail_item(item, reason);
         }
     }
 
     fn fail_item(&mut self, item: Item<T>, reason: FailureReason) {
-        self.lines.remember(&item, Some(reason));
+        if self.failures.numbers.len() < RESUMED_MAX {
+            self.failures.numbers.insert(item.number);
+        }
+        self.lines.remember(&item);
         self.effects.verdicts.push((item.message, Verdict::Failed(reason)));
     }
 
-    fn note_in_outage(&mut self, request: &Request<T>, error: &RequestError, now: Instant) {
-        // A few messages that hang the backend, or that it cannot take, must not stop the others.
-        if !self.rules.has_batches && (error.is_timeout() || error.is_about_content()) {
-            // A backend that judges a message is reachable again.
-            self.outage.take_if(|outage| error.is_about_content() && outage.error().is_unreachable());
-            return;
+    /// Decides whether a request that has completed nothing shows an outage, and whether this node may be its cause.
+    fn judge(&mut self, request: &Request<T>, error: &RequestError, now: Instant) {
+        self.failures.note_senders(&request.items);
+        let has_failed_probe = request.items.is_empty();
+        if has_failed_probe || error.failure_reason().is_none() || self.failures.has_many_senders() {
+            self.outage.get_or_insert_with(|| Outage::begin(error.clone(), now));
         }
-        let outage = self.outage.get_or_insert_with(|| Outage::begin(error.clone(), now));
-        if self.rules.has_batches && !request.is_probe {
-            return;
+        if let Some(outage) = &mut self.outage {
+            outage.note_failure(request, error, now);
+            let is_unreachable = error.is_unreachable() && Rule::StopsWhenUnreachable.holds();
+            outage.is_total =
+                if self.config.has_batches { outage.is_total || has_failed_probe } else { is_unreachable };
         }
-        if error.failure_reason().is_some() {
-            outage.note_lanes(&request.items);
+        let is_of_application = error.is_of_application() && Rule::KeepsQueueForApplication.holds();
+        let is_denial = error.is_denial() && Rule::HandsOverAfterDenial.holds();
+        let may_be_own = is_denial || self.outage.is_some() && !is_of_application;
+        if has_failed_probe || !self.config.has_batches && may_be_own {
+            let known_until = self.outage.as_ref().map_or(now, |outage| outage.known_until);
+            self.turn = Some((self.turn.map_or(now, |(first, _)| first), known_until));
         }
-        outage.note_failure(error.clone(), request.began, now);
-        if request.is_probe {
-            outage.obey(error.retry_after(), now);
+    }
+
+    fn end_outage(&mut self) {
+        let failures = take(&mut self.failures);
+        // Without an outage, ending the waits would turn a message that crashes the backend into a loop.
+        if self.outage.take().is_some() && Rule::ResumesAfterOutage.holds() {
+            self.effects.resumed.extend(failures.numbers);
         }
+        self.turn = None;
     }
 }

@@ -50,7 +50,7 @@ impl Metrics {
 impl QueueMetrics {
     pub(crate) fn count(&self, items: usize, result: &Result<Valid, RequestError>, time: Duration) {
         match result {
-            Ok(_) => self.ok.inc(),
+            Ok(_) | Err(RequestError::NothingDone(_)) => self.ok.inc(),
             Err(RequestError::Status { .. }) => self.status.inc(),
             Err(RequestError::InvalidResponse(_)) => self.invalid_response.inc(),
             Err(RequestError::Timeout | RequestError::BrokenConnection(_)) => self.no_response.inc(),

@@ -72,7 +72,7 @@ impl Reader {
             metrics: metrics.of(queue.name()),
             latency: Latency::default(),
             credentials: Credentials::current(&secrets, settings).map(Arc::new),
-            health: Health::new(queue::rules(settings, filter)),
+            health: Health::new(queue::config(settings, filter)),
             queue,
             backend,
             updates,
@@ -197,7 +197,7 @@ impl Reader {
         if matches!(result, Err(RequestError::Status { .. } | RequestError::InvalidResponse(_))) {
             self.reread_secret();
         }
-        self.health.finish(request, result, &mut self.backend.load.lock(), ended);
+        self.health.finish(request, result, ended);
     }
 
     async fn apply_effects(&mut self, consumer: &mut WorkConsumer) {
@@ -217,11 +217,11 @@ impl Reader {
         if self.updates.has_changed().unwrap_or(false) {
             self.backend = self.updates.borrow_and_update().clone();
             let settings = &self.backend.settings;
-            self.health.configure(queue::rules(settings, &self.filter));
+            self.health.configure(queue::config(settings, &self.filter));
             self.queue.configure(settings.limits, queue::work(settings, &self.filter), settings.requests_max);
         }
         self.backend.endpoint.check();
-        self.health.set_other_nodes(self.queue.has_other_nodes());
+        self.health.has_other_nodes = self.queue.has_other_nodes();
         self.credentials = Credentials::current(&self.secrets, &self.backend.settings).map(Arc::new);
         if self.credentials.is_err() {
             self.reread_secret();

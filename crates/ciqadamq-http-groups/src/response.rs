@@ -21,6 +21,9 @@ pub(crate) enum RequestError {
     Status { status: u16, retry_after: Option<Duration> },
     #[error(r#"the backend responded with {0}, but not with the JSON {{"done": [...]}}"#)]
     InvalidResponse(u16),
+    /// The response is valid, and its items have failed. Only an outage has this as its cause.
+    #[error("the backend responded with {0}, but listed no item as done")]
+    NothingDone(u16),
     #[error("the backend did not respond in time")]
     Timeout,
     #[error("{0}")]
@@ -40,7 +43,9 @@ impl RequestError {
     /// What the queue records if a message is at fault. `None` if no message can be.
     pub(crate) fn failure_reason(&self) -> Option<FailureReason> {
         match self {
-            Self::Status { status, .. } | Self::InvalidResponse(status) => Some(FailureReason::HttpStatus(*status)),
+            Self::Status { status, .. } | Self::InvalidResponse(status) | Self::NothingDone(status) => {
+                Some(FailureReason::HttpStatus(*status))
+            }
             Self::Timeout | Self::BrokenConnection(_) => Some(FailureReason::NoResponse),
             Self::NoConnection(_) => None,
         }
@@ -73,10 +78,6 @@ impl RequestError {
     /// Whether another node would probably get the same response.
     pub(crate) fn is_of_application(&self) -> bool {
         matches!(self, Self::Status { status: 429 | 500 | 503, .. })
-    }
-
-    pub(crate) fn is_about_content(&self) -> bool {
-        matches!(self, Self::Status { status: 400 | 413 | 422, .. })
     }
 
     pub(crate) fn is_too_large(&self) -> bool {

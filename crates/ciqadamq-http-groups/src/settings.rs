@@ -30,6 +30,8 @@ pub struct Settings {
     pub has_batches: bool,
     /// The concurrent requests of each queue.
     pub requests_max: u16,
+    /// A further limit for each queue of events with batches, apart from one that has only receipts.
+    pub event_requests_max: u16,
     /// The longest time for one request.
     pub timeout: Duration,
     /// See [`ciqadamq_core::WorkSettings::is_ordered`].

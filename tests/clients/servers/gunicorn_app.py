@@ -45,6 +45,10 @@ def handle(item: Item) -> bool:
 
 
 def store(text: str) -> None:
+    if Path("store-fails").exists():
+        raise ConnectionRefusedError
+    if Path("store-throws").exists():
+        raise RuntimeError("the deployment is broken")
     match text:
         case "crash":
             os.kill(os.getpid(), signal.SIGKILL)

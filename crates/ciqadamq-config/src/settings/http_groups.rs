@@ -49,6 +49,7 @@ fn settings(name: &str, group: &HttpGroup) -> Settings {
         ca_file: group.ca_file.clone(),
         has_batches: group.batches != Some(false),
         requests_max: group.max_requests,
+        event_requests_max: group.max_event_requests,
         timeout: Duration::from_secs(group.timeout_secs),
         is_ordered: group.ordered,
         park_after_secs: group.park_after_secs,

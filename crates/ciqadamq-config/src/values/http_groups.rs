@@ -45,6 +45,8 @@ pub struct HttpGroup {
     pub ca_file: Option<PathBuf>,
     /// The concurrent requests of each filter.
     pub max_requests: u16,
+    /// With batches, a further limit for each filter for events, apart from one for receipts alone.
+    pub max_event_requests: u16,
     /// The longest time for one request.
     pub timeout_secs: u64,
     /// Whether a lane has one request at a time.
@@ -89,6 +91,7 @@ group_keys! {
     batches: Opt(Bool) => None;
     ca_file: Opt(FilePath) => None;
     max_requests: Int::<u16>(1, 1024) => 16;
+    max_event_requests: Int::<u16>(1, 1024) => 4;
     timeout_secs: Secs::<u64>(1, 300) => 15;
     ordered: Bool => true;
     park_after_secs: Secs::<u32>(1, u32::MAX) => 3600;

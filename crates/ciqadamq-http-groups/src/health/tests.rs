@@ -4,6 +4,7 @@ mod bad_texts;
 mod hangs;
 mod load;
 mod message;
+mod necessity;
 mod outages;
 mod queue;
 mod rules;

@@ -5,14 +5,13 @@ use std::num::NonZeroU16;
 use ciqadamq_core::WorkSettings;
 use ciqadamq_session_state::EVENT_PREFIX;
 
-use crate::health::Rules;
+use crate::health::Config;
 use crate::settings::Settings;
 
 pub(super) fn work(settings: &Settings, filter: &str) -> WorkSettings {
     // Push events keep their order, because each failed one would otherwise get a lane of its own.
-    let has_only_receipts = filter.strip_prefix(EVENT_PREFIX).is_some_and(|rest| rest.starts_with("delivered/"));
     let mut work = WorkSettings {
-        is_ordered: settings.is_ordered && !(settings.has_batches && has_only_receipts),
+        is_ordered: settings.is_ordered && !(settings.has_batches && has_only_receipts(filter)),
         park_after_secs: settings.park_after_secs,
         ..WorkSettings::default()
     };
@@ -22,11 +21,17 @@ pub(super) fn work(settings: &Settings, filter: &str) -> WorkSettings {
     work
 }
 
-pub(super) fn rules(settings: &Settings, filter: &str) -> Rules {
-    Rules {
+pub(super) fn config(settings: &Settings, filter: &str) -> Config {
+    // A private text causes about two receipts, so a low limit for those would limit the texts.
+    let is_limited = settings.has_batches && filter.starts_with(EVENT_PREFIX) && !has_only_receipts(filter);
+    Config {
         has_batches: settings.has_batches,
-        has_events: filter.starts_with(EVENT_PREFIX),
         requests_max: settings.requests_max,
+        event_requests_max: is_limited.then_some(settings.event_requests_max),
         timeout: settings.timeout,
     }
+}
+
+fn has_only_receipts(filter: &str) -> bool {
+    filter.strip_prefix(EVENT_PREFIX).is_some_and(|rest| rest.starts_with("delivered/"))
 }

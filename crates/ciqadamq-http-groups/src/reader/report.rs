@@ -32,31 +32,29 @@ impl Reader {
                 }
                 _ => (format!("cannot deliver from node {node} to {origin}: {error}"), remedy(error, name)),
             };
-            if !self.backend.settings.has_batches && error.failure_reason().is_some() {
+            let has_failed_messages =
+                !self.backend.settings.has_batches || matches!(error, RequestError::NothingDone(_));
+            if has_failed_messages && error.failure_reason().is_some() {
                 let queue = self.queue.name();
                 remedy += &format!(" If only some messages fail, `ciqadamq groups failing '{queue}'` lists them.");
             }
             self.reporter.set_fault(&fact, &remedy);
         } else if is_stalled {
-            self.report_timeouts("cannot deliver", &format!("every list for {} times out", self.filter));
-        } else if self.health.has_hanging_messages(now) {
-            let cause = format!("several messages for {} have timed out in a list and alone", self.filter);
-            self.report_timeouts("cannot deliver some messages", &cause);
+            self.report_stall();
         } else {
             self.reporter.clear_fault();
         }
     }
 
-    fn report_timeouts(&self, effect: &str, cause: &str) {
+    fn report_stall(&self) {
         let origin = self.backend.origin();
         let node = self.queue.node().unwrap_or_default();
-        let name = &self.backend.settings.name;
+        let filter = &self.filter;
         self.reporter.set_fault(
-            &format!("{effect} from node {node} to {origin}: {cause}"),
             &format!(
-                "Find what the backend waits for, such as a push service, and give that call a timeout. If it only \
-                needs longer, raise timeout_secs in [http_groups.{name}] and the timeout of its proxy."
+                "cannot deliver some messages from node {node} to {origin}: requests for {filter} keep timing out"
             ),
+            &remedy(&RequestError::Timeout, &self.backend.settings.name),
         );
     }
 }
@@ -83,7 +81,16 @@ fn remedy(error: &RequestError, name: &str) -> String {
         RequestError::Status { status: 400..=499, .. } => {
             format!("Check url and batches in {section} and the group's secret, and read the backend's log.")
         }
-        RequestError::Status { .. } | RequestError::Timeout | RequestError::BrokenConnection(_) => {
+        RequestError::NothingDone(_) => {
+            "Read the backend's log, and repair it or roll it back. Its response must list the id of each item that is \
+            done."
+                .into()
+        }
+        RequestError::Timeout => format!(
+            "Find what the backend waits for, such as a push service, and give that call a timeout. If it only needs \
+            longer, raise timeout_secs in {section} and the timeout of its proxy."
+        ),
+        RequestError::Status { .. } | RequestError::BrokenConnection(_) => {
             "Start or repair the backend. Its log and that of its proxy have the cause.".into()
         }
     }

@@ -48,7 +48,7 @@ fn bad_texts_are_parked_and_the_others_get_through() {
 }
 
 #[test]
-fn a_text_that_crashes_a_slowly_starting_application_is_parked_despite_the_handovers() {
+pub fn a_text_that_crashes_a_slowly_starting_application_is_parked_despite_the_handovers() {
     simulate(
         BOTH_FORMS,
         || Server { restart: 15.0, ..Server::default() },
@@ -64,7 +64,7 @@ fn a_text_that_crashes_a_slowly_starting_application_is_parked_despite_the_hando
 }
 
 #[test]
-fn a_first_retry_does_not_wait_behind_forty_senders_whose_requests_hang() {
+pub fn a_first_retry_does_not_wait_behind_forty_senders_whose_requests_hang() {
     simulate(
         BOTH_FORMS,
         || Server::concurrent(0.002),
@@ -76,15 +76,16 @@ fn a_first_retry_does_not_wait_behind_forty_senders_whose_requests_hang() {
             };
             let unlucky: Vec<_> = (0..8).map(|number| site.publish(once(number))).collect();
             site.run_until(600.0);
-            for number in unlucky {
-                at_most("delay", site.messages[number].delay(), 1.5);
+            for &number in &unlucky {
+                // Until the first text is done, the backend counts as down, and that retry waits for a probe's pause.
+                at_most("delay", site.messages[number].delay(), if number == unlucky[0] { 4.0 } else { 1.5 });
             }
         },
     );
 }
 
 #[test]
-fn a_good_text_does_not_wait_between_runs_of_bad_ones() {
+pub fn a_good_text_does_not_wait_between_runs_of_bad_ones() {
     for harm in [Harm::Throws, Harm::Refused(413), Harm::Refused(429), Harm::Refused(503)] {
         simulate(BOTH_FORMS, Server::default, |site| {
             let text = |lane| Message { harm: (lane != 150).then_some(harm), ..Message::text(BAD_LANE + lane, 5.0) };
@@ -97,7 +98,7 @@ fn a_good_text_does_not_wait_between_runs_of_bad_ones() {
 }
 
 #[test]
-fn without_batches_an_application_that_fails_every_second_text_keeps_its_requests() {
+pub fn without_batches_an_application_that_fails_every_second_text_keeps_its_requests() {
     for status in [500, 502, 503] {
         simulate(
             NO_BATCHES,
@@ -119,4 +120,54 @@ fn one_bad_text_causes_no_handover() {
         site.run_until(300.0);
         assert!(site.calls.len() > 10 && site.calls.iter().all(|call| call.node == 0));
     });
+}
+
+#[test]
+fn three_bad_texts_on_a_quiet_site_are_not_critical() {
+    for harm in [Harm::Throws, Harm::Refused(403), Harm::Refused(502), Harm::Hangs] {
+        println!("{harm:?}");
+        simulate(BOTH_FORMS, Server::default, |site| {
+            publish_bad(site, harm, 3, 5.0);
+            for secs in 1..300 {
+                site.run_until(secs.into());
+                assert!(!site.is_critical(), "critical after {secs} s");
+            }
+        });
+    }
+}
+
+#[test]
+pub fn the_retries_of_many_bad_texts_are_not_critical_once_a_good_one_is_done() {
+    simulate(BOTH_FORMS, Server::default, |site| {
+        publish_bad(site, Harm::Throws, 20, 5.0);
+        site.publish(Message::text(0, 20.0));
+        for secs in 21..300 {
+            site.run_until(secs.into());
+            assert!(!site.is_critical(), "critical after {secs} s");
+        }
+    });
+}
+
+#[test]
+fn the_successes_of_others_do_not_end_the_waits_of_a_bad_text() {
+    simulate(BOTH_FORMS, Server::default, |site| {
+        publish_bad(site, Harm::Throws, 1, 5.0);
+        site.chat(200, 5.0, 120.0, 0);
+        site.run_until(120.0);
+        at_most("failures", site.messages[0].failure.unwrap().count.into(), 12.0);
+    });
+}
+
+#[test]
+pub fn three_texts_that_hang_the_only_worker_leave_it_some_time_for_the_others() {
+    simulate(
+        BOTH_FORMS,
+        || Server { workers: 1, ..Server::default() },
+        |site| {
+            publish_bad(site, Harm::Hangs, 3, 0.0);
+            site.publish_all((1..6).map(|lane| Message::text(lane, 500.0 * lane as f64)));
+            site.run_until(3000.0);
+            at_most("median delay", site.median_delay(), 90.0);
+        },
+    );
 }

@@ -1,6 +1,6 @@
 //! Lists that time out although the backend responds to probes.
 
-use super::site::TIMEOUT;
+use super::site::{REQUESTS_MAX, TIMEOUT};
 use super::*;
 
 const MEMBERS: u64 = 40;
@@ -66,10 +66,10 @@ impl Site {
     }
 
     /// Whether `ciqadamq status` has a problem. The queue itself names a message after its second failure.
-    fn has_problem(&mut self, kind: Kind) -> bool {
+    fn has_problem(&mut self) -> bool {
         let is_named = |message: &Message| message.end.is_none() && message.failure.is_some_and(|last| last.count > 1);
         let is_failing = self.messages.iter().any(is_named);
-        is_failing || self.is_reported() || self.is_stalled(kind) || self.has_hanging_messages(kind)
+        is_failing || self.is_critical()
     }
 
     /// The longest delay outside the room, among the messages that are published so long after it, or later.
@@ -112,7 +112,7 @@ fn a_message_that_hangs_costs_the_others_in_its_list_one_timeout_and_one_repeat(
 
 /// Each retry takes another worker for good, so the site lasts only for a minute.
 #[test]
-fn the_others_in_a_list_need_no_worker_to_be_killed() {
+pub fn the_others_in_a_list_need_no_worker_to_be_killed() {
     for kind in [Kind::Text, Kind::Push] {
         for place in PLACES {
             simulate(
@@ -135,14 +135,14 @@ fn one_message_that_hangs_is_no_stall() {
             Room { kind, hanging: 1, place: Place::Front, burst: LARGE_BURST }.publish(site, 0);
             for secs in 1..120 {
                 site.run_until(secs.into());
-                assert!(!site.is_stalled(kind) && !site.has_hanging_messages(kind), "reported after {secs} s");
+                assert!(!site.is_critical(), "reported after {secs} s");
             }
         });
     }
 }
 
 #[test]
-fn several_messages_that_hang_are_reported_until_the_queue_names_them() {
+pub fn several_messages_that_hang_are_reported_until_the_queue_names_them() {
     for (kind, workers) in [(Kind::Text, 5), (Kind::Text, 80), (Kind::Push, 5)] {
         for (hanging, place) in [(3, Place::Front), (10, Place::Spread), (30, Place::End), (30, Place::Spread)] {
             let room = Room { kind, hanging, place, burst: LARGE_BURST };
@@ -155,7 +155,7 @@ fn several_messages_that_hang_are_reported_until_the_queue_names_them() {
                     let mut reported_at = 70.0;
                     for secs in (75..300).step_by(5).map(f64::from) {
                         site.run_until(secs);
-                        if site.has_problem(kind) {
+                        if site.has_problem() {
                             reported_at = secs;
                         }
                         // After a handover, the next node must see the timeouts for itself.
@@ -163,8 +163,9 @@ fn several_messages_that_hang_are_reported_until_the_queue_names_them() {
                         let silence_max = if has_moved { 3.0 * TIMEOUT_SECS } else { 0.0 };
                         assert!(secs - reported_at <= silence_max, "not reported after {secs} s");
                     }
-                    site.run_until(700.0);
-                    assert!(site.has_problem(kind) && !site.has_hanging_messages(kind));
+                    site.publish(Message { kind, ..Message::text(0, 1200.0) });
+                    site.run_until(1300.0);
+                    assert!(site.has_problem() && !site.is_critical());
                 },
             );
         }
@@ -185,7 +186,7 @@ fn a_stall_that_passes_leaves_no_report() {
                 site.server.per_text = 0.05;
                 for secs in 20..60 {
                     site.run_until(10.0 + stall_secs + f64::from(secs));
-                    assert!(!site.has_problem(Kind::Text), "reported {secs} s after a stall of {stall_secs} s");
+                    assert!(!site.has_problem(), "reported {secs} s after a stall of {stall_secs} s");
                 }
             },
         );
@@ -210,7 +211,10 @@ fn texts_that_hang_do_not_delay_the_recovery_from_an_outage() {
                     site.server.fails_all = false;
                     site.run_until(200.0);
                     // A lane's own wait is as long as its failures have lasted, at most.
-                    at_most("delay", site.longest_delay(), 2.0 * (end - 42.0) + 2.0);
+                    let own_wait = 2.0 * (end - 42.0) + 2.0;
+                    // The first attempts that have found no request in the first round take all that are left.
+                    let second_round = if hanging > u64::from(REQUESTS_MAX) { TIMEOUT_SECS } else { 0.0 };
+                    at_most("delay", site.longest_delay(), own_wait + second_round);
                 },
             );
         }
@@ -222,9 +226,9 @@ fn many_pushes_that_hang_delay_no_text_and_only_their_first_attempts_delay_a_pus
     for hanging in [3, 10, 30] {
         simulate_room(Kind::Push, hanging, |site| {
             at_most("a fresh text", site.longest_fresh_delay(Kind::Text, 0.0), 0.2);
-            at_most("a fresh push", site.longest_fresh_delay(Kind::Push, 0.0), TIMEOUT_SECS);
-            at_most("a later push", site.longest_fresh_delay(Kind::Push, 2.0 * TIMEOUT_SECS), 1.0);
-            at_most("the room", site.longest_delay_in_room(), hanging as f64 * TIMEOUT_SECS + 1.0);
+            at_most("a fresh push", site.longest_fresh_delay(Kind::Push, 0.0), 2.25 * TIMEOUT_SECS);
+            at_most("a later push", site.longest_fresh_delay(Kind::Push, 2.5 * TIMEOUT_SECS), 4.0);
+            at_most("the room", site.longest_delay_in_room(), hanging as f64 * TIMEOUT_SECS + 5.0);
             assert!(site.healthy_members().all(|message| message.times_handled <= 2));
         });
     }
@@ -235,17 +239,19 @@ fn many_pushes_that_hang_delay_no_text_and_only_their_first_attempts_delay_a_pus
 fn the_retries_of_many_texts_that_hang_leave_workers_to_the_others() {
     for hanging in [3, 10, 30] {
         simulate_room(Kind::Text, hanging, |site| {
-            let (longest, calm_after) = if hanging < 5 { (0.2, 0.0) } else { (100.0, 240.0) };
+            // A fresh text can share a list with one that hangs, and then waits as the room does.
+            let room_max = (1.5 * hanging as f64 + 1.0) * TIMEOUT_SECS;
+            let (longest, calm_after) = if hanging < 5 { (0.2, 0.0) } else { (room_max, 240.0) };
             at_most("a fresh text", site.longest_fresh_delay(Kind::Text, 0.0), longest);
             at_most("a later text", site.longest_fresh_delay(Kind::Text, calm_after), 0.2);
             at_most("a later push", site.longest_fresh_delay(Kind::Push, calm_after), 0.2);
-            at_most("the room", site.longest_delay_in_room(), (1.5 * hanging as f64 + 1.0) * TIMEOUT_SECS);
+            at_most("the room", site.longest_delay_in_room(), room_max);
         });
     }
 }
 
 #[test]
-fn the_items_of_full_lists_that_have_timed_out_get_more_and_more_requests() {
+pub fn the_items_of_full_lists_that_have_timed_out_get_more_and_more_requests() {
     simulate(
         BATCHES,
         || Server::concurrent(0.1),
@@ -263,7 +269,7 @@ fn the_items_of_full_lists_that_have_timed_out_get_more_and_more_requests() {
 }
 
 #[test]
-fn a_provider_that_hangs_is_reported_from_the_second_timeout_until_it_recovers() {
+fn a_provider_that_hangs_is_reported_until_it_recovers() {
     for rate in [0.5, 5.0] {
         simulate(
             BATCHES,
@@ -272,15 +278,71 @@ fn a_provider_that_hangs_is_reported_from_the_second_timeout_until_it_recovers()
                 site.chat(200, rate, 400.0, 1);
                 for secs in 1..=300 {
                     site.run_until(secs.into());
-                    let is_stalled = site.is_stalled(Kind::Push);
-                    assert!(is_stalled || secs < 50, "not reported after {secs} s");
+                    let is_stalled = site.is_critical();
+                    assert!(is_stalled || secs < 80, "not reported after {secs} s");
                     assert!(!is_stalled || secs > 25, "reported after {secs} s");
-                    assert!(!site.is_stalled(Kind::Text));
                 }
                 site.server.pushes_fail = None;
                 site.run_until(320.0);
-                assert!(!site.is_stalled(Kind::Push));
+                assert!(!site.is_critical());
             },
         );
     }
+}
+
+#[test]
+pub fn one_of_forty_texts_that_hangs_delays_at_most_a_quarter_of_the_others() {
+    for place in PLACES {
+        // The other texts keep about eight requests open.
+        for other_rate in [0.1, 40.0] {
+            simulate(
+                BATCHES,
+                || Server::concurrent(0.2),
+                |site| {
+                    Room { kind: Kind::Text, hanging: 1, place, burst: LARGE_BURST }.publish(site, 0);
+                    site.chat(200, other_rate, BEGIN + 1.0, 0);
+                    site.run_until(BEGIN + 2.0 * TIMEOUT_SECS);
+                    let delayed = site.healthy_members().filter(|text| text.delay() > 1.0).count();
+                    at_most("delayed texts", delayed as f64, (MEMBERS - 1) as f64 / 4.0);
+                },
+            );
+        }
+    }
+}
+
+#[test]
+pub fn ten_of_forty_texts_that_hang_cost_the_others_less_than_a_timeout_each() {
+    for workers in [5, 80] {
+        for place in PLACES {
+            simulate(
+                BATCHES,
+                || Server { workers, ..Server::default() },
+                |site| {
+                    Room { kind: Kind::Text, hanging: 10, place, burst: LARGE_BURST }.publish(site, 200);
+                    site.run_until(400.0);
+                    at_most("the room", site.longest_delay_in_room(), 7.5 * TIMEOUT_SECS);
+                    at_most("a fresh text", site.longest_fresh_delay(Kind::Text, 0.0), 2.0 * TIMEOUT_SECS);
+                },
+            );
+        }
+    }
+}
+
+#[test]
+pub fn a_text_that_has_timed_out_once_does_not_wait_behind_those_that_always_hang() {
+    simulate_on(
+        &[1],
+        BOTH_FORMS,
+        || Server::concurrent(0.002),
+        |site| {
+            let hangs = |lane| Message { harm: Some(Harm::Hangs), ..Message::text(FIRST_MEMBER + lane, 0.0) };
+            site.publish_all((0..20).map(hangs));
+            site.chat(200, 1.0, 1100.0, 0);
+            let unlucky = site.publish(Message { harm: Some(Harm::Hangs), ..Message::text(5000, 1000.0) });
+            site.run_until(1001.0);
+            site.messages[unlucky].harm = None;
+            site.run_until(1200.0);
+            at_most("delay", site.messages[unlucky].delay(), 2.0 * TIMEOUT_SECS + 2.0);
+        },
+    );
 }

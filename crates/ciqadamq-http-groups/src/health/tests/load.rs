@@ -3,6 +3,7 @@
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
+use super::site::EVENT_REQUESTS_MAX;
 use super::*;
 
 fn one_worker() -> Server {
@@ -60,7 +61,7 @@ fn long_lists_shrink_when_the_application_becomes_slow() {
 }
 
 #[test]
-fn the_pushes_of_a_room_leave_the_only_worker_to_the_texts() {
+pub fn the_pushes_of_a_room_leave_the_only_worker_to_the_texts() {
     simulate(
         BATCHES,
         || Server { per_push: 0.2, ..one_worker() },
@@ -100,7 +101,7 @@ fn push(lane: u64, at_secs: f64) -> Message {
 }
 
 #[test]
-fn a_provider_that_begins_to_hang_between_two_rooms_leaves_a_worker_to_the_texts() {
+pub fn a_provider_that_begins_to_hang_between_two_rooms_leaves_a_worker_to_the_texts() {
     for lull in [0.2, 1.0, 30.0] {
         simulate(
             BATCHES,
@@ -137,13 +138,15 @@ fn push_delays(site: &Site) -> Vec<f64> {
 }
 
 #[test]
-fn pushes_of_uneven_length_use_the_free_workers_and_delay_no_text() {
+fn pushes_of_uneven_length_use_all_their_requests_and_delay_no_text() {
     for workers in [5, 128] {
         simulate(
             BATCHES,
             || in_turn(workers),
             |site| {
-                let work = 500.0 * 0.2 / workers.min(16) as f64;
+                let requests = workers.min(17) - 1;
+                site.set_event_requests(requests as u16);
+                let work = 500.0 * 0.2 / requests as f64;
                 site.publish_all((0..500).map(|lane| push(lane, 0.0)));
                 site.chat(200, 5.0, work, 0);
                 site.run_until(100.0);
@@ -164,6 +167,7 @@ fn a_few_slow_pushes_do_not_hold_up_the_others() {
             BATCHES,
             || Server { provider, ..in_turn(128) },
             |site| {
+                site.set_event_requests(16);
                 site.publish_all((0..1200).map(|lane| push(lane, lane as f64 / 20.0)));
                 site.run_until(100.0);
                 at_most("median delay", push_delays(site)[600], 0.8);
@@ -220,17 +224,20 @@ fn the_first_attempts_of_a_push_that_hangs_hardly_delay_another() {
 
 /// A member's lane takes one push event for each round trip, so nine texts a second are the most.
 #[test]
-fn batches_carry_the_pushes_of_a_large_room_at_nearly_the_rate_of_its_lanes() {
-    simulate(
-        BATCHES,
-        || Server::concurrent(0.1),
-        |site| {
-            site.chat(200, 12.0, 10.0, 300);
-            site.run_until(10.0);
-            let rate = handled_between(site, Kind::Push, 4.0, 10.0) / 6.0 / 300.0;
-            at_most("missing from the rate", 9.0 - rate, 1.5);
-        },
-    );
+fn batches_carry_the_pushes_of_a_large_room_and_more_requests_reach_nearly_the_rate_of_its_lanes() {
+    for (requests, rate_min) in [(EVENT_REQUESTS_MAX, 6.0), (16, 7.5)] {
+        simulate(
+            BATCHES,
+            || Server::concurrent(0.1),
+            |site| {
+                site.set_event_requests(requests);
+                site.chat(200, 12.0, 10.0, 300);
+                site.run_until(10.0);
+                let rate = handled_between(site, Kind::Push, 4.0, 10.0) / 6.0 / 300.0;
+                at_most("missing from the rate", 9.0 - rate, 9.0 - rate_min);
+            },
+        );
+    }
 }
 
 #[test]
@@ -249,7 +256,7 @@ fn batches_carry_800_private_texts_a_second() {
 }
 
 #[test]
-fn a_distant_backend_gets_lists_too() {
+pub fn a_distant_backend_gets_lists_too() {
     simulate(
         BATCHES,
         || Server::concurrent(0.8),
@@ -257,6 +264,69 @@ fn a_distant_backend_gets_lists_too() {
             site.publish_all((0..3000).map(|lane| Message::text(lane, 0.0)));
             site.run_until(30.0);
             at_most("delay", site.longest_delay(), 12.0);
+        },
+    );
+}
+
+#[test]
+pub fn two_hundred_pushes_of_three_seconds_leave_one_of_five_workers_to_the_texts() {
+    for burst in [0, 200] {
+        simulate(
+            BATCHES,
+            || Server { per_push: 0.1, worker_timeout: 1000.0, ..Server::default() },
+            |site| {
+                site.publish_all((0..burst).map(|lane| push(lane, 0.0)));
+                site.run_until(10.0);
+                site.server.per_push = 3.0;
+                site.publish_all((0..200).map(|lane| push(lane, 10.0)));
+                site.chat(200, 2.0, 300.0, 0);
+                site.run_until(900.0);
+                at_most("a text", site.longest_delay(), 0.2);
+                at_most("the last push", push_delays(site)[199 + burst as usize], 200.0);
+            },
+        );
+    }
+}
+
+#[test]
+pub fn a_proxy_that_refuses_requests_beyond_its_workers_delays_little() {
+    for (forms, refusal) in [(BOTH_FORMS, 429), (BATCHES, 503)] {
+        simulate(
+            forms,
+            || Server { workers: 4, per_text: 0.05, refuses_excess: Some(refusal), ..Server::default() },
+            |site| {
+                site.publish_all((0..1000).map(|lane| Message::text(lane, 0.0)));
+                site.run_until(300.0);
+                at_most("delay", site.longest_delay(), if site.has_batches { 16.0 } else { 36.0 });
+                at_most("requests", site.sent.len() as f64, 3000.0);
+            },
+        );
+    }
+}
+
+#[test]
+pub fn a_retry_does_not_wait_for_the_end_of_a_backlog() {
+    simulate(BOTH_FORMS, Server::default, |site| {
+        let unlucky = site.publish(Message { harm: Some(Harm::ThrowsOnce), ..Message::text(5000, 0.0) });
+        site.publish_all((0..3000).map(|lane| Message::text(lane, 0.0)));
+        site.run_until(20.0);
+        at_most("delay", site.messages[unlucky].delay(), 2.0);
+    });
+}
+
+#[test]
+fn lists_that_time_out_shrink_although_each_item_is_quick() {
+    simulate(
+        BATCHES,
+        || Server { worker_timeout: 1000.0, ..Server::concurrent(0.002) },
+        |site| {
+            site.publish_all((0..3000).map(|lane| Message::text(lane, 0.0)));
+            site.run_until(10.0);
+            site.server.per_text = 0.2;
+            site.publish_all((0..3000).map(|lane| Message::text(lane, 10.0)));
+            site.run_until(300.0);
+            let repeated = site.good_texts().filter(|text| text.times_handled > 1).count();
+            at_most("texts beyond the first lists that are handled again", repeated as f64 - 1600.0, 0.0);
         },
     );
 }

@@ -29,7 +29,7 @@ fn resumption(site: &Site, end: f64) -> f64 {
 }
 
 #[test]
-fn with_batches_an_outage_of_any_kind_and_length_fails_no_text() {
+pub fn with_batches_an_outage_of_any_kind_and_length_fails_no_text() {
     let end = BEGIN + PARK_AFTER.as_secs_f64() + 100.0;
     let errors = [502, 403, 429, 504].map(status);
     let others = [RequestError::InvalidResponse(200), RequestError::NoConnection(String::new())];
@@ -54,7 +54,7 @@ fn with_batches_an_outage_of_any_kind_and_length_fails_no_text() {
 }
 
 #[test]
-fn a_deployment_with_many_waiting_senders_gets_few_requests() {
+pub fn a_deployment_with_many_waiting_senders_gets_few_requests() {
     const END: f64 = BEGIN + 120.0;
     simulate(
         BOTH_FORMS,
@@ -74,7 +74,7 @@ fn a_deployment_with_many_waiting_senders_gets_few_requests() {
 }
 
 #[test]
-fn without_batches_the_probes_of_an_outage_do_not_wait_after_it() {
+pub fn without_batches_the_probes_of_an_outage_do_not_wait_after_it() {
     const END: f64 = BEGIN + 300.0;
     simulate_on(
         &[1],
@@ -90,7 +90,7 @@ fn without_batches_the_probes_of_an_outage_do_not_wait_after_it() {
 }
 
 #[test]
-fn a_gateway_that_responds_with_504_at_once_does_not_slow_the_recovery() {
+pub fn a_gateway_that_responds_with_504_at_once_does_not_slow_the_recovery() {
     const END: f64 = BEGIN + 3.0;
     simulate(
         BOTH_FORMS,
@@ -105,7 +105,7 @@ fn a_gateway_that_responds_with_504_at_once_does_not_slow_the_recovery() {
 }
 
 #[test]
-fn probes_follow_retry_after_for_up_to_a_minute() {
+pub fn probes_follow_retry_after_for_up_to_a_minute() {
     const END: f64 = BEGIN + 600.0;
     for (asked, waited) in [(30, 30.0), (86_400, 60.0)] {
         let error = RequestError::Status { status: 429, retry_after: Some(Duration::from_secs(asked)) };
@@ -128,7 +128,7 @@ fn probes_follow_retry_after_for_up_to_a_minute() {
 }
 
 #[test]
-fn the_only_node_that_the_proxy_allows_gets_the_queue() {
+pub fn the_only_node_that_the_proxy_allows_gets_the_queue() {
     let server = || Server { gate: Box::new(|arrival| (arrival.node != 2).then(|| status(403))), ..Server::default() };
     for senders in [1, 50] {
         simulate_on(&[3], BOTH_FORMS, server, |site| {
@@ -173,4 +173,44 @@ fn a_rate_limit_carries_lists_of_more_texts_than_it_allows_requests() {
         site.expect_good_texts_done();
         at_most("median delay", site.median_delay(), 1.0);
     });
+}
+
+/// The application still responds to an empty list. It either catches each exception, or lets it end the request.
+#[test]
+pub fn a_deployment_that_fails_every_text_is_critical_and_its_rollback_resumes_the_chats() {
+    const END: f64 = BEGIN + 120.0;
+    for (senders, rate) in [(8, 1.0), (20, 2.0), (200, 10.0)] {
+        for catches in [true, false] {
+            println!("{senders} senders, catches: {catches}");
+            simulate(BOTH_FORMS, Server::default, |site| {
+                site.chat(senders, rate, END - 30.0, 0);
+                site.run_until(BEGIN);
+                (site.server.fails_all, site.server.throws_always) = (catches, !catches);
+                for secs in (BEGIN as u32 + 20..=END as u32).step_by(5) {
+                    site.run_until(secs.into());
+                    assert!(site.is_reported(), "not reported at {secs} s");
+                }
+                (site.server.fails_all, site.server.throws_always) = (false, false);
+                site.run_until(END + 60.0);
+                site.expect_good_texts_done();
+                at_most("resumption", resumption(site, END), 5.0);
+                assert!(!site.is_reported());
+            });
+        }
+    }
+}
+
+#[test]
+pub fn a_restart_of_half_a_second_is_not_reported() {
+    simulate(
+        BOTH_FORMS,
+        || down_until(BEGIN + 0.5, &status(502)),
+        |site| {
+            site.chat(100, 50.0, BEGIN + 3.0, 0);
+            for tenths in 0..30 {
+                site.run_until(BEGIN + f64::from(tenths) / 10.0);
+                assert!(!site.is_reported(), "reported after {tenths} tenths of a second");
+            }
+        },
+    );
 }

@@ -7,10 +7,11 @@ use ciqadamq_core::{FailureReason, WorkFailure};
 use tokio::time::Instant;
 
 use super::status;
-use crate::health::{Admission, Health, History, Item, Load, Request, Rules};
+use crate::health::{Admission, Config, Health, History, Item, Request};
 use crate::response::{RequestError, Valid};
 
-const RULES: Rules = Rules { has_batches: true, has_events: false, requests_max: 1, timeout: Duration::from_secs(15) };
+const CONFIG: Config =
+    Config { has_batches: true, requests_max: 1, event_requests_max: None, timeout: Duration::from_secs(15) };
 
 fn item(number: u64) -> Item<u64> {
     Item {
@@ -33,12 +34,12 @@ fn start(health: &mut Health<u64>, admit: impl FnMut(&u64) -> Admission) -> (Vec
 fn succeed(health: &mut Health<u64>, request: Request<u64>, done: impl IntoIterator<Item = u64>) {
     let valid = Valid { status: 200, done: Some(done.into_iter().map(u128::from).collect()) };
     let now = request.began;
-    health.finish(request, Ok(valid), &mut Load::default(), now);
+    health.finish(request, Ok(valid), now);
 }
 
 /// A queue whose next list takes eight of the messages from 8 on.
 fn warm() -> Health<u64> {
-    let mut health = Health::new(RULES);
+    let mut health = Health::new(CONFIG);
     (1..100).for_each(|number| health.hold(item(number)));
     for length in [0, 1, 2, 4] {
         let (numbers, request) = start(&mut health, |_| Admission::Admitted);
@@ -68,7 +69,7 @@ fn a_list_ends_where_it_is_full_and_only_its_listed_items_are_done() {
 fn a_list_that_is_too_large_for_the_proxy_is_halved() {
     let mut health = warm();
     let (_, request) = start(&mut health, |_| Admission::Admitted);
-    health.finish(request, Err(status(413)), &mut Load::default(), Instant::now());
+    health.finish(request, Err(status(413)), Instant::now());
     let (_, probe) = start(&mut health, |_| Admission::Admitted);
     succeed(&mut health, probe, []);
     assert_eq!(start(&mut health, |_| Admission::Admitted).0.len(), 4);
@@ -77,51 +78,23 @@ fn a_list_that_is_too_large_for_the_proxy_is_halved() {
 
 #[test]
 fn without_batches_a_refusal_of_the_content_shows_that_the_backend_is_back() {
-    let mut health = Health::new(Rules { has_batches: false, requests_max: 4, ..RULES });
+    let mut health = Health::new(Config { has_batches: false, requests_max: 4, ..CONFIG });
     (0..10).for_each(|number| health.hold(item(number)));
     let mut now = Instant::now();
     for error in [RequestError::NoConnection(String::new()), status(422)] {
         now += Duration::from_secs(2);
         let request = health.start(now, |_| Admission::Admitted).unwrap();
-        health.finish(request, Err(error), &mut Load::default(), now);
+        health.finish(request, Err(error), now);
     }
     assert_eq!(std::iter::from_fn(|| health.start(now, |_| Admission::Admitted)).count(), 4);
 }
 
 #[test]
-fn the_retries_rest_only_after_a_message_that_times_out_again_and_again() {
-    for (count, rest) in [(1, None), (2, Some(RULES.timeout))] {
-        let mut health = Health::new(Rules { has_batches: false, ..RULES });
-        let failure = Some(WorkFailure { reason: FailureReason::NoResponse, count, first_at: 0, last_at: 0 });
-        (0..2).for_each(|number| health.hold(Item { is_retry: true, failure, ..item(number) }));
-        let (_, request) = start(&mut health, |_| Admission::Admitted);
-        let ended = request.began + RULES.timeout;
-        health.finish(request, Err(RequestError::Timeout), &mut Load::default(), ended);
-        assert_eq!(health.wake_at(ended), rest.map(|rest| ended + rest));
-        assert_eq!(health.start(ended, |_| Admission::Admitted).is_none(), rest.is_some());
-    }
-}
-
-#[test]
-fn expired_messages_and_retries_beyond_half_of_the_bytes_leave_the_window() {
-    let mut health = Health::new(RULES);
+pub fn expired_messages_and_retries_beyond_half_of_the_bytes_leave_the_window() {
+    let mut health = Health::new(CONFIG);
     let failure = Some(WorkFailure { reason: FailureReason::NoResponse, count: 5, first_at: 0, last_at: 0 });
     (0..12).for_each(|number| health.hold(Item { is_retry: true, failure, bytes: 1 << 20, ..item(number) }));
     (12..15).for_each(|number| health.hold(item(number)));
     health.tidy(|number| [0, 13].contains(number));
     assert_eq!(health.take_effects().verdicts, [13, 0, 10, 11].map(|number| (number, Verdict::Returned)));
-}
-
-#[test]
-fn a_node_that_gives_up_the_queue_reports_no_stall() {
-    let mut health = warm();
-    let mut now = Instant::now();
-    for result in [Err(RequestError::Timeout), Ok(Valid { status: 200, done: None }), Err(RequestError::Timeout)] {
-        let request = health.start(now, |_| Admission::Admitted).unwrap();
-        now += if result.is_err() { RULES.timeout } else { Duration::ZERO };
-        health.finish(request, result, &mut Load::default(), now);
-    }
-    assert!(health.is_stalled(now));
-    health.release();
-    assert!(!health.is_stalled(now));
 }

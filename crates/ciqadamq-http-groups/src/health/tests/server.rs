@@ -24,6 +24,10 @@ pub struct Server {
     pub pushes_fail: Option<(f64, f64)>,
     /// Whether the application fails every item at once, even one that would hang.
     pub fails_all: bool,
+    /// Whether an exception ends every request that has an item.
+    pub throws_always: bool,
+    /// The proxy responds with this status to a request that finds no free worker.
+    pub refuses_excess: Option<u16>,
     pub proxy_timeout: f64,
     /// A worker is killed after this time in one request.
     pub worker_timeout: f64,
@@ -58,6 +62,8 @@ impl Default for Server {
             provider: |_, _| 0.0,
             pushes_fail: None,
             fails_all: false,
+            throws_always: false,
+            refuses_excess: None,
             proxy_timeout: 60.0,
             worker_timeout: 30.0,
             restart: 3.0,
@@ -84,7 +90,8 @@ impl Site {
     pub fn arrive(&mut self, id: CallId) {
         let mut arrival = Arrival { secs: self.now.as_secs_f64(), node: self.calls[id].node, random: &mut self.random };
         let refusal = if self.now < self.server.up_at { Some(status(502)) } else { (self.server.gate)(&mut arrival) };
-        if let Some(error) = refusal {
+        let excess = self.server.refuses_excess.filter(|_| self.server.working.len() >= self.server.workers);
+        if let Some(error) = refusal.or(excess.map(status)) {
             return self.respond(id, Err(error));
         }
         self.after(self.server.proxy_timeout.min(TIMEOUT.as_secs_f64()), Event::Abandon(id));
@@ -117,6 +124,7 @@ impl Site {
         let failing = self.server.pushes_fail.filter(|(from, _)| kind == Kind::Push && self.now.as_secs_f64() >= *from);
         match (harm, failing) {
             _ if self.server.fails_all => self.after(0.0, Event::Step(id, None)),
+            _ if self.server.throws_always => self.end(id, Err(status(500))),
             (Some(Harm::Throws | Harm::ThrowsOnce), _) => {
                 self.messages[number].harm.take_if(|harm| *harm == Harm::ThrowsOnce);
                 self.end(id, Err(status(500)));

@@ -10,11 +10,12 @@ use tokio::time::Instant;
 use super::message::{End, Kind, Message, Number};
 use super::queue::Queue;
 use super::server::{Call, Server, status};
-use crate::health::{Admission, Effects, Health, History, Item, LIST_MAX, Load, Request, Rules};
+use crate::health::{Admission, Config, Effects, Health, History, Item, LIST_MAX, Request};
 use crate::response::{RequestError, Valid};
 
 pub const TIMEOUT: Duration = Duration::from_secs(15);
 pub const REQUESTS_MAX: u16 = 16;
+pub const EVENT_REQUESTS_MAX: u16 = 4;
 const COMMIT_SECS: f64 = 0.003;
 const HANDOVER_SECS: f64 = 0.25;
 
@@ -47,7 +48,6 @@ pub struct Site {
     events: BTreeMap<(Duration, u64), Event>,
     scheduled: u64,
     readers: [Reader; 2],
-    loads: Vec<Load>,
     open: HashMap<CallId, (Kind, Request<Number>)>,
     /// For each sender, the time of the latest text that the application has handled.
     latest: HashMap<u64, Duration>,
@@ -65,12 +65,10 @@ struct Reader {
 impl Site {
     /// In a cluster, texts and push events begin on different nodes.
     pub fn new(seed: u64, has_batches: bool, nodes: usize, server: Server) -> Self {
-        let reader = |has_events| {
-            let mut states: Vec<_> = (0..nodes)
-                .map(|_| Health::new(Rules { has_batches, has_events, requests_max: REQUESTS_MAX, timeout: TIMEOUT }))
-                .collect();
-            states.iter_mut().for_each(|health| health.set_other_nodes(nodes > 1));
-            let node = usize::from(has_events) % nodes;
+        let reader = |kind| {
+            let mut states: Vec<_> = (0..nodes).map(|_| Health::new(config(has_batches, kind))).collect();
+            states.iter_mut().for_each(|health| health.has_other_nodes = nodes > 1);
+            let node = kind as usize % nodes;
             Reader { queue: Queue::default(), nodes: states, node, is_attached: true, wakes_at: None }
         };
         Self {
@@ -85,8 +83,7 @@ impl Site {
             start: Instant::now(),
             events: BTreeMap::new(),
             scheduled: 0,
-            readers: [false, true].map(reader),
-            loads: (0..nodes).map(|_| Load::default()).collect(),
+            readers: [Kind::Text, Kind::Push].map(reader),
             open: HashMap::new(),
             latest: HashMap::new(),
         }
@@ -131,15 +128,17 @@ impl Site {
         self.readers.iter_mut().flat_map(|reader| &mut reader.nodes).any(|health| health.fault(now).is_some())
     }
 
-    /// Whether some node reports that all lists of this kind time out.
-    pub fn is_stalled(&mut self, kind: Kind) -> bool {
+    /// Whether `ciqadamq status` is critical, because the backend is down or many messages wait after timeouts.
+    pub fn is_critical(&mut self) -> bool {
         let now = self.start + self.now;
-        self.readers[kind as usize].nodes.iter_mut().any(|health| health.is_stalled(now))
+        self.is_reported() || self.readers.iter().flat_map(|reader| &reader.nodes).any(|health| health.is_stalled(now))
     }
 
-    /// Whether some node reports that some messages of this kind time out.
-    pub fn has_hanging_messages(&self, kind: Kind) -> bool {
-        self.readers[kind as usize].nodes.iter().any(|health| health.has_hanging_messages(self.start + self.now))
+    /// Does what a reload with another `max_event_requests` does.
+    pub fn set_event_requests(&mut self, limit: u16) {
+        for health in &mut self.readers[Kind::Push as usize].nodes {
+            health.configure(Config { event_requests_max: Some(limit), ..config(self.has_batches, Kind::Push) });
+        }
     }
 
     pub fn after(&mut self, secs: f64, event: Event) {
@@ -210,7 +209,7 @@ impl Site {
     fn finish(&mut self, id: CallId, result: Result<Valid, RequestError>) -> Kind {
         let (kind, request) = self.open.remove(&id).unwrap();
         let Reader { nodes, node, .. } = &mut self.readers[kind as usize];
-        nodes[*node].finish(request, result, &mut self.loads[*node], self.start + self.now);
+        nodes[*node].finish(request, result, self.start + self.now);
         kind
     }
 
@@ -283,4 +282,10 @@ impl Site {
         self.open.insert(id, (kind, request));
         self.after_about(0.001, Event::Arrive(id));
     }
+}
+
+/// The default settings.
+fn config(has_batches: bool, kind: Kind) -> Config {
+    let event_requests_max = (has_batches && kind == Kind::Push).then_some(EVENT_REQUESTS_MAX);
+    Config { has_batches, requests_max: REQUESTS_MAX, event_requests_max, timeout: TIMEOUT }
 }

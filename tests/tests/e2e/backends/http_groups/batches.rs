@@ -145,6 +145,45 @@ fn a_reload_turns_batches_on_and_off_and_only_receipts_lose_their_order() {
     }
 }
 
+#[test]
+fn push_events_get_four_requests_unless_the_key_is_raised() {
+    for (raised, expected) in [(None, 4), (Some(6), 6)] {
+        let app = Application::start();
+        app.respond(|request| request.items().iter().all(|item| item["type"] != "offline").then_some(200));
+        let mut options = batches(&app).set(FILTERS, [TOPIC, PUSHES]).set("http_groups.app.timeout_secs", 300);
+        if let Some(limit) = raised {
+            options = options.set("http_groups.app.max_event_requests", limit);
+        }
+        let broker = Broker::start(options);
+        let userids: Vec<_> = (0..20).map(|number| format!("member{number}")).collect();
+        let message = json!({"topic": "chat/{userid}/room", "userids": userids, "payload": "hello", "qos": 1});
+        broker.rest.post("/api/v1/publish", &message);
+        app.held(expected);
+
+        phone(&broker, "ann").publish_ok(TOPIC, "later", 1);
+        items(&app, 1);
+        assert_eq!(app.held(expected).len(), expected);
+    }
+}
+
+#[test]
+fn receipts_get_as_many_requests_as_messages() {
+    let app = Application::start();
+    app.respond(|request| request.items().is_empty().then_some(200));
+    let options = batches(&app).set(FILTERS, [RECEIPTS]).set("http_groups.app.timeout_secs", 300);
+    let broker = Broker::start(options.set("http_groups.app.max_event_requests", 1));
+    let bob = broker.user("bob");
+    leave_session(&broker, &bob, "bob", &["chat/bob"]);
+    for _ in 0..16 {
+        broker.rest.post("/api/v1/publish", &json!({"topic": "chat/bob", "payload": "hello", "qos": 1}));
+    }
+    let mut phone = resume(&broker, &bob, "bob");
+    for _ in 0..16 {
+        phone.expect("chat/bob", "hello");
+    }
+    app.held(16);
+}
+
 fn batches(app: &Application) -> BrokerOptions {
     options(app).set("http_groups.app.batches", true)
 }

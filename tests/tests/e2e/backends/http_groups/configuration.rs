@@ -66,7 +66,10 @@ fn the_printed_section_has_the_defaults_hides_the_secret_and_can_be_read_again()
     let print =
         |text: &str| check(text).unwrap().lines().find(|line| line.starts_with("http_groups =")).unwrap().to_owned();
     let printed = print(&format!("{VALID}secret = '{SECRET}'"));
-    assert!(printed.contains("max_requests = 16, timeout_secs = 15") && !printed.contains(SECRET), "{printed}");
+    assert!(
+        printed.contains("max_requests = 16, max_event_requests = 4, timeout_secs = 15") && !printed.contains(SECRET),
+        "{printed}"
+    );
     assert_eq!(print(&printed.replace("(redacted)", SECRET)), printed);
 }
 

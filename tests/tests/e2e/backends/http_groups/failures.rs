@@ -74,6 +74,22 @@ fn an_outage_with_any_status_parks_nothing_follows_no_redirect_and_keeps_the_ids
 }
 
 #[test]
+fn three_bad_texts_on_a_quiet_site_are_a_warning() {
+    let app = Application::start();
+    app.respond(|_| Some(500));
+    let broker = Broker::start(options(&app));
+    for userid in ["ann", "bob", "cy"] {
+        send(&mut phone(&broker, userid), 0..1);
+    }
+    // The fourth attempts come at least 3.5 s after the first, and an outage is reported after one.
+    app.wait_for(3 * 4, |request| request.status == Some(500));
+
+    expect_status(&broker, "failing_messages", GROUP, &["warning", "retrying 3 messages"]);
+    let problems = broker.rest.get("/api/v1/problems").json()["problems"].take();
+    assert!(problems.as_array().unwrap().iter().all(|problem| problem["severity"] != "critical"), "{problems}");
+}
+
+#[test]
 fn a_full_quota_of_messages_that_get_404_holds_up_nobody_else() {
     let app = Application::start();
     app.respond(|request| Some(if request.json["sender"] == "eve" { 404 } else { 200 }));
@@ -98,19 +114,17 @@ fn failing_lanes_get_half_of_the_requests() {
     app.respond(move |request| {
         let attempt = *attempts.entry(request.id().to_owned()).and_modify(|count| *count += 1).or_insert(1);
         match (request.json["sender"].as_str(), attempt) {
-            (Some("ann"), _) => Some(200),
+            (Some("ann" | "bob"), _) => Some(200),
             (_, 1 | 2) => Some(422),
             _ => None,
         }
     });
     let broker =
         Broker::start(options(&app).set("http_groups.app.max_requests", 4).set("http_groups.app.timeout_secs", 300));
-    for number in 0..6 {
-        send(&mut phone(&broker, &format!("u{number}")), 0..1);
-    }
+    send_bad_texts(&broker, 6);
     wait_for_held_retries(&broker, 6);
     send(&mut phone(&broker, "ann"), 0..5);
-    app.accepted(5);
+    app.accepted(1 + 5);
     assert_eq!(app.held(2).len(), 2);
 }
 
@@ -122,18 +136,16 @@ fn a_first_retry_does_not_wait_behind_forty_senders_whose_requests_hang() {
         let attempt = *attempts.entry(request.id().to_owned()).and_modify(|count| *count += 1).or_insert(1);
         match (request.json["sender"].as_str(), attempt) {
             (Some("ann"), 1) => Some(500),
-            (Some("ann"), _) => Some(200),
+            (Some("ann" | "bob"), _) => Some(200),
             (_, 1 | 2) => Some(422),
             _ => None,
         }
     });
     let broker = Broker::start(options(&app).set("http_groups.app.timeout_secs", 300));
-    for number in 0..40 {
-        send(&mut phone(&broker, &format!("u{number}")), 0..1);
-    }
+    send_bad_texts(&broker, 40);
     wait_for_held_retries(&broker, 40);
     send(&mut phone(&broker, "ann"), 0..1);
-    assert_eq!(texts_of("ann", &app.accepted(1)), ["0"]);
+    assert_eq!(texts_of("ann", &app.accepted(2)), ["0"]);
 }
 
 #[test]
@@ -168,6 +180,18 @@ fn a_message_whose_requests_time_out_is_parked_and_keeps_its_id_for_the_retry() 
     run(&broker, &format!("groups parked {GROUP} --retry"), 0);
     app.wait_for(attempts.len() + 1, |request| request.id() == attempts[0].id());
     wait_for_no_problem(&broker);
+}
+
+/// Bob's text follows their first attempts, and shows that the application is not down.
+#[track_caller]
+fn send_bad_texts(node: &Broker, senders: usize) {
+    for number in 0..senders {
+        send(&mut phone(node, &format!("u{number}")), 0..1);
+    }
+    eventually("all first attempts have failed", || {
+        (listed(node, SHARE_NAME)["work"]["failing"] == senders).then_some(())
+    });
+    send(&mut phone(node, "bob"), 0..1);
 }
 
 #[track_caller]

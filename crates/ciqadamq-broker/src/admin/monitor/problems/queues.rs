@@ -116,8 +116,9 @@ pub(super) fn behind(facts: &Facts<'_>) -> Vec<Finding> {
                 fact += &format!(" At their present rate, they need {}.", duration(queue.drain_secs));
             }
             let step = if queue.holder.is_http_group() {
-                "Make the backend respond sooner. If it has idle workers, raise the group's max_requests. If it still \
-                 takes single requests, let it take lists and set the group's `batches = true`."
+                "Make the backend respond sooner. If it has idle workers, raise the group's max_requests, and for \
+                 events in batches its max_event_requests. If it still takes single requests, let it take lists and set \
+                 the group's `batches = true`."
             } else if queue.holder.is(HolderKind::Session) {
                 "Check that the client acknowledges its messages, or let several workers subscribe through $share."
             } else {

@@ -1,5 +1,7 @@
 //! Texts that crash a worker of gunicorn, or hang it until gunicorn ends it, while other people keep chatting.
 
+mod lists;
+
 use std::collections::BTreeSet;
 
 use super::*;

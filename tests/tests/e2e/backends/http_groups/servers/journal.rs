@@ -14,7 +14,8 @@ pub const PUSH: &str = "offline";
 /// The payloads of each lane, in order.
 pub type Texts = BTreeMap<String, Vec<String>>;
 
-/// Each entry has an item under the name of a step. All applications record `handled`, and gunicorn's also `began` and `ended`.
+/// Each entry has an item under the name of a step. All applications record `handled`, and gunicorn's also `began` and `ended`,
+/// as PHP's does for a push.
 pub struct Journal {
     pub entries: Vec<Value>,
 }

@@ -1,4 +1,5 @@
 //! nginx responds in the application's place: during a deployment, for maintenance, and to a node that it does not know.
+//! Or a bad deployment of the application fails every text.
 
 use std::thread;
 
@@ -21,6 +22,21 @@ fn a_deployment_costs_few_single_requests() {
 #[test]
 fn a_deployment_costs_few_batches_and_parks_nothing() {
     deploy(|url| options(url, Form::Batches).set(PARK_AFTER_SECS, 1));
+}
+
+#[test]
+fn a_deployment_that_lists_no_text_as_done_is_critical_until_its_rollback() {
+    roll_back(Form::Batches, "store-fails", "the backend responded with 200, but listed no item as done");
+}
+
+#[test]
+fn a_deployment_that_throws_for_every_batched_text_is_critical_until_its_rollback() {
+    roll_back(Form::Batches, "store-throws", "the backend responded with 500");
+}
+
+#[test]
+fn a_deployment_that_throws_for_every_single_text_is_critical_until_its_rollback() {
+    roll_back(Form::Single, "store-throws", "the backend responded with 500");
 }
 
 #[test]
@@ -58,6 +74,19 @@ fn deploy(options: impl Fn(&str) -> BrokerOptions) {
     let refused = backend.count_responses(502);
     println!("{refused} responses with 502");
     assert!(refused < LANES / 4, "{LANES} lanes have made {refused} requests during the deployment");
+    wait_for_no_problem(&broker);
+}
+
+#[track_caller]
+fn roll_back(form: Form, fault: &str, cause: &str) {
+    let backend = Backend::with_gunicorn(&["--workers=2"]);
+    backend.begin(fault);
+    let broker = Broker::start(options(&backend.url(), form));
+    let sent = publish(&broker, 0..20, &numbers(0..3));
+    expect_down(&broker, cause);
+    backend.end(fault);
+
+    assert_eq!(wait_for_texts(&backend, &broker, &sent), 0);
     wait_for_no_problem(&broker);
 }
 

@@ -1,4 +1,4 @@
-//! Texts beside push events whose provider is slow, fails or hangs. One gunicorn serves both queues.
+//! Texts beside push events whose provider is slow, fails or hangs. One application serves both queues.
 
 use ciqadamq_tests::Cluster;
 
@@ -8,20 +8,18 @@ use crate::backends::declared::TOPIC;
 
 const ABSENT_MEMBERS: usize = 200;
 const WORKERS: usize = 5;
-/// The provider begins to hang between two rooms. After a pause of 100 ms, a queue of events starts with one request again.
-const LULL: Duration = Duration::from_millis(300);
 
 const FAILING: Story = Story { run: fail_at_once, timeout_secs: 60 };
-const HANGING: Story = Story { run: hang, timeout_secs: 2 };
+const HANGING: Story = Story { run: hang, timeout_secs: 4 };
 
 #[test]
 fn a_live_text_does_not_wait_behind_the_batched_pushes_of_a_room() {
     const TEXT_COUNT: usize = 9;
     let backend = Backend::with_gunicorn(&["--env=PUSH_SECS=0.2"]);
-    let broker = Broker::start(with_pushes(options(&backend.url(), Form::Batches)));
+    let options = options(&backend.url(), Form::Batches).set("http_groups.app.max_event_requests", 1);
+    let broker = Broker::start(with_pushes(options));
     let mut ann = phone(&broker, "ann");
     publish_to_room(&broker);
-    // The queue gets the time to open all the requests that it wants.
     wait_for_count(&backend, "handled", PUSH, 10);
 
     let mut pushes_ahead = Vec::new();
@@ -39,6 +37,25 @@ fn a_live_text_does_not_wait_behind_the_batched_pushes_of_a_room() {
     pushes_ahead.sort_unstable();
     println!("pushes ahead of each text: {pushes_ahead:?}");
     assert!(pushes_ahead[TEXT_COUNT / 2] <= 5, "{pushes_ahead:?}");
+}
+
+#[test]
+fn php_keeps_one_of_five_workers_for_the_texts_beside_pushes_of_three_seconds() {
+    let mut backend = Backend::new();
+    backend.start_php();
+    let broker = Broker::start(with_pushes(options(&backend.url(), Form::Batches)));
+    let mut ann = phone(&broker, "ann");
+    publish_to_room(&broker);
+
+    let mut texts = 0;
+    eventually_within(PATIENCE, "each request has had several rounds of pushes", || {
+        send(&mut ann, texts..texts + 1);
+        texts += 1;
+        wait_for_count(&backend, "handled", TEXT, texts);
+        (backend.journal().count("ended", PUSH) >= 3 * WORKERS).then_some(())
+    });
+    assert_eq!(wait_for_texts(&backend, &broker, &Texts::from([("ann".into(), numbers(0..texts))])), 0);
+    assert_eq!(backend.journal().open_pushes_max(), WORKERS - 1);
 }
 
 #[test]
@@ -69,13 +86,13 @@ fn a_hanging_provider_leaves_workers_for_batched_texts_on_another_node() {
 struct Story {
     /// It gets the node that reads the texts.
     run: fn(&Backend, &Broker),
-    /// gunicorn waits twice as long, as with the defaults.
+    /// gunicorn ends a worker soon after this time, and well before the broker expects that worker to be free.
     timeout_secs: i64,
 }
 
 impl Story {
     fn start_backend(&self) -> Backend {
-        Backend::with_gunicorn(&[&format!("--workers={WORKERS}"), &format!("--timeout={}", 2 * self.timeout_secs)])
+        Backend::with_gunicorn(&[&format!("--workers={WORKERS}"), &format!("--timeout={}", self.timeout_secs + 1)])
     }
 
     fn options(&self, backend: &Backend, form: Form) -> BrokerOptions {
@@ -136,7 +153,6 @@ fn hang(backend: &Backend, node: &Broker) {
     wait_for_count(backend, "ended", PUSH, ABSENT_MEMBERS);
     wait_until_drained(node, PUSHES);
     let healthy = backend.journal();
-    std::thread::sleep(LULL);
 
     backend.begin("provider-hangs");
     publish_to_room(node);
@@ -151,7 +167,7 @@ fn hang(backend: &Backend, node: &Broker) {
     journal.entries.drain(..healthy.entries.len());
     println!("{} workers have hung at once", journal.open_pushes_max());
     assert!(journal.open_pushes_max() < WORKERS, "pushes have held all workers");
-    expect_status(node, "bridge", TITLE, &[&format!("every list for {PUSHES} times out"), "push service"]);
+    expect_status(node, "bridge", TITLE, &["critical", "cannot deliver", "push service"]);
 }
 
 fn with_pushes(options: BrokerOptions) -> BrokerOptions {
