@@ -144,6 +144,8 @@ pub struct Setup {
     pub cluster: String,
     /// options of `ciqadamq init`, which then configures our broker's single node instead of `mqtt` and `cluster`
     pub init: Option<Vec<String>>,
+    /// what stands at the end of the file that `ciqadamq init` writes
+    pub sections: String,
     /// whether our broker has an AMQP listener
     pub has_amqp: bool,
     /// the subscribers' transport
@@ -168,6 +170,7 @@ impl Setup {
             mqtt: String::new(),
             cluster: String::new(),
             init: None,
+            sections: String::new(),
             has_amqp: false,
             transport: Transport::Tcp,
             zones: None,

@@ -95,7 +95,8 @@ pub fn configure(
             command.env("API_TOKEN", token).env_remove("CIQADAMQ_CONFIG");
             command.env("RUST_LOG", "warn");
             if let Some((binary, options)) = setup.own.as_ref().zip(setup.init.as_ref()) {
-                command.arg("--config").arg(init::write_site(binary, options, dir, &places[node], token)?);
+                let path = init::write_site(binary, options, &setup.sections, dir, &places[node], token)?;
+                command.arg("--config").arg(path);
                 return Ok(());
             }
             let (scheme, db) = if kind.is_own() { ("sled", "data/users") } else { ("redb", "users.db") };

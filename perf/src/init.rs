@@ -11,13 +11,14 @@ use crate::config::Place;
 /// The site's directory, below that of the node.
 const SITE: &str = "site";
 
-/// Runs `init` with these options in `dir`, and returns the path of the configuration.
+/// Runs `init` with these options in `dir`, appends `sections` to the configuration, and returns its path.
 ///
 /// The node gets the ports of `place` and this management token. It reports presence without a grace period, which would
 /// only make the preparation longer. Without the preset, its backend gets single requests.
 pub fn write_site(
     binary: &Path,
     options: &[String],
+    sections: &str,
     dir: &Path,
     place: &Place,
     token: &str,
@@ -45,7 +46,7 @@ pub fn write_site(
         let line = line.with_context(|| format!("`init` has not written the key `{key}`"))?;
         text = text.replace(&format!("\n{line}\n"), &format!("\n{key} = \"{value}\"\n"));
     }
-    fs::write(&path, text)?;
+    fs::write(&path, text + sections)?;
     Ok(path)
 }
 

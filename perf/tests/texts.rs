@@ -22,7 +22,7 @@ fn texts_pass_through_an_http_group_and_an_mqtt_worker() {
     assert_eq!(value(["single", "large_room", "ignored_requests"]), 4.0);
     assert_eq!(value(["single", "private", "api_calls"]), 1.4);
     assert!(value(["batches", "large_room", "requests"]) < 11.0);
-    for variant in ["batches", "single"] {
+    for variant in ["batches", "wide", "single"] {
         for audience in ["private", "large_room"] {
             let ratio = value([variant, audience, "cpu_ms"]) / value(["worker", audience, "cpu_ms"]);
             assert!((value([variant, audience, "cpu_ratio"]) - ratio).abs() < 0.01, "{variant}, {audience}");

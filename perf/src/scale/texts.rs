@@ -26,6 +26,8 @@ use crate::mqtt::ANSWER;
 use crate::process;
 use crate::sweep::bar;
 
+const BASELINE_VARIANTS: [&str; 3] = ["baseline", "baseline-batches", "baseline-worker"];
+
 /// What to measure.
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -39,7 +41,7 @@ pub struct Args {
     #[arg(long, default_value = ".")]
     out: PathBuf,
     /// Run only these variants [default: all that the binaries allow]
-    #[arg(long, value_delimiter = ',', requires_ifs = [("baseline", "baseline"), ("baseline-worker", "baseline")])]
+    #[arg(long, value_delimiter = ',', requires_ifs = BASELINE_VARIANTS.map(|name| (name, "baseline")))]
     variants: Vec<Variant>,
     /// The rows, separated by commas
     #[arg(long, value_delimiter = ',', default_value = "quiet,cost,rate,busy-room")]
@@ -71,12 +73,16 @@ pub struct Args {
 enum Variant {
     /// an HTTP group with batches
     Batches,
+    /// `batches` with 16 requests for each filter for events
+    Wide,
     /// an HTTP group with a request for each message
     Single,
     /// an MQTT worker, only for the row `cost`
     Worker,
     /// `single` with the baseline
     Baseline,
+    /// `batches` with the baseline
+    BaselineBatches,
     /// `worker` with the baseline
     BaselineWorker,
 }
@@ -123,7 +129,8 @@ pub async fn run(args: &Args) -> anyhow::Result<()> {
 /// The variants with their binaries. A worker comes before the variants that are compared with it.
 fn plan(args: &Args) -> anyhow::Result<Vec<(Variant, PathBuf)>> {
     let mut plan = Vec::new();
-    for variant in [Variant::Worker, Variant::Batches, Variant::Single, Variant::BaselineWorker, Variant::Baseline] {
+    let own = [Variant::Worker, Variant::Batches, Variant::Wide, Variant::Single];
+    for variant in own.into_iter().chain([Variant::BaselineWorker, Variant::BaselineBatches, Variant::Baseline]) {
         let is_named = args.variants.contains(&variant);
         let has_rows = !variant.is_worker() || args.rows.contains(&Row::Cost);
         let binary = if variant.is_baseline() { args.baseline.as_ref() } else { Some(&args.binary) };
@@ -132,7 +139,7 @@ fn plan(args: &Args) -> anyhow::Result<Vec<(Variant, PathBuf)>> {
         };
         // The node runs in a directory of its own.
         let binary = binary.canonicalize().with_context(|| format!("cannot find `{}`", binary.display()))?;
-        if variant == Variant::Batches && !has_batches(&binary)? {
+        if variant.has_batches() && !has_batches(&binary)? {
             ensure!(!is_named, "`{}` has no batches", binary.display());
             println!("`{}` has no batches, so that variant is left out", binary.display());
             continue;
@@ -160,15 +167,21 @@ impl Variant {
     fn name(self) -> &'static str {
         match self {
             Self::Batches => "batches",
+            Self::Wide => "wide",
             Self::Single => "single",
             Self::Worker => "worker",
             Self::Baseline => "baseline",
+            Self::BaselineBatches => "baseline-batches",
             Self::BaselineWorker => "baseline-worker",
         }
     }
 
     fn is_baseline(self) -> bool {
-        matches!(self, Self::Baseline | Self::BaselineWorker)
+        matches!(self, Self::Baseline | Self::BaselineBatches | Self::BaselineWorker)
+    }
+
+    fn has_batches(self) -> bool {
+        matches!(self, Self::Batches | Self::Wide | Self::BaselineBatches)
     }
 
     fn is_worker(self) -> bool {

@@ -22,6 +22,7 @@ use crate::scale::site::{self, Site, uuid};
 use crate::{init, process};
 
 const CALM: Duration = Duration::from_millis(500);
+const WIDE: &str = "[http_groups.backend]\nmax_event_requests = 16\n";
 
 /// Tasks on the load's one thread. Dropping the set ends them.
 pub type Tasks = JoinSet<anyhow::Result<()>>;
@@ -55,11 +56,13 @@ impl Stage {
         if let Some(listener) = &listener {
             options.push(format!("--backend=http://{}/events", listener.local_addr()?));
         }
-        if variant == Variant::Batches {
+        if variant.has_batches() {
             options.push("--preset=chat".into());
         }
+        let sections = if variant == Variant::Wide { WIDE.into() } else { String::new() };
         let syncs = Syncs::build()?;
-        let setup = Setup { own: Some(binary.into()), init: Some(options), env: syncs.variables(), ..Setup::of(0) };
+        let setup =
+            Setup { own: Some(binary.into()), init: Some(options), sections, env: syncs.variables(), ..Setup::of(0) };
         let users = usize::from(args.users);
         let site = Site::start(&setup, users * site::DEVICES, uuid, results).await?;
 
