@@ -43,7 +43,7 @@ const GUNICORN_TESTS: &[&str] =
 const BACKEND_ADDRESS_TESTS: &str = "servers::addresses::";
 
 /// The tests of an HTTP group with PHP-FPM behind nginx.
-const PHP_TESTS: &str = "servers::error_pages::php_";
+const PHP_TESTS: &[&str] = &["servers::error_pages::php_", "servers::pushes::php_"];
 
 /// The tests on the recommended site, whose nodes have network and mount namespaces.
 const SITE_TESTS: &[&str] = &[
@@ -140,7 +140,7 @@ const REQUIRED: &[Row] = &[
         &[HTTP_PROMISE_TEST, INIT_CHAT_TESTS, "chat::python::", "platforms::chat::", RECIPES_TEST, RESTORED_APPS_TEST],
     ),
     (&[Programs(&["nginx"]), Tool(tools::GUNICORN_PYTHON)], GUNICORN_TESTS),
-    (&[Programs(&["nginx"]), Tool(tools::PHP_FPM)], &[PHP_TESTS]),
+    (&[Programs(&["nginx"]), Tool(tools::PHP_FPM)], PHP_TESTS),
     (&[NodeTool(tools::EXPRESS_MODULES)], &["servers::error_pages::express_"]),
     (&[Programs(&["nginx"])], &[HTTP_PROMISE_TEST]),
     (&[Programs(&["nginx"]), NGINX_STREAM], &["nginx::nginx_"]),
