@@ -23,7 +23,7 @@ from output import say
 from settings import Settings, SettingsError, load
 
 START_SECS = 60
-# A push service that hangs can hold up to `max_requests` threads, which is 16. The others go on with the texts.
+# A push service that hangs can hold up to `max_event_requests` threads, which is 4. The others go on with the texts.
 THREADS = 32
 # The broker keeps up to `max_requests` connections open for each filter.
 CONNECTIONS_MAX = 500
