@@ -16,8 +16,9 @@ use std::time::Duration;
 
 use ciqadamq_codec::{Encoder, from_qos, to_qos};
 use ciqadamq_core::Confirmation;
+use ciqadamq_session_log::Availability;
 use ciqadamq_session_state::{
-    self as state, Audience, Feature, LossReason, Publication, Retain, SessionId, SessionIdentity, Submitter,
+    self as state, Audience, Feature, LossReason, NodeId, Publication, Retain, SessionId, SessionIdentity, Submitter,
 };
 use rmqtt::types::{self as engine, QoS, Reason};
 use tokio::task::yield_now;
@@ -65,6 +66,22 @@ impl Dispatcher {
 
     pub(crate) fn is_clustered(&self) -> bool {
         self.cluster.forwarding().is_some()
+    }
+
+    /// The other nodes that serve clients, and that no link of this node reaches. The session log still reaches them
+    /// through its leader, so it must deliver the acknowledged messages for their clean sessions.
+    pub(crate) fn unlinked_nodes(&self) -> Vec<NodeId> {
+        let mut nodes = self.cluster.forwarding().map(|forwarding| forwarding.absent_nodes()).unwrap_or_default();
+        if nodes.is_empty() {
+            return nodes;
+        }
+        let has_lease = self.replica.log.availability() == Availability::Leased;
+        let avoids_log = self.env.settings().acks_without_quorum && !has_lease;
+        if avoids_log || !self.replica.has(Feature::LagReports) {
+            return Vec::new();
+        }
+        self.replica.read(|state| nodes.retain(|node| state.live_processes().any(|process| process.node == *node)));
+        nodes
     }
 
     pub(crate) fn replica(&self) -> &Arc<Replica> {
@@ -139,11 +156,8 @@ impl Dispatcher {
         &self,
         mut routed: Routed,
         barrier: u64,
-        mut confirmations: Option<&mut Vec<Confirmation>>,
+        confirmations: Option<&mut Vec<Confirmation>>,
     ) {
-        if let Some((forwarding, confirmations)) = self.cluster.forwarding().zip(confirmations.as_deref_mut()) {
-            forwarding.pass_over_absent(confirmations);
-        }
         if !routed.local.is_empty() {
             self.enqueue(std::mem::take(&mut routed.local)).await;
         }

@@ -144,6 +144,10 @@ impl Forwarding for Forwarder {
         self.member.liveness.targets()
     }
 
+    fn absent_nodes(&self) -> Vec<NodeId> {
+        self.member.liveness.non_targets()
+    }
+
     async fn routes(&self, topic: Option<&str>, limit: usize) -> Vec<(NodeId, String)> {
         let mut nodes = self.live_nodes();
         let mut routes: BTreeSet<_> = nodes.iter().flat_map(|node| self.remote[node].list(topic, limit)).collect();
@@ -158,11 +162,6 @@ impl Forwarding for Forwarder {
 
     async fn send_confirmed(&self, node: NodeId, frame: Vec<u8>, confirmations: &mut Vec<Confirmation>) -> bool {
         self.links.send(node, frame, Some(confirmations)).await
-    }
-
-    fn pass_over_absent(&self, confirmations: &mut Vec<Confirmation>) {
-        let absent = self.member.liveness.non_targets();
-        confirmations.extend(absent.into_iter().filter_map(|node| self.links.pass_over(node)));
     }
 
     async fn flush(&self) {

@@ -4,11 +4,14 @@
 //! nodes look alive and no message arrives. Each node therefore reports the nodes that it cannot send to, so that all
 //! compute the same connected groups. A node outside the largest group is not ready, which sends its clients to the
 //! others.
+//!
+//! If all ports between two nodes are blocked, each takes the other for dead, although a third node still reaches it. Both
+//! stay ready, because the session log carries their acknowledged messages. They report the link as degraded.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ciqadamq_core::{Condition, NodeId};
 use ciqadamq_os::ticks::sleep_to_tick;
@@ -21,6 +24,8 @@ use crate::member::Member;
 /// The name of the readiness condition.
 const CONDITION: &str = "messages";
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// All nodes have stopped forwarding to a node that has really been dead for this long.
+const GIVEN_UP_AFTER: Duration = Duration::from_secs(12);
 
 /// For each serving node, the nodes that it reports as unreachable.
 type Unreached = BTreeMap<NodeId, Vec<NodeId>>;
@@ -39,7 +44,10 @@ impl Member {
                 let others = views.iter().filter_map(|(node, view)| Some((*node, view.alive().filter(|s| s.serves)?)));
                 let mut all: Unreached = others.map(|(node, state)| (node, state.unreached.clone())).collect();
                 all.insert(self.config.node, own);
-                let condition = judge(self.config.node, &all);
+                let condition = match judge(self.config.node, &all) {
+                    Condition::Met => judge_broken_links(&views, Instant::now()),
+                    stuck => stuck,
+                };
                 if condition != before {
                     match &condition {
                         Condition::Met => info!("message forwarding between nodes has recovered"),
@@ -60,6 +68,21 @@ impl Member {
 fn unreached(views: &BTreeMap<NodeId, View>, links: &Links) -> Vec<NodeId> {
     let serving = views.values().filter_map(View::alive).filter(|state| state.serves);
     serving.map(|state| state.node).filter(|node| links.silent_for(*node) >= SILENT).collect()
+}
+
+/// Reports the nodes that this node takes for dead, and that another one still forwards to.
+fn judge_broken_links(views: &BTreeMap<NodeId, View>, now: Instant) -> Condition {
+    let is_given_up = |view: &View| view.dead_since.is_some_and(|since| since + GIVEN_UP_AFTER <= now);
+    let is_reached = |node: &NodeId| views.values().filter_map(View::alive).any(|state| state.targets.contains(node));
+    let given_up = views.iter().filter(|(_, view)| is_given_up(view)).map(|(node, _)| *node);
+    let cut: Vec<NodeId> = given_up.filter(is_reached).collect();
+    if cut.is_empty() {
+        return Condition::Met;
+    }
+    Condition::Degraded(format!(
+        "nodes {cut:?} respond to other nodes but not to this one, so their clients miss its QoS 0 messages: check the \
+         network between them"
+    ))
 }
 
 /// The readiness condition of node `me`.
@@ -106,6 +129,7 @@ fn largest_group(all: &Unreached) -> BTreeSet<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::NodeState;
 
     fn all<const N: usize>(unreached: [(NodeId, &[NodeId]); N]) -> Unreached {
         unreached.into_iter().map(|(node, others)| (node, others.to_vec())).collect()
@@ -122,6 +146,20 @@ mod tests {
         assert!(matches!(judge(1, &closed), Condition::Degraded(why) if why.contains("[3]")));
         assert!(matches!(judge(3, &closed), Condition::Unmet(why) if why.contains("[1, 2]")));
         assert_eq!(ready(&all([(1, &[2, 3]), (2, &[]), (3, &[])])), [2, 3], "its own messages do not get away");
+    }
+
+    #[test]
+    fn a_link_is_broken_if_another_node_still_reaches_one_that_has_long_been_silent() {
+        let start = Instant::now();
+        let judged = |targets: &[NodeId], silence| {
+            let witness = View::said(NodeState { targets: targets.to_vec(), ..NodeState::new(2, 1) });
+            let mut silent = View::said(NodeState::new(3, 1));
+            silent.dead_since = Some(start);
+            judge_broken_links(&BTreeMap::from([(2, witness), (3, silent)]), start + silence)
+        };
+        assert!(matches!(judged(&[1, 3], GIVEN_UP_AFTER), Condition::Degraded(why) if why.contains("[3]")));
+        assert_eq!(judged(&[1], GIVEN_UP_AFTER), Condition::Met);
+        assert_eq!(judged(&[1, 3], GIVEN_UP_AFTER / 2), Condition::Met, "the witness has yet to give a dead node up");
     }
 
     #[test]

@@ -45,6 +45,9 @@ pub trait Forwarding: Send + Sync {
     /// The other live nodes.
     fn live_nodes(&self) -> Vec<NodeId>;
 
+    /// The other nodes that are not live. Such a node may still have clients, if only this node cannot reach it.
+    fn absent_nodes(&self) -> Vec<NodeId>;
+
     /// Up to `limit` routes to other nodes: those that match `topic`, or all.
     async fn routes(&self, topic: Option<&str>, limit: usize) -> Vec<(NodeId, String)>;
 
@@ -54,10 +57,6 @@ pub trait Forwarding: Send + Sync {
     /// Like [`send`](Self::send), for a message whose publisher gets an acknowledgement. That must wait for the
     /// confirmation which this adds, also if the frame was dropped. None is added for a node that is known to be behind.
     async fn send_confirmed(&self, node: NodeId, frame: Vec<u8>, confirmations: &mut Vec<Confirmation>) -> bool;
-
-    /// Notes that the nodes which are not live miss a message whose publisher gets an acknowledgement. Such a node may
-    /// still have clients, if only this node cannot reach it.
-    fn pass_over_absent(&self, confirmations: &mut Vec<Confirmation>);
 
     /// Waits until every live node has handled the frames queued so far. It waits 3 s at most, and not at all for a
     /// node that has been silent that long.

@@ -50,6 +50,8 @@ pub(crate) struct Routed {
     pub(crate) is_retained: bool,
     /// The clean subscribers and nodes that get the message from the log.
     pub(crate) relayed: usize,
+    /// Whether some of `nodes` can get the message only from the log.
+    pub(crate) has_unlinked_nodes: bool,
     pub(crate) listed: Option<Box<Listed>>,
 }
 
@@ -86,6 +88,7 @@ impl Routed {
             must_follow_log: false,
             is_retained: false,
             relayed: 0,
+            has_unlinked_nodes: false,
             listed: None,
         }
     }
@@ -108,6 +111,13 @@ impl Routed {
             self.nodes.extend(copies.is_empty().then_some(node));
             copies.push(ListedCopy { userid: userid.into(), msg_id: leg.msg_id });
         }
+    }
+
+    /// Counts [these nodes](super::Dispatcher::unlinked_nodes) as recipients, because their filters are not known.
+    pub(crate) fn add_unlinked_nodes(&mut self, nodes: Vec<NodeId>) {
+        self.has_unlinked_nodes = !nodes.is_empty();
+        self.count += nodes.len();
+        self.nodes.extend(nodes);
     }
 
     /// Leaves the clean subscribers to the log, and returns whether there are any. A repeat then reaches none, and none

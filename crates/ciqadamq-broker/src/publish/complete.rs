@@ -149,6 +149,9 @@ impl Publisher {
         if publish.qos == QoS::ExactlyOnce && pipeline.order.logs_exchanges && self.relays_exchanges() {
             return true;
         }
+        if publish.qos != QoS::AtMostOnce {
+            return !self.dispatcher.unlinked_nodes().is_empty();
+        }
         // A QoS 0 message goes through the log if it has a list of userids, or matches a stream, a named queue or a work queue.
         let is_logged = |state: &State| {
             let matches = state.matches(&publish.topic, "");
@@ -156,8 +159,7 @@ impl Publisher {
             !matches.streams.is_empty() || !matches.queues.is_empty() || groups.any(|group| group.work.is_some())
         };
         let may_be_logged = || self.replica.log.estimate(&publish.topic).is_none_or(|estimate| estimate.shared > 0);
-        publish.qos == QoS::AtMostOnce
-            && !purpose.is_online_only
+        !purpose.is_online_only
             && pipeline.has_targeted_messages()
             && (has_list || may_be_logged() && self.replica.read(is_logged))
     }

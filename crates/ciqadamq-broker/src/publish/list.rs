@@ -89,6 +89,7 @@ impl Publisher {
                 members: plan.map(|plan| plan.members).unwrap_or_default(),
             });
         }
+        routed.add_unlinked_nodes(self.unlinked_nodes(message, &origin));
         let flush = Flush::now_if(message.publish.qos != QoS::AtMostOnce);
         let idempotency = key.map(|key| routed.relay_through_log(key));
         let plan = Plan { users, flush, idempotency, ..Plan::to(Audience::All) };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ciqadamq_codec::encode_message;
 use ciqadamq_core::UserList;
 use ciqadamq_session_log::Fault;
-use ciqadamq_session_state::{self as state, Audience, Command, FromAmqp, Identities, Publication, Retain};
+use ciqadamq_session_state::{self as state, Audience, Command, FromAmqp, Identities, NodeId, Publication, Retain};
 use rmqtt::types::{self as engine, MsgID, QoS};
 
 use super::takers::Takers;
@@ -107,7 +107,11 @@ impl Publisher {
             Origin::Plugin(_) => Box::pin(self.renew_retained(message)).await,
             Origin::Amqp { .. } => Retain::No,
         };
-        let logging = self.logging(message, &origin, &retain, follows_commit);
+        let unlinked = self.unlinked_nodes(message, &origin);
+        let logging = match self.logging(message, &origin, &retain, follows_commit) {
+            Logging::IfNeeded | Logging::InOrder if !unlinked.is_empty() => Logging::Always,
+            logging => logging,
+        };
         let (mut routed, mut plan) = match &origin {
             Origin::Amqp { envelope, .. } if !envelope.reaches_mqtt => {
                 self.env.metrics().received.inc();
@@ -128,6 +132,7 @@ impl Publisher {
                 (routed, plan)
             }
         };
+        routed.add_unlinked_nodes(unlinked);
         if routed.count == 0 && self.is_reported_as_unrouted(&origin) {
             self.report_unrouted(message).await;
         }
@@ -167,6 +172,16 @@ impl Publisher {
         self.dispatcher.is_clustered() && self.replica.has(state::Feature::LagReports)
     }
 
+    /// The nodes whose clean sessions can get this message only through the log.
+    pub(super) fn unlinked_nodes(&self, message: &Message, origin: &Origin<'_>) -> Vec<NodeId> {
+        let is_for_subscribers = !message.purpose.is_online_only && message.publish.target_clientid.is_none();
+        if is_for_subscribers && origin.is_acknowledged(message) {
+            self.dispatcher.unlinked_nodes()
+        } else {
+            Vec::new()
+        }
+    }
+
     /// Proposes a routed message.
     pub(super) async fn add_commit(
         &self,
@@ -176,7 +191,8 @@ impl Publisher {
         mut plan: Plan,
     ) -> Result<(), Failure> {
         let opens_exchange = matches!(origin, Origin::Mqtt { inbound: Some(_), .. });
-        if opens_exchange && plan.idempotency.is_none() && !staged.routed.is_retained && self.relays_exchanges() {
+        let needs_relay = staged.routed.has_unlinked_nodes || opens_exchange && self.relays_exchanges();
+        if needs_relay && plan.idempotency.is_none() && !staged.routed.is_retained {
             plan.is_relayed = staged.routed.leave_to_log();
         }
         match boxed(|| self.propose(&staged.routed.message, origin, retain, plan)).await {

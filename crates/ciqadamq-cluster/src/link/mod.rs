@@ -65,16 +65,11 @@ impl Links {
         let Member { liveness, metrics, .. } = &*self.member;
         let queued = liveness.is_target(node) && self.queues[&node].push(frame, confirmations.as_deref_mut()).await;
         if let Some(confirmations) = confirmations.filter(|_| !queued) {
-            confirmations.extend(self.pass_over(node));
+            confirmations.extend(self.queues.get(&node).and_then(|queue| queue.pass_over()));
         }
         let counter = if queued { &metrics.forwarded } else { &metrics.dropped };
         counter.inc();
         queued
-    }
-
-    /// Notes that a node misses a message for which a publisher waits.
-    pub(crate) fn pass_over(&self, node: NodeId) -> Option<Confirmation> {
-        if self.started.get().is_none() { Some(refusal()) } else { self.queues.get(&node)?.pass_over() }
     }
 
     pub async fn flush(&self) {

@@ -7,7 +7,8 @@ use ciqadamq_tests::amqp::{self, Confirm, Login};
 use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::mqtt::{Event, Publish};
 use ciqadamq_tests::{
-    Account, Broker, BrokerOptions, Client, Cluster, Detour, Signal, Version, WAIT, eventually, free_addresses,
+    Account, Broker, BrokerOptions, Client, Cluster, Detour, Signal, Version, WAIT, eventually, eventually_within,
+    free_addresses,
 };
 use serde_json::json;
 
@@ -135,6 +136,38 @@ fn a_node_closes_its_clean_subscribers_when_a_node_dies_that_has_stopped_waiting
     for client in [&mut again, &mut at_most_once, &mut elsewhere, &mut persistent] {
         client.until(TOPIC, "next");
     }
+}
+
+#[test]
+fn while_a_link_is_down_the_log_carries_the_messages_for_clean_sessions() {
+    let [amqp_addr] = free_addresses();
+    let cluster = Cluster::start_lean(3, |node| match node {
+        2 => BrokerOptions::new().set("rabbitmq.amqp_addr", amqp_addr.to_string()),
+        _ => BrokerOptions::new(),
+    });
+    wait_for_version_10(&cluster);
+    let (root, ann) = (cluster[1].superuser("root"), cluster[1].user("ann"));
+    let _partition = cluster.partition(2, &[3]);
+    let is_named =
+        || cluster[1].rest.get("/api/v1/problems").json().to_string().contains("nodes [3] respond to other nodes");
+    eventually_within(WAIT * 3, "the broken link is named", || is_named().then_some(()));
+
+    let mut tabs = [1, 2, 3].map(|node| subscriber(&cluster[node], &ann, &format!("tab-{node}"), 1));
+    let mut mqtt = cluster[2].connect_when_available(&root.connect(Version::V5, "backend")).0;
+    mqtt.publish_ok(TOPIC, "QoS 1", 1);
+    mqtt.publish_burst([to_users("ann", "list", 1)]);
+    let mut amqp = Login::from(&root).connect(amqp_addr).unwrap();
+    assert_eq!(amqp.publish(&amqp::Message::new("chat.ann.inbox", "AMQP")), Ok(Confirm::Routed));
+    for (text, key) in [("REST", None), ("keyed", Some("key"))] {
+        let message = json!({"topic": TOPIC, "payload": text, "qos": 1, "idempotency_key": key});
+        assert_eq!(cluster[2].rest.post("/api/v1/publish", &message).json()["published"], 1);
+    }
+    for tab in &mut tabs {
+        for text in ["QoS 1", "list", "AMQP", "REST", "keyed"] {
+            tab.expect(TOPIC, text);
+        }
+    }
+    assert!(!cluster[3].log().contains("clean sessions closed"));
 }
 
 #[test]
