@@ -15,6 +15,9 @@ use self::cgroup::Cgroup;
 pub const CONNECTION_BYTES: u64 = 8000 + SOCKET_BYTES;
 /// The kernel's objects for an idle socket.
 const SOCKET_BYTES: u64 = 4000;
+/// The machine's available memory counts as a fraction of at most this much. A tenth of a large machine would be far more
+/// than other programs need to leave free.
+const MACHINE_SCALE_MAX: u64 = 8_000_000_000;
 
 /// The sources of the memory limit.
 #[derive(Debug)]
@@ -74,8 +77,9 @@ impl Limits {
 
     /// Measures how much of the lowest limit is used, which is that limit minus the least room under any limit.
     ///
-    /// A cgroup counts what the kernel charges to it and cannot reclaim. Without such a limit, the machine counts all that the kernel does not call
-    /// available, which includes other processes and the buffers of sockets. The configured limit counts [`own_bytes`].
+    /// A cgroup counts what the kernel charges to it and cannot reclaim. The other limits count [`own_bytes`]. Without a
+    /// cgroup's limit, the room is also limited by what the kernel calls available, which covers other processes and the
+    /// buffers of sockets.
     pub fn used_bytes(&self, open_files: u64) -> Option<u64> {
         self.used_with(Pages::read()?, machine_size("MemAvailable:"), open_files)
     }
@@ -87,11 +91,13 @@ impl Limits {
             self.cgroups.iter().map(|(cgroup, limit)| (cgroup.unreclaimable_bytes(open_files).unwrap_or(own), *limit));
         // Under a cgroup's limit, whoever has set that limit has also provided the memory.
         let available_bytes = available_bytes.filter(|_| self.cgroups.is_empty());
-        let on_machine = self.machine_bytes.map(|total| {
-            let taken = available_bytes.map_or(0, |available| total.saturating_sub(available) + pages.swapped_bytes);
-            (taken.max(own), total)
+        let on_machine = available_bytes.map(|available| {
+            let scale = lowest.div_ceil(MACHINE_SCALE_MAX);
+            let room = available.saturating_sub(pages.swapped_bytes).saturating_mul(scale);
+            (lowest.saturating_sub(room), lowest)
         });
-        let all = in_cgroups.chain(on_machine).chain(self.configured_bytes.map(|limit| (own, limit)));
+        let of_process = self.machine_bytes.into_iter().chain(self.configured_bytes).map(|limit| (own, limit));
+        let all = in_cgroups.chain(on_machine).chain(of_process);
         all.map(|(used, limit)| used.saturating_sub(limit - lowest)).max()
     }
 }

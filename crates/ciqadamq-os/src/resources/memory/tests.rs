@@ -133,3 +133,12 @@ fn the_machine_counts_where_it_has_less_room_than_the_configured_limit() {
     let limit = Some(CONFIGURED);
     assert_eq!([used(limit, 1000, 0), used(limit, 1000, 100), used(limit, 50, 0)], [70, 170, 850]);
 }
+
+#[test]
+fn other_programs_need_not_leave_a_tenth_of_a_large_machine() {
+    let percent = |available| {
+        let limits = Limits { configured_bytes: None, machine_bytes: Some(128_000 * MB), cgroups: Vec::new() };
+        limits.used_with(PAGES, Some(available * MB), 0).unwrap() / (1280 * MB)
+    };
+    assert_eq!([10_000, 4000, 800].map(percent), [0, 50, 90]);
+}
