@@ -49,6 +49,10 @@ impl Limit {
                     limit.text.map(|own| format!("the room that a crowded store leaves for a queue, or {own}"));
                 limit.setting = Some(STORE_KEYS.into());
             }
+            DiscardCause::Abandoned if holder.queue(state).is_some_and(|queue| queue.is_input_queue) => {
+                limit.text = Some("the room that an undeclared queue gets while it has no consumer".into());
+                limit.setting = None;
+            }
             DiscardCause::LengthLimit => limit.add_length(state, &holder.name),
             _ => {}
         }

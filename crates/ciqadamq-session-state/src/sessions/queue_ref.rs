@@ -82,12 +82,19 @@ impl<'a> QueueRef<'a> {
 
     /// Whether it gets a topic only through filters that begin with a wildcard, as a tool that watches everything does.
     pub(crate) fn only_watches(self, topic: &str) -> bool {
+        self.has_only_watches(|filter| filter_matches(filter, topic))
+    }
+
+    /// Whether it is an input queue that [only watches](Self::only_watches), whatever the topic is.
+    pub(crate) fn is_watcher(self) -> bool {
+        self.is_input_queue() && self.has_only_watches(|_| true)
+    }
+
+    fn has_only_watches(self, counts: impl Fn(&str) -> bool) -> bool {
         let is_watch = |filter: &str| filter.starts_with(['#', '+']);
         match self {
             Self::Share(share) => is_watch(&share.key.filter),
-            Self::Session(session) => {
-                session.acknowledged_filters().filter(|filter| filter_matches(filter, topic)).all(is_watch)
-            }
+            Self::Session(session) => session.acknowledged_filters().filter(|filter| counts(filter)).all(is_watch),
         }
     }
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use super::accounts::user_key;
 use super::cost::{Cost, Object};
 use super::usage::WHOLE;
+use crate::sessions::QueueRef;
 use crate::{Limits, ShareId, State, Usage};
 
 /// The memory, resources and messages that one user holds.
@@ -85,7 +86,10 @@ impl State {
         if !self.data.rules.limits_senders_per_queue {
             return (None, self.data.input.load_of(user));
         }
-        let fullest = self.data.input.loads_of(user).max_by_key(|(_, load)| (self.part_of_quota(*load), load.weight()));
+        // Of two full queues, one that only watches has missed the sender's messages, and the other has refused them.
+        let is_watcher = |id| self.data.queue_ref(id).is_some_and(QueueRef::is_watcher);
+        let rank = |&(id, load): &(ShareId, Usage)| (self.part_of_quota(load), !is_watcher(id), load.weight());
+        let fullest = self.data.input.loads_of(user).max_by_key(rank);
         fullest.map_or((None, Usage::default()), |(queue, load)| (Some(queue), load))
     }
 

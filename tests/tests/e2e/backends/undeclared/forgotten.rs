@@ -1,7 +1,7 @@
 //! A forgotten session or group must stop nobody, although it is one of the backend's queues.
 
 use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
-use ciqadamq_tests::{Account, BrokerOptions, Cluster};
+use ciqadamq_tests::{Account, BrokerOptions, Cluster, eventually};
 
 use super::*;
 use crate::backends::chat::{leave_session, resume};
@@ -55,7 +55,7 @@ fn they_stop_nobody_beside_any_kind_of_working_backend() {
         chat(&mut ann, &mut worker, &mut reader(&broker));
 
         let problem = wait_for_problem(&broker, "discarded", "forgotten").to_string();
-        assert!(problem.contains("(abandoned)") || problem.contains("abandoned_after_secs"), "{problem}");
+        assert!(problem.contains("while it has no consumer"), "{problem}");
         run(&broker, "sessions kick forgotten", 0);
         assert_eq!(code_for(&mut ann, TOPIC), 0);
     }
@@ -83,4 +83,18 @@ fn an_absent_backend_refuses_the_texts_that_only_it_takes_and_loses_none() {
     assert_eq!(code_for(&mut ann, TOPIC), QUOTA_EXCEEDED);
     let mut worker = resume(&broker, &root, "worker");
     (0..accepted).for_each(|_| _ = worker.expect(TOPIC, "text"));
+}
+
+#[test]
+fn status_blames_a_refusal_on_the_absent_backend_and_not_on_a_watcher() {
+    let broker = Broker::start(BrokerOptions::new().set("limits.input_messages_per_user", 5));
+    let (root, mut ann) = (broker.superuser("root"), phone(&broker, "ann"));
+    leave_session(&broker, &root, "worker", &[TOPIC]);
+    leave_session(&broker, &root, "forgotten", &["#"]);
+    assert_eq!((0..10).take_while(|_| code_for(&mut ann, TOPIC) == 0).count(), 5);
+    let refusal = eventually("the refusal is listed", || {
+        let problems = broker.rest.get("/api/v1/problems").json().to_string();
+        Some(problems.split_once("was refused")?.1.split_once(", last")?.0.to_owned())
+    });
+    assert!(refusal.ends_with("in the session worker"), "{refusal}");
 }
