@@ -72,6 +72,10 @@ async fn find(call: &Call) -> Result<api::ProblemList, ApiError> {
     Ok(api::ProblemList { problems, omitted, unreachable_nodes: unreachable, notes })
 }
 
+/// A removed node stays a problem for as long as the configuration lists it.
+const IF_GONE: &str = "If it is gone for good, run `ciqadamq cluster remove`, delete it from the other nodes' \
+                       configuration, and restart those one at a time.";
+
 /// All that is wrong with a node is one problem, because one fault often breaks several of its conditions.
 fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
     let problem = |severity: ProblemSeverity, cause: String, remedy: String| api::Problem {
@@ -96,14 +100,14 @@ fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
             "If the address is right, check the node's own cluster.node_api_addrs and its network. Otherwise correct the \
              DNS, and give each cluster its own tokens."
         } else if Misdirected::OtherNode.is_in(error) {
-            "Start the node. If it runs, correct the DNS or cluster.node_api_addrs. If it is gone for good, remove it."
+            &format!("Start the node. If it runs, correct the DNS or cluster.node_api_addrs. {IF_GONE}")
         } else if error.contains(HANDSHAKE_REFUSED) {
             "Run `ciqadamq check-config` on that node and on the one that reports this. Correct the certificate or the \
              cluster.peer_ca that it names. The nodes load new files by themselves."
         } else if error.contains(NAME_UNRESOLVED) {
-            "Start the node, or check its DNS entry and the name servers. If it is gone for good, remove it."
+            &format!("Start the node, or check its DNS entry and the name servers. {IF_GONE}")
         } else {
-            "Start the node, or check its network. If it is gone for good, remove it."
+            &format!("Start the node, or check its network. {IF_GONE}")
         };
         return Some(problem(ProblemSeverity::Critical, cause, remedy.into()));
     };
