@@ -1,7 +1,7 @@
 //! A store that a room and its push events have filled before an upgrade.
 
 use ciqadamq_tests::mqtt::{Publish, Value, id};
-use ciqadamq_tests::{Account, Broker, Version};
+use ciqadamq_tests::{Account, Broker, Version, eventually};
 
 use crate::backends::chat::{event, leave_session, resume};
 
@@ -49,8 +49,9 @@ impl FullStore {
     /// Checks that nothing has been dropped since [`Self::fill`], and that each queue has the latest messages in order.
     pub fn check(mut self, node: &Broker) {
         assert_eq!(node.rest.metric(EVICTED, &[]), self.evicted);
-        let usage = node.rest.metric(USAGE, &[]);
-        assert!((usage - self.usage).abs() < 0.005, "the use of the store was {}, and is {usage}", self.usage);
+        // The last acknowledgements of the traffic may not be in the log yet.
+        let is_as_before = || (node.rest.metric(USAGE, &[]) - self.usage).abs() < 0.005;
+        eventually("the store is as full as before the upgrade", || is_as_before().then_some(()));
 
         self.publish_until_eviction(node);
         for member in &self.members {
