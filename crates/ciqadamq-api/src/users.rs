@@ -118,9 +118,11 @@ pub struct ChangeUser {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[salvo(schema(value_type = bool))]
     pub disabled: Option<bool>,
-    /// with `password`: persistent sessions keep their subscriptions and queues for a login with the new password
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub keep_sessions: bool,
+    /// with `password`: persistent sessions keep their subscriptions and queues for a login with the new password;
+    /// by default only if one of them is the backend's input queue
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[salvo(schema(value_type = bool))]
+    pub keep_sessions: Option<bool>,
 }
 
 /// A user with its password hash.

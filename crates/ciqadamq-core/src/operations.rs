@@ -156,6 +156,9 @@ pub trait Operations: Send + Sync {
         limit: usize,
     ) -> Result<Vec<SharedGroup>, OperationError>;
 
+    /// Whether a persistent session of this built-in user holds what users have sent to the backend.
+    async fn has_input_queue(&self, username: &str) -> Result<bool, OperationError>;
+
     /// The members of a group, and the ways in which it can lose messages. `None` if there is no such group.
     async fn group_details(&self, name: &str, filter: &str) -> Result<Option<crate::QueueDetails>, OperationError>;
 

@@ -185,6 +185,11 @@ impl Operations for Connections {
         Ok(replica.read(|state| groups::ending_with(state, username, keep_sessions, limit)))
     }
 
+    async fn has_input_queue(&self, username: &str) -> Result<bool, OperationError> {
+        let replica = self.started()?.replica();
+        Ok(replica.read(|state| state.sessions_of(username).any(|own| state.input_queue_of(&own.client_id).is_some())))
+    }
+
     async fn group_details(&self, name: &str, filter: &str) -> Result<Option<QueueDetails>, OperationError> {
         queue_details::of_group(self, &groups::key(name, filter)).await
     }

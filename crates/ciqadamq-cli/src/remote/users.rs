@@ -74,13 +74,13 @@ fn change(args: &SetArgs) -> Result<ChangeUser, Failure> {
         superuser: args.superuser,
         admin: args.admin,
         disabled: args.disabled,
-        keep_sessions: args.keep_sessions,
+        keep_sessions: args.keep_sessions.then_some(true),
     })
 }
 
 /// Warns if a change ends the user's sessions, and a group with them.
 async fn confirm_change(api: &Api, path: &str, change: &ChangeUser, is_agreed: bool) -> Result<(), Failure> {
-    let ending = groups::ending_with(api, path, change.keep_sessions).await?;
+    let ending = groups::ending_with(api, path, change.keep_sessions == Some(true)).await?;
     if ending.is_empty() {
         return Ok(());
     }

@@ -39,10 +39,10 @@ fn read_change(mut object: Object) -> Result<ChangeUser, ApiError> {
         superuser: object.boolean("superuser")?,
         admin: object.boolean("admin")?,
         disabled: object.boolean("disabled")?,
-        keep_sessions: object.boolean("keep_sessions")?.unwrap_or_default(),
+        keep_sessions: object.boolean("keep_sessions")?,
     };
     object.finish()?;
-    if change.keep_sessions && change.password.is_none() {
+    if keeps_sessions(&change) && change.password.is_none() {
         return Err(ApiError::field("keep_sessions", "`keep_sessions` needs a new `password`"));
     }
     if given_fields(&change, "password").is_empty() {
@@ -53,13 +53,31 @@ fn read_change(mut object: Object) -> Result<ChangeUser, ApiError> {
     Ok(change)
 }
 
-/// Refuses `keep_sessions` where the sessions would end all the same.
-fn check_keeping(change: &ChangeUser, call: &Call, user: &User) -> Result<(), ApiError> {
-    let ends_sessions = change.userid.as_ref().is_some_and(|new| new != user.userid.as_str())
+fn keeps_sessions(change: &ChangeUser) -> bool {
+    change.keep_sessions == Some(true)
+}
+
+/// Whether a change ends the sessions, whatever becomes of the password.
+fn revokes(change: &ChangeUser, user: &User) -> bool {
+    change.userid.as_ref().is_some_and(|new| new != user.userid.as_str())
         || (user.superuser && change.superuser == Some(false))
         || (user.admin && change.admin == Some(false))
-        || change.disabled == Some(true);
-    if ends_sessions {
+        || change.disabled == Some(true)
+}
+
+/// Whether a new password keeps the sessions unasked. The messages of an input queue have no other copy, and only the
+/// new password can resume it.
+async fn keeps_by_default(change: &ChangeUser, call: &Call, user: &User) -> Result<bool, ApiError> {
+    let is_open = change.keep_sessions.is_none() && change.password.is_some() && !revokes(change, user);
+    match call.app.deps.sessions.operations().filter(|_| is_open) {
+        Some(operations) => Ok(operations.has_input_queue(user.username.as_str()).await?),
+        None => Ok(false),
+    }
+}
+
+/// Refuses `keep_sessions` where the sessions would end all the same.
+fn check_keeping(change: &ChangeUser, call: &Call, user: &User) -> Result<(), ApiError> {
+    if revokes(change, user) {
         let error = "`keep_sessions` cannot be combined with another userid, a removed flag or `disabled`, which end the sessions";
         return Err(ApiError::field("keep_sessions", error));
     }
@@ -111,7 +129,7 @@ async fn write(
         disabled: change.disabled,
     };
     let command = Command::Update { username: username.clone(), patch };
-    let command = if change.keep_sessions { command.keeping_sessions() } else { command };
+    let command = if keeps_sessions(change) { command.keeping_sessions() } else { command };
     call.change("user_changed", fields, command).await.map(drop)
 }
 
@@ -123,7 +141,7 @@ fn given_fields(change: &ChangeUser, password_name: &str) -> String {
         ("superuser", change.superuser.is_some()),
         ("admin", change.admin.is_some()),
         ("disabled", change.disabled.is_some()),
-        ("keep_sessions", change.keep_sessions),
+        ("keep_sessions", keeps_sessions(change)),
     ];
     given.iter().filter(|(_, given)| *given).map(|(name, _)| *name).collect::<Vec<_>>().join(",")
 }
@@ -266,6 +284,7 @@ pub(crate) async fn read_user(depot: &mut Depot) -> Answer {
 ///
 /// With `keep_sessions`, a new password closes the connections and keeps the persistent sessions. That is refused with
 /// 409 while the cluster is at cluster version 1. A node that does not know the version yet responds with 503.
+/// It is the default if one of the user's sessions is the backend's input queue.
 ///
 /// A privileged user or its userid, a granted flag and the password of a RabbitMQ user need the scope `admin`.
 #[endpoint(
@@ -277,7 +296,7 @@ pub(crate) async fn read_user(depot: &mut Depot) -> Answer {
 pub(crate) async fn change_user(req: &mut Request, depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
     let config = &call.app.config;
-    let change = read_change(read_object(req, config.body_bytes_max, config.request_timeout).await?.object()?)?;
+    let mut change = read_change(read_object(req, config.body_bytes_max, config.request_timeout).await?.object()?)?;
     let user = match call.user(&call.parameter)? {
         None => call.latest(&call.parameter).await?,
         known => known,
@@ -285,8 +304,10 @@ pub(crate) async fn change_user(req: &mut Request, depot: &mut Depot) -> Answer 
     let user = user.ok_or_else(ApiError::no_such_user)?;
     // The change is checked again. This check keeps a refused token from comparing passwords.
     call.check_user(&user, change.password.is_some())?;
-    if change.keep_sessions {
+    if keeps_sessions(&change) {
         check_keeping(&change, call, &user)?;
+    } else if keeps_by_default(&change, call, &user).await? {
+        change.keep_sessions = Some(true);
     }
     apply(&change, call, &user.username).await?;
     // If the user was deleted in between, report that.

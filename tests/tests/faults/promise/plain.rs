@@ -5,7 +5,7 @@ use serde_json::json;
 use super::steps::{
     Step, chat, chat_for_a_moment, crash_workers, kill_leader, move_phones, pause_node, restart_node, wait_until,
 };
-use super::workers::Reading;
+
 use super::{Mqtt, Run};
 use crate::actor::Mode;
 use crate::violations::Kind;
@@ -52,13 +52,11 @@ fn interrupt_workers(run: &mut Run<Mqtt>, mode: Mode) {
     run.backend.workers.order(Mode::Running(None));
 }
 
-/// A new password ends a user's sessions unless the operator keeps them. A group must outlast that.
+/// A new password keeps an input queue. It ends the workers' clean sessions, and their group must outlast that.
 fn change_password(run: &mut Run<Mqtt>) {
     let password = format!("password-{}", run.random.below(1 << 40));
-    let keeps_sessions = run.backend.workers.reading == Reading::Session;
     chat_for_a_moment(run);
-    let change = json!({"password": password, "keep_sessions": keeps_sessions});
-    run.cluster[1].rest.change_user(run.backend.workers.username(), &change);
+    run.cluster[1].rest.change_user(run.backend.workers.username(), &json!({"password": password}));
     run.backend.workers.set_password(&password);
     chat(run);
 }

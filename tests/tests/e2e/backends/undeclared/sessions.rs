@@ -2,6 +2,7 @@
 
 use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
 use ciqadamq_tests::{BrokerOptions, eventually};
+use serde_json::json;
 
 use super::*;
 use crate::backends::chat::{leave_session, resume};
@@ -25,6 +26,20 @@ fn one_users_flood_displaces_nobodys_texts_also_through_a_crash_and_a_restore() 
     run(&restored, &format!("restore {}", broker.dir().join("site.backup").display()), 0);
     send(&mut clean_client(&restored, &backend, "sender"), 1105..1110);
     assert_eq!(texts(&mut resume(&restored, &backend, "worker")), numbers(0..1110));
+}
+
+#[test]
+fn a_new_password_keeps_the_texts_unless_the_operator_says_otherwise() {
+    let broker = Broker::start_default();
+    let (mut backend, mut ann) = (broker.superuser("backend"), phone(&broker, "ann"));
+    leave_session(&broker, &backend, "worker", &[TOPIC]);
+    send(&mut ann, 0..3);
+    backend.password = "another password".into();
+    broker.rest.change_user(&backend.username, &json!({"password": backend.password}));
+    assert_eq!(texts(&mut resume(&broker, &backend, "worker")), numbers(0..3));
+
+    broker.rest.change_user(&backend.username, &json!({"password": "a third password", "keep_sessions": false}));
+    broker.rest.wait_gone("worker");
 }
 
 #[test]
