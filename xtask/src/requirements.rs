@@ -270,6 +270,7 @@ const REQUIRED: &[Row] = &[
         &[PACKET_FILTER],
         &[
             "failover::a_node_that_is_cut_off_",
+            "clean_sessions::while_a_link_is_down_",
             "forgotten_entry::",
             "middleboxes::",
             "leadership::link_",
