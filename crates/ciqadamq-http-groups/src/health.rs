@@ -11,7 +11,6 @@ mod rule;
 #[cfg(test)]
 mod tests;
 
-use std::mem::take;
 use std::time::Duration;
 
 use ciqadamq_broker::Verdict;
@@ -55,7 +54,8 @@ pub(crate) struct Health<T> {
     /// The first and the latest time of a series of failures that may be this node's own.
     turn: Option<(Instant, Instant)>,
     pub(crate) has_other_nodes: bool,
-    effects: Effects<T>,
+    verdicts: Vec<(T, Verdict)>,
+    resumed: Vec<u64>,
 }
 
 /// What the queue must be told.
@@ -76,12 +76,6 @@ pub(crate) struct Request<T> {
     is_probe: bool,
 }
 
-impl<T> Default for Effects<T> {
-    fn default() -> Self {
-        Self { verdicts: Vec::new(), resumed: Vec::new() }
-    }
-}
-
 impl<T> Health<T> {
     pub(crate) fn new(config: Config) -> Self {
         Self {
@@ -94,7 +88,8 @@ impl<T> Health<T> {
             has_open_probe: false,
             turn: None,
             has_other_nodes: false,
-            effects: Effects::default(),
+            verdicts: Vec::new(),
+            resumed: Vec::new(),
         }
     }
 
@@ -122,7 +117,7 @@ impl<T> Health<T> {
         }
         while let Some((line, is_probe)) = self.next_line(now) {
             let length = self.limits.list_length(line, self.lines.get(line).len());
-            let items = self.lines.take(line, length, &mut admit, &mut self.effects.verdicts);
+            let items = self.lines.take(line, length, &mut admit, &mut self.verdicts);
             if items.is_empty() {
                 continue;
             }
@@ -151,7 +146,7 @@ impl<T> Health<T> {
     }
 
     pub(crate) fn take_effects(&mut self) -> Effects<T> {
-        take(&mut self.effects)
+        Effects { verdicts: std::mem::take(&mut self.verdicts), resumed: std::mem::take(&mut self.resumed) }
     }
 
     /// When [`Self::start`] may have a request although nothing else has happened.
@@ -166,7 +161,7 @@ impl<T> Health<T> {
         if self.outage.is_none() && Rule::LimitsRetryBytes.holds() {
             returned.extend(self.lines.remove_excess_retries());
         }
-        self.effects.verdicts.extend(returned.into_iter().map(|item| (item.message, Verdict::Returned)));
+        self.verdicts.extend(returned.into_iter().map(|item| (item.message, Verdict::Returned)));
     }
 
     /// Whether another node should try now, because the fault may be this node's own. Ask after [`Self::start`].
@@ -181,7 +176,7 @@ impl<T> Health<T> {
         self.is_confirmed = false;
         self.has_open_probe = false;
         self.turn = None;
-        self.effects = Effects::default();
+        drop(self.take_effects());
     }
 
     /// The latest error of a backend that is down. Call it several times a second, also without the queue.
@@ -192,11 +187,11 @@ impl<T> Health<T> {
         self.outage.as_ref().filter(|outage| outage.is_lasting()).map(|outage| &outage.error)
     }
 
-    /// Whether many messages have waited for a whole timeout since their lists timed out. They go alone, so the queue
-    /// would take long to name those that hang.
+    /// Whether held workers block a queue of events, or many messages have waited for a whole timeout since their lists
+    /// timed out. Those go alone, so the queue would take long to name the ones that hang.
     pub(crate) fn is_stalled(&self, now: Instant) -> bool {
-        let is_overdue = |timed_out_at: &Instant| now > *timed_out_at + self.config.timeout;
-        Rule::ReportsStall.holds() && self.lines.first_timeouts().filter(is_overdue).count() >= STALLED_MIN
+        let overdue = self.lines.first_timeouts().filter(|first| now > *first + self.config.timeout).count();
+        Rule::ReportsStall.holds() && (overdue >= STALLED_MIN || self.limits.held(now) >= self.limits.events_max())
     }
 
     fn is_idle(&self) -> bool {
@@ -242,7 +237,7 @@ impl<T> Health<T> {
     fn fetch_retries(&mut self, now: Instant) {
         let lacks_probe = self.lines.is_empty() && !self.is_pausing(now) && Rule::FetchesRetries.holds();
         if let Some(outage) = self.outage.as_mut().filter(|_| lacks_probe) {
-            self.effects.resumed.extend(&self.failures.numbers);
+            self.resumed.extend(&self.failures.numbers);
             outage.pause(now);
         }
     }
@@ -264,7 +259,7 @@ impl<T> Health<T> {
         }
         for item in request.items {
             if valid.acknowledges(item.id) {
-                self.effects.verdicts.push((item.message, Verdict::Done));
+                self.verdicts.push((item.message, Verdict::Done));
             } else {
                 self.fail_item(item, FailureReason::HttpStatus(valid.status));
             }
@@ -294,14 +289,14 @@ impl<T> Health<T> {
             self.failures.numbers.insert(item.number);
         }
         self.lines.remember(&item);
-        self.effects.verdicts.push((item.message, Verdict::Failed(reason)));
+        self.verdicts.push((item.message, Verdict::Failed(reason)));
     }
 
     /// Decides whether a request that has completed nothing shows an outage, and whether this node may be its cause.
     fn judge(&mut self, request: &Request<T>, error: &RequestError, now: Instant) {
-        self.failures.note_senders(&request.items);
+        let has_many_senders = self.failures.note_senders(&request.items);
         let has_failed_probe = request.items.is_empty();
-        if has_failed_probe || error.failure_reason().is_none() || self.failures.has_many_senders() {
+        if has_failed_probe || error.failure_reason().is_none() || has_many_senders {
             self.outage.get_or_insert_with(|| Outage::begin(error.clone(), now));
         }
         if let Some(outage) = &mut self.outage {
@@ -320,10 +315,10 @@ impl<T> Health<T> {
     }
 
     fn end_outage(&mut self) {
-        let failures = take(&mut self.failures);
+        let failures = std::mem::take(&mut self.failures);
         // Without an outage, ending the waits would turn a message that crashes the backend into a loop.
         if self.outage.take().is_some() && Rule::ResumesAfterOutage.holds() {
-            self.effects.resumed.extend(failures.numbers);
+            self.resumed.extend(failures.numbers);
         }
         self.turn = None;
     }

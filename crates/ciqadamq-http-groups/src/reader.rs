@@ -154,7 +154,7 @@ impl Reader {
             self.health.hold(Item {
                 id: job.id,
                 number: job.number(),
-                lane: job.lane(),
+                origin: job.origin(),
                 is_retry: job.is_retry,
                 failure: job.failure,
                 bytes: job.message.publish().payload.len(),

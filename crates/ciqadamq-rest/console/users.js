@@ -190,7 +190,10 @@ function create() {
 
 /** @param {Schemas["UserView"]} user */
 function edit(user) {
-  const warning = hint("Changing the password or user id, or removing a role, deletes the user's sessions.");
+  const warning = hint(
+    "Changing the password or user id, or removing a role, deletes the user's sessions. " +
+      "A backend whose session holds users' messages keeps its sessions at a new password; disable it to end them.",
+  );
   const keep = checkbox("Keep the sessions and queues when only the password changes", "keep");
   const content = [...fields(user), warning, endingGroups(user.username), keep];
   dialog(`Edit ${user.username}`, content, "Save", async ({ keep, ...values }) => {

@@ -36,36 +36,43 @@ pub(super) struct Limits {
     bearable: usize,
     /// For each abandoned request, when its worker is probably free.
     pub(super) held_until: Vec<Instant>,
-    /// The messages that have timed out and are done since the latest timeout.
-    recovered: usize,
+    /// The messages that have timed out and are done since the latest timeout. `None` until any message is done.
+    recovered: Option<usize>,
     /// The fresh messages that waited when the latest message arrived.
     pub(super) arrived: usize,
     list: usize,
-    /// The time for a list of one, when it waits behind no other request.
+    /// The shortest time for a list of one. For events it is the longest, because a list of concurrent pushes takes that long.
     time_for_one: Option<Duration>,
 }
 
 impl Limits {
     pub(super) fn new(config: Config, open: [usize; Line::ALL.len()]) -> Self {
         let bearable = config.requests_max.into();
-        Self { config, open, bearable, held_until: Vec::new(), recovered: 0, arrived: 0, list: 1, time_for_one: None }
+        let held_until = Vec::new();
+        Self { config, open, bearable, held_until, recovered: None, arrived: 0, list: 1, time_for_one: None }
     }
 
     pub(super) fn all_open(&self) -> usize {
         self.open.iter().sum()
     }
 
+    pub(super) fn held(&self, now: Instant) -> usize {
+        self.held_until.iter().filter(|end| **end > now).count()
+    }
+
     /// Whether a request that begins with this message may go now.
     pub(super) fn allows<T>(&self, item: &Item<T>, now: Instant) -> bool {
-        let held = self.held_until.iter().filter(|end| **end > now).count();
+        let held = self.held(now);
         let workers = self.all_open() + if Rule::CountsHeldEvents.holds() { held } else { 0 };
         let retries = self.all_open() - self.open[Line::Fresh as usize];
         let is_within_half = retries < (self.requests() / 2).max(1) || !Rule::HalvesRetries.holds();
         let is_first_retry = !item.has_failed_repeatedly() && Rule::ExemptsFirstRetry.holds();
+        let must_rest = held > 0 && self.recovered.is_none() && item.has_failed_repeatedly();
         let has_share = match item.line() {
             Line::Fresh => true,
             Line::Retry | Line::Suspect => is_within_half || is_first_retry,
-            Line::TimedOut => is_within_half && self.open[Line::TimedOut as usize] < self.timed_out_max(item, held),
+            Line::TimedOut if must_rest && Rule::RestsAfterHang.holds() => false,
+            Line::TimedOut => is_within_half && self.open[Line::TimedOut as usize] < self.timed_out_max(held),
         };
         has_share && self.all_open() < self.requests() && workers < self.events_max()
     }
@@ -82,13 +89,16 @@ impl Limits {
 
     pub(super) fn note_response<T>(&mut self, request: &Request<T>, has_done: bool, now: Instant) {
         let time = now - request.began;
-        if has_done && request.items.len() == 1 && Rule::AllowsForDistance.holds() {
+        if request.items.len() == 1 && Rule::AllowsForDistance.holds() {
             // The backend's own speed changes, and a request without company shows it.
-            let known = self.time_for_one.filter(|_| self.all_open() > 0);
-            self.time_for_one = Some(known.map_or(time, |known| known.min(time)));
+            let known = self.time_for_one.filter(|_| self.all_open() > 0).unwrap_or(time);
+            let takes_max = self.config.event_requests_max.is_some() && Rule::AwaitsSlowest.holds();
+            self.time_for_one = Some(if takes_max { known.max(time) } else { known.min(time) });
         }
         self.bearable = (self.bearable + 1).min(self.config.requests_max.into());
-        self.recovered += usize::from(has_done && request.line == Some(Line::TimedOut));
+        if has_done {
+            *self.recovered.get_or_insert(0) += usize::from(request.line == Some(Line::TimedOut));
+        }
         if !self.is_quick(time) {
             self.shrink_list(self.list);
         } else if has_done && request.items.len() >= self.list {
@@ -102,7 +112,7 @@ impl Limits {
         if has_timed_out {
             self.held_until.retain(|end| *end > now);
             self.held_until.push(now + time.mul_f64(HOLD_FACTOR));
-            self.recovered = 0;
+            self.recovered = None;
         }
         // Without batches, an application also fails single messages with 502 and 503, however idle it is.
         let trusts_status = self.config.has_batches || error.is_rate_limit() || !Rule::DoubtsSingleRefusals.holds();
@@ -118,15 +128,12 @@ impl Limits {
         self.events_max().min(self.bearable)
     }
 
-    fn events_max(&self) -> usize {
+    pub(super) fn events_max(&self) -> usize {
         self.config.event_requests_max.filter(|_| Rule::LimitsEvents.holds()).map_or(usize::MAX, usize::from)
     }
 
-    fn timed_out_max<T>(&self, item: &Item<T>, held: usize) -> usize {
-        if held > 0 && item.has_failed_repeatedly() && Rule::RestsAfterHang.holds() {
-            return 0;
-        }
-        let earned = if Rule::WidensTimeouts.holds() { self.recovered / RECOVERED_PER_WORKER } else { 0 };
+    fn timed_out_max(&self, held: usize) -> usize {
+        let earned = if Rule::WidensTimeouts.holds() { self.recovered.unwrap_or(0) / RECOVERED_PER_WORKER } else { 0 };
         let workers = TIMED_OUT_WORKERS.min(self.events_max() - 1);
         if Rule::LimitsTimeouts.holds() { workers.saturating_sub(held).max(1) + earned } else { usize::MAX }
     }
@@ -140,7 +147,7 @@ impl Limits {
     /// A distant backend needs long for any request, and gains most from lists.
     fn is_quick(&self, time: Duration) -> bool {
         let usual = self.time_for_one.unwrap_or_default().mul_f64(SLOWER);
-        time <= usual.min(self.config.timeout / 4).max(QUICK)
+        time <= usual.min(self.config.timeout * 2 / 5).max(QUICK)
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) struct Item<T> {
     /// See [`ciqadamq_broker::Job`] for these five.
     pub(crate) id: u128,
     pub(crate) number: u64,
-    pub(crate) lane: u64,
+    pub(crate) origin: u64,
     pub(crate) is_retry: bool,
     pub(crate) failure: Option<WorkFailure>,
     /// The size of its payload.

@@ -23,7 +23,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(10);
 /// The failures since a message was last done.
 #[derive(Default)]
 pub(super) struct Failures {
-    lanes: BTreeSet<u64>,
+    origins: BTreeSet<u64>,
     /// The messages that wait in the queue for their retries.
     pub(super) numbers: BTreeSet<u64>,
 }
@@ -41,16 +41,12 @@ pub(super) struct Outage {
 }
 
 impl Failures {
-    /// A retry proves nothing, because its message may be bad.
-    pub(super) fn note_senders<T>(&mut self, failed: &[Item<T>]) {
+    /// Returns whether many senders have failed now. A retry proves nothing, because its message may be bad.
+    pub(super) fn note_senders<T>(&mut self, failed: &[Item<T>]) -> bool {
         let first_attempts = failed.iter().filter(|item| !item.is_retry || !Rule::IgnoresRetries.holds());
-        if self.lanes.len() < MANY_SENDERS {
-            self.lanes.extend(first_attempts.map(|item| item.lane));
-        }
-    }
-
-    pub(super) fn has_many_senders(&self) -> bool {
-        self.lanes.len() >= MANY_SENDERS && Rule::CountsSenders.holds()
+        let missing = MANY_SENDERS - self.origins.len();
+        self.origins.extend(first_attempts.map(|item| item.origin).take(missing));
+        self.origins.len() >= MANY_SENDERS && Rule::CountsSenders.holds()
     }
 }
 

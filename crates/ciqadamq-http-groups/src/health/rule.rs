@@ -20,6 +20,7 @@ pub(super) enum Rule {
     SpreadsItems,
     ShrinksLists,
     AllowsForDistance,
+    AwaitsSlowest,
     IsolatesSuspects,
     RotatesLines,
     HalvesRetries,

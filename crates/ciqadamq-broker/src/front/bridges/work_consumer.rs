@@ -61,9 +61,12 @@ impl Job {
         self.delivery.work_place().unwrap_or_default()
     }
 
-    /// Jobs with the same value are in the same lane.
-    pub fn lane(&self) -> u64 {
-        self.delivery.work_lane().unwrap_or_default()
+    /// Jobs with the same value may fail for one sender's reason. They are in one lane, or are events about one message.
+    pub fn origin(&self) -> u64 {
+        match self.delivery.event() {
+            Some(_) => self.delivery.payload.0,
+            None => self.delivery.work_lane().unwrap_or_default(),
+        }
     }
 
     /// The userid of the login that has sent the message, if that is known.

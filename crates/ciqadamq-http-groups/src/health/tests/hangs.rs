@@ -129,6 +129,33 @@ pub fn the_others_in_a_list_need_no_worker_to_be_killed() {
 }
 
 #[test]
+fn a_push_service_that_hangs_is_reported_before_it_takes_the_last_worker() {
+    let server = || Server { pushes_fail: Some((0.0, 1000.0)), worker_timeout: 1000.0, ..Server::default() };
+    simulate(BATCHES, server, |site| {
+        site.publish_all((0..30).map(|lane| Message { kind: Kind::Push, ..Message::text(lane, lane as f64) }));
+        site.run_until(TIMEOUT_SECS + 5.0);
+        assert!(site.is_critical());
+    });
+}
+
+#[test]
+fn a_text_that_hangs_is_tried_again_although_another_times_out_now_and_then() {
+    simulate(
+        BATCHES,
+        || Server { workers: 80, ..Server::default() },
+        |site| {
+            let hanging =
+                |lane: u64| Message { harm: Some(Harm::Hangs), ..Message::text(1000 + lane, 48.0 * lane as f64) };
+            site.publish_all((0..20).map(hanging));
+            site.chat(200, 1.0, 900.0, 0);
+            site.run_until(900.0);
+            let failures = site.messages[0].failure.map_or(0, |failure| failure.count);
+            assert!(failures > 3, "the first text has failed {failures} times");
+        },
+    );
+}
+
+#[test]
 fn one_message_that_hangs_is_no_stall() {
     for kind in [Kind::Text, Kind::Push] {
         simulate(BATCHES, Server::default, |site| {

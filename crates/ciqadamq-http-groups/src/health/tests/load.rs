@@ -61,11 +61,12 @@ fn long_lists_shrink_when_the_application_becomes_slow() {
 }
 
 #[test]
-pub fn the_pushes_of_a_room_leave_the_only_worker_to_the_texts() {
+fn the_pushes_of_a_room_leave_the_only_worker_to_the_texts() {
     simulate(
         BATCHES,
         || Server { per_push: 0.2, ..one_worker() },
         |site| {
+            site.set_event_requests(1);
             site.chat(200, 2.0, 40.0, 0);
             site.publish_all(
                 (0..4).map(|number| Message { absent: 200, ..Message::text(500, f64::from(10 * number)) }),
@@ -135,6 +136,42 @@ fn push_delays(site: &Site) -> Vec<f64> {
     let mut delays: Vec<_> = site.messages.iter().filter(|one| one.kind == Kind::Push).map(Message::delay).collect();
     delays.sort_by(f64::total_cmp);
     delays
+}
+
+#[test]
+pub fn lists_get_shorter_when_the_only_worker_slows_down() {
+    simulate(BATCHES, one_worker, |site| {
+        site.set_event_requests(1);
+        site.server.per_push = 0.001;
+        site.publish_all((0..1000).map(|lane| push(lane, 0.0)));
+        site.run_until(10.0);
+        site.server.per_push = 0.04;
+        site.publish_all((0..1000).map(|lane| push(lane, 10.0)));
+        site.run_until(22.0);
+        site.chat(200, 2.0, 40.0, 0);
+        site.run_until(60.0);
+        at_most("delay", site.longest_delay(), 1.5);
+    });
+}
+
+/// A list of concurrent pushes takes as long as its slowest, so shorter lists would only lower the rate.
+#[test]
+pub fn concurrent_pushes_keep_their_lists_although_some_are_slow() {
+    type Provider = fn(&mut StdRng, usize) -> f64;
+    let uneven: Provider = |random, pushes| (0..pushes).map(|_| random.random_range(0.2..0.8)).fold(0.0, f64::max);
+    let half_given_up: Provider =
+        |random, pushes| if (0..pushes).any(|_| random.random_bool(0.5)) { 5.0 } else { 0.05 };
+    for (provider, last_secs) in [(uneven, 15.0), (half_given_up, 75.0)] {
+        simulate(
+            BATCHES,
+            || Server { provider, per_push: 0.0001, ..Server::default() },
+            |site| {
+                site.publish_all((0..2000).map(|lane| push(lane, 0.0)));
+                site.run_until(200.0);
+                at_most("the last push", push_delays(site)[1999], last_secs);
+            },
+        );
+    }
 }
 
 #[test]

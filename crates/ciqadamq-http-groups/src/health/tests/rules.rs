@@ -18,7 +18,7 @@ fn item(number: u64) -> Item<u64> {
         message: number,
         id: number.into(),
         number,
-        lane: number,
+        origin: number,
         is_retry: false,
         failure: None,
         bytes: 0,

@@ -245,7 +245,7 @@ impl Site {
                 message: number,
                 id,
                 number: number as u64,
-                lane,
+                origin: lane,
                 is_retry,
                 failure,
                 bytes: 0,
@@ -271,7 +271,7 @@ impl Site {
     }
 
     fn send(&mut self, kind: Kind, node: usize, request: Request<Number>) {
-        let lanes: BTreeSet<_> = request.items.iter().map(|item| item.lane).collect();
+        let lanes: BTreeSet<_> = request.items.iter().map(|item| item.origin).collect();
         let lengths = if self.has_batches { 0..=LIST_MAX } else { 1..=1 };
         assert!(lanes.len() == request.items.len() && lengths.contains(&lanes.len()));
         assert!(self.open.values().filter(|(other, _)| *other == kind).count() <= REQUESTS_MAX.into());

@@ -90,6 +90,26 @@ fn three_bad_texts_on_a_quiet_site_are_a_warning() {
 }
 
 #[test]
+fn the_failing_push_events_of_one_text_are_a_warning() {
+    let app = Application::start();
+    app.respond(|_| Some(500));
+    let broker = Broker::start(options(&app).set(FILTERS, ["$events/offline/+"]));
+    let userids: Vec<_> = (0..6).map(|number| format!("member{number}")).collect();
+    for userid in &userids {
+        leave_session(&broker, &broker.user(userid), userid, &[&format!("chat/{userid}")]);
+    }
+    let text = json!({"topic": "chat/{userid}", "userids": userids, "payload": "hello", "qos": 1});
+    assert_eq!(broker.rest.post("/api/v1/publish", &text).status, 200);
+    app.wait_for(6 * 4, |request| request.status == Some(500));
+
+    let problems = eventually("the failures are listed", || {
+        let problems = broker.rest.get("/api/v1/problems").json()["problems"].take();
+        problems.to_string().contains("retrying 6 messages").then_some(problems)
+    });
+    assert!(problems.as_array().unwrap().iter().all(|problem| problem["severity"] != "critical"), "{problems}");
+}
+
+#[test]
 fn a_full_quota_of_messages_that_get_404_holds_up_nobody_else() {
     let app = Application::start();
     app.respond(|request| Some(if request.json["sender"] == "eve" { 404 } else { 200 }));
