@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import fs from "node:fs";
 import mqtt from "mqtt";
-import { connect, memoryStorage } from "../dist/index.js";
+import { connect, memoryStorage } from "../dist/node.js";
 import { startBroker } from "./broker.js";
 
 const BACKLOG = 10_000;

@@ -18,16 +18,25 @@ export interface Options<Message = Body> {
    * has a session of its own, which outlasts its connection by two minutes.
    */
   clientId?: string;
-  /** The default is `indexedDbStorage()`. Node.js has none. */
+  /** The default is `indexedDbStorage()`. Node.js and React Native need another, such as `sqlStorage`. */
   storage?: ClientStorage;
-  /** The number of unsent messages at which `send` rejects. The default is 1,000. */
+  /**
+   * The number of a topic's unsent messages at which `send` rejects. The default is 1,000. All topics together may have
+   * ten times as many.
+   */
   outboxLimit?: number;
+  /**
+   * Topic Filters for the topics that no backend reads, such as read markers for the user's other devices. A message
+   * there counts as sent although the broker reports that no subscriber has taken it.
+   */
+  deviceTopics?: string[];
   mqtt?: MqttOptions;
 
   /**
-   * Gives the login for each attempt to connect. `refused` says that the broker has refused the previous one, so a
-   * cached token needs a refresh. To give up, call `close`. `signal` aborts at `pause` or `close`, or after a minute
-   * without a result. The client then ignores the result. Its next call gets twice as long, up to four minutes.
+   * Gives the login for each attempt to connect. `refused` says that the broker has refused the previous one, or that it
+   * was another person's, so a cached token needs a refresh. To give up, call `close`. `signal` aborts at `pause` or
+   * `close`, or after a minute without a result. The client then ignores the result. Its next call gets twice as long, up
+   * to four minutes.
    */
   credentials(attempt: { refused: boolean; signal: AbortSignal }): Credentials | Promise<Credentials>;
   /**
@@ -42,20 +51,23 @@ export interface Options<Message = Body> {
    */
   onGap(reload: { signal: AbortSignal }): unknown;
   /**
-   * Reports a message of the outbox as pending, and later as sent or refused. The message stays in the outbox until this
+   * Reports a message of the outbox as pending, and later as sent, refused or cancelled. The message stays in the outbox until this
    * has returned, so the reports repeat after a kill. If this throws, the client reports the error and goes on.
    */
   onStatus?(message: Outgoing): unknown;
   onState?(state: State): void;
   /** Reports a failure that the client survives. The default is `console.warn`. */
   onError?(error: ClientError): void;
-  /** The default accepts a JSON object. If this throws, the client reports the message and skips it. */
-  decode?(payload: Uint8Array, topic: string): Message;
-  /** The default is `JSON.stringify`. */
+  /**
+   * The default accepts a JSON object. `payload.toString()` decodes UTF-8. If this throws or rejects, the client reports
+   * the message and skips it.
+   */
+  decode?(payload: Uint8Array, topic: string): Message | Promise<Message>;
+  /** The default is `JSON.stringify`. Bytes do not pass it. */
   encode?(body: Body, topic: string): Uint8Array | string;
 }
 
-/** The options that go to MQTT.js. */
+/** The options of each connection. */
 export interface MqttOptions {
   /** The authorities that Node.js trusts, in PEM. */
   ca?: string | string[];
@@ -63,6 +75,8 @@ export interface MqttOptions {
   keepalive?: number;
   /** Milliseconds for one attempt to connect. The default is 20,000. */
   connectTimeout?: number;
+  /** The largest packet that the client accepts, in bytes. The default is 16 MiB. The broker drops a larger message. */
+  maxPacketSize?: number;
 }
 
 export interface Credentials {
@@ -77,9 +91,11 @@ export type State = "connecting" | "connected" | "paused" | "taken-over" | "clos
 export interface Outgoing {
   id: string;
   topic: string;
+  /** Empty if the message has `bytes`. */
   body: Body;
+  bytes?: Uint8Array;
   /** `sent` means that the broker has stored the message. */
-  status: "pending" | "sent" | "refused";
+  status: "pending" | "sent" | "refused" | "cancelled";
   /** The cause of a refusal. */
   error?: ClientError;
 }
@@ -90,14 +106,36 @@ export interface Client {
    * Puts a message into the outbox, and resolves to its id when it is stored there. The body gets a random `id`, unless it
    * has one, which must be new for each message. A message can reach the backend twice, with the same id.
    * If this rejects, the message is not sent.
+   *
+   * A Uint8Array or an ArrayBuffer in place of the body is sent as it is, so its id does not reach the backend. A binary
+   * value inside a body is rejected, unless it has `toJSON`.
    */
   send(topic: string, body: object): Promise<string>;
   /** Sends a value that expires within seconds, such as a typing indicator, at QoS 0. It does nothing while offline. */
   sendTransient(topic: string, body: object): void;
-  /** Disconnects, for example in the background. `send` still fills the outbox. */
+  /**
+   * Takes a pending message out of the outbox. Resolves to false if it is not there, or the broker confirms it first.
+   * A message whose confirmation was lost may have arrived although this resolves to true. If another tab has the message
+   * in flight, this waits up to 10 s for the outcome. After a later confirmation, `onStatus` reports `sent` too.
+   */
+  cancel(id: string): Promise<boolean>;
+  /**
+   * Adds a filter for the life of this client. Resolves when the broker has confirmed it, so it waits while offline.
+   * A failure also goes to `onError`, so the promise may be ignored. Load the filter's history after it has resolved.
+   */
+  subscribe(filter: string): Promise<void>;
+  /** Removes a filter in the same way, also one that an earlier version of the app has left in the session. */
+  unsubscribe(filter: string): Promise<void>;
+  /** Sends what it can and disconnects, within 2 s, for example in the background. `send` still fills the outbox. */
   pause(): Promise<void>;
-  /** Connects at once, after `pause` or a takeover, or while the client waits for its next attempt. */
+  /**
+   * Connects at once, after `createClient`, `pause` or a takeover, or while the client waits for its next attempt. A
+   * connected client checks its link, so call this when the network changes too.
+   */
   resume(): void;
-  /** Disconnects for good. The outbox stays in the storage for the userid's next client. */
-  close(): Promise<void>;
+  /**
+   * Disconnects for good. After the call, only `onState` starts, to report `closed`. This waits up to 2 s for running
+   * callbacks. The outbox stays in the storage for the userid's next client, unless `clear` deletes it and the epoch.
+   */
+  close(options?: { clear?: boolean }): Promise<void>;
 }

@@ -4,7 +4,7 @@ const DELAY_MIN_MS = 500;
 const DELAY_MAX_MS = 15_000;
 
 export interface Clock {
-  /** Milliseconds. */
+  /** Milliseconds. The user cannot set this clock back. */
   now(): number;
   /** From 0 to below 1. */
   random(): number;
@@ -13,7 +13,7 @@ export interface Clock {
 }
 
 export const systemClock: Clock = {
-  now: () => Date.now(),
+  now: () => performance.now(),
   random: () => Math.random(),
   after(ms, action) {
     const timer = setTimeout(action, ms);
@@ -47,8 +47,12 @@ export async function sleep(clock: Clock, ms: number, ...signals: AbortSignal[])
   cancel();
 }
 
-/** Waits after a number of failures in a row. The delay grows, and is random, so that devices do not return together. */
-export function backOff(clock: Clock, failures: number, ...signals: AbortSignal[]): Promise<void> {
+/** The delay after a number of failures in a row. It grows, and is random, so that devices do not return together. */
+export function backOffMs(clock: Clock, failures: number): number {
   const longest = Math.min(DELAY_MIN_MS * 2 ** (failures - 1), DELAY_MAX_MS);
-  return sleep(clock, (longest * (1 + clock.random())) / 2, ...signals);
+  return (longest * (1 + clock.random())) / 2;
+}
+
+export function backOff(clock: Clock, failures: number, ...signals: AbortSignal[]): Promise<void> {
+  return sleep(clock, backOffMs(clock, failures), ...signals);
 }

@@ -1,16 +1,14 @@
 // Keeps a client connected: one link after another, until the application or a takeover stops it.
 
 import type { Client, Credentials, Options, State } from "./api.js";
-import { backOff, type Clock } from "./clock.js";
+import { backOff, type Clock, unlessAborted } from "./clock.js";
 import { type Context, createContext, randomId } from "./context.js";
 import { ClientError } from "./errors.js";
-import { EPOCH_TOPIC, Gaps } from "./gaps.js";
-import { Inbox } from "./inbox.js";
 import { KeepAlive } from "./keep-alive.js";
-import type { Delivery, Link, LinkRequest } from "./link.js";
-import { Sender } from "./sender.js";
-import { subscribe } from "./subscriptions.js";
+import type { Link, LinkRequest } from "./link.js";
+import type { Patience } from "./mqtt/watchdog.js";
 import { TimeLimit } from "./time-limit.js";
+import { Traffic } from "./traffic.js";
 
 const DEVICE_SESSION_SECS = 30 * 24 * 3600;
 const TAB_SESSION_SECS = 120;
@@ -18,6 +16,10 @@ const CREDENTIALS_FIRST_MS = 60_000;
 const CREDENTIALS_LONGEST_MS = 240_000;
 /** A link that lasts this long resets the delay between attempts. */
 const STABLE_MS = 5000;
+/** A phone gives an app a few seconds when it goes to the background. */
+const LEAVE_MS = 2000;
+/** The part of that time which is kept for the DISCONNECT. */
+const DISCONNECT_MS = 200;
 /** A CONNECT without a response may wait this long in a node that is paused. */
 const UNANSWERED_MS = 600_000;
 const UNANSWERED_MAX = 3;
@@ -28,9 +30,8 @@ const SESSION_TAKEN_OVER = 0x8e;
 export class Device<Message> implements Client {
   readonly #context: Context<Message>;
   readonly #open: (request: LinkRequest) => Link;
-  readonly #inbox: Inbox<Message>;
-  readonly #gaps: Gaps;
-  readonly #sender: Sender;
+  readonly #traffic: Traffic<Message>;
+  readonly #patience: Patience = { factor: 1 };
   readonly #keepAlive: KeepAlive;
   readonly #credentialsLimit: TimeLimit;
   readonly #clientId: string;
@@ -41,6 +42,7 @@ export class Device<Message> implements Client {
   #stop = new AbortController();
   /** Resolves when the last link is closed after that. */
   #stopped: Promise<void> = Promise.resolve();
+  /** Aborts when the client should connect at once. */
   #skipDelay = new AbortController();
   #urlIndex: number;
   #wasRefused = false;
@@ -50,9 +52,7 @@ export class Device<Message> implements Client {
   constructor(options: Options<Message>, clock: Clock, open: (request: LinkRequest) => Link) {
     this.#context = createContext(options, clock);
     this.#open = open;
-    this.#inbox = new Inbox(this.#context);
-    this.#gaps = new Gaps(this.#context);
-    this.#sender = new Sender(this.#context);
+    this.#traffic = new Traffic(this.#context);
     this.#keepAlive = new KeepAlive(options.mqtt?.keepalive);
     this.#credentialsLimit = new TimeLimit(clock, CREDENTIALS_FIRST_MS, CREDENTIALS_LONGEST_MS);
     this.#clientId = options.clientId ?? `tab-${randomId()}`;
@@ -60,8 +60,6 @@ export class Device<Message> implements Client {
     this.#urlIndex = Math.floor(clock.random() * options.urls.length);
     // The client id's previous client may have been killed or closed during an attempt.
     if (!this.#isTab) this.#unanswered.push(clock.now());
-    if (this.#isTab) globalThis.addEventListener?.("pagehide", this.#leavePage);
-    this.resume();
   }
 
   get state(): State {
@@ -69,20 +67,36 @@ export class Device<Message> implements Client {
   }
 
   async send(topic: string, body: object): Promise<string> {
-    if (this.#state === "closed") throw new ClientError("closed", "the client is closed");
-    return this.#sender.send(topic, body);
+    this.#refuseIfClosed();
+    return this.#traffic.sender.send(topic, body);
   }
 
   sendTransient(topic: string, body: object): void {
-    this.#sender.sendTransient(topic, body);
+    this.#traffic.sender.sendTransient(topic, body);
+  }
+
+  async cancel(id: string): Promise<boolean> {
+    this.#refuseIfClosed();
+    return this.#context.work.track(this.#traffic.sender.cancel(id));
+  }
+
+  subscribe(filter: string): Promise<void> {
+    return this.#traffic.subscriptions.change(filter, true);
+  }
+
+  unsubscribe(filter: string): Promise<void> {
+    return this.#traffic.subscriptions.change(filter, false);
   }
 
   pause(): Promise<void> {
-    return this.#halt("paused");
+    this.#halt("paused");
+    return this.#stopped;
   }
 
   resume(): void {
-    this.#skipDelay.abort();
+    if (this.#state === "closed") return;
+    this.#traffic.sender.open();
+    this.#noteNetworkChange();
     if (this.#state !== "paused" && this.#state !== "taken-over") return;
     this.#stop = new AbortController();
     const { signal } = this.#stop;
@@ -90,35 +104,60 @@ export class Device<Message> implements Client {
     this.#setState("connecting");
   }
 
-  close(): Promise<void> {
-    globalThis.removeEventListener?.("pagehide", this.#leavePage);
-    this.#gaps.close();
-    return this.#halt("closed");
+  async close(options?: { clear?: boolean }): Promise<void> {
+    const { work, clock } = this.#context;
+    if (this.#state !== "closed") {
+      this.#halt("closed");
+      const ending = [this.#stopped, work.close(clock)];
+      this.#traffic.close();
+      this.#stopped = Promise.all(ending).then(() => {});
+    }
+    await this.#stopped;
+    if (options?.clear) await this.#traffic.sender.clear();
   }
 
-  /** Frees the tab's session at once. A page that returns from the browser's cache connects again. */
-  readonly #leavePage = (): void => this.#link?.disconnect(true);
+  #refuseIfClosed(): void {
+    if (this.#state === "closed") throw new ClientError("closed", "the client is closed");
+  }
 
-  #halt(state: State): Promise<void> {
-    if (this.#state === "closed") return this.#stopped;
+  /** A link on the old network is silent, and a delay after a failure on that network is of no use. */
+  readonly #noteNetworkChange = (): void => {
+    this.#skipDelay.abort();
+    this.#link?.check();
+  };
+
+  /** Frees the tab's session at once. A page that returns from the browser's cache connects again. */
+  readonly #leavePage = (): void => {
+    if (this.#isTab) this.#link?.disconnect(true);
+  };
+
+  #listen(method: "addEventListener" | "removeEventListener"): void {
+    globalThis[method]?.("online", this.#noteNetworkChange);
+    globalThis[method]?.("offline", this.#noteNetworkChange);
+    globalThis[method]?.("pagehide", this.#leavePage);
+  }
+
+  #halt(state: State): void {
+    if (this.#state === "closed") return;
+    // From now on, this signal shortens the link's last work.
+    if (!this.#stop.signal.aborted) this.#skipDelay = new AbortController();
     this.#stop.abort();
-    this.#link?.disconnect(this.#isTab && state === "closed");
     this.#setState(state);
-    return this.#stopped;
   }
 
   #setState(state: State): void {
     if (state === this.#state) return;
     this.#state = state;
-    const { options, report } = this.#context;
+    const { options, work, report } = this.#context;
     // The callback may use the client, which `connect` has not returned at first.
-    Promise.resolve()
-      .then(() => options.onState?.(state))
+    work
+      .track(Promise.resolve().then(() => options.onState?.(state)))
       .catch((cause) => report(new ClientError("handler", "onState failed", { cause })));
   }
 
   async #keepConnected(stop: AbortSignal): Promise<void> {
     let failures = 0;
+    this.#listen("addEventListener");
     while (!stop.aborted) {
       this.#skipDelay = new AbortController();
       const credentials = await this.#askForCredentials(stop);
@@ -126,6 +165,7 @@ export class Device<Message> implements Client {
       failures = connectedMs >= STABLE_MS ? 1 : failures + 1;
       await backOff(this.#context.clock, failures, stop, this.#skipDelay.signal);
     }
+    this.#listen("removeEventListener");
   }
 
   async #askForCredentials(stop: AbortSignal): Promise<Credentials | undefined> {
@@ -151,26 +191,49 @@ export class Device<Message> implements Client {
     const link = this.#openLink(credentials);
     if (!link) return 0;
     this.#link = link;
-    const accepted = await link.accepted;
-    const acceptedAt = clock.now();
-    if (accepted) {
-      void this.#subscribe(link);
-      void this.#sender.run(link, accepted.maxPacketSize);
-    }
-    await link.closed;
-    if (!accepted && link.endCode === undefined && link.wasOpened) {
+    const served = this.#serve(link, stop);
+    await unlessAborted(link.closed, stop);
+    await this.#leave(link);
+    const { acceptedAt, isStranger } = await served;
+    const wasAccepted = acceptedAt !== undefined;
+    if (!wasAccepted && link.endCode === undefined && link.wasOpened) {
       this.#unanswered = [...this.#unanswered, clock.now()].slice(-UNANSWERED_MAX);
     }
-    const connectedMs = clock.now() - acceptedAt;
-    if (stop.aborted) return connectedMs;
-    if (accepted) this.#keepAlive.noteLoss(connectedMs, link.awaitsPingResponse);
-    this.#noteLoss(link, accepted !== undefined);
+    const connectedMs = wasAccepted ? clock.now() - acceptedAt : 0;
+    if (isStranger) this.#wasRefused = true;
+    if (stop.aborted || isStranger) return connectedMs;
+    if (wasAccepted) this.#keepAlive.noteLoss(connectedMs, link.awaitsPingResponse);
+    this.#noteLoss(link, wasAccepted);
     return connectedMs;
   }
 
-  async #subscribe(link: Link): Promise<void> {
-    await subscribe(this.#context, link);
-    if (!link.ended.aborted) this.#setState("connected");
+  /** Finishes the link's work and closes it, both within one limit. */
+  async #leave(link: Link): Promise<void> {
+    const { clock } = this.#context;
+    const deadline = clock.now() + LEAVE_MS;
+    if (!link.ended.aborted) await this.#traffic.finish(link, LEAVE_MS - DISCONNECT_MS, this.#skipDelay.signal);
+    link.disconnect(this.#isTab && this.#state === "closed", Math.max(deadline - clock.now(), 0));
+    await link.closed;
+  }
+
+  /** Resolves when the link is in full use, or has ended. */
+  async #serve(link: Link, stop: AbortSignal): Promise<{ acceptedAt?: number; isStranger?: boolean }> {
+    const { options, clock, report } = this.#context;
+    const accepted = await link.accepted;
+    if (!accepted) return {};
+    const acceptedAt = clock.now();
+    const isOwnLogin = await this.#traffic.start(link, accepted);
+    if (link.ended.aborted) return { acceptedAt };
+    if (!isOwnLogin) {
+      report(
+        new ClientError("credentials", `the outbox waits, because the login may read no filter of ${options.userid}`),
+      );
+      // A session that the other person has created would keep the client id from its owner.
+      link.disconnect(!accepted.isSessionPresent);
+    } else if (!stop.aborted) {
+      this.#setState("connected");
+    }
+    return { acceptedAt, isStranger: !isOwnLogin };
   }
 
   #openLink(credentials: Credentials): Link | undefined {
@@ -185,7 +248,8 @@ export class Device<Message> implements Client {
         mqtt: options.mqtt ?? {},
         keepAliveSecs: this.#keepAlive.secs,
         pingSecs: this.#keepAlive.usualSecs,
-        receive: (delivery, readOn) => this.#receive(delivery, readOn),
+        patience: this.#patience,
+        receive: (delivery, readOn) => this.#traffic.receive(delivery, readOn),
       });
     } catch (cause) {
       // A browser refuses a `ws:` URL on a page with TLS in this way.
@@ -194,18 +258,9 @@ export class Device<Message> implements Client {
     }
   }
 
-  #receive(delivery: Delivery, readOn: () => void): void {
-    if (delivery.topic !== EPOCH_TOPIC) {
-      this.#inbox.push(delivery, readOn);
-      return;
-    }
-    this.#gaps.push(delivery);
-    readOn();
-  }
-
   #noteLoss({ endCode: reasonCode, cause }: Link, wasAccepted: boolean): void {
     if (reasonCode === SESSION_TAKEN_OVER && !this.#mayBeOwnAttempt()) {
-      void this.#halt("taken-over");
+      this.#halt("taken-over");
       return;
     }
     // A call of `resume` on the lost link is no reason to hurry now.

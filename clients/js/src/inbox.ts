@@ -1,5 +1,6 @@
 // Gives the application one message at a time, and acknowledges each when the application has stored it.
 
+import { Payload, toText } from "./bytes.js";
 import { backOff } from "./clock.js";
 import { type Context, isBody } from "./context.js";
 import { ClientError } from "./errors.js";
@@ -7,16 +8,18 @@ import type { Delivery } from "./link.js";
 
 /** The link stops reading at this length. Only QoS 0 reaches it, because the Receive Maximum limits QoS 1. */
 const WAITING_MAX = 1000;
-const UTF8 = new TextDecoder();
 
 export class Inbox<Message> {
   readonly #context: Context<Message>;
+  readonly #onAcknowledged: () => void;
   #waiting: Delivery[] = [];
   #readOn: (() => void) | undefined;
   #isRunning = false;
 
-  constructor(context: Context<Message>) {
+  /** `onAcknowledged` is called for each message that the broker will not repeat. */
+  constructor(context: Context<Message>, onAcknowledged: () => void) {
     this.#context = context;
+    this.#onAcknowledged = onAcknowledged;
   }
 
   push(delivery: Delivery, readOn: () => void): void {
@@ -24,7 +27,7 @@ export class Inbox<Message> {
     if (this.#waiting[0]?.ended.aborted) this.#waiting = [];
     this.#waiting.push(delivery);
     this.#readOn = readOn;
-    if (!this.#isRunning) void this.#run();
+    if (!this.#isRunning) void this.#context.work.track(this.#run());
     this.#readOnIfRoom();
   }
 
@@ -45,34 +48,45 @@ export class Inbox<Message> {
     readOn?.();
   }
 
-  async #handle({ topic, payload, ended, acknowledge }: Delivery): Promise<void> {
-    const { options, clock, report } = this.#context;
-    if (ended.aborted) return;
+  async #handle(delivery: Delivery): Promise<void> {
+    const { options, clock, work, report } = this.#context;
+    const { topic, payload, ended } = delivery;
+    const isOver = (): boolean => ended.aborted || work.closed.aborted;
+    if (isOver()) return;
     let message: Message;
     try {
-      message = options.decode ? options.decode(payload, topic) : (decodeBody(payload) as Message);
+      message = options.decode
+        ? await options.decode(new Payload(payload.buffer as ArrayBuffer, payload.byteOffset, payload.length), topic)
+        : (decodeBody(payload) as Message);
     } catch (cause) {
+      // The app may have dropped its keys at `close`. Its next client gets the message again.
+      if (isOver()) return;
       report(new ClientError("undecodable", `skipped a message on ${topic}`, { cause }));
-      acknowledge();
+      this.#acknowledge(delivery);
       return;
     }
-    for (let attempt = 1; !ended.aborted; attempt++) {
+    for (let attempt = 1; !isOver(); attempt++) {
       try {
         await options.onMessage(message, { topic, attempt });
-        acknowledge();
+        this.#acknowledge(delivery);
         return;
       } catch (cause) {
         report(new ClientError("handler", `onMessage failed for a message on ${topic}`, { cause }));
-        await backOff(clock, attempt, ended);
+        await backOff(clock, attempt, ended, work.closed);
       }
     }
+  }
+
+  #acknowledge({ qos, acknowledge }: Delivery): void {
+    acknowledge();
+    if (qos > 0) this.#onAcknowledged();
   }
 }
 
 function decodeBody(payload: Uint8Array): unknown {
   let value: unknown;
   try {
-    value = JSON.parse(UTF8.decode(payload));
+    value = JSON.parse(toText(payload));
   } catch {
     // The parser's own error would quote private text.
     throw new Error("the payload is not JSON");

@@ -1,7 +1,9 @@
-import type { ClientStorage, OutboxRecord } from "./storage.js";
+import type { ClientStorage, OutboxRecord, StorageChannel } from "./storage.js";
 
 const OUTBOX = "outbox";
 const EPOCHS = "epochs";
+
+type Row = OutboxRecord & { userid: string };
 
 /** Uses the browser's database of this name. */
 export function indexedDbStorage(name = "ciqadamq"): ClientStorage {
@@ -37,19 +39,49 @@ export function indexedDbStorage(name = "ciqadamq"): ClientStorage {
     },
     async read(userid, after) {
       const later = IDBKeyRange.lowerBound(after, true);
-      const records = await run<(OutboxRecord & { userid: string })[]>(OUTBOX, "readonly", (store) =>
-        store.getAll(later),
-      );
+      const records = await run<Row[]>(OUTBOX, "readonly", (store) => store.getAll(later));
       return records.filter((record) => record.userid === userid);
     },
-    async remove(_userid, position) {
-      await run(OUTBOX, "readwrite", (store) => store.delete(position));
+    async remove(userid, position, data) {
+      // The keys start again when the site's data is cleared, so another message may have this position now.
+      await run(OUTBOX, "readwrite", (store) =>
+        deleteWhere(store, position, (record) => record.userid === userid && record.data === data),
+      );
     },
     async getEpoch(userid) {
       return run<string | undefined>(EPOCHS, "readonly", (store) => store.get(userid));
     },
     async setEpoch(userid, epoch) {
       await run(EPOCHS, "readwrite", (store) => store.put(epoch, userid));
+    },
+    async clear(userid) {
+      await run(OUTBOX, "readwrite", (store) => deleteWhere(store, undefined, (record) => record.userid === userid));
+      await run(EPOCHS, "readwrite", (store) => store.delete(userid));
+    },
+    openChannel: (userid, receive) => openChannel(JSON.stringify(["ciqadamq", name, userid]), receive),
+  };
+}
+
+/** Looks at the record with this position, or else at all records. */
+function deleteWhere(store: IDBObjectStore, position: number | undefined, fits: (row: Row) => boolean): IDBRequest {
+  const request = store.openCursor(position);
+  request.onsuccess = () => {
+    const cursor = request.result;
+    if (cursor && fits(cursor.value)) cursor.delete();
+    cursor?.continue();
+  };
+  return request;
+}
+
+function openChannel(name: string, receive: (message: unknown) => void): StorageChannel | undefined {
+  if (typeof BroadcastChannel === "undefined") return undefined;
+  let channel: BroadcastChannel | undefined = new BroadcastChannel(name);
+  channel.onmessage = ({ data }) => receive(data);
+  return {
+    post: (message) => channel?.postMessage(message),
+    close() {
+      channel?.close();
+      channel = undefined;
     },
   };
 }

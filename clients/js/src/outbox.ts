@@ -1,146 +1,208 @@
-// The messages that the broker has not confirmed, in the storage and in memory.
+// The messages that the broker has not confirmed, and the reports of their status.
 //
-// Tabs share the storage without a lock. Each tab publishes every message that it has read from there, in the order of
-// the storage, so it learns each one's fate itself. The backend ignores the repeats.
+// Each tab keeps every message that it has read from the storage until it knows that message's fate, either from the
+// broker or from another tab's note.
 
-import type { Body, Outgoing } from "./api.js";
-import { type Context, isBody, isName } from "./context.js";
+import type { Outgoing } from "./api.js";
+import { type Content, type Entry, toData, toEntry } from "./content.js";
+import type { Context } from "./context.js";
 import { ClientError } from "./errors.js";
+import { Records } from "./records.js";
 import type { OutboxRecord } from "./storage.js";
+import { type Note, names, Tabs } from "./tabs.js";
+import { Trigger, Turns } from "./waiting.js";
 
-const LIMIT = 1000;
+/** The limit is for each topic, so that a topic without a subscriber does not take the room of the others. */
+const TOPIC_LIMIT = 1000;
+/** The whole outbox holds as much as this many full topics. */
+const FULL_TOPICS_MAX = 10;
+const CANCELLED_MAX = 100;
 
-export interface Entry {
-  position: number;
-  id: string;
-  topic: string;
-  body: Body;
-}
+type Outcome = Pick<Outgoing, "status" | "error">;
 
 export class Outbox {
+  /** Oldest first. */
+  readonly entries: Entry[] = [];
+  /** Fires when the sender may have another message to publish. */
+  readonly changed = new Trigger();
+  readonly tabs: Tabs;
   readonly #context: Context;
-  readonly #entries: Entry[] = [];
-  /** The position of the last record that this tab has read. */
-  #position = 0;
-  /** This tab's records that it has yet to read. Another tab may remove them first. */
-  #appended: OutboxRecord[] = [];
-  /** The tail of the storage's operations, which keeps the order of the calls to `add`. */
-  #operations: Promise<unknown> = Promise.resolve();
-  #reports: Promise<void> = Promise.resolve();
-  #grown = new AbortController();
+  readonly #records: Records;
+  /** The latest cancelled entries. A tab may have had one in flight, so its confirmation can still come. */
+  #cancelled: Entry[] = [];
+  /** The storage's operations keep the order of the calls to `add`. */
+  readonly #operations = new Turns();
+  /** Reports never overlap, so that a slow "pending" cannot overwrite "sent". */
+  readonly #reports = new Turns();
 
   constructor(context: Context) {
     this.#context = context;
+    this.#records = new Records(context);
+    // A read that is under way may yet bring the note's message.
+    this.tabs = new Tabs(context, (note) => void this.#operations.run(async () => this.#follow(note)));
     void this.refresh();
   }
 
-  get head(): Entry | undefined {
-    return this.#entries[0];
-  }
-
-  /** Aborts when the outbox gets another entry. */
-  get grown(): AbortSignal {
-    return this.#grown.signal;
-  }
-
-  add(id: string, topic: string, body: Body): Promise<void> {
-    const { options, storage } = this.#context;
-    const data = JSON.stringify({ id, topic, body });
-    return this.#inTurn(async () => {
-      const earlier = this.#entries.find((entry) => entry.id === id && entry.topic === topic);
-      if (earlier && JSON.stringify(earlier.body) === JSON.stringify(body)) return;
+  add(id: string, topic: string, content: Content): Promise<void> {
+    const data = toData(id, topic, content);
+    const adding = this.#operations.run(async () => {
+      const earlier = this.entries.find((entry) => entry.id === id && entry.topic === topic);
+      if (earlier?.data === data) return;
       if (earlier) throw new ClientError("invalid", "another message in the outbox has this id");
-      if (this.#entries.length + this.#appended.length >= (options.outboxLimit ?? LIMIT)) {
-        throw new ClientError("outbox-full", "the outbox is full");
-      }
+      this.#refuseIfFull(topic);
       try {
-        this.#appended.push({ position: await storage.append(options.userid, data), data });
+        await this.#records.append(data);
       } catch (cause) {
         throw new ClientError("storage", "could not store the message", { cause });
       }
       await this.#read();
     });
+    return this.#context.work.track(adding);
   }
 
   /** Reads what other tabs, or an earlier run of the application, have left. */
   refresh(): Promise<void> {
-    return this.#inTurn(() => this.#read());
+    return this.#operations.run(() => this.#read());
   }
 
-  /** Removes the head, which the broker has confirmed unless there is a `refusal`. */
-  async settle(refusal?: ClientError): Promise<void> {
-    const entry = this.#entries.shift();
-    if (!entry) return;
-    await this.#report(entry, refusal ? { status: "refused", error: refusal } : { status: "sent" });
-    await this.#remove(entry.position);
+  /** Resolves when the earlier calls of `add` have ended. */
+  stored(): Promise<void> {
+    return this.#operations.run(async () => {});
   }
 
-  #inTurn(operation: () => Promise<void>): Promise<void> {
-    const result = this.#operations.then(operation);
-    // The caller gets the failure.
-    this.#operations = result.catch(() => {});
-    return result;
+  /** Removes an entry, which the broker has confirmed unless there is a `refusal`. */
+  async settle(entry: Entry, refusal?: ClientError): Promise<void> {
+    // Each tab learns of a refusal from the broker, with its cause.
+    this.tabs.tell(refusal ? "released" : "sent", entry);
+    if (!refusal) this.#correctCancelled((cancelled) => cancelled === entry);
+    if (!this.entries.includes(entry)) return;
+    await this.#finish(entry, refusal ? { status: "refused", error: refusal } : { status: "sent" });
   }
 
-  async #read(): Promise<void> {
-    const { options, storage, report } = this.#context;
-    let stored: OutboxRecord[];
+  /** The record goes before the report, so that no kill can send a message that the user has seen as cancelled. */
+  async cancel(entry: Entry): Promise<void> {
     try {
-      stored = await storage.read(options.userid, this.#position);
+      await this.#remove(entry);
     } catch (cause) {
-      report(new ClientError("storage", "could not read the outbox", { cause }));
-      return;
+      throw new ClientError("storage", "could not cancel the message", { cause });
     }
-    const removed = this.#appended.filter((own) => !stored.some((record) => record.position === own.position));
-    this.#appended = [];
-    for (const record of [...stored, ...removed].sort((first, second) => first.position - second.position)) {
-      this.#position = record.position;
-      this.#admit(record);
-    }
+    this.tabs.tell("cancelled", entry);
+    if (!this.#drop(entry)) return;
+    this.#noteCancelled(entry);
+    void this.#report(entry, { status: "cancelled" });
   }
 
-  #admit(record: OutboxRecord): void {
-    const entry = parse(record);
-    if (!entry) {
-      this.#context.report(new ClientError("storage", "skipped a damaged record of the outbox"));
-      return;
-    }
-    this.#entries.push(entry);
-    void this.#report(entry, { status: "pending" });
-    this.#grown.abort();
-    this.#grown = new AbortController();
-  }
-
-  /** After a failure, the next run of the application repeats the message. */
-  async #remove(position: number): Promise<void> {
-    const { options, storage, report } = this.#context;
+  /** Deletes the userid's data, after the messages that `add` is still storing. */
+  async clear(): Promise<void> {
     try {
-      await storage.remove(options.userid, position);
+      await this.#operations.run(() => this.#records.clear());
+    } catch (cause) {
+      throw new ClientError("storage", "could not clear the storage", { cause });
+    }
+    // This outbox's own channel is closed by now.
+    const tabs = new Tabs(this.#context, () => {});
+    tabs.tell("cleared");
+    tabs.close();
+  }
+
+  #refuseIfFull(topic: string): void {
+    const limit = this.#context.options.outboxLimit ?? TOPIC_LIMIT;
+    const { unreadCount } = this.#records;
+    if (this.entries.filter((entry) => entry.topic === topic).length + unreadCount >= limit) {
+      throw new ClientError("outbox-full", `the outbox is full for ${topic}`);
+    }
+    if (this.entries.length + unreadCount >= FULL_TOPICS_MAX * limit) {
+      throw new ClientError("outbox-full", "the outbox is full");
+    }
+  }
+
+  #follow(note: Note): void {
+    const { event } = note;
+    if (event === "released") {
+      this.changed.fire();
+      return;
+    }
+    const isMeant = (entry: Entry): boolean => event === "cleared" || names(note, entry);
+    if (event === "sent") this.#correctCancelled(isMeant);
+    for (const entry of this.entries.filter(isMeant)) {
+      if (event === "cancelled") this.#noteCancelled(entry);
+      void this.#finish(entry, { status: event === "sent" ? "sent" : "cancelled" });
+    }
+    if (this.entries.length === 0) this.tabs.endOthersTurn();
+  }
+
+  #noteCancelled(entry: Entry): void {
+    this.#cancelled = [...this.#cancelled, entry].slice(-CANCELLED_MAX);
+  }
+
+  /** The user must learn that a cancelled message has arrived after all. */
+  #correctCancelled(isSent: (entry: Entry) => boolean): void {
+    for (const entry of this.#cancelled.filter(isSent)) void this.#report(entry, { status: "sent" });
+    this.#cancelled = this.#cancelled.filter((entry) => !isSent(entry));
+  }
+
+  /** If the report or the removal does not happen, the next run of the application repeats the message. */
+  async #finish(entry: Entry, outcome: Outcome): Promise<void> {
+    const { work, report } = this.#context;
+    this.#drop(entry);
+    const finishing = async (): Promise<void> => {
+      if (await this.#report(entry, outcome)) await this.#remove(entry);
+    };
+    try {
+      await work.track(finishing());
     } catch (cause) {
       report(new ClientError("storage", "could not remove a message from the outbox", { cause }));
     }
   }
 
-  /** Reports never overlap, so that a slow "pending" cannot overwrite "sent". */
-  #report({ id, topic, body }: Entry, outcome: Pick<Outgoing, "status" | "error">): Promise<void> {
-    const { options, report } = this.#context;
-    this.#reports = this.#reports.then(async () => {
+  async #read(): Promise<void> {
+    const { work, report } = this.#context;
+    if (work.closed.aborted) return;
+    try {
+      for (const record of await this.#records.readNew()) this.#admit(record);
+    } catch (cause) {
+      report(new ClientError("storage", "could not read the outbox", { cause }));
+    }
+  }
+
+  #admit(record: OutboxRecord): void {
+    const entry = toEntry(record);
+    if (!entry) {
+      this.#context.report(new ClientError("storage", "skipped a damaged record of the outbox"));
+      return;
+    }
+    this.entries.push(entry);
+    void this.#report(entry, { status: "pending" });
+    this.changed.fire();
+  }
+
+  /** Returns whether the entry was there. */
+  #drop(entry: Entry): boolean {
+    const index = this.entries.indexOf(entry);
+    if (index >= 0) this.entries.splice(index, 1);
+    this.changed.fire();
+    return index >= 0;
+  }
+
+  #remove({ position, data }: Entry): Promise<void> {
+    const { options, storage } = this.#context;
+    return storage.remove(options.userid, position, data);
+  }
+
+  /** Resolves to false if the client was closed before the report's turn. */
+  #report({ id, topic, body, bytes }: Entry, outcome: Outcome): Promise<boolean> {
+    const { options, work, report } = this.#context;
+    const reporting = this.#reports.run(async () => {
+      if (work.closed.aborted) return false;
       try {
         // The application gets a copy, so that its changes do not reach the broker.
-        await options.onStatus?.({ id, topic, body: JSON.parse(JSON.stringify(body)), ...outcome });
+        const copy = { body: JSON.parse(JSON.stringify(body)), ...(bytes && { bytes: bytes.slice() }) };
+        await options.onStatus?.({ id, topic, ...copy, ...outcome });
       } catch (cause) {
         report(new ClientError("handler", "onStatus failed", { cause }));
       }
+      return true;
     });
-    return this.#reports;
-  }
-}
-
-function parse({ position, data }: OutboxRecord): Entry | undefined {
-  try {
-    const { id, topic, body } = JSON.parse(data);
-    return isName(id) && isName(topic) && isBody(body) ? { position, id, topic, body } : undefined;
-  } catch {
-    return undefined;
+    return work.track(reporting);
   }
 }

@@ -1,8 +1,8 @@
 // The rules of MQTT for which the broker would close the connection, each time that the client repeated the packet.
 
-const STRING_BYTES_MAX = 65_535;
-/** Control characters, non-characters and lone surrogates (MQTT 5.0 §1.5.4). */
-const FORBIDDEN = /[\p{Cc}\p{Cs}\p{Noncharacter_Code_Point}]/u;
+import { toBytes } from "./bytes.js";
+
+export const STRING_BYTES_MAX = 65_535;
 
 export function isTopicName(topic: string): boolean {
   return isTopicString(topic) && !/[+#]/.test(topic);
@@ -14,8 +14,14 @@ export function isTopicFilter(filter: string): boolean {
   return isTopicString(filter) && filter.split("/").every(isLevel);
 }
 
-export function toBytes(data: Uint8Array | string): Uint8Array {
-  return typeof data === "string" ? new TextEncoder().encode(data) : data;
+/** MQTT 5.0 §4.7.1. The caller must rule out a first level that is a wildcard, for a topic that starts with `$`. */
+export function matches(filter: string, topic: string): boolean {
+  const wanted = filter.split("/");
+  const levels = topic.split("/");
+  const hasRest = filter.endsWith("#");
+  if (hasRest) wanted.pop();
+  const hasLength = hasRest ? levels.length >= wanted.length : levels.length === wanted.length;
+  return hasLength && wanted.every((level, index) => level === "+" || level === levels[index]);
 }
 
 /** The size of a QoS 1 PUBLISH without properties (MQTT 5.0 §3.3), or of one whose header has `extraBytes` more. */
@@ -27,5 +33,15 @@ export function publishSize(topic: string, payload: Uint8Array, extraBytes: numb
 }
 
 function isTopicString(text: string): boolean {
-  return typeof text === "string" && text !== "" && !FORBIDDEN.test(text) && toBytes(text).length <= STRING_BYTES_MAX;
+  if (typeof text !== "string" || text === "" || Array.from(text).some(isForbidden)) return false;
+  return toBytes(text).length <= STRING_BYTES_MAX;
+}
+
+/** MQTT 5.0 §1.5.4. Older engines of React Native have no Unicode properties in regular expressions. */
+function isForbidden(character: string): boolean {
+  const code = character.codePointAt(0) ?? 0;
+  const isControl = code <= 0x1f || (code >= 0x7f && code <= 0x9f);
+  const isLoneSurrogate = code >= 0xd800 && code <= 0xdfff;
+  const isNonCharacter = (code >= 0xfdd0 && code <= 0xfdef) || (code & 0xfffe) === 0xfffe;
+  return isControl || isLoneSurrogate || isNonCharacter;
 }

@@ -4,10 +4,20 @@ export interface ClientStorage {
   append(userid: string, data: string): Promise<number>;
   /** The userid's records with a position above `after`, oldest first. */
   read(userid: string, after: number): Promise<OutboxRecord[]>;
-  /** Does nothing if the record is gone. */
-  remove(userid: string, position: number): Promise<void>;
+  /** Does nothing if the record is gone. If positions can start again, it must also compare the record's `data`. */
+  remove(userid: string, position: number, data: string): Promise<void>;
   getEpoch(userid: string): Promise<string | undefined>;
   setEpoch(userid: string, epoch: string): Promise<void>;
+  /** Deletes the userid's records and epoch. Without it, the client removes each record, and stores an empty epoch. */
+  clear?(userid: string): Promise<void>;
+  /** Connects the userid's clients that use this storage at the same time. Without it, each sends every message. */
+  openChannel?(userid: string, receive: (message: unknown) => void): StorageChannel | undefined;
+}
+
+export interface StorageChannel {
+  /** Gives a JSON object to all other clients. It does nothing after `close`. */
+  post(message: object): void;
+  close(): void;
 }
 
 export interface OutboxRecord {
@@ -37,6 +47,10 @@ export function memoryStorage(): ClientStorage {
     },
     async setEpoch(userid, epoch) {
       epochs.set(userid, epoch);
+    },
+    async clear(userid) {
+      for (const record of records.values()) if (record.userid === userid) records.delete(record.position);
+      epochs.delete(userid);
     },
   };
 }

@@ -19,15 +19,18 @@ export class TimeLimit {
   /** Rejects once the callback's signal has aborted. A later result is ignored, because the callback may have given up. */
   async run<Value>(callback: (signal: AbortSignal) => Value | Promise<Value>, stop: AbortSignal): Promise<Value> {
     const call = new AbortController();
+    // React Native's signals have no `reason`.
+    let reason = new Error("the client has stopped");
     const cancel = this.#clock.after(this.#ms, () => {
-      call.abort(new Error(`no result within ${this.#ms / 1000} s`));
+      reason = new Error(`no result within ${this.#ms / 1000} s`);
+      call.abort(reason);
       this.#ms = Math.min(2 * this.#ms, this.#longestMs);
     });
     const abort = (): void => call.abort();
     stop.addEventListener("abort", abort);
     try {
       const value = await unlessAborted(Promise.resolve(callback(call.signal)), call.signal);
-      if (call.signal.aborted) throw call.signal.reason;
+      if (call.signal.aborted) throw reason;
       this.#ms = this.#firstMs;
       return value as Value;
     } finally {

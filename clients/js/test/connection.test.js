@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { memoryStorage } from "../dist/storage.js";
 import { createWorld } from "./model/app.js";
-import { INBOX, TOPICS } from "./model/broker.js";
+import { EPOCH_TOPIC, INBOX, TOPICS } from "./model/broker.js";
 
 /** After this time, the client no longer expects a late CONNECT. */
 const LATE_MS = 700_000;
@@ -122,7 +122,7 @@ test("close ends a tab's session, and keeps a phone's", async () => {
   const { simulation, broker, start } = createWorld();
   const apps = [start(), start({ clientId: undefined })];
   await simulation.run(1000);
-  await Promise.all(apps.map(({ client }) => client.close()));
+  await Promise.all([...apps.map(({ client }) => client.close()), simulation.run(2000)]);
   for (const { client } of apps) client.resume();
   await simulation.run(1000);
   assert.deepEqual([...broker.sessions.keys()], ["phone"]);
@@ -196,4 +196,87 @@ test("a link that is cut while its pings have responses leaves the Keep Alive as
   app.links[0].cut();
   await simulation.run(2000);
   assert.equal(app.links[1].request.keepAliveSecs, 45);
+});
+
+test("resume checks a link that counts as connected", async () => {
+  const { simulation, start } = createWorld();
+  const { client, links } = start();
+  await simulation.run(1000);
+  client.resume();
+  assert.deepEqual([links.length, links[0].checks], [1, 1]);
+});
+
+test("close waits for a running handler, but for at most 2 s", async () => {
+  for (const [handlerMs, expectedMs] of [
+    [1500, 500],
+    [60_000, 2000],
+  ]) {
+    const { simulation, broker, start } = createWorld();
+    let calls = 0;
+    const onMessage = () => new Promise((resolve) => ++calls && simulation.at(10_000 + handlerMs, resolve));
+    const { client } = start({ storage: memoryStorage(), onMessage });
+    await simulation.run(10_000);
+    broker.say();
+    broker.say();
+    await simulation.run(1000);
+    const [closedAt] = await Promise.all([client.close().then(() => simulation.now), simulation.run(100_000)]);
+    assert.deepEqual([closedAt - 11_000, calls], [expectedMs, 1]);
+  }
+});
+
+test("changes of the filters wait for a link, keep their order, and outlast the session", async () => {
+  const { simulation, broker, start } = createWorld();
+  const { client, links } = start({ filters: [INBOX, "old"] });
+  const changes = [client.unsubscribe("old"), client.subscribe("a"), client.subscribe("b"), client.unsubscribe("a")];
+  await Promise.all([...changes, simulation.run(2000)]);
+  const filters = () => [...broker.sessions.get("phone").filters].sort();
+  assert.deepEqual(filters(), ["$session/epoch", "b", INBOX]);
+  broker.sessions.clear();
+  links[0].cut();
+  await simulation.run(5000);
+  assert.deepEqual(filters(), ["$session/epoch", "b", INBOX]);
+});
+
+test("the first reload follows the filters that were added before and during the attempt", async () => {
+  const { simulation, broker, start } = createWorld();
+  broker.latencyMs = 100;
+  const reloads = [];
+  const onGap = () => reloads.push(broker.sessions.get("phone").filters.size);
+  const { client } = start({ storage: memoryStorage(), onGap });
+  for (let room = 0; room < 250; room++) void client.subscribe(`chat/u1/${room}`);
+  // The first SUBSCRIBE is under way by then.
+  await simulation.run(350);
+  for (let room = 250; room < 280; room++) void client.subscribe(`chat/u1/${room}`);
+  await simulation.run(1500);
+  assert.deepEqual(reloads, [280 + [INBOX, EPOCH_TOPIC].length]);
+});
+
+test("decode gets bytes whose toString works as that of a Buffer", async () => {
+  const { simulation, start } = createWorld();
+  const payloads = [];
+  const { links } = start({ decode: (payload) => payload, onMessage: (payload) => payloads.push(payload) });
+  await simulation.run(1000);
+  links[0].deliver(INBOX, "grüße 👋");
+  await simulation.run(1000);
+  const [payload] = payloads;
+  assert.ok(payload instanceof Uint8Array);
+  assert.deepEqual([payload.toString(), payload.subarray(2).toString("utf-8")], ["grüße 👋", "üße 👋"]);
+  for (const words of [["utf8", 2], ["utf8", 0, 2], ["base64"], ["hex", 1, 3], ["latin1"]]) {
+    assert.equal(payload.toString(...words), Buffer.from(payload).toString(...words));
+  }
+  assert.throws(() => payload.toString("utf16le"), /lacks the encoding/);
+});
+
+test("a change of the filters rejects if it is invalid or forbidden, and at close", async () => {
+  const { simulation, start } = createWorld();
+  const { client, errors } = start();
+  for (const filter of ["a/#/b", "$session/epoch", 7])
+    await assert.rejects(client.subscribe(filter), { code: "invalid" });
+  const forbidden = client.subscribe(TOPICS.forbidden);
+  await simulation.run(1000);
+  await assert.rejects(forbidden, { code: "subscription", reasonCode: 0x87 });
+  assert.equal(errors.length, 4);
+  const unconfirmed = client.subscribe("a");
+  void client.close();
+  await assert.rejects(unconfirmed, { code: "closed" });
 });

@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createWorld, Disk } from "./model/app.js";
-import { TOPICS } from "./model/broker.js";
+import { SOMETIMES_HEARD, TOPICS } from "./model/broker.js";
 
 const STEPS = 300;
 const TABS = 3;
@@ -24,11 +24,13 @@ async function chat(seed) {
   const startOn = (disk) => start({ clientId: disk === phone ? "phone" : undefined, outboxLimit: 20 }, disk);
   const apps = [phone, ...Array(TABS).fill(browser)].map(startOn);
   const refusable = new Set();
+  const sometimesHeard = new Set();
   let sends = 0;
 
   function send(app, topic, extra) {
     const id = `text ${sends++}`;
-    if (topic !== TOPICS.allowed || extra) refusable.add(id);
+    if (topic === SOMETIMES_HEARD) sometimesHeard.add(id);
+    else if (topic !== TOPICS.allowed || extra) refusable.add(id);
     void app.send(topic, { id, ...extra });
   }
 
@@ -42,6 +44,9 @@ async function chat(seed) {
     [10, (app) => send(app, TOPICS.allowed)],
     [1, (app) => send(app, simulation.pick([TOPICS.dropped, TOPICS.forbidden, TOPICS.malformed]))],
     [1, (app) => send(app, TOPICS.allowed, { padding: "x".repeat(broker.maxPacketSize) })],
+    [2, (app) => send(app, SOMETIMES_HEARD)],
+    [1, () => Object.assign(broker, { hasSubscriber: !broker.hasSubscriber })],
+    [1, (app) => app.resolved.length > 0 && void app.cancel(app.resolved.at(-1))],
     [10, () => broker.say()],
     [1, () => broker.say(false)],
     [2, restart],
@@ -61,10 +66,11 @@ async function chat(seed) {
 
   simulation.failureRate = 0;
   broker.outage = undefined;
+  broker.hasSubscriber = true;
   for (const app of apps) app.client.resume();
   await simulation.run(RECOVERY_MS);
   for (const app of apps) checkApp(app, broker);
-  for (const disk of [phone, browser]) await checkOutbox(disk, broker, refusable);
+  for (const disk of [phone, browser]) await checkOutbox(disk, broker, refusable, sometimesHeard);
   assert.equal(broker.sessions.size, apps.length, "a closed tab has left its session");
 }
 
@@ -72,19 +78,23 @@ function checkApp({ client, inbox, resolved, statuses, links }, broker) {
   assert.equal(client.state, "connected");
   assert.deepEqual(broker.sessions.get(links.at(-1).request.clientId).queue, []);
   assert.equal(inbox.numbers.size, broker.historyLength, "the app lacks messages");
-  const open = [...resolved, ...statuses.keys()].filter((id) => !["sent", "refused"].includes(statuses.get(id)));
+  const open = [...resolved, ...statuses.keys()].filter((id) => (statuses.get(id) ?? "pending") === "pending");
   assert.deepEqual(open, [], "the app has seen no outcome of these");
 }
 
-async function checkOutbox({ storage, appended, rejected, settled, unremoved }, broker, refusable) {
+async function checkOutbox(disk, broker, refusable, sometimesHeard) {
+  const { storage, appended, rejected, cancelled, settled, unremoved } = disk;
   const accepted = [...new Set(broker.accepted.map(({ id }) => id))];
   assert.ok(appended.length > 0, "the run has sent nothing");
-  assert.deepEqual(
-    accepted.filter((id) => appended.includes(id) || rejected.has(id)),
-    appended.filter((id) => !refusable.has(id) && !rejected.has(id)),
-    "the broker must get the outbox in its order",
-  );
-  const unreported = appended.filter((id) => !settled.has(id));
+  for (const isSecondTopic of [false, true]) {
+    const counts = (id) => sometimesHeard.has(id) === isSecondTopic && !cancelled.has(id);
+    assert.deepEqual(
+      accepted.filter((id) => counts(id) && (appended.includes(id) || rejected.has(id))),
+      appended.filter((id) => counts(id) && !refusable.has(id) && !rejected.has(id)),
+      "the broker must get each topic of the outbox in its order",
+    );
+  }
+  const unreported = appended.filter((id) => !settled.has(id) && !cancelled.has(id));
   assert.deepEqual(unreported, []);
   const left = (await storage.read("u1", 0)).filter(({ position }) => !unremoved.has(position));
   assert.deepEqual(left, []);

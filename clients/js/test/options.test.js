@@ -24,6 +24,23 @@ test("each invalid option is named", () => {
   }
 });
 
+test("each invalid option of a connection is named", () => {
+  const invalid = { keepalive: [-1, 0.5, 65_536], connectTimeout: [0, "soon"], maxPacketSize: [0, 2 ** 32] };
+  for (const [name, values] of Object.entries(invalid)) {
+    for (const value of values) {
+      assert.throws(() => createWorld().start({ mqtt: { [name]: value } }), new RegExp(`\`mqtt.${name}\` must`));
+    }
+  }
+});
+
+test("a client that has not started uses neither its storage nor a callback", async () => {
+  const { simulation, start } = createWorld();
+  const storage = new Proxy({}, { get: (_, method) => assert.fail(`the client has used ${method}`) });
+  const apps = [storage, undefined].map((storage) => start({ staysPaused: true, storage, onState: assert.fail }));
+  await simulation.run(60_000);
+  for (const { client, links, errors } of apps) assert.deepEqual([client.state, links, errors], ["paused", [], []]);
+});
+
 test("all invalid options are named together", () => {
   assert.throws(() => createWorld().start({ urls: [], userid: "" }), /`urls` must .+; `userid` must/);
 });

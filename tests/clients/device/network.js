@@ -2,9 +2,11 @@
 
 const { once } = require("node:events");
 const net = require("node:net");
+const { setTimeout: sleep } = require("node:timers/promises");
 const { cleanups } = require("./support.js");
 
 const PINGRESP = Buffer.from([0xd0, 0]);
+const SEGMENT_BYTES = 4096;
 
 class Network {
   connections = 0;
@@ -12,6 +14,9 @@ class Network {
   isDown = false;
   /** The broker's data is dropped until the next cut. */
   losesResponses = false;
+  /** The speed of each direction. */
+  bytesPerSec = Number.POSITIVE_INFINITY;
+  #changes = 0;
   #sockets = new Set();
   #broker;
 
@@ -37,14 +42,12 @@ class Network {
     }
     this.connections += 1;
     const broker = net.connect(this.#broker.port, this.#broker.hostname);
-    this.#join(device, broker);
-    this.#join(broker, device);
     broker.write(start);
-    device.pipe(broker);
     broker.on("data", (data) => {
       if (data.subarray(-PINGRESP.length).equals(PINGRESP)) this.pingResponses += 1;
-      if (!this.losesResponses) device.write(data);
     });
+    this.#carry(device, broker, () => false);
+    this.#carry(broker, device, () => this.losesResponses);
   }
 
   cut() {
@@ -52,11 +55,30 @@ class Network {
     this.losesResponses = false;
   }
 
-  #join(socket, other) {
-    this.#sockets.add(socket.setNoDelay());
+  /** The present connections fall silent, as when a phone leaves its Wi-Fi. New ones work. */
+  change() {
+    this.#changes += 1;
+  }
+
+  #carry(from, to, isLost) {
+    const changes = this.#changes;
+    const isSilent = () => changes !== this.#changes;
+    let carried = Promise.resolve();
+    const pass = async (segment) => {
+      if (to.destroyed || isSilent()) return;
+      if (Number.isFinite(this.bytesPerSec)) await sleep((1000 * segment.length) / this.bytesPerSec);
+      to.write(segment);
+    };
+    this.#sockets.add(from.setNoDelay());
+    from.on("data", (data) => {
+      if (isLost()) return;
+      for (let start = 0; start < data.length; start += SEGMENT_BYTES) {
+        carried = carried.then(() => pass(data.subarray(start, start + SEGMENT_BYTES)));
+      }
+    });
     // The event "close" follows an error.
-    socket.on("error", () => {});
-    socket.on("close", () => other.end());
+    from.on("error", () => {});
+    for (const event of ["end", "close"]) from.on(event, () => carried.then(() => isSilent() || to.end()));
   }
 }
 

@@ -7,7 +7,19 @@ const { killBrowser, startBrowser, startSite } = require("./browser.js");
 const { dumpDatabase, loadDatabase } = require("./database.js");
 const support = require("./support.js");
 
-const { OUTBOX, SHORT_KEEP_ALIVE_SECS, api, distinct, ids, setup, startBackend, tell, until } = support;
+const {
+  INBOX,
+  LONG_KEEP_ALIVE_SECS,
+  OUTBOX,
+  SHORT_KEEP_ALIVE_SECS,
+  api,
+  distinct,
+  ids,
+  setup,
+  startBackend,
+  tell,
+  until,
+} = support;
 const BACKLOG = 300;
 /** The texts in the outbox of a release's recorded database. */
 const RECORDED_TEXTS = ["first", "grüße 👋"];
@@ -45,6 +57,12 @@ class Tab {
   send(...texts) {
     const send = ({ topic, texts }) => Promise.all(texts.map((text) => app.client.send(topic, { text })));
     return this.page.evaluate(send, { topic: OUTBOX, texts });
+  }
+
+  /** The positions of the records in the stored outbox. */
+  async positions(userid = "u1") {
+    const records = await this.page.evaluate((userid) => ciqadamq.indexedDbStorage().read(userid, 0), userid);
+    return records.map(({ position }) => position);
   }
 
   #start(options) {
@@ -87,6 +105,7 @@ tell({
 
   /** The fixture generator runs this story with a released package. */
   async record() {
+    await startBackend();
     const site = await startSite((url) => FILES[url]);
     const tab = await Tab.open(await startBrowser(), site, { clientId: "phone" });
     await until(() => tab.page.evaluate(() => ciqadamq.indexedDbStorage().getEpoch("u1")));
@@ -201,10 +220,11 @@ tell({
     await first.page.evaluate(() => app.client.pause());
     await first.send("from the paused tab");
     await second.sees("statuses", "sent from the paused tab");
-    await first.page.evaluate(() => app.client.resume());
     await first.sees("statuses", "sent from the paused tab");
-    await until(() => backend.received.length === 2);
-    assert.equal(backend.received[0].id, backend.received[1].id);
+    await first.page.evaluate(() => app.client.resume());
+    await first.send("after the pause");
+    await until(() => backend.texts().includes("after the pause"));
+    assert.deepEqual(backend.texts().slice(0, 2), ["from the paused tab", "after the pause"]);
 
     // The deadline is shorter than a tab's session, so only the tab itself can have ended it.
     await first.page.goto("about:blank");
@@ -212,6 +232,107 @@ tell({
     await killBrowser(browser);
     await until(async () => !(await sessions())[0].online);
     assert.equal((await sessions())[0].session_expiry_secs, 120);
+  },
+
+  async cleared() {
+    const { site, browser, tab } = await begin();
+    await tab.page.evaluate(() => app.client.pause());
+    await tab.send("before");
+    const devtools = await browser.newCDPSession(tab.page);
+    await devtools.send("Storage.clearDataForOrigin", { origin: `http://${site.host}`, storageTypes: "all" });
+    // Nobody subscribes to this topic, so the text is still pending when the first one is confirmed.
+    await tab.page.evaluate(() => app.client.send("updates", { text: "after" }));
+    assert.deepEqual(await tab.positions(), [1]);
+    await tab.page.evaluate(() => app.client.resume());
+    await tab.sees("statuses", "sent before");
+    await until(async () => (await tab.seen()).errors.some(({ reasonCode }) => reasonCode === 0x10));
+    await tab.reload();
+    await tab.sees("statuses", "pending after");
+  },
+
+  async stranger() {
+    const stranger = { username: "next-person", password: "another-password" };
+    await api("POST", "/users", { ...stranger, userid: "u2" });
+    const { backend, tab } = await begin({ logins: [setup.phone, stranger] });
+    await tab.sees("states", "connected");
+    // The session ends while the tab sleeps. Before that, the broker would refuse its client id to another userid.
+    await tab.page.evaluate(() => app.client.pause());
+    await tab.send("unsent");
+    await api("DELETE", `/sessions/${(await sessions())[0].clientid}`);
+    await tab.page.evaluate(() => app.client.resume());
+    await until(async () => (await tab.seen()).logins.length === 3);
+    const { states, statuses, errors } = await tab.seen();
+    assert.deepEqual(states, ["connecting", "connected", "paused", "connecting"]);
+    assert.deepEqual(statuses, ["pending unsent"]);
+    assert.deepEqual(
+      errors.map(({ code }) => code),
+      ["subscription", "credentials"],
+    );
+
+    await tab.page.evaluate((login) => app.giveLogin(login), setup.phone);
+    await until(() => backend.texts().includes("unsent"));
+  },
+
+  async moved() {
+    const { backend, site, tab } = await begin({ mqtt: { keepalive: LONG_KEEP_ALIVE_SECS } });
+    await tab.sees("states", "connected");
+    site.network.change();
+    await tab.send("on the old network");
+    await tab.sees("statuses", "sent on the old network");
+
+    for (const event of ["online", "offline"]) {
+      site.network.change();
+      await backend.say([event]);
+      await tab.page.evaluate((event) => dispatchEvent(new Event(event)), event);
+      await tab.sees("received", event);
+    }
+  },
+
+  /** The message takes longer than the short deadline, and the page sees it arrive in pieces. */
+  async slow() {
+    const { backend, site, tab } = await begin();
+    await tab.sees("states", "connected");
+    site.network.bytesPerSec = 40_000;
+    await backend.client.publishAsync(INBOX, JSON.stringify({ id: "large", text: "x".repeat(200_000) }), { qos: 1 });
+    await tab.send("meanwhile");
+    await tab.sees("received", "large");
+    await tab.sees("statuses", "sent meanwhile");
+    assert.equal(site.network.connections, 1);
+  },
+
+  async shared() {
+    const texts = ids(40);
+    const { backend, site, browser, tab } = await begin({ logins: [] });
+    await tab.send(...texts);
+    const tabs = [tab, await Tab.open(browser, site, { logins: [] }), await Tab.open(browser, site, { logins: [] })];
+    for (const tab of tabs) await tab.sees("statuses", `pending ${texts.at(-1)}`);
+    await Promise.all(tabs.map(({ page }) => page.evaluate((login) => app.giveLogin(login), setup.phone)));
+    for (const tab of tabs) await tab.sees("statuses", `sent ${texts.at(-1)}`);
+    await until(() => backend.texts().includes(texts.at(-1)));
+    assert.deepEqual(distinct(backend.texts()), texts);
+    assert.ok(backend.received.length < 2 * texts.length, `${backend.received.length} messages`);
+  },
+
+  async cancel() {
+    const { backend, site, browser, tab: first } = await begin({ logins: [], clientId: "phone" });
+    const [regretted] = await first.send("regretted", "left behind");
+    await first.page.evaluate(() => ciqadamq.indexedDbStorage().setEpoch("u1", "an epoch"));
+    await first.page.evaluate(() => ciqadamq.indexedDbStorage().append("u2", "of another userid"));
+    const second = await Tab.open(browser, site, { logins: [] });
+    await second.sees("statuses", "pending left behind");
+
+    assert.equal(await first.page.evaluate((id) => app.client.cancel(id), regretted), true);
+    for (const tab of [first, second]) await tab.sees("statuses", "cancelled regretted");
+    assert.deepEqual(await first.positions(), [2]);
+    await first.page.evaluate(() => app.client.close({ clear: true }));
+    await second.sees("statuses", "cancelled left behind");
+    assert.deepEqual([await first.positions(), await first.positions("u2")], [[], [3]]);
+    assert.equal(await first.page.evaluate(() => ciqadamq.indexedDbStorage().getEpoch("u1")), undefined);
+
+    await second.page.evaluate((login) => app.giveLogin(login), setup.phone);
+    await second.send("later");
+    await until(() => backend.received.length > 0);
+    assert.deepEqual(backend.texts(), ["later"]);
   },
 
   async takeover() {

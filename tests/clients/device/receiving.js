@@ -5,6 +5,7 @@ const { fork } = require("node:child_process");
 const { once } = require("node:events");
 const fs = require("node:fs");
 const { setTimeout: sleep } = require("node:timers/promises");
+const { memoryStorage } = require("ciqadamq-client");
 const mqtt = require("mqtt");
 const { Network } = require("./network.js");
 const support = require("./support.js");
@@ -149,6 +150,102 @@ const STORIES = {
     phone.client.resume();
     await until(() => phone.gaps === 2);
     assert.deepEqual(phone.stored, ["kept"]);
+  },
+
+  async closing() {
+    await createSession();
+    await (await startBackend()).say(ids(5));
+    const steps = [];
+    const slowly = async (name) => {
+      steps.push(`begin ${name}`);
+      await until(() => phone.client.state === "closed");
+      steps.push(`end ${name}`);
+    };
+    const storage = memoryStorage();
+    const phone = startPhone({
+      storage,
+      onMessage: ({ id }) => slowly(`message ${id}`),
+      onStatus: ({ status, body }) => slowly(`${status} ${body.text}`),
+    });
+    for (const text of ["a", "b"]) await phone.client.send(support.OUTBOX, { text });
+    await until(() => steps.length === 2);
+    await phone.client.close();
+    const expected = ["begin message 0", "begin pending a", "end message 0", "end pending a"];
+    assert.deepEqual([...steps].sort(), expected);
+
+    // The next client gets what the closed one has not reported.
+    const next = startPhone({ storage });
+    await until(() => next.stored.includes("4") && next.statuses.includes("sent b"));
+    assert.deepEqual(next.stored.slice(-4), ["1", "2", "3", "4"]);
+    assert.ok(next.statuses.includes("sent a"));
+    assert.deepEqual(steps.sort(), expected);
+  },
+
+  async decoding() {
+    await createSession();
+    await (await startBackend()).say(ids(3));
+    const phone = startPhone({
+      async decode(payload) {
+        const message = JSON.parse(Buffer.from(payload));
+        await sleep(message.id === "0" ? 50 : 0);
+        if (message.id === "1") throw new Error("the key is wrong");
+        return message;
+      },
+    });
+    await until(async () => (await queued()) === 0);
+    assert.deepEqual(phone.stored, ["0", "2"]);
+    assert.deepEqual(
+      phone.errors.map(({ code, cause }) => `${code}: ${cause.message}`),
+      ["undecodable: the key is wrong"],
+    );
+  },
+
+  async filters() {
+    const [old, added] = ["chat/u1/old", "chat/u1/added"];
+    const backend = await startBackend();
+    const earlierVersion = startPhone({ filters: [INBOX, old] });
+    await earlierVersion.reach("connected");
+    await earlierVersion.client.close();
+
+    const phone = startPhone({ filters: [INBOX] });
+    const round = async (number) => {
+      for (const topic of [old, added, INBOX]) {
+        await backend.client.publishAsync(topic, JSON.stringify({ id: `${topic} ${number}` }), { qos: 1 });
+      }
+      await until(() => phone.stored.includes(`${INBOX} ${number}`));
+    };
+    await Promise.all([phone.client.unsubscribe(old), phone.client.subscribe(added)]);
+    await round(1);
+    await phone.client.unsubscribe(added);
+    await assert.rejects(phone.client.subscribe("chat/u2/#"), { code: "subscription", reasonCode: 0x87 });
+    await round(2);
+    assert.deepEqual(phone.stored, [`${added} 1`, `${INBOX} 1`, `${INBOX} 2`]);
+    assert.deepEqual([phone.states, phone.gaps], [["connecting", "connected"], 1]);
+  },
+
+  async restored() {
+    const backend = await startBackend();
+    const storage = memoryStorage();
+    const old = startPhone({ storage });
+    await until(() => storage.getEpoch("u1"));
+    const backup = memoryStorage();
+    await backup.setEpoch("u1", await storage.getEpoch("u1"));
+    await backend.say(ids(20));
+    await until(async () => old.stored.length === 20 && (await queued()) === 0);
+    await old.client.close();
+
+    /** Resolves to the number of reloads in one run of the app. */
+    const gapsWith = async (storage, id) => {
+      const phone = startPhone({ storage });
+      await phone.reach("connected");
+      await backend.say([id]);
+      await until(async () => phone.stored.includes(id) && (await queued()) === 0);
+      await phone.client.close();
+      return phone.gaps;
+    };
+    assert.equal(await gapsWith(storage, "for the old phone"), 0);
+    assert.equal(await gapsWith(backup, "for the new phone"), 1);
+    assert.equal(await gapsWith(backup, "for its next start"), 0);
   },
 
   /** An earlier version of the app, or `fanout.auto_subscribe`, can leave a subscription at QoS 2. */

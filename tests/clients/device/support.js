@@ -10,6 +10,8 @@ const INBOX = "chat/u1/inbox";
 const OUTBOX = "chatsync/u1";
 /** A ping may take half of this time, which a busy machine needs. */
 const SHORT_KEEP_ALIVE_SECS = 6;
+/** With this Keep Alive, only an urgent ping finds a dead link before a story times out. */
+const LONG_KEEP_ALIVE_SECS = 300;
 const setup = JSON.parse(process.env.SETUP);
 
 /** The functions that free what a story has opened. */
@@ -27,25 +29,39 @@ async function until(condition) {
   }
 }
 
-async function api(method, path) {
-  const headers = { authorization: `Bearer ${setup.api.token}`, connection: "close" };
-  const response = await fetch(`http://${setup.api.addr}/api/v1${path}`, { method, headers });
+async function api(method, path, body) {
+  const headers = {
+    authorization: `Bearer ${setup.api.token}`,
+    connection: "close",
+    "content-type": "application/json",
+  };
+  const response = await fetch(`http://${setup.api.addr}/api/v1${path}`, {
+    method,
+    headers,
+    body: JSON.stringify(body),
+  });
   const text = await response.text();
   assert.ok(response.ok, text);
   return text && JSON.parse(text);
 }
 
 /** A superuser with a persistent session, which keeps the bodies that devices send. */
-async function startBackend() {
+async function startBackend(address = setup.tcp) {
   const session = { clientId: "backend", clean: false, properties: { sessionExpiryInterval: 600 } };
-  const client = await mqtt.connectAsync(`mqtt://${setup.tcp}`, { ...setup.backend, ...session, protocolVersion: 5 });
+  const client = await mqtt.connectAsync(`mqtt://${address}`, { ...setup.backend, ...session, protocolVersion: 5 });
   cleanups.push(() => client.endAsync(true));
   const received = [];
-  client.on("message", (_topic, payload) => received.push(JSON.parse(payload)));
+  const payloads = [];
+  client.on("message", (_topic, payload) => {
+    payloads.push(payload);
+    if (payload.toString().startsWith("{")) received.push(JSON.parse(payload));
+  });
   await client.subscribeAsync("chatsync/#", { qos: 1 });
   const publish = (payload, qos = 1, retain = false) => client.publishAsync(INBOX, payload, { qos, retain });
   return {
+    client,
     received,
+    payloads,
     texts: () => received.map(({ text }) => text),
     publish,
     say: (messageIds, qos) => Promise.all(messageIds.map((id) => publish(JSON.stringify({ id, text: id }), qos))),
@@ -97,6 +113,7 @@ async function tell(stories) {
 
 module.exports = {
   INBOX,
+  LONG_KEEP_ALIVE_SECS,
   OUTBOX,
   SHORT_KEEP_ALIVE_SECS,
   WAIT_MS,

@@ -1,31 +1,19 @@
 // Installs the client's tarball in a new project, and runs the first chat of its README. Usage: node tarball.js STORY
 
 const assert = require("node:assert/strict");
-const { execFile, spawn } = require("node:child_process");
-const fs = require("node:fs");
+const { spawn } = require("node:child_process");
 const path = require("node:path");
 const readline = require("node:readline");
-const { promisify } = require("node:util");
+const { IN_PROJECT, PROJECT, builder, createProject, read, run, write } = require("./project.js");
 const { cleanups, setup, startBackend, tell, until } = require("./support.js");
 
-const TARBALL = path.join(require.resolve("ciqadamq-client"), "../../../../ciqadamq-client.tgz");
-const PROJECT = path.join(setup.dir, "project");
 const IMPORT = 'import { connect } from "ciqadamq-client";';
-/** The project must find every package in its own directory. */
-const IN_PROJECT = { cwd: PROJECT, env: { ...process.env, NODE_PATH: "" } };
 const TSCONFIG = { compilerOptions: { strict: true, target: "ES2022", module: "NodeNext", types: [], noEmit: true } };
-
-const write = (name, text) => fs.writeFileSync(path.join(PROJECT, name), text);
-const run = (program, ...args) => promisify(execFile)(program, args, IN_PROJECT);
-const builder = (name) => path.join(process.env.CIQADAMQ_WEB_BUILDERS, name);
 
 /** Resolves to the README's code, with this URL and the phone's login. */
 async function install(url) {
-  fs.mkdirSync(PROJECT);
-  write("package.json", JSON.stringify({ private: true, type: "module" }));
-  await run("npm", "install", "--prefer-offline", "--no-audit", "--no-fund", "--ignore-scripts", TARBALL);
-  const readme = fs.readFileSync(path.join(PROJECT, "node_modules/ciqadamq-client/README.md"), "utf8");
-  const [, code] = readme.match(/```js\n(.*?)```/s);
+  await createProject();
+  const [, code] = read("node_modules/ciqadamq-client/README.md").match(/```js\n(.*?)```/s);
   const { username, password } = setup.phone;
   return code.replace("ws://127.0.0.1:8083", url).replace("USERNAME", username).replace("PASSWORD", password);
 }
@@ -54,8 +42,6 @@ tell({
       await chat(backend, lines);
     }
 
-    // MQTT.js brings the types of Node.js, which a web project must not need.
-    fs.rmSync(path.join(PROJECT, "node_modules/@types"), { recursive: true });
     write("tsconfig.json", JSON.stringify(TSCONFIG));
     write("chat.ts", `${code}\n// @ts-expect-error: a body is an object.\nclient.send("topic", 7);\n`);
     await run(builder("tsc"));

@@ -2,7 +2,7 @@
 
 import { Device } from "../../dist/device.js";
 import { memoryStorage } from "../../dist/storage.js";
-import { Broker, EPOCH_TOPIC, INBOX, TOPICS, UNREADABLE } from "./broker.js";
+import { Broker, EPOCH_TOPIC, INBOX, SOMETIMES_HEARD, STRANGER, TOPICS, UNREADABLE } from "./broker.js";
 import { SimulatedLink } from "./link.js";
 import { Simulation } from "./simulation.js";
 
@@ -20,6 +20,10 @@ export class Disk {
   rejected = new Set();
   /** The ids that an app has seen as sent or refused. */
   settled = new Set();
+  /** The ids that an app has tried to cancel. */
+  cancelled = new Set();
+  /** The function that receives the notes for each tab. */
+  listeners = new Set();
   /** A phone's received messages. Each tab has its own. */
   inbox = newInbox();
 }
@@ -78,6 +82,7 @@ class App {
       ...overrides,
     };
     this.client = new Device(options, clock, (request) => this.#open(request));
+    if (!overrides.staysPaused) this.client.resume();
   }
 
   kill() {
@@ -94,6 +99,12 @@ class App {
     } catch {
       this.disk.rejected.add(body.id);
     }
+  }
+
+  async cancel(id) {
+    this.disk.cancelled.add(id);
+    // The storage may fail, and the message then stays.
+    await this.client.cancel(id).catch(() => {});
   }
 
   noteDelivery(topic, text) {
@@ -115,12 +126,13 @@ class App {
 
   /** Keeps its password until the broker has refused it. */
   async #credentials({ refused }) {
-    const wasRefused = this.links.at(-1)?.endCode === 0x86;
+    const link = this.links.at(-1);
+    const wasRefused = link?.endCode === 0x86 || link?.request.username === STRANGER;
     this.#simulation.check(!refused || wasRefused, "the credentials were refused without a cause");
     if (this.#simulation.fails() && this.#simulation.random() < 0.2) return new Promise(() => {});
     await this.#work();
     if (refused) this.#password = this.#broker.password;
-    return { username: "u1", password: this.#password };
+    return { username: this.#simulation.fails() ? STRANGER : "u1", password: this.#password };
   }
 
   async #onMessage(message) {
@@ -142,7 +154,7 @@ class App {
   async #onGap() {
     const epoch = this.#epoch;
     const { historyLength } = this.#broker;
-    this.#simulation.check(String(epoch) !== this.#storedEpoch, "a reload without a gap");
+    this.#simulation.check(epoch !== Number.parseInt(this.#storedEpoch, 10), "a reload without a gap");
     this.#simulation.check(this.client.state !== "closed", "a reload after close");
     await this.#delay(this.#simulation.random() * RELOAD_MS);
     await this.#work();
@@ -153,12 +165,16 @@ class App {
   async #onStatus({ id, topic, body, status }) {
     const simulation = this.#simulation;
     const earlier = this.statuses.get(id);
-    simulation.check(earlier === (status === "pending" ? undefined : "pending"), `${id} is ${status} after ${earlier}`);
+    const isLate = earlier === "cancelled" && status === "sent";
+    const isInOrder = isLate || earlier === (status === "pending" ? undefined : "pending");
+    simulation.check(isInOrder, `${id} is ${status} after ${earlier}`);
     if (status === "sent") {
       const isAccepted = this.#broker.accepted.some((accepted) => accepted.id === id);
       simulation.check(isAccepted, `${id} is sent, but the broker lacks it`);
     }
-    if (status === "refused") simulation.check(topic !== TOPICS.allowed || body.padding, `${id} is refused`);
+    const isAllowed = [TOPICS.allowed, SOMETIMES_HEARD].includes(topic) && !body.padding;
+    if (status === "refused") simulation.check(!isAllowed, `${id} is refused`);
+    if (status === "cancelled") simulation.check(this.disk.cancelled.has(id), `${id} is cancelled without a cause`);
     await this.#delay();
     this.statuses.set(id, status);
     if (status !== "pending") this.disk.settled.add(id);
@@ -185,8 +201,8 @@ class App {
     return {
       append: (userid, data) => slowly(() => append(userid, data)),
       read: (userid, after) => slowly(() => storage.read(userid, after)),
-      remove: (userid, position) =>
-        slowly(() => storage.remove(userid, position)).catch((error) => {
+      remove: (userid, position, data) =>
+        slowly(() => storage.remove(userid, position, data)).catch((error) => {
           unremoved.add(position);
           throw error;
         }),
@@ -195,14 +211,30 @@ class App {
         return this.#storedEpoch;
       },
       setEpoch: (userid, epoch) => {
-        this.#simulation.check(Number(epoch) <= this.inbox.reloadedEpoch, `epoch ${epoch} is stored before its reload`);
+        const isReloaded = Number.parseInt(epoch, 10) <= this.inbox.reloadedEpoch;
+        this.#simulation.check(isReloaded, `epoch ${epoch} is stored before its reload`);
         return slowly(() => storage.setEpoch(userid, epoch));
       },
+      openChannel: (_userid, receive) => this.#openChannel(receive),
+    };
+  }
+
+  /** A note can be late, and can overtake another. */
+  #openChannel(receive) {
+    const { listeners } = this.disk;
+    const listener = (note) => this.#delay().then(() => receive(note));
+    listeners.add(listener);
+    return {
+      post(note) {
+        for (const other of listeners) if (other !== listener) other(note);
+      },
+      close: () => listeners.delete(listener),
     };
   }
 
   async #alone(name, handler) {
     this.#simulation.check(!this.#running.has(name), `two calls of ${name} overlap`);
+    this.#simulation.check(this.client.state !== "closed", `${name} starts after close`);
     this.#running.add(name);
     try {
       await handler();

@@ -5,6 +5,10 @@ export const INBOX = "chat/u1/inbox";
 export const UNREADABLE = "hello";
 /** The broker takes the first topic, and refuses each of the others for good in its own way. */
 export const TOPICS = { allowed: "chatsync/u1", dropped: "dropped", forbidden: "forbidden", malformed: "malformed" };
+/** The broker takes this topic too, while it has a subscriber. */
+export const SOMETIMES_HEARD = "receipts/u1";
+/** The valid login of another person, who may use none of the topics. */
+export const STRANGER = "u2";
 const IN_FLIGHT_MAX = 5;
 
 export class Broker {
@@ -20,6 +24,11 @@ export class Broker {
   outage;
   /** While this is a list, each CONNECT waits in it. */
   stalled;
+  hasSubscriber = true;
+  /** Each packet takes this much longer. */
+  latencyMs = 0;
+  /** The number of PUBLISH packets, and of the marks that the sessions have got. */
+  counts = { publishes: 0, marks: 0 };
   sessions = new Map();
   #simulation;
   #epochs = 0;
@@ -48,13 +57,14 @@ export class Broker {
     if (this.stalled) return this.stalled.push(link);
     if (this.outage) return link.end(0x88);
     if (password !== this.password) return link.end(0x86);
+    const isSessionPresent = this.sessions.has(clientId);
     const session = this.sessions.get(clientId) ?? { queue: [], filters: new Set(), epoch: ++this.#epochs };
     this.sessions.set(clientId, session);
     session.cancelExpiry?.();
     session.link?.end(0x8e);
     session.link = link;
     session.inFlight = new Set();
-    link.accept(this.maxPacketSize);
+    link.accept(this.maxPacketSize, isSessionPresent);
     this.#tellEpoch(session);
     this.#deliver(session);
   }
@@ -68,24 +78,36 @@ export class Broker {
     session.cancelExpiry = this.#simulation.after(lastsMs, () => this.sessions.delete(clientId));
   }
 
-  subscribe(link, filters) {
+  subscribe(link, filters, subscriptionId) {
     const session = this.#sessionOf(link);
     if (!session) return undefined;
     return filters.map((filter) => {
-      if (filter === TOPICS.forbidden) return 0x87;
+      if (filter.includes(TOPICS.forbidden)) return 0x87;
       if (filter !== EPOCH_TOPIC && this.#simulation.fails()) return 0x80;
+      if (filter === INBOX && link.request.username === STRANGER) return 0x87;
+      if (filter === EPOCH_TOPIC) session.mark = subscriptionId;
+      if (subscriptionId) this.counts.marks += 1;
       session.filters.add(filter);
       if (filter === EPOCH_TOPIC) this.#tellEpoch(session);
       return 1;
     });
   }
 
+  unsubscribe(link, filter) {
+    const session = this.#sessionOf(link);
+    if (!session) return undefined;
+    return session.filters.delete(filter) ? 0 : 0x11;
+  }
+
   /** Returns the Reason Code of PUBACK, unless the connection ends. */
   publish(link, topic, payload, isRepeat) {
     if (!this.#sessionOf(link)) return undefined;
     this.#simulation.check(payload.length < this.maxPacketSize, "the packet is too large");
+    this.counts.publishes += 1;
     if (this.outage) return this.outage;
-    if (topic === TOPICS.allowed) {
+    if (link.request.username === STRANGER) return 0x87;
+    if (topic === SOMETIMES_HEARD && !this.hasSubscriber) return 0x10;
+    if (topic === TOPICS.allowed || topic === SOMETIMES_HEARD) {
       this.accepted.push(JSON.parse(new TextDecoder().decode(payload)));
       return 0;
     }
@@ -100,8 +122,8 @@ export class Broker {
     return session?.link === link ? session : undefined;
   }
 
-  #tellEpoch({ link, filters, epoch }) {
-    if (filters.has(EPOCH_TOPIC)) link?.deliver(EPOCH_TOPIC, String(epoch));
+  #tellEpoch({ link, filters, epoch, mark }) {
+    if (filters.has(EPOCH_TOPIC)) link?.deliver(EPOCH_TOPIC, String(epoch), undefined, mark);
   }
 
   /** Each payload names its link, so that the app can tell a repeat from the first delivery. */

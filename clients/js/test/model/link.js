@@ -12,6 +12,7 @@ export class SimulatedLink {
   cause;
   wasOpened = true;
   awaitsPingResponse = false;
+  checks = 0;
   #simulation;
   #broker;
   #app;
@@ -39,8 +40,20 @@ export class SimulatedLink {
     this.#send("broker", () => broker.connect(this));
   }
 
-  subscribe(filters) {
-    return this.#exchange(() => this.#broker.subscribe(this, filters));
+  subscribe(filters, subscriptionId) {
+    return this.#exchange(() => this.#broker.subscribe(this, filters, subscriptionId));
+  }
+
+  unsubscribe(filter) {
+    return this.#exchange(() => this.#broker.unsubscribe(this, filter));
+  }
+
+  roundTrip() {
+    return this.#exchange(() => true);
+  }
+
+  check() {
+    this.checks += 1;
   }
 
   async publish(topic, payload, isRepeat) {
@@ -55,20 +68,21 @@ export class SimulatedLink {
     if (!this.ended.aborted) this.#send("broker", () => this.#broker.publish(this, topic, payload, false));
   }
 
-  disconnect(endsSession) {
+  disconnect(endsSession, limitMs) {
     if (this.ended.aborted) return;
+    this.closeLimitMs = limitMs;
     this.#send("broker", () => this.#broker.disconnect(this, endsSession));
     this.#close();
   }
 
   // The broker and the faults use the remaining methods.
 
-  accept(maxPacketSize) {
-    this.#toClient(() => this.#accept({ maxPacketSize }));
+  accept(maxPacketSize, isSessionPresent) {
+    this.#toClient(() => this.#accept({ maxPacketSize, isSessionPresent, hasSubscriptionIds: true }));
   }
 
   /** `onAcknowledged` is absent at QoS 0. */
-  deliver(topic, text, onAcknowledged) {
+  deliver(topic, text, onAcknowledged, subscriptionId) {
     const acknowledge = () => {
       if (this.ended.aborted || !onAcknowledged) return;
       this.#app.noteAcknowledgement(text);
@@ -77,7 +91,8 @@ export class SimulatedLink {
     this.#toClient(() => {
       this.#isReading = false;
       this.#app.noteDelivery(topic, text);
-      const delivery = { topic, payload: new TextEncoder().encode(text), ended: this.ended, acknowledge };
+      const payload = new TextEncoder().encode(text);
+      const delivery = { topic, payload, qos: onAcknowledged ? 1 : 0, subscriptionId, ended: this.ended, acknowledge };
       this.request.receive(delivery, () => {
         this.#isReading = true;
         queueMicrotask(() => this.#read());
@@ -129,7 +144,10 @@ export class SimulatedLink {
 
   #send(to, packet) {
     const simulation = this.#simulation;
-    this.#arrivals[to] = Math.max(this.#arrivals[to], simulation.now + simulation.random() * 50);
+    this.#arrivals[to] = Math.max(
+      this.#arrivals[to],
+      simulation.now + this.#broker.latencyMs + simulation.random() * 50,
+    );
     simulation.at(this.#arrivals[to], () => this.#isCut || packet());
   }
 }
