@@ -15,7 +15,7 @@ FROM ${BUILD_IMAGE} AS build
 # For librdkafka.
 RUN command -v cmake || { apt-get update && apt-get install -y --no-install-recommends cmake; }
 # "dev" builds in a third of the time, for trying things out.
-ARG PROFILE=release
+ARG PROFILE=production
 # Cargo features besides the default ones and bridge-kafka, separated by commas.
 ARG FEATURES=""
 WORKDIR /src
@@ -27,9 +27,6 @@ RUN --mount=type=cache,id=ciqadamq,target=/cache,sharing=locked \
     # A base image may bring its own crates.
     && { [ -e "$cargo_home/registry" ] || ln -s /cache/registry "$cargo_home/registry"; } \
     && cargo fetch --locked \
-    # Use the protobuf compiler from a crate unless the image has one.
-    && { command -v protoc >/dev/null || install "$(find "$cargo_home/registry/" -type f -path \
-        "*/protoc-bin-vendored-linux-$(uname -m | sed s/aarch64/aarch_64/)-*/bin/protoc" | sort | tail -n 1)" /usr/local/bin/protoc; } \
     # Cargo compares modification times, and the cache may hold a newer build of other sources.
     && find bin crates xtask -name '*.rs' -exec touch {} + \
     && cargo build --locked --profile "$PROFILE" --package ciqadamq --features "bridge-kafka,$FEATURES" --target-dir /cache/target \

@@ -10,9 +10,9 @@ x-node: &node
     PRESET_MEMORY: ${PRESET_MEMORY:-4GB}
     PRESET_DISK: ${PRESET_DISK:-20GB}
     PRESET_BACKEND_URL: ${PRESET_BACKEND_URL?must be set in .env, see .env.example}
-    API_TOKEN_BACKEND: ${API_TOKEN_BACKEND?must be set in .env, see .env.example}
-    WEBHOOK_SECRET_BACKEND: ${WEBHOOK_SECRET_BACKEND?must be set in .env, see .env.example}
-  # For a backend that runs on the host.
+    API_TOKEN_BACKEND: ${API_TOKEN_BACKEND:-}
+    WEBHOOK_SECRET_BACKEND: ${WEBHOOK_SECRET_BACKEND:-}
+  # For a backend that runs on the host. One that listens on 127.0.0.1 also needs docker-compose.host.yml.
   extra_hosts: ["host.docker.internal:host-gateway"]
 
 services:

@@ -1,4 +1,5 @@
-# Three nodes as one broker, and HAProxy in front. In this directory, with .env filled in (see .env.example):
+# Three nodes as one broker, and HAProxy in front. docs/operating/containers.md creates .env and the secrets.
+# Then, in this directory:
 #
 #   docker compose up -d --build
 #
@@ -14,9 +15,10 @@
 
 x-environment: &environment
   CIQADAMQ_CONFIG: /etc/ciqadamq/deploy/cluster.toml
-  API_TOKEN: ${API_TOKEN?must be set in .env, see .env.example}
-  REPL_TOKEN: ${REPL_TOKEN?must be set in .env, see .env.example}
-  AUTH_PEPPER: ${AUTH_PEPPER?must be set in .env, see .env.example}
+  # For a site without a directory of secrets or a vault. A variable changes only when its container is replaced.
+  API_TOKEN: ${API_TOKEN:-}
+  REPL_TOKEN: ${REPL_TOKEN:-}
+  AUTH_PEPPER: ${AUTH_PEPPER:-}
   VAULT_ADDR: ${VAULT_ADDR:-}
   RUST_LOG: ${RUST_LOG:-}
   AWAIT_RESTORE: ${AWAIT_RESTORE:-}
@@ -28,7 +30,7 @@ x-configuration: &configuration ./:/etc/ciqadamq/deploy:ro
 
 x-node: &node
   image: ${CIQADAMQ_IMAGE:-ciqadamq}
-  # Passes on the further secrets in .env, such as a named token.
+  # Passes on the further variables in .env, such as SECRETS_DIR.
   env_file: [.env]
   restart: unless-stopped
   # Longer than a drain takes; see docs/operating/deploy.md.
@@ -39,6 +41,8 @@ x-node: &node
   # Hides HAProxy's private keys from the nodes.
   tmpfs: [/etc/ciqadamq/deploy/haproxy]
   logging: &logging
+    # The host's default driver, such as journald, may refuse these options.
+    driver: json-file
     options: {max-size: 50m, max-file: "3"}
   networks: [nodes]
   healthcheck:
@@ -59,7 +63,7 @@ services:
       args:
         BUILD_IMAGE: ${BUILD_IMAGE:-rust:1-bookworm}
         RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
-        PROFILE: ${PROFILE:-release}
+        PROFILE: ${PROFILE:-production}
         FEATURES: ${FEATURES:-}
     environment: {<<: *environment, NODE_ID: 1}
     ports:
@@ -99,6 +103,8 @@ services:
     restart: unless-stopped
     depends_on: [node1, node2, node3]
     entrypoint: [haproxy, -W, -db, -f, /usr/local/etc/haproxy/haproxy.cfg]
+    # With the image's SIGUSR1, HAProxy would wait for its clients to leave, which MQTT clients never do.
+    stop_signal: SIGTERM
     environment:
       ADMIN_SOCKET: /tmp/admin.sock
       TLS_PEM: ${TLS_PEM:-}
@@ -118,12 +124,13 @@ services:
     networks:
       nodes:
         # The nodes accept PROXY headers only from this address; see mqtt.proxy_protocol_from in cluster.toml.
-        ipv4_address: 10.83.0.250
+        ipv4_address: ${NETWORK_PREFIX:-10.83.0}.250
 
 networks:
   nodes:
     ipam:
-      config: [{subnet: 10.83.0.0/24}]
+      config:
+        - subnet: ${NETWORK_PREFIX:-10.83.0}.0/24
 
 volumes:
   node1:

@@ -34,6 +34,9 @@ volume:
   size: 20Gi
   # Empty: the cluster's default class.
   storageClass: ""
+  # The start of the claims' names: "data", or "data-" and a suffix. A restore takes a new name, so that the old volumes
+  # stay. Keep that name afterwards.
+  name: data
 
 # The broker's configuration as TOML, as in `--set-file config=configs/chat.toml`. The chart adds the nodes, the
 # listeners and the node's size. These keys override the preset. This text is an annotation of each pod, so keep

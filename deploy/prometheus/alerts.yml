@@ -1,42 +1,68 @@
-# Alerts that suit every installation. docs/reference/metrics.md lists all metrics.
-# docs/operating/monitor.md explains the severities.
+# Alerts that suit every installation. docs/operating/monitor.md explains them, and docs/reference/metrics.md lists all metrics.
 # Test changes with: promtool test rules *.test.yml
+#
+# Two rules cover every problem of `ciqadamq status`. The others cover only what that list lacks: a node that is down,
+# a rate, a level that lasts, a past event, or the view from outside.
+#
+# A critical state must last for a minute, so that a restart of up to 45 s fires nothing. With intervals of 15 s, the
+# alert still arrives within two minutes.
 groups:
   - name: ciqadamq
     rules:
       - alert: CiqadamqDown
-        expr: up{job="ciqadamq"} == 0
-        for: 30s
+        # A node that crashes again and again is never down for a whole minute.
+        expr: up{job="ciqadamq"} == 0 or changes(up{job="ciqadamq"}[10m]) > 6
+        for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not respond"
-      # The next two leave out the kinds of problem that have more detailed alerts below.
+          summary: "{{ $labels.instance }} does not respond, or keeps restarting"
+          runbook: docs/operating/recover.md#unreachable
+      # Every node reports the problems of the whole cluster. Only the kind `node` has the labels `node` and `reason`.
       - alert: CiqadamqCriticalProblem
-        expr: max by (job, kind) (ciqadamq_problems{severity="critical",kind!~"no_consumer|hung_consumer|refused"}) > 0
-        for: 2m
+        expr: max by (job, kind, node, reason) (ciqadamq_problems{severity="critical"}) > 0
+        for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "`ciqadamq status` reports the problem {{ $labels.kind }}, and has its remedy"
+          summary: "{{ with $labels.node }}node {{ . }}{{ else }}the broker{{ end }} has the problem {{ or $labels.reason $labels.kind }}; `ciqadamq status` has the details"
+          runbook: "docs/operating/recover.md#{{ or $labels.reason $labels.kind }}"
       - alert: CiqadamqProblem
-        expr: |
-          max by (job, kind) (ciqadamq_problems{severity="warning",
-            kind!~"old_backlog|failing_messages|parked_messages|qos_0_member|near_limit|refused|too_many_sessions"}) > 0
+        expr: max by (job, kind, node, reason) (ciqadamq_problems{severity="warning"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "`ciqadamq status` reports the problem {{ $labels.kind }}, and has its remedy"
-      - alert: CiqadamqLetsNobodyIn
-        expr: ciqadamq_cluster_routes_works == 0 unless ciqadamq_cluster_routes_degraded == 1
-        for: 15s
+          summary: "{{ with $labels.node }}node {{ . }}{{ else }}the broker{{ end }} has the problem {{ or $labels.reason $labels.kind }}; `ciqadamq status` has the details"
+          runbook: "docs/operating/recover.md#{{ or $labels.reason $labels.kind }}"
+      # The next four need blackbox_exporter, and are silent without its job.
+      - alert: CiqadamqProbeFailed
+        expr: probe_success{job="ciqadamq-probe"} == 0 or changes(probe_success{job="ciqadamq-probe"}[10m]) > 6
+        for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has no quorum and refuses new connections"
-      - alert: CiqadamqRoutesDegraded
-        expr: ciqadamq_cluster_routes_degraded == 1
-        for: 5m
+          summary: "{{ $labels.instance }} fails the probe from outside"
+          runbook: docs/operating/recover.md#probe_failed
+      - alert: CiqadamqProbeCertificateExpired
+        # A probe that refuses a certificate reports no date, so the rule uses the last one that it has seen.
+        expr: |
+          last_over_time(probe_ssl_earliest_cert_expiry{job="ciqadamq-probe"}[1d]) <= time()
+            and probe_success{job="ciqadamq-probe"}
+        labels: {severity: critical}
+        annotations:
+          summary: "the certificate of {{ $labels.instance }} has expired"
+          runbook: docs/operating/recover.md#probe_certificate
+      - alert: CiqadamqProbeCertificateExpiresSoon
+        expr: 0 < probe_ssl_earliest_cert_expiry{job="ciqadamq-probe"} - time() < 14 * 86400
+        for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} serves without the routing table; /ready has the reason"
+          summary: "the certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          runbook: docs/operating/recover.md#probe_certificate
+      - alert: CiqadamqProberDown
+        expr: min by (job) (up{job="ciqadamq-probe"}) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "blackbox_exporter does not respond, so nothing watches the site from outside"
+          runbook: docs/operating/recover.md#prober_down
       - alert: CiqadamqUsersReadOnly
         expr: ciqadamq_users_writable == 0
         for: 1m
@@ -79,8 +105,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} may have forgotten session changes and votes only with all members; start all nodes"
       - alert: CiqadamqNoLease
+        # This finds a lease that comes and goes. A start of a minute keeps the average low for two and a half.
         expr: avg_over_time(ciqadamq_sessions_lease_held[2m]) < 0.7
-        for: 1m
+        for: 3m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} holds or refuses QoS 1 and 2 messages; check its disk and its link to the leader"
@@ -95,12 +122,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} for an entry of the session log"
-      - alert: CiqadamqClockWrong
-        expr: abs(ciqadamq_clock_skew_seconds) > 2
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "the clock of {{ $labels.instance }} differs from the log time by {{ $value }} s"
       - alert: CiqadamqUpgradeUnfinished
         expr: ciqadamq_sessions_cluster_version < 10
         for: 1d
@@ -118,12 +139,6 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has other users than a peer, and no majority decides; start or upgrade all nodes"
-      - alert: CiqadamqUsersAbstaining
-        expr: ciqadamq_users_abstains == 1
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} may have forgotten user changes and does not vote; start all nodes"
       - alert: CiqadamqUsersForgotten
         expr: increase(ciqadamq_users_rewound_followers_total[1h]) > 0
         labels: {severity: warning}
@@ -171,21 +186,6 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses clients for lack of {{ $labels.reason }}"
-      - alert: CiqadamqSessionStoreReadOnly
-        expr: ciqadamq_session_store_writable == 0
-        for: 30s
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} cannot write messages to disk; /ready has the reason"
-      # Every node reports the same two ratios.
-      - alert: CiqadamqSessionStoreFilling
-        # Backlogs stop growing at 0.75 at the latest. A store that drops its oldest messages is meant to be full.
-        expr: max by (job) (ciqadamq_session_store_usage_ratio unless ciqadamq_session_store_drops_oldest == 1) > 0.7
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "the session store is {{ $value | humanizePercentage }} full; the console's Store page lists the largest queues"
-          runbook: docs/operating/recover.md#near_limit
       - alert: CiqadamqQueueLarge
         # A queue's share of the store is a sixteenth, or 0.0625.
         expr: max by (job) (ciqadamq_session_store_largest_queue_ratio) > 0.05
@@ -193,130 +193,19 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "one queue holds {{ $value | humanizePercentage }} of the session store; the console's Store page names it"
-      - alert: CiqadamqBackendBehind
-        # The backend's queues may refuse messages from half of the store on.
-        expr: max by (job) (ciqadamq_session_store_backend_ratio) > 0.35
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "the backend's queues hold {{ $value | humanizePercentage }} of the session store; start or add workers"
-          runbook: docs/operating/recover.md#near_limit
-      # Every node reports the same queues.
-      - alert: CiqadamqBacklogWithoutConsumer
-        # The age leaves out queues that a client polls. Nobody polls a group, and its limits can keep its messages young.
-        expr: |
-          max by (job, kind, name) (
-            ciqadamq_backend_queue_messages
-              and (
-                ciqadamq_backend_queue_oldest_seconds > 60
-                or (ciqadamq_backend_queue_messages{kind=~"group|session"} > 0 and ciqadamq_backend_queue_messages offset 2m > 0)
-              )
-              and ciqadamq_backend_queue_consumers == 0
-              and ciqadamq_backend_queue_needs_consumer == 1
-          )
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "the {{ $labels.kind }} {{ $labels.name }} has no consumer, and {{ $value }} messages wait"
-          runbook: docs/operating/recover.md#no_consumer
-      - alert: CiqadamqConsumerHangs
-        # The default of limits.old_backlog_secs, as in the next alert.
-        expr: max by (job, kind, name) (ciqadamq_backend_queue_unacknowledged_seconds) > 300
-        labels: {severity: warning}
-        annotations:
-          summary: "a consumer of the {{ $labels.kind }} {{ $labels.name }} has kept a message for {{ $value | humanizeDuration }}"
-          runbook: docs/operating/recover.md#hung_consumer
-      - alert: CiqadamqMessagesFailing
-        expr: max by (job, name) (ciqadamq_backend_queue_failing) > 0
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "the work queue {{ $labels.name }} is retrying {{ $value }} messages"
-          runbook: docs/operating/recover.md#failing_messages
-      - alert: CiqadamqMessagesParked
-        expr: max by (job, name) (ciqadamq_backend_queue_parked) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "the work queue {{ $labels.name }} has parked {{ $value }} messages"
-          runbook: docs/operating/recover.md#parked_messages
-      - alert: CiqadamqIdempotencyKeysShort
-        expr: min by (job) (ciqadamq_idempotency_key_seconds) < 600
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "idempotency keys last only {{ $value }} s; raise mqtt.idempotency_keys"
-      - alert: CiqadamqMemberAtQos0
-        expr: max by (job, name) (ciqadamq_backend_queue_qos_0_members) > 0
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "the declared group {{ $labels.name }} has a member at QoS 0, which loses messages when it stops"
-          runbook: docs/operating/recover.md#qos_0_member
       - alert: CiqadamqBackendLosesMessages
-        # The second operand covers the first sample of a series.
+        # The problem `no_subscriber` ends when the backend subscribes, but its messages stay lost. All other losses are the
+        # problem `discarded`. The second operand covers the first sample of a series.
         expr: |
           sum by (job, reason) (
-            increase(ciqadamq_backend_lost_total[5m]) > 0
-            or (ciqadamq_backend_lost_total > 0 unless last_over_time(ciqadamq_backend_lost_total[1d] offset 5m))
+            increase(ciqadamq_backend_lost_total{reason="no_subscriber"}[5m]) > 0
+            or (ciqadamq_backend_lost_total{reason="no_subscriber"} > 0
+              unless last_over_time(ciqadamq_backend_lost_total[1d] offset 5m))
           )
         labels: {severity: critical}
         annotations:
-          summary: "the backend loses messages ({{ $labels.reason }}); `ciqadamq status` names the queue or topic"
-          runbook: docs/operating/recover.md#discarded
-      - alert: CiqadamqBacklogGettingOlder
-        expr: |
-          max by (job, kind, name) (
-            ciqadamq_backend_queue_oldest_seconds > 300
-              and delta(ciqadamq_backend_queue_oldest_seconds[3m]) > 0
-              and ciqadamq_backend_queue_consumers > 0
-          )
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "the consumers of the {{ $labels.kind }} {{ $labels.name }} are {{ $value | humanizeDuration }} behind"
-          runbook: docs/operating/recover.md#old_backlog
-      - alert: CiqadamqQueueNearLimit
-        expr: max by (job, kind, name) (ciqadamq_backend_queue_limit_ratio) >= 0.7
-        labels: {severity: warning}
-        annotations:
-          summary: "the queue {{ $labels.name }} has {{ $value | humanizePercentage }} of the length at which it refuses messages"
-          runbook: docs/operating/recover.md#near_limit
-      - alert: CiqadamqAmqpObjectsNearLimit
-        expr: max by (job, limit) (ciqadamq_amqp_objects_ratio) >= 0.7
-        labels: {severity: warning}
-        annotations:
-          summary: "the cluster has {{ $value | humanizePercentage }} of the AMQP {{ $labels.limit }} that it allows"
-          runbook: docs/operating/recover.md#near_limit
-      - alert: CiqadamqUserNearLimit
-        expr: max by (job, limit) (ciqadamq_session_store_users_near_limit) > 0
-        labels: {severity: info}
-        annotations:
-          summary: "{{ $value }} users are near the limit {{ $labels.limit }}; `ciqadamq status` names them"
-          runbook: docs/operating/recover.md#near_limit
-      - alert: CiqadamqUserRefused
-        # CiqadamqMessagesRefused covers the other reasons. The second operand covers the first sample of a series.
-        expr: |
-          sum by (job, reason) (
-            increase(ciqadamq_session_store_limit_reached_total{reason=~"input_quota|account_full|delayed_limit"}[5m]) > 0
-            or (ciqadamq_session_store_limit_reached_total{reason=~"input_quota|account_full|delayed_limit"} > 0
-              unless last_over_time(ciqadamq_session_store_limit_reached_total[1d] offset 5m))
-          )
-        labels: {severity: warning}
-        annotations:
-          summary: "users are refused at the limit {{ $labels.reason }}; `ciqadamq status` names them, the queue and the key"
-          runbook: docs/operating/recover.md#refused
-      - alert: CiqadamqTooManySessions
-        expr: sum by (job) (increase(ciqadamq_auth_too_many_sessions_total[5m])) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "logins are refused at limits.sessions_per_user; `ciqadamq status` names them"
-          runbook: docs/operating/recover.md#too_many_sessions
-      - alert: CiqadamqMessagesRefused
-        expr: increase(ciqadamq_session_store_refused_total[5m]) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} refuses messages that it cannot store; `ciqadamq status` names the limit"
-          runbook: docs/operating/recover.md#refused
+          summary: "the backend has missed messages on a topic to which it had not subscribed"
+          runbook: docs/operating/recover.md#no_subscriber
       - alert: CiqadamqQueuesOverflow
         # A queue with a length of its own, and a crowded store that drops its oldest messages, do so all the time.
         # increase() misses the first sample of a series, so a new series counts by its value. The factor allows for
@@ -348,20 +237,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} drops messages for other nodes, which are up"
-      - alert: CiqadamqMessagesDoNotPass
-        expr: ciqadamq_cluster_node_reached == 0
-        for: 30s
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} cannot send messages to node {{ $labels.node }}, which is up; check port 5363"
       - alert: CiqadamqLoginsBusy
-        expr: |
-          sum by (instance) (
-            increase(ciqadamq_auth_logins_total{result=~"busy|directory_unavailable"}[5m]) > 0
-            or (ciqadamq_auth_logins_total{result=~"busy|directory_unavailable"} > 0
-              unless last_over_time(ciqadamq_auth_logins_total[1d] offset 5m))
-          )
-        for: 2m
+        # The refusals must go on for over a minute, because all clients log in at once after a restart.
+        expr: sum by (instance) (increase(ciqadamq_auth_logins_total{result=~"busy|directory_unavailable"}[2m])) > 0
+        for: 3m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses logins that it cannot verify"
@@ -374,30 +253,12 @@ groups:
         annotations:
           summary: "more than a tenth of the logins fail"
       - alert: CiqadamqClientsGone
+        # The clients return within this time after a restart.
         expr: sum(ciqadamq_connections) < 0.5 * sum(ciqadamq_connections offset 10m) and sum(ciqadamq_connections offset 10m) > 100
+        for: 3m
         labels: {severity: critical}
         annotations:
           summary: "half of the clients have disconnected"
-      - alert: CiqadamqSecretsStale
-        expr: ciqadamq_secrets_stale == 1
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} cannot read {{ $labels.secret }}; do not restart it meanwhile"
-      - alert: CiqadamqVaultTokenNotRenewed
-        expr: ciqadamq_secrets_renewal_failed == 1
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} cannot renew its vault token; /ready has the reason"
-      - alert: CiqadamqKafkaBridgeFailing
-        # An egress moves between the nodes while it fails.
-        expr: sum by (job, direction, bridge) (increase(ciqadamq_kafka_errors_total[2m])) > 0
-        for: 4m
-        labels: {severity: warning}
-        annotations:
-          summary: "the Kafka {{ $labels.direction }} {{ $labels.bridge }} keeps failing; `ciqadamq status` has the reason"
-          runbook: docs/operating/recover.md#bridge
       - alert: CiqadamqKafkaIngressIdle
         expr: sum by (job, bridge) (ciqadamq_kafka_partitions) == 0
         for: 5m
@@ -409,28 +270,3 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the Kafka {{ $labels.direction }} {{ $labels.bridge }} skips records; the nodes' logs name them"
-      - alert: CiqadamqReloadFailed
-        expr: ciqadamq_config_reload_failed == 1
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} could not reload its configuration; correct it before the next restart"
-      - alert: CiqadamqCertificateExpiresSoon
-        # Within 14 days, or in the last quarter of a shorter period. Automatic renewals happen earlier.
-        expr: |
-          0 < ciqadamq_certificate_expiry_timestamp_seconds - time() < clamp_max(
-            (ciqadamq_certificate_expiry_timestamp_seconds - ciqadamq_certificate_start_timestamp_seconds) / 4, 14 * 86400)
-        labels: {severity: warning}
-        annotations:
-          summary: "the certificate in {{ $labels.key }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-      - alert: CiqadamqCertificateExpired
-        expr: ciqadamq_certificate_expiry_timestamp_seconds <= time()
-        labels: {severity: critical}
-        annotations:
-          summary: "the certificate in {{ $labels.key }} of {{ $labels.instance }} has expired"
-      - alert: CiqadamqCertificateNotRenewed
-        expr: ciqadamq_certificate_reload_failed == 1
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} has refused the new files of {{ $labels.key }}; its log has the reason"

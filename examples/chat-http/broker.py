@@ -1,6 +1,7 @@
 """A client of the broker's REST API. It moves to the next node when one fails."""
 
 import logging
+from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
 
@@ -16,6 +17,15 @@ USERIDS_MAX = 1000
 Json = dict[str, Any]
 
 log = logging.getLogger("backend")
+
+
+@dataclass(frozen=True)
+class Login:
+    """A device's user in the broker."""
+
+    username: str
+    userid: str
+    password: str = field(repr=False)
 
 
 class BrokerError(Exception):
@@ -41,12 +51,8 @@ class Broker:
     def __init__(self, settings: Settings) -> None:
         self.urls = settings.api_urls
         self.last_good_url = self.urls[0]
-        self.client = httpx.Client(
-            headers={"Authorization": f"Bearer {settings.api_token}"},
-            verify=settings.tls,
-            timeout=REQUEST_SECS,
-            trust_env=False,
-        )
+        self.token = settings.api_token
+        self.client = httpx.Client(verify=settings.tls, timeout=REQUEST_SECS, trust_env=False)
 
     def publish(self, messages: dict[str, list[Json]]) -> list[str]:
         """Takes the messages of each item by its id, and returns the ids whose messages the broker has stored."""
@@ -76,21 +82,35 @@ class Broker:
     def presence(self, userids: list[str]) -> Json:
         return self.post("presence", {"userids": userids})
 
-    def ensure_user(self, login: Json) -> None:
-        self.post("users", login, allowed=HTTPStatus.CONFLICT)
+    def ensure_user(self, login: Login) -> bool:
+        """Returns False if the username existed already."""
+        return self.call("POST", "users", vars(login), allowed=HTTPStatus.CONFLICT).is_success
 
-    def post(self, path: str, body: Json, allowed: HTTPStatus | None = None) -> Json:
+    def set_password(self, login: Login) -> None:
+        self.call("PATCH", f"users/{login.username}", {"password": login.password})
+
+    def delete_user(self, username: str) -> None:
+        self.call("DELETE", f"users/{username}", allowed=HTTPStatus.NOT_FOUND)
+
+    def erase(self, userid: str) -> None:
+        """Removes the person's logins, sessions, queues and presence."""
+        self.call("DELETE", f"userids/{userid}")
+
+    def post(self, path: str, body: Json) -> Json:
+        return dict(self.call("POST", path, body).json())
+
+    def call(self, method: str, path: str, body: Json | None = None, allowed: int | None = None) -> httpx.Response:
         """The request must be safe to repeat, because a node can fail after it has acted."""
         failures = []
         for url in sorted(self.urls, key=lambda url: url != self.last_good_url):
             try:
-                response = self.client.post(f"{url}/api/v1/{path}", json=body)
+                response = self.send(method, f"{url}/api/v1/{path}", body)
             except httpx.TransportError as error:
                 failures.append(f"{url}: {error}")
                 continue
             if response.is_success or response.status_code == allowed:
                 self.last_good_url = url
-                return dict(response.json())
+                return response
             failure = f"{response.url}: {response.status_code} {response.text}"
             if response.status_code in (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE):
                 raise Refused(failure)
@@ -98,3 +118,11 @@ class Broker:
                 raise BrokerError(failure)
             failures.append(failure)
         raise Unavailable("; ".join(failures))
+
+    def send(self, method: str, url: str, body: Json | None) -> httpx.Response:
+        """During a rotation, the node may know only the old token or only the new one."""
+        for token in self.token.values():
+            response = self.client.request(method, url, json=body, headers={"Authorization": f"Bearer {token}"})
+            if response.status_code != HTTPStatus.UNAUTHORIZED:
+                break
+        return response

@@ -76,14 +76,14 @@ def receive(transaction: Transaction, item: Json) -> list[Json]:
     text = transaction.find(sender, text_id)
     if text is None:
         try:
-            text = validate(sender, body, item["at"])
+            text = validate(transaction, sender, body, item["at"])
         except InvalidText as error:
             return [envelope([sender], "refused", {"id": text_id, "reason": str(error)}, key_of(sender, text_id))]
         transaction.add(text)
     return route(text)
 
 
-def validate(sender: str, body: Json, sent_at: int) -> Text:
+def validate(transaction: Transaction, sender: str, body: Json, sent_at: int) -> Text:
     content = body.get("text")
     if not isinstance(content, str) or len(content) > TEXT_LENGTH_MAX:
         raise InvalidText(f"the text must be a string of at most {TEXT_LENGTH_MAX} characters")
@@ -95,10 +95,17 @@ def validate(sender: str, body: Json, sent_at: int) -> Text:
                 raise InvalidText("the sender is no member of the room")
             return Text(fields | {"room": room}, members)
         case {"to": str(recipient)}:
-            if recipient not in CONTACTS.get(sender, []):
+            if not may_write(transaction, sender, recipient):
                 raise InvalidText("the recipient is no contact of the sender")
             return Text(fields | {"to": recipient}, [sender, recipient])
     raise InvalidText("the text has no recipient")
+
+
+def may_write(transaction: Transaction, sender: str, recipient: str) -> bool:
+    """The sender needs an account too, because the broker still delivers the waiting texts of an erased person."""
+    if recipient in CONTACTS.get(sender, []):
+        return True
+    return all(ID.fullmatch(userid) and transaction.account(userid) for userid in (sender, recipient))
 
 
 def route(text: Text) -> list[Json]:

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 from broker import Json
 from output import say
+from people import CONTACTS
 
 # An outage must not be followed by outdated notifications.
 AGE_MAX_SECS = 15 * 60
@@ -42,8 +43,14 @@ def notify(event: Json) -> None:
     is_old = time.time() - event["at"] / 1000 > AGE_MAX_SECS
     if not is_text or not sender or sender == userid or is_old:
         return
-    summary = "a long text" if event["truncated"] else json.dumps(json.loads(event["payload"])["text"])
-    call_push_service(userid, event["reason"], f"{sender} wrote {summary}")
+    call_push_service(userid, event["reason"], f"{sender} wrote {summarize(sender, event)}")
+
+
+def summarize(sender: str, event: Json) -> str:
+    """The stand-in for the push service writes to the log, so only the demonstration's users are quoted."""
+    if sender not in CONTACTS:
+        return "a text"
+    return "a long text" if event["truncated"] else json.dumps(json.loads(event["payload"])["text"])
 
 
 def call_push_service(userid: str, reason: str, line: str) -> None:

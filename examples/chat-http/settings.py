@@ -1,13 +1,16 @@
-"""Reads the file `backend.env`, which `ciqadamq init --backend URL` writes."""
+"""Reads the environment, and optionally the file `backend.env`, which `ciqadamq init --backend URL` writes."""
 
 import os
 import shlex
 import ssl
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from standardwebhooks.webhooks import EmptyWebhookSecretError, Webhook
+
+from secret import Secret, Value
 
 
 class SettingsError(Exception):
@@ -17,22 +20,24 @@ class SettingsError(Exception):
 @dataclass(frozen=True)
 class Settings:
     api_urls: list[str]
-    api_token: str = field(repr=False)
+    api_token: Secret[str]
     tls: ssl.SSLContext
     ws_urls: list[str]
     backend_url: str
-    webhook: Webhook
+    webhooks: Secret[Webhook]
     database: Path
+    backups: Path | None
+    is_behind_proxy: bool
 
 
-def load(path: Path) -> Settings:
+def load(path: Path | None) -> Settings:
     """A variable of the environment overrides the file."""
-    values = read_variables(path) | dict(os.environ)
+    values = (read_variables(path) if path else {}) | dict(os.environ)
 
     def required(name: str) -> str:
         value = values.get(name)
         if not value:
-            raise SettingsError(f"{path} does not set {name}")
+            raise SettingsError(f"{path or 'the environment'} does not set {name}")
         if not (value.isascii() and value.isprintable()):
             raise SettingsError(f"{name} has a character that is not printable ASCII")
         return value
@@ -43,14 +48,29 @@ def load(path: Path) -> Settings:
             raise SettingsError(f"each URL in {name} must look like {scheme}://HOST:PORT or {scheme}s://HOST:PORT")
         return found
 
+    def secret(name: str, parse: Callable[[str], list[Value]]) -> Secret[Value]:
+        file = values.get(f"{name}_FILE")
+        try:
+            return Secret(Path(file) if file else required(name), parse)
+        except OSError as error:
+            raise SettingsError(f"{name}_FILE: cannot read {file}: {error.strerror}") from error
+        except ValueError as error:
+            raise SettingsError(f"{file or name} {error}") from error
+
+    behind_proxy = values.get("CHAT_BEHIND_PROXY") or "false"
+    if behind_proxy not in ("true", "false"):
+        raise SettingsError("CHAT_BEHIND_PROXY must be true or false")
+
     return Settings(
         api_urls=urls("CIQADAMQ_API_URLS", "http"),
-        api_token=required("CIQADAMQ_API_TOKEN").strip(),
+        api_token=secret("CIQADAMQ_API_TOKEN", parse_token),
         tls=tls_context(values.get("CIQADAMQ_CA_FILE")),
         ws_urls=urls("CIQADAMQ_WS_URLS", "ws"),
         backend_url=urls("CIQADAMQ_BACKEND_URL", "http")[0],
-        webhook=verifier(required("CIQADAMQ_WEBHOOK_SECRET")),
-        database=Path(values.get("CHAT_DATABASE") or path.with_name("chat.db")),
+        webhooks=secret("CIQADAMQ_WEBHOOK_SECRET", parse_signing_secrets),
+        database=Path(values.get("CHAT_DATABASE") or (path.with_name("chat.db") if path else "chat.db")),
+        backups=Path(values["CHAT_BACKUPS"]) if values.get("CHAT_BACKUPS") else None,
+        is_behind_proxy=behind_proxy == "true",
     )
 
 
@@ -91,8 +111,16 @@ def tls_context(ca_file: str | None) -> ssl.SSLContext:
     return context
 
 
-def verifier(secret: str) -> Webhook:
+def parse_token(text: str) -> list[str]:
+    token = text.strip()
+    if not (token and token.isascii() and token.isprintable()):
+        raise ValueError("must be one line of printable ASCII")
+    return [token]
+
+
+def parse_signing_secrets(text: str) -> list[Webhook]:
+    """The secret has two values during its rotation."""
     try:
-        return Webhook(secret)
+        return [Webhook(value) for value in text.split() or [""]]
     except (ValueError, EmptyWebhookSecretError) as error:
-        raise SettingsError("CIQADAMQ_WEBHOOK_SECRET must be whsec_ and a key in base64") from error
+        raise ValueError("must be whsec_ and a key in base64") from error

@@ -17,6 +17,16 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- .Values.existingSecret | default (include "ciqadamq.name" .) -}}
 {{- end }}
 
+{{/* The name of the claim template. With --reuse-values, the values of an older chart lack this key. */}}
+{{- define "ciqadamq.volumeName" -}}
+{{- .Values.volume.name | default "data" -}}
+{{- end }}
+
+{{/* A node's claim has this name, a hyphen and the node's id. */}}
+{{- define "ciqadamq.claimPrefix" -}}
+{{- include "ciqadamq.volumeName" . }}-{{ include "ciqadamq.name" . -}}
+{{- end }}
+
 {{/* The ports for clients, by name. */}}
 {{- define "ciqadamq.clientPorts" -}}
 {{- $mqtt := (include "ciqadamq.config" . | fromToml).mqtt -}}

@@ -65,7 +65,7 @@ securityContext:
 {{- end }}
 
 {{- define "ciqadamq.mounts" -}}
-- {name: data, mountPath: /var/lib/ciqadamq}
+- {name: {{ include "ciqadamq.volumeName" . }}, mountPath: /var/lib/ciqadamq}
 - {name: config, mountPath: /etc/ciqadamq, readOnly: true}
 - {name: secrets, mountPath: /run/secrets/ciqadamq, readOnly: true}
 {{- if .Values.tls.secretName }}
@@ -76,7 +76,7 @@ securityContext:
 {{- end }}
 {{- end }}
 
-{{/* A node's volumes apart from `data`. The node refuses a key with the default mode, 0644. */}}
+{{/* A node's volumes apart from that of its data. The node refuses a key with the default mode, 0644. */}}
 {{- define "ciqadamq.volumes" -}}
 - name: config
   downwardAPI:

@@ -72,5 +72,5 @@ spec:
           resources: {{- include "ciqadamq.jobResources" . | nindent 12 }}
           volumeMounts: {{- include "ciqadamq.mounts" . | nindent 12 }}
       volumes:
-        - {name: data, emptyDir: {}}
+        - {name: {{ include "ciqadamq.volumeName" . }}, emptyDir: {}}
         {{- include "ciqadamq.volumes" . | nindent 8 }}

@@ -28,10 +28,11 @@ metadata:
 {{- $groups := required "alerts.yml in the chart must be a link to deploy/prometheus/alerts.yml" $alerts.groups }}
 {{- /* Each rule reads only this release's series, and names its job even if the expression drops that label. */}}
 {{- $matcher := printf "{job=%q}" $job }}
+{{- $probe := printf "{job=%q}" (print $job "-probe") }}
 {{- range $groups }}
   {{- range .rules }}
     {{- $expr := regexReplaceAll `\bciqadamq_\w+` .expr (print "${0}" $matcher) }}
-    {{- $_ := set . "expr" ($expr | replace `{job="ciqadamq"}` $matcher | replace "}{" ",") }}
+    {{- $_ := set . "expr" ($expr | replace `{job="ciqadamq"}` $matcher | replace `{job="ciqadamq-probe"}` $probe | replace "}{" ",") }}
     {{- $_ := set . "labels" (merge (dict "job" $job) (.labels | default dict)) }}
   {{- end }}
 {{- end }}

@@ -90,7 +90,7 @@ spec:
       volumes: {{- include "ciqadamq.volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
-        name: data
+        name: {{ include "ciqadamq.volumeName" . }}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.volume.storageClass }}

@@ -23,7 +23,7 @@ export async function fetchIsOnline(userid) {
 
 /**
  * Yields the pages of the history, newest first. A gap can lie before a text that the device has, so it reads them all.
- * @param {Login} login
+ * @param {Pick<Login, "username" | "password">} login
  * @param {AbortSignal} signal Ends the attempts while the backend is busy.
  * @returns {AsyncGenerator<Text[]>}
  */

@@ -71,6 +71,6 @@ export class Card {
  * @param {ParentNode} parent
  * @param {Tag} tag
  */
-function find(parent, tag) {
+export function find(parent, tag) {
   return /** @type {HTMLElementTagNameMap[Tag]} */ (parent.querySelector(tag));
 }

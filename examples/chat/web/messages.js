@@ -33,10 +33,10 @@ export function decode(payload, topic) {
  * @param {Text} body A text from the broker or from the history.
  * @returns {Text}
  */
-export function textOf({ from, id, room, text, at }) {
-  expectType("string", { from, id, text, room: room ?? "" });
+export function textOf({ from, id, to, room, text, at }) {
+  expectType("string", { from, id, text, to: to ?? "", room: room ?? "" });
   expectType("number", { at });
-  return { from, id, room, text, at };
+  return { from, id, to, room, text, at };
 }
 
 /**

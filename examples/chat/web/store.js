@@ -5,6 +5,7 @@
  * @property {string} from
  * @property {string} id
  * @property {string} [text]
+ * @property {string} [to]
  * @property {string} [room]
  * @property {number} [at] The backend's time in milliseconds.
  * @property {number} [position] The place in the backend's history. Only a reload gives it.
