@@ -24,7 +24,8 @@ jobs:
     container:
       image: rust:1.95.0-bookworm
       # The tests mount file systems, filter packets and create network namespaces.
-      options: --privileged --init --shm-size=1g --ulimit nofile=65536
+      # They also keep Buildah's images in the cache, which therefore must not be on the container's own overlay.
+      options: --privileged --init --shm-size=1g --ulimit nofile=65536 --volume /var/cache/ciqadamq-ci
     steps:
       - uses: actions/checkout@v7
         with:

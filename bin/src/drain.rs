@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ciqadamq_auth::Authenticator;
+use ciqadamq_backup::BackupAge;
 use ciqadamq_broker::{Bridges, Connections, ResourceMonitor};
 use ciqadamq_certificates::Certificates;
 use ciqadamq_cli::Listeners;
@@ -52,6 +53,7 @@ pub struct Running {
     pub users: Arc<ReplicatedUsers>,
     pub rules: Arc<AccessRules>,
     pub certificates: Arc<Certificates>,
+    pub backup_age: Arc<BackupAge>,
     pub reload_failed: IntGauge,
     pub secrets: Arc<Secrets>,
     pub cluster: Option<Arc<Cluster>>,

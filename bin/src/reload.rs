@@ -91,6 +91,7 @@ async fn reload(global: Global, started: &Config, in_force: &mut Config, running
         settings.delayed_per_user = reloaded.delayed_per_user;
     });
     running.connections.reload(settings::broker(in_force));
+    running.backup_age.set_max_age(in_force.backup_max_age_secs);
     running.secrets.follow_webhook_headers(&headers).await;
     running.http_groups.reload(backends);
     if running.rules.replace(&rules) {

@@ -1,4 +1,4 @@
-//! `cargo xtask perf-connects`: how long clients need to connect and to subscribe, on a cluster whose nodes all have to agree.
+//! `cargo xtask perf connects`: how long clients need to connect and to subscribe, on a cluster whose nodes all have to agree.
 //!
 //! All nodes and the load share the machine. Clients come one at a time, or so many at once, round the nodes; each connects,
 //! subscribes one filter of its own, and stays (or goes, with `--leave`). Before that nobody does anything for a while, and

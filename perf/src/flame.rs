@@ -1,4 +1,4 @@
-//! `cargo xtask flamegraph`: samples our broker with `perf` while it works, and draws where the time went.
+//! `cargo xtask perf flamegraph`: samples our broker with `perf` while it works, and draws where the time went.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The measurements of this repository: `cargo xtask perf`, `perf-resources`, `perf-connects`, `perf-storms`, `perf-scale`, `perf-zones`, `perf-soak` and `flamegraph`.
+//! The load generator behind most benchmarks of `cargo xtask perf`.
 //!
 //! A workspace of its own: what draws charts must not change what the broker is built from. A broker and the load run on this machine,
 //! each on cores of its own where there are two; the results are CSV files, and charts that need no caption.
@@ -42,7 +42,7 @@ use mqtt::Session;
 use transport::Transport;
 
 #[derive(Debug, Parser)]
-#[command(name = "cargo xtask", about = "Measures the broker", disable_version_flag = true)]
+#[command(bin_name = "cargo xtask perf", about = "Measures the broker", disable_version_flag = true)]
 struct Cli {
     #[command(subcommand)]
     task: Task,
@@ -51,30 +51,30 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Task {
     /// Throughput, latency and CPU of deliveries for growing numbers of subscribers
-    Perf(Box<sweep::Args>),
+    Deliveries(Box<sweep::Args>),
     /// CPU and memory for growing numbers of clients: idle, and with QoS 1 and QoS 2 messages
-    PerfResources(resources::Args),
+    Resources(resources::Args),
     /// How long clients need to connect and to subscribe, on a cluster
-    PerfConnects(connects::Args),
+    Connects(connects::Args),
     /// How long logins and messages take beside silent sockets, password guesses and a stalled subscriber
-    PerfStorms(storms::Args),
+    Storms(storms::Args),
     /// Broadcasts, pauses, memory and restarts with up to a million sessions, and the loss of a node
-    PerfScale(scale::Args),
+    Scale(scale::Args),
     /// A chat service with configs/chat.toml whose workers are down, with greedy users and the loss of a node
-    PerfRehearsal(scale::rehearsal::Args),
+    Rehearsal(scale::rehearsal::Args),
     /// One message for a list of users, beside a separate publish for each of them
-    PerfRooms(scale::rooms::Args),
+    Rooms(scale::rooms::Args),
     /// A work queue beside a plain group, publishes with and without idempotency keys, and NATS JetStream
-    PerfWork(scale::work::Args),
+    Work(scale::work::Args),
     /// A text's whole path through an HTTP backend: requests, syncs, CPU time, latency and the highest rate
-    PerfTexts(scale::texts::Args),
+    Texts(scale::texts::Args),
     /// What an absence, a lost disk and a purge cost with 5 GB on each of three nodes
-    PerfStorage(scale::storage::Args),
+    Storage(scale::storage::Args),
     /// Latencies, a burst and the failover on three nodes with a round trip between them and slow syncs
     #[cfg(unix)]
-    PerfZones(zones::Args),
+    Zones(zones::Args),
     /// Many clients and as many messages as are sustained, for minutes: losses, and memory over time
-    PerfSoak(soak::Args),
+    Soak(soak::Args),
     /// Where the CPU time goes, as a flame graph
     Flamegraph(flame::Args),
 }
@@ -223,19 +223,19 @@ async fn asked_to_end() -> anyhow::Result<()> {
 
 async fn run(task: &Task) -> anyhow::Result<()> {
     match task {
-        Task::Perf(args) => sweep::run(args).await,
-        Task::PerfResources(args) => resources::run(args).await,
-        Task::PerfConnects(args) => connects::run(args).await,
-        Task::PerfStorms(args) => storms::run(args).await,
-        Task::PerfScale(args) => scale::run(args).await,
-        Task::PerfRehearsal(args) => scale::rehearsal::run(args).await,
-        Task::PerfRooms(args) => scale::rooms::run(args).await,
-        Task::PerfWork(args) => scale::work::run(args).await,
-        Task::PerfTexts(args) => scale::texts::run(args).await,
-        Task::PerfStorage(args) => scale::storage::run(args).await,
+        Task::Deliveries(args) => sweep::run(args).await,
+        Task::Resources(args) => resources::run(args).await,
+        Task::Connects(args) => connects::run(args).await,
+        Task::Storms(args) => storms::run(args).await,
+        Task::Scale(args) => scale::run(args).await,
+        Task::Rehearsal(args) => scale::rehearsal::run(args).await,
+        Task::Rooms(args) => scale::rooms::run(args).await,
+        Task::Work(args) => scale::work::run(args).await,
+        Task::Texts(args) => scale::texts::run(args).await,
+        Task::Storage(args) => scale::storage::run(args).await,
         #[cfg(unix)]
-        Task::PerfZones(args) => zones::run(args).await,
-        Task::PerfSoak(args) => soak::run(args).await,
+        Task::Zones(args) => zones::run(args).await,
+        Task::Soak(args) => soak::run(args).await,
         Task::Flamegraph(args) => flame::run(args).await,
     }
 }

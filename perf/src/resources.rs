@@ -1,4 +1,4 @@
-//! `cargo xtask perf-resources`: what growing numbers of clients cost, idle and with messages.
+//! `cargo xtask perf resources`: what growing numbers of clients cost, idle and with messages.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! `cargo xtask perf-scale`: what an operation costs when very many sessions exist.
+//! `cargo xtask perf scale`: what an operation costs when very many sessions exist.
 //!
 //! Each size gets a fresh broker, which is filled once and then serves all scenarios. The tool sees the broker only from
 //! outside, through MQTT, the REST API, the command line and `/proc`, so it also measures older releases.
@@ -130,7 +130,7 @@ struct Candidate<'a> {
 
 /// Measures, and writes `perf-scale.csv` and `perf-scale.svg`. A failure ends only its own size, but fails the run.
 pub async fn run(args: &Args) -> anyhow::Result<()> {
-    ensure!(cfg!(target_os = "linux"), "perf-scale needs Linux");
+    ensure!(cfg!(target_os = "linux"), "`perf scale` needs Linux");
     // The nodes run in directories of their own.
     let find = |path: &PathBuf| path.canonicalize().with_context(|| format!("cannot find `{}`", path.display()));
     let binary = find(&args.binary)?;

@@ -1,4 +1,4 @@
-//! `cargo xtask perf-soak`: many clients, as many messages as are sustained, for minutes: nothing is lost, and memory stays what it is.
+//! `cargo xtask perf soak`: many clients, as many messages as are sustained, for minutes: nothing is lost, and memory stays what it is.
 
 use std::time::{Duration, Instant};
 

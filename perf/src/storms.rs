@@ -1,4 +1,4 @@
-//! `cargo xtask perf-storms`: how long a well-behaved client waits while others misbehave.
+//! `cargo xtask perf storms`: how long a well-behaved client waits while others misbehave.
 //!
 //! Each scenario gets a fresh node with the default cost of password hashes. One device logs in, subscribes and receives
 //! a QoS 1 message, again and again.

@@ -1,4 +1,4 @@
-//! `cargo xtask perf-zones`: three nodes with a round trip between them, and disks whose syncs take a given time.
+//! `cargo xtask perf zones`: three nodes with a round trip between them, and disks whose syncs take a given time.
 //!
 //! The network and the disks are those of the end-to-end tests. Each broker gets a fresh cluster for each round trip,
 //! and the events get clusters of their own.

@@ -48,7 +48,7 @@ fn an_external_broker_with_an_existing_account_runs_beside_ours() {
     let args = format!("--subs 4 --msgs 20 --persistent --external {} --external-username bench", node.mqtt);
     let file = node.dir.path().join("password");
     let args: Vec<_> = args.split(' ').chain(["--external-password-file", file.to_str().unwrap()]).collect();
-    measure("perf", &args, node.dir.path());
+    measure("deliveries", &args, node.dir.path());
     let rows = rows(&node.dir.path().join("perf-results.csv"));
     let results: Vec<_> = rows.iter().map(|row| [cell(row, "broker"), cell(row, "delivered")]).collect();
     assert_eq!(results, [["ciqadamq", "40"], ["ciqadamq", "40"], ["external", "40"], ["external", "40"]]);
@@ -176,7 +176,7 @@ impl Drop for Node {
 /// Measures only the broker at `addr`, with no broker binary available. Returns stderr on failure.
 fn perf(dir: &Path, addr: SocketAddr, args: &str) -> Result<(), String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ciqadamq-perf"));
-    command.args(["perf", "--only-peers", "--external", &addr.to_string()]).args(args.split_whitespace());
+    command.args(["deliveries", "--only-peers", "--external", &addr.to_string()]).args(args.split_whitespace());
     let output = command.current_dir(dir).env_clear().output().unwrap();
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
 }

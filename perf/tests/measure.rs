@@ -13,7 +13,7 @@ use common::{broker, cell, measure, rows};
 fn a_sweep_delivers_everything_and_draws_it() {
     let dir = tempfile::tempdir().unwrap();
     let args = ["--subs", "4,9", "--msgs", "50", "--rate", "200", "--qos", "0,1,2", "--payload", "20"];
-    measure("perf", &args, dir.path());
+    measure("deliveries", &args, dir.path());
     let rows = rows(&dir.path().join("perf-results.csv"));
     // Two numbers of subscribers, three QoS levels, paced and unpaced.
     assert_eq!(rows.len(), 12);
@@ -33,7 +33,7 @@ fn a_sweep_delivers_everything_and_draws_it() {
 #[test]
 fn every_storm_scenario_is_measured() {
     let dir = tempfile::tempdir().unwrap();
-    measure("perf-storms", &["--secs", "0", "--silent", "5", "--guessers", "2"], dir.path());
+    measure("storms", &["--secs", "0", "--silent", "5", "--guessers", "2"], dir.path());
     let rows = rows(&dir.path().join("perf-storms.csv"));
     let scenarios: Vec<_> = rows.iter().map(|row| cell(row, "scenario")).collect();
     assert_eq!(scenarios, ["calm", "silent", "guesses", "stalled"]);
@@ -46,7 +46,7 @@ fn every_storm_scenario_is_measured() {
 #[test]
 fn tls_subscribers_receive_every_message() {
     let dir = tempfile::tempdir().unwrap();
-    measure("perf", &["--subs", "4", "--msgs", "30", "--tls"], dir.path());
+    measure("deliveries", &["--subs", "4", "--msgs", "30", "--tls"], dir.path());
     let rows = rows(&dir.path().join("perf-results.csv"));
     assert_eq!(rows.len(), 2);
     for row in &rows {
@@ -59,7 +59,7 @@ fn persistent_websocket_subscribers_receive_every_message() {
     let dir = tempfile::tempdir().unwrap();
     // The payload is larger than the WebSocket read buffer.
     let args = "--subs 4 --msgs 30 --qos 0,1,2 --payload 5000 --persistent --websocket --window 256";
-    measure("perf", &args.split(' ').collect::<Vec<_>>(), dir.path());
+    measure("deliveries", &args.split(' ').collect::<Vec<_>>(), dir.path());
     let rows = rows(&dir.path().join("perf-results.csv"));
     assert_eq!(rows.len(), 6);
     for row in &rows {
@@ -71,7 +71,7 @@ fn persistent_websocket_subscribers_receive_every_message() {
 #[test]
 fn one_run_compares_persistent_with_clean_sessions() {
     let dir = tempfile::tempdir().unwrap();
-    measure("perf", &["--subs", "4", "--msgs", "30", "--persistent", "--against-clean"], dir.path());
+    measure("deliveries", &["--subs", "4", "--msgs", "30", "--persistent", "--against-clean"], dir.path());
     let rows = rows(&dir.path().join("perf-results.csv"));
     let found: Vec<_> = rows.iter().map(|row| ["broker", "session", "delivered"].map(|name| cell(row, name))).collect();
     let persistent = ["ciqadamq", "persistent", "60"];
@@ -83,7 +83,7 @@ fn one_run_compares_persistent_with_clean_sessions() {
 fn a_ramp_samples_every_workload() {
     let dir = tempfile::tempdir().unwrap();
     let args = ["--subs", "0,6", "--settle-secs", "1", "--samples", "2", "--sample-secs", "1", "--publishers", "1"];
-    measure("perf-resources", &args, dir.path());
+    measure("resources", &args, dir.path());
     for workload in ["idle", "qos1", "qos2"] {
         let rows = rows(&dir.path().join(format!("perf-resources-{workload}.csv")));
         assert_eq!(rows.len(), 4, "two numbers of clients, two samples each");
@@ -99,7 +99,7 @@ fn a_ramp_samples_every_workload() {
 #[test]
 fn clients_get_in_and_subscribe_on_a_cluster() {
     let dir = tempfile::tempdir().unwrap();
-    measure("perf-connects", &["--at-once", "1,8", "--secs", "1", "--idle-secs", "1"], dir.path());
+    measure("connects", &["--at-once", "1,8", "--secs", "1", "--idle-secs", "1"], dir.path());
     let rows = rows(&dir.path().join("perf-connects.csv"));
     assert_eq!(rows.len(), 2);
     for row in &rows {
@@ -117,7 +117,7 @@ fn no_broker_outlives_a_measurement_that_is_ended() {
     for signal in ["-TERM", "-KILL"] {
         let dir = tempfile::tempdir().unwrap();
         let mut measurement = Command::new(env!("CARGO_BIN_EXE_ciqadamq-perf"))
-            .args(["perf", "--subs", "1", "--msgs", "100000000", "--rate", "1", "--binary"])
+            .args(["deliveries", "--subs", "1", "--msgs", "100000000", "--rate", "1", "--binary"])
             .arg(broker())
             .arg("--out")
             .arg(dir.path())
@@ -152,12 +152,12 @@ fn what_cannot_be_measured_is_refused_with_the_reason() {
         assert!(!output.status.success());
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
-    assert!(run(&["perf", "--payload", "3"]).contains("--payload"));
-    assert!(run(&["perf", "--window", "0"]).contains("--window"));
-    assert!(run(&["perf", "--only-peers"]).contains("--external"));
-    assert!(run(&["perf", "--websocket", "--peer", "rabbitmq"]).contains("--websocket"));
-    assert!(run(&["perf", "--subs", "0"]).contains("--subs"));
-    assert!(run(&["perf", "--binary", "/nowhere/ciqadamq"]).contains("/nowhere/ciqadamq"));
-    assert!(run(&["perf-resources", "--subs", "9,3"]).contains("rise"));
-    assert!(run(&["perf", "--only-peers", "--peer", "rabbitmq", "--qos", "2"]).contains("--qos"));
+    assert!(run(&["deliveries", "--payload", "3"]).contains("--payload"));
+    assert!(run(&["deliveries", "--window", "0"]).contains("--window"));
+    assert!(run(&["deliveries", "--only-peers"]).contains("--external"));
+    assert!(run(&["deliveries", "--websocket", "--peer", "rabbitmq"]).contains("--websocket"));
+    assert!(run(&["deliveries", "--subs", "0"]).contains("--subs"));
+    assert!(run(&["deliveries", "--binary", "/nowhere/ciqadamq"]).contains("/nowhere/ciqadamq"));
+    assert!(run(&["resources", "--subs", "9,3"]).contains("rise"));
+    assert!(run(&["deliveries", "--only-peers", "--peer", "rabbitmq", "--qos", "2"]).contains("--qos"));
 }

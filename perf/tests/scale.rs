@@ -1,4 +1,4 @@
-//! `perf-scale` against the real binary, with few sessions. These tests check what it reports, and no speed.
+//! `perf scale` against the real binary, with few sessions. These tests check what it reports, and no speed.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)]
 
@@ -12,7 +12,7 @@ use common::{broker, cell, measure, rows};
 
 /// Runs the task, and returns `broker scenario figure` with the value of each row.
 fn figures(args: &str, dir: &Path) -> Vec<(String, f64)> {
-    measure("perf-scale", &args.split(' ').collect::<Vec<_>>(), dir);
+    measure("scale", &args.split(' ').collect::<Vec<_>>(), dir);
     let figure = |row: &Vec<_>| {
         let name = ["broker", "scenario", "figure"].map(|column| cell(row, column)).join(" ");
         (name, cell(row, "value").parse().unwrap())
@@ -23,7 +23,7 @@ fn figures(args: &str, dir: &Path) -> Vec<(String, f64)> {
 /// Runs the scenario `memory`, expects a failure, and returns its text.
 fn failure(args: &str, more: &[&str], dir: &Path) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ciqadamq-perf"));
-    command.args(["perf-scale", "--scenarios", "memory", "--settle-secs", "0"]).args(args.split(' ')).args(more);
+    command.args(["scale", "--scenarios", "memory", "--settle-secs", "0"]).args(args.split(' ')).args(more);
     let output = command.arg("--binary").arg(broker()).arg("--out").arg(dir).output().unwrap();
     assert!(!output.status.success());
     String::from_utf8_lossy(&output.stderr).into_owned()
@@ -98,7 +98,7 @@ fn a_broker_that_loses_sessions_fails_the_run_and_keeps_its_figures() {
 fn a_small_rehearsal_loses_nothing_and_refuses_the_flood() {
     let dir = tempfile::tempdir().unwrap();
     let args = "--users 40 --messages 5 --rate 100 --wide-messages 0 --fleet-messages 10100";
-    measure("perf-rehearsal", &args.split(' ').collect::<Vec<_>>(), dir.path());
+    measure("rehearsal", &args.split(' ').collect::<Vec<_>>(), dir.path());
     let rows = rows(&dir.path().join("perf-rehearsal.csv"));
     let figure = |name: &str| cell(rows.iter().find(|row| cell(row, "figure") == name).unwrap(), "value");
     assert_eq!(["greedy_accepted", "arrived", "reported"].map(figure), ["10000", "200", "200"]);
@@ -108,7 +108,7 @@ fn a_small_rehearsal_loses_nothing_and_refuses_the_flood() {
 #[test]
 fn a_list_stores_and_replicates_its_payload_once() {
     let dir = tempfile::tempdir().unwrap();
-    measure("perf-rooms", &["--members", "50", "--messages", "5"], dir.path());
+    measure("rooms", &["--members", "50", "--messages", "5"], dir.path());
     let rows = rows(&dir.path().join("perf-rooms.csv"));
     let figure = |scenario: &str, name: &str| {
         let row = rows.iter().find(|row| [cell(row, "scenario"), cell(row, "figure")] == [scenario, name]);
@@ -123,7 +123,7 @@ fn a_list_stores_and_replicates_its_payload_once() {
 #[test]
 fn a_small_store_survives_an_absence_a_lost_disk_and_a_purge() {
     let dir = tempfile::tempdir().unwrap();
-    measure("perf-storage", &["--stored-mb", "2", "--rate", "100", "--away-secs", "1"], dir.path());
+    measure("storage", &["--stored-mb", "2", "--rate", "100", "--away-secs", "1"], dir.path());
     let rows = rows(&dir.path().join("perf-storage.csv"));
     let figure = |name: &str| cell(rows.iter().rfind(|row| cell(row, "figure") == name).unwrap(), "value");
     assert!(figure("received_mb").parse::<f64>().unwrap() >= 2.0);

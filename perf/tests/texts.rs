@@ -1,4 +1,4 @@
-//! `perf-texts` against the real binary. This test checks what it reports, and no speed.
+//! `perf texts` against the real binary. This test checks what it reports, and no speed.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)]
 
@@ -11,7 +11,7 @@ fn texts_pass_through_an_http_group_and_an_mqtt_worker() {
     let dir = tempfile::tempdir().unwrap();
     let options = "--users 10 --large-room 10 --small-room 5 --audiences private,large-room \
                    --secs 1 --busy-secs 1 --backend-ms 10";
-    measure("perf-texts", &options.split_whitespace().collect::<Vec<_>>(), dir.path());
+    measure("texts", &options.split_whitespace().collect::<Vec<_>>(), dir.path());
     let rows = rows(&dir.path().join("perf-texts.csv"));
     let value = |wanted: [&str; 3]| {
         let row = rows.iter().find(|row| ["broker", "scenario", "figure"].map(|name| cell(row, name)) == wanted);

@@ -1,4 +1,4 @@
-//! `perf-work` against the real binary. This test checks what it reports, and no speed.
+//! `perf work` against the real binary. This test checks what it reports, and no speed.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)]
 
@@ -9,7 +9,7 @@ use common::{cell, measure, rows};
 #[test]
 fn work_queues_and_keys_are_compared_with_a_plain_group() {
     let dir = tempfile::tempdir().unwrap();
-    measure("perf-work", &["--rounds", "1", "--secs", "2", "--senders", "10", "--messages", "1000"], dir.path());
+    measure("work", &["--rounds", "1", "--secs", "2", "--senders", "10", "--messages", "1000"], dir.path());
     let rows = rows(&dir.path().join("perf-work.csv"));
     let value = |wanted: [&str; 3]| {
         let row = rows.iter().find(|row| ["scenario", "broker", "figure"].map(|name| cell(row, name)) == wanted);

@@ -1,4 +1,4 @@
-//! `perf-zones` against the real binary. This test checks what it reports, and no speed.
+//! `perf zones` against the real binary. This test checks what it reports, and no speed.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)]
 
@@ -13,7 +13,7 @@ fn nodes_in_zones_are_measured_with_the_round_trip_and_the_sync_time() {
     let rows_args = ["--rows", "idle,quiet,resume,steady,burst,failover", "--secs", "1", "--failovers", "1"];
     let event_args = ["--events", "stop-leader", "--log-mb", "2", "--rate", "200", "--runs", "1"];
     let args = [&["--round-trip-ms", "4", "--data", data][..], &rows_args, &event_args].concat();
-    measure("perf-zones", &args, dir.path());
+    measure("zones", &args, dir.path());
     let runs = rows(&dir.path().join("perf-zones-runs.csv"));
     let rows = rows(&dir.path().join("perf-zones.csv"));
     let value = |figure: &str| {

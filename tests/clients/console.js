@@ -19,6 +19,7 @@ const see = (text, within = page) => within.getByText(text).first().waitFor()
 const region = (name) => page.getByRole('region', { name, exact: true })
 const press = (name, within = page) => within.getByRole('button', { name, exact: true }).click()
 const follow = (name, within = page) => within.getByRole('link', { name, exact: true }).first().click()
+const menuHeadings = () => page.getByRole('navigation').getByRole('heading').allTextContents()
 const hasDialog = () => page.getByRole('dialog').isVisible()
 const save = async (name) => page.screenshot({ path: `${setup.screenshots}/${name}.png`, fullPage: !await hasDialog() })
 const next = (device, event) => once(device, event, { signal: AbortSignal.timeout(WAIT_MS) })
@@ -78,8 +79,24 @@ async function signIn (token) {
   await page.keyboard.press('Enter')
 }
 
+async function useMenu () {
+  const group = (name) => page.getByRole('group', { name, exact: true })
+  await group('Access').waitFor()
+  assert.deepEqual(await menuHeadings(), ['Clients', 'Access', 'Queues', 'Messages', 'Broker'])
+  assert.deepEqual(await group('Clients').getByRole('link').allTextContents(), ['Sessions', 'Stuck devices'])
+  // On a phone, the menu stays closed until it is needed.
+  await page.setViewportSize(PHONE)
+  await group('Clients').waitFor({ state: 'hidden' })
+  await press('Menu')
+  await save('menu-narrow')
+  await follow('Stuck devices', group('Clients'))
+  await see('No stuck devices found.')
+  await group('Clients').waitFor({ state: 'hidden' })
+  await page.setViewportSize(DESKTOP)
+}
+
 async function createUserByKeyboard () {
-  await follow('Users')
+  await follow('Built-in users')
   await see('No users found.')
   await page.keyboard.press('Tab')
   await page.keyboard.press('Enter')
@@ -172,7 +189,7 @@ async function findBacklog () {
 async function rankQueues () {
   /** @param {string} list */
   const names = (list) => region(list).getByRole('link').allTextContents()
-  await follow('Store')
+  await follow('Store usage')
   await see('refuses new messages', region('Use'))
   assert.deepEqual(await names('Largest queues'), ['workers/jobs/u1/#', 'u1-phone'])
   assert.deepEqual(await names('Oldest queues'), ['u1-phone', 'workers/jobs/u1/#'])
@@ -191,7 +208,7 @@ async function discardDelayed (device) {
   }
   await device.publishAsync('$delayed/7200/chatsync', 'x'.repeat(2048), { qos: 1 })
   await device.publishAsync('$delayed/3600/chatsync', 'sooner', { qos: 1 })
-  await follow('Store')
+  await follow('Store usage')
   await follow('2', region('Use'))
   await search('nobody')
   await see('No delayed messages found.')
@@ -225,7 +242,7 @@ async function readAndPurgeBacklog () {
 }
 
 async function warnOfEndingGroup () {
-  await follow('Users')
+  await follow('Built-in users')
   await follow('u1-token')
   await press('Disable')
   await see('The group workers/jobs/u1/# ends with these sessions', page.getByRole('dialog'))
@@ -427,7 +444,7 @@ async function showImportedUser () {
   const profile = { resources: { configure: own, write: own, read: own }, topics }
   const name = 'token-3f2b8c1e-7a54-4d09-b6e3-91c0d5a8f427'
   await post('import/rabbitmq', { apply: { dry_run: false, vhost: '/', users: [{ name, password: 'keep', profile }] } })
-  await follow('Users')
+  await follow('Built-in users')
   await follow(name)
   await see('^updates$', region('Account'))
   await shoot('imported-user')
@@ -435,7 +452,7 @@ async function showImportedUser () {
 
 async function pageAndDeleteRetained () {
   await publish(Array.from({ length: 53 }, (_, n) => ({ topic: `state/${10 + n}`, payload: MARKUP, retain: true })))
-  await follow('Retained')
+  await follow('Retained messages')
   await follow('Next page')
   await see('First page')
   await shoot('retained')
@@ -465,14 +482,14 @@ async function watchTrafficAndKillNode (device) {
   await shoot('overview')
   process.kill(setup.node3Pid, 'SIGKILL')
   await see('Node 3 does not respond')
-  await follow('Cluster')
+  await follow('Cluster and plugins')
   await see('ciqadamq-rest')
   await see('unreachable', region('Nodes'))
   await shoot('cluster')
 }
 
 async function editUser () {
-  await follow('Users')
+  await follow('Built-in users')
   await see('enabled', region('Results'))
   await shoot('users')
   await follow('u1-token')
@@ -497,7 +514,8 @@ async function browseWithScopes () {
   const menu = () => page.getByRole('navigation').getByRole('link').allTextContents()
   await signIn(setup.usersToken)
   await see('enabled', region('Account'))
-  assert.deepEqual(await menu(), ['Users', 'People', 'API reference'])
+  assert.deepEqual(await menu(), ['Built-in users', 'Bans and logouts', 'API reference'])
+  assert.deepEqual(await menuHeadings(), ['Access'])
   // This user is an admin.
   await press('Edit')
   await page.getByLabel('New password').fill('chosen')
@@ -512,7 +530,7 @@ async function browseWithScopes () {
 }
 
 async function disableAndDeleteUser () {
-  await follow('Users')
+  await follow('Built-in users')
   await follow('u1-token')
   await confirm('Disable', 'disable')
   await see('disabled', region('Account'))
@@ -539,6 +557,7 @@ async function logOutBanAndEraseExternalUser () {
   await follow('u2', region('Account'))
   await see('not banned', region('Access'))
   await see('u2-phone', region('Devices'))
+  await see('u2-phone', region('Recent logins'))
   await shoot('person')
   await Promise.all([next(device, 'disconnect'), confirm('Log out', 'logout')])
   await see('No sessions found.')
@@ -547,7 +566,7 @@ async function logOutBanAndEraseExternalUser () {
   await page.getByRole('dialog').waitFor({ state: 'detached' })
   await confirm('Erase', 'erase')
   await see('unknown', region('Presence'))
-  await follow('People')
+  await follow('Bans and logouts')
   await see('u2', region('Bans'))
   await shoot('bans')
   await page.getByLabel('User id').fill('u2')
@@ -562,7 +581,7 @@ async function logOutBanAndEraseExternalUser () {
 }
 
 async function openPerson (userid) {
-  await follow('People')
+  await follow('Bans and logouts')
   await page.getByLabel('User id').fill(userid)
   await press('Open')
 }
@@ -585,7 +604,7 @@ async function mistakeLoginNameAndBanUser () {
 }
 
 async function changePasswordAndKeepQueue () {
-  await follow('Users')
+  await follow('Built-in users')
   await follow('u1-token')
   await press('Edit')
   await page.getByLabel('New password').fill('rotated-password')
@@ -635,6 +654,7 @@ async function story () {
   await see('the token is wrong')
   await shoot('sign-in')
   await signIn(setup.token)
+  await useMenu()
   await createUserByKeyboard()
   const [phone, hostile] = [await connect('u1-phone'), await connect(MARKUP)]
   await see(MARKUP, region('Devices'))

@@ -1,5 +1,9 @@
 //! Runs the broker as a child process on free ports, and kills it when the test ends.
 
+mod operator;
+mod plugins;
+mod sessions;
+
 use std::fs::{self, File};
 use std::io;
 use std::net::SocketAddr;
@@ -580,9 +584,9 @@ fn command_for(binary: PathBuf, dir: &Path) -> Command {
     command
 }
 
-/// `CIQADAMQ_BIN`, else the development build of this workspace.
+/// `CIQADAMQ_BIN`, else the binary that Cargo has built for the launcher's tests, else this workspace's development build.
 fn binary() -> PathBuf {
-    if let Some(path) = std::env::var_os("CIQADAMQ_BIN") {
+    if let Some(path) = std::env::var_os("CIQADAMQ_BIN").or_else(|| std::env::var_os("CARGO_BIN_EXE_ciqadamq")) {
         return path.into();
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();

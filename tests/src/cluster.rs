@@ -92,6 +92,25 @@ impl Cluster {
         let ports = free_ports(nodes);
         let zones = round_trip.map(|time| Arc::new(Zones::create(nodes, time).expect("zones need root on Linux")));
         let cuts = if zones.is_some() { None } else { Cuts::new(&ports[2..], nodes) };
+        Self::configure(nodes, ports, zones, cuts, options)
+    }
+
+    /// Starts three default nodes that cannot be partitioned. Even for root, it changes no firewall rule, and runs no
+    /// node as another user, who might not reach the binary.
+    #[track_caller]
+    pub fn start_unprivileged() -> Self {
+        let mut cluster = Self::configure(3, free_ports(3), None, None, |_| BrokerOptions::new());
+        cluster.launch();
+        cluster
+    }
+
+    fn configure(
+        nodes: u8,
+        ports: [u16; 5],
+        zones: Option<Arc<Zones>>,
+        cuts: Option<Cuts>,
+        options: impl Fn(u8) -> BrokerOptions,
+    ) -> Self {
         let ip = if zones.is_some() { Zones::address } else { ip };
         let token = random_token();
         let list = |port: u16, scheme: &str| {

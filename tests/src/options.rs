@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -70,6 +71,17 @@ impl BrokerOptions {
     /// The harness's defaults.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// The harness's defaults with the keys of `configs/chat.toml`.
+    pub fn chat() -> Self {
+        Self::new().set_all(&shipped_config("chat.toml"))
+    }
+
+    /// The harness's defaults with `CIQADAMQ_TEST_SHORT_TIMERS`. A stuck message must then wait for 15 s, a device that
+    /// was disconnected stays in the list for 9 s, and a Kafka record is parked after 6 s.
+    pub fn short_timers() -> Self {
+        Self::new().env("CIQADAMQ_TEST_SHORT_TIMERS", "1")
     }
 
     /// Sets only the listeners, the API address, the token and the database. Password hashing and throttling keep the
@@ -208,6 +220,11 @@ impl BrokerOptions {
         }
         text
     }
+}
+
+/// The text of a file in `configs/`.
+pub fn shipped_config(path: &str) -> String {
+    fs::read_to_string(format!("{}/../configs/{path}", env!("CARGO_MANIFEST_DIR"))).unwrap()
 }
 
 /// Sets a key in a file that has one key per line, and leaves the other lines as they are.

@@ -5,7 +5,7 @@
 
 use std::env;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 
 /// Looks for a program on `PATH`.
 pub fn locate(program: &str) -> Option<PathBuf> {
@@ -180,4 +180,40 @@ pub fn output(command: &mut Command) -> String {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Copies the examples into a directory. The built client stands in for their `npm install`.
+#[cfg(unix)]
+pub fn install_examples(dir: &Path) {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    for part in ["configs", "examples/chat", "examples/chat/web", "examples/chat-http", "examples/chat-http/web"] {
+        fs::create_dir_all(dir.join(part)).unwrap();
+        for file in fs::read_dir(root.join(part)).unwrap().map(Result::unwrap).filter(|file| file.path().is_file()) {
+            fs::copy(file.path(), dir.join(part).join(file.file_name())).unwrap();
+        }
+    }
+    fs::create_dir(dir.join("clients")).unwrap();
+    symlink(client_modules().join("ciqadamq-client"), dir.join("clients/js")).unwrap();
+}
+
+/// Node.js with a script that drives Chromium.
+pub fn with_browser(name: &str) -> Command {
+    let mut node = find("node");
+    node.arg(script(name))
+        .env("NODE_PATH", env::var_os("CIQADAMQ_BROWSER_MODULES").unwrap_or_default())
+        .env("CHROMIUM", find("chromium").get_program());
+    node
+}
+
+/// Runs an installed program that must succeed. `args` is split at spaces.
+pub fn run(program: &str, args: &str) {
+    assert!(find(program).args(args.split(' ')).status().unwrap().success(), "{program} {args}");
+}
+
+/// A program's standard output, followed by its standard error.
+pub fn text(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }

@@ -1,5 +1,9 @@
 //! The REST API as a backend uses it.
 
+mod access;
+mod problems;
+mod state;
+
 use std::net::SocketAddr;
 
 use serde_json::Value;
@@ -79,6 +83,12 @@ impl Rest {
     #[track_caller]
     pub fn post(&self, path: &str, body: &Value) -> Response {
         self.call("POST", path, Some(body))
+    }
+
+    /// PUT
+    #[track_caller]
+    pub fn put(&self, path: &str, body: &Value) -> Response {
+        self.call("PUT", path, Some(body))
     }
 
     /// PATCH

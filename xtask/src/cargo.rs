@@ -1,4 +1,4 @@
-//! Runs cargo and other tools in the root of the workspace, and provides the protobuf compiler and cmake to build scripts.
+//! Runs cargo and other tools in the root of the workspace, and provides cmake to build scripts.
 
 use std::env;
 use std::ffi::OsStr;
@@ -9,15 +9,12 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 
 use crate::{phases, tools};
 
 /// The feature that the packages and the image have besides the default ones.
 pub const KAFKA: &str = "--features=ciqadamq/bridge-kafka";
-
-/// Gives every package of a build the features that it has in the development broker, so that our crates are compiled once.
-pub const TEST_FEATURES: [&str; 3] = ["--no-default-features", "--features=ciqadamq/default", KAFKA];
 
 /// Makes the crate `openssl-sys` link the system's OpenSSL instead of compiling its own.
 const SYSTEM_OPENSSL: &str = "OPENSSL_NO_VENDOR";
@@ -28,8 +25,7 @@ pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
-/// A cargo command in the root, with `PROTOC` set. It uses the system's OpenSSL if that is installed, unless
-/// `OPENSSL_NO_VENDOR` is set.
+/// A cargo command in the root. It uses the system's OpenSSL if that is installed, unless `OPENSSL_NO_VENDOR` is set.
 pub fn cargo(args: &[&str]) -> anyhow::Result<Command> {
     static HAS_OPENSSL: LazyLock<bool> =
         LazyLock::new(|| is_there(Command::new("pkg-config").args(["--atleast-version=3", "openssl"])));
@@ -74,9 +70,6 @@ fn prepare(mut command: Command, args: &[&str]) -> anyhow::Result<Command> {
     if cfg!(target_os = "linux") && args.first() != Some(&"run") && env::var_os("MALLOC_CONF").is_none() {
         command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
     }
-    if let Some(protoc) = protoc()? {
-        command.env("PROTOC", protoc);
-    }
     // Installing cmake needs `cargo metadata`. Most builds work without cmake, and the others ask for it themselves.
     if args.first() != Some(&"metadata")
         && !on_path(OsStr::new("cmake"))
@@ -93,6 +86,25 @@ fn prepare(mut command: Command, args: &[&str]) -> anyhow::Result<Command> {
 pub fn cmake() -> anyhow::Result<&'static Path> {
     static CMAKE: LazyLock<anyhow::Result<PathBuf>> = LazyLock::new(|| tools::CMAKE.provide());
     CMAKE.as_deref().map_err(|error| anyhow!("the Kafka bridges need cmake; install it ({error:#})"))
+}
+
+/// Fails unless this machine can build the Kafka bridges.
+pub fn require_kafka() -> anyhow::Result<()> {
+    let has_compiler = env::var_os("CXX").is_some() || on_path(OsStr::new("c++"));
+    ensure!(has_compiler, "the Kafka bridges need a C++ compiler; install one, such as g++");
+    cmake().map(drop)
+}
+
+/// [`KAFKA`], if this machine can build it. The first call says why it cannot.
+fn kafka_if_possible() -> Option<&'static str> {
+    static IS_POSSIBLE: LazyLock<bool> =
+        LazyLock::new(|| require_kafka().inspect_err(|error| eprintln!("building without Kafka: {error}")).is_ok());
+    IS_POSSIBLE.then_some(KAFKA)
+}
+
+/// Gives every package of a build the features that it has in the development broker, so that our crates are compiled once.
+pub fn test_features<'a>() -> Vec<&'a str> {
+    ["--no-default-features", "--features=ciqadamq/default"].into_iter().chain(kafka_if_possible()).collect()
 }
 
 /// [`execute`] prints the duration of a command that takes at least this long.
@@ -161,8 +173,12 @@ pub fn metadata(args: &[&str]) -> anyhow::Result<serde_json::Value> {
 
 /// The broker's binary, as a build with the given profile leaves it.
 pub fn broker_binary(release: bool) -> anyhow::Result<PathBuf> {
-    let profile = if release { "release" } else { "debug" };
-    Ok(target_directory()?.join(profile).join(format!("ciqadamq{}", env::consts::EXE_SUFFIX)))
+    binary_in(if release { "release" } else { "debug" })
+}
+
+/// The broker's binary in a profile's directory.
+pub fn binary_in(directory: &str) -> anyhow::Result<PathBuf> {
+    Ok(target_directory()?.join(directory).join(format!("ciqadamq{}", env::consts::EXE_SUFFIX)))
 }
 
 /// Builds the broker for development, and returns its binary.
@@ -170,20 +186,19 @@ pub fn build_broker() -> anyhow::Result<PathBuf> {
     build_shipped_broker(false)
 }
 
-/// Builds the broker with the features of the packages, and returns its binary. Without cmake, it omits the
-/// Kafka bridges.
+/// Builds the broker with the features of the packages, and returns its binary. It omits the Kafka bridges if
+/// this machine cannot build them.
 pub fn build_shipped_broker(release: bool) -> anyhow::Result<PathBuf> {
     let mut build = cargo(&["build", "--package", "ciqadamq"])?;
-    let has_cmake = cmake().inspect_err(|error| eprintln!("building without Kafka: {error}")).is_ok();
-    execute(build.args(release.then_some("--release")).args(has_cmake.then_some(KAFKA)))?;
+    execute(build.args(release.then_some("--release")).args(kafka_if_possible()))?;
     broker_binary(release)
 }
 
-/// Builds the broker for a benchmark, and returns its binary. It is a release build without link-time optimisation.
+/// Builds the broker for a benchmark, and returns its binary.
 pub fn build_benchmark_broker() -> anyhow::Result<PathBuf> {
     eprintln!("building ciqadamq with optimisation, which takes many minutes the first time");
-    execute(&mut cargo(&["build", "--package", "ciqadamq", "--locked", "--profile", "benchmark"])?)?;
-    Ok(target_directory()?.join(format!("benchmark/ciqadamq{}", env::consts::EXE_SUFFIX)))
+    execute(&mut cargo(&["build", "--package", "ciqadamq", "--locked", "--release"])?)?;
+    broker_binary(true)
 }
 
 /// Cargo's target directory.
@@ -193,42 +208,9 @@ pub fn target_directory() -> anyhow::Result<PathBuf> {
     Ok(target.into())
 }
 
-/// The protobuf compiler to hand to build scripts; `None` if they find one by themselves.
-fn protoc() -> anyhow::Result<Option<PathBuf>> {
-    if env::var_os("PROTOC").is_some() || on_path(OsStr::new("protoc")) {
-        return Ok(None);
-    }
-    let bundled = protoc_bin_vendored::protoc_bin_path()
-        .context("no protoc comes along for this platform; install protobuf-compiler or set PROTOC")?;
-    executable(&bundled).map(Some)
-}
-
 fn on_path(program: &OsStr) -> bool {
     let Some(path) = env::var_os("PATH") else { return false };
     env::split_paths(&path).any(|dir| dir.join(program).with_extension(env::consts::EXE_EXTENSION).is_file())
-}
-
-/// Returns `program` if it is executable, and otherwise an executable copy. On some file systems, cargo's registry
-/// loses the execute bit.
-#[cfg(unix)]
-fn executable(program: &Path) -> anyhow::Result<PathBuf> {
-    use std::fs::Permissions;
-    use std::os::unix::fs::PermissionsExt as _;
-
-    if fs::metadata(program).with_context(|| program.display().to_string())?.permissions().mode() & 0o111 != 0 {
-        return Ok(program.into());
-    }
-    let dir = root().join("target/xtask");
-    let copy = dir.join("protoc");
-    fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    fs::copy(program, &copy).with_context(|| copy.display().to_string())?;
-    fs::set_permissions(&copy, Permissions::from_mode(0o755)).with_context(|| copy.display().to_string())?;
-    Ok(copy)
-}
-
-#[cfg(not(unix))]
-fn executable(program: &Path) -> anyhow::Result<PathBuf> {
-    Ok(program.into())
 }
 
 fn show(command: &Command) -> String {

@@ -82,7 +82,7 @@ mod tests {
         let packages = workspace::packages()?;
         let affected = with_dependants(&packages, &["ciqadamq-tests"].into());
         assert!(affected.contains("ciqadamq-broker"));
-        assert!(!affected.contains("ciqadamq-config"));
+        assert!(!affected.contains("ciqadamq-http-groups"));
         Ok(())
     }
 }

@@ -16,11 +16,7 @@ pub const MANIFEST: &str = "clients/js/package.json";
 /// The package's name, with which the names of its downloads start.
 pub const PACKAGE: &str = "ciqadamq-client";
 /// The end of each download's name, and its file in the directory of [`install`].
-pub const DOWNLOADS: [(&str, &str); 3] = [
-    (".tgz", TARBALL),
-    (".min.js", "package/dist/ciqadamq-client.min.js"),
-    (".notices.txt", "package/dist/THIRD-PARTY-NOTICES"),
-];
+pub const DOWNLOADS: [(&str, &str); 2] = [(".tgz", TARBALL), (".min.js", "package/dist/ciqadamq-client.min.js")];
 
 const SOURCE: &str = "clients/js";
 /// The package gets these files from the root of the checkout.
@@ -33,6 +29,8 @@ const TARBALL: &str = "ciqadamq-client.tgz";
 const PRODUCTS: [&str; 3] = ["dist", "node_modules", "package-lock.json"];
 /// It has a copy of the sources of the last complete installation.
 const INSTALLED_SOURCES: &str = "installed-sources";
+/// The tests' backends use MQTT.js, and their phones use SQLite.
+const TEST_PACKAGES: [&str; 2] = ["mqtt@5", "node-sqlite3-wasm@0.8.62"];
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
@@ -59,7 +57,7 @@ pub fn install(dir: &Path) -> anyhow::Result<()> {
 
     let tarball = dir.join(TARBALL);
     fs::rename(package.join(format!("{PACKAGE}-{}.tgz", version(root())?)), &tarball)?;
-    npm_install(dir, &["--no-package-lock", &tarball.to_string_lossy()])?;
+    npm_install(dir, &[&["--no-package-lock", &tarball.to_string_lossy()], &TEST_PACKAGES[..]].concat())?;
     write_files(&dir.join(INSTALLED_SOURCES), &sources)
 }
 

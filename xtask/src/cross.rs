@@ -24,7 +24,7 @@ const QUICK_START: &str = "interop::clients::the_next_lines_of_the_readme_work_w
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The cargo profile; `dev` builds faster
-    #[arg(long, default_value = "release")]
+    #[arg(long, default_value = "production")]
     profile: String,
 }
 

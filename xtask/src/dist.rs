@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{broker_binary, cmake, execute, locate, portable_cargo, root, target_directory};
+use crate::cargo::{binary_in, cmake, execute, locate, portable_cargo, root, target_directory};
 use crate::cross::arm;
 use crate::{client, notices};
 
@@ -27,7 +27,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 /// What to package.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Package this binary instead of making a release build
+    /// Package this binary instead of building one with the profile `production`
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Package for this system instead of this machine's
@@ -74,12 +74,12 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let documents = documents()?;
     let binary = match &args.binary {
         Some(binary) => path::absolute(binary)?,
-        None if args.target.is_some() => arm::build("release", &args.features)?.binary,
+        None if args.target.is_some() => arm::build("production", &args.features)?.binary,
         None => {
             cmake()?;
-            let mut build = portable_cargo(&["build", "--release", "--locked", "--package", "ciqadamq"])?;
+            let mut build = portable_cargo(&["build", "--profile", "production", "--locked", "--package", "ciqadamq"])?;
             execute(build.arg(args.features.argument()))?;
-            broker_binary(true)?
+            binary_in("production")?
         }
     };
     let runnable = if args.target.is_some() { arm::emulated(&binary)? } else { binary.clone() };

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{TEST_FEATURES, broker_binary, build_shipped_broker, cargo, execute, is_there, root};
+use crate::cargo::{broker_binary, build_shipped_broker, cargo, execute, is_there, root, test_features};
 use crate::{cluster, haproxy, requirements};
 
 /// The options of `cargo xtask e2e`.
@@ -89,7 +89,7 @@ fn local(release: bool) -> anyhow::Result<Site> {
         build_shipped_broker(true)?;
     } else {
         execute(
-            cargo(&["build", "--workspace", "--locked", "--bin=ciqadamq", "--test=cross_node"])?.args(TEST_FEATURES),
+            cargo(&["build", "--workspace", "--locked", "--bin=ciqadamq", "--test=cross_node"])?.args(test_features()),
         )?;
     }
     let haproxy = haproxy::is_installed();
@@ -112,7 +112,7 @@ fn tell(site: &Site, filter: &[String]) -> anyhow::Result<()> {
     // Select the whole workspace. One package alone would give shared dependencies other features, and compile them
     // again.
     let mut tests = cargo(&["test", "--workspace", "--locked", "--test", "cross_node"])?;
-    tests.args(TEST_FEATURES).arg("--");
+    tests.args(test_features()).arg("--");
     tests.args(["--test-threads", "1", "--nocapture"]).args(filter);
     tests.env("CIQADAMQ_NODES", site.nodes.each_ref().map(|node| node.join(",")).join(" "));
     if let Some((doors, source)) = &site.front {

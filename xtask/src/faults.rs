@@ -5,7 +5,7 @@ use std::process::{self, Command};
 
 use anyhow::{Context as _, ensure};
 
-use crate::cargo::{TEST_FEATURES, build_shipped_broker, cargo, execute};
+use crate::cargo::{build_shipped_broker, cargo, execute, test_features};
 use crate::requirements::{EXAMPLE_WEEK_TEST, WEEK_TESTS};
 use crate::tools;
 
@@ -80,7 +80,7 @@ fn existing(file: &Path) -> anyhow::Result<PathBuf> {
 
 fn test_command(args: &Args, broker: &Path) -> anyhow::Result<Command> {
     let mut command = cargo(&["test", "--workspace", "--locked", "--test", "faults"])?;
-    command.args(TEST_FEATURES).args(args.release.then_some("--release"));
+    command.args(test_features()).args(args.release.then_some("--release"));
     let tests = match (args.week, &args.example) {
         (false, _) if args.plain => PLAIN_PROMISE_TESTS,
         (false, _) if args.promise => PROMISE_TESTS,

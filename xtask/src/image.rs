@@ -1,6 +1,6 @@
 //! `cargo xtask image`: builds `deploy/Dockerfile` with Docker, or else with Buildah.
 
-mod bases;
+pub mod bases;
 #[cfg(test)]
 mod context;
 mod hosts;
@@ -26,7 +26,7 @@ pub struct Args {
     #[arg(long, env = "CIQADAMQ_IMAGE", default_value = "ciqadamq")]
     tag: String,
     /// The cargo profile; `dev` builds faster
-    #[arg(long, env = "PROFILE", default_value = "release")]
+    #[arg(long, env = "PROFILE", default_value = "production")]
     profile: String,
     #[command(flatten)]
     features: Features,

@@ -1,12 +1,11 @@
-//! `cargo xtask perf-kafka`: the benchmark in `tests/tests/e2e/process/official_plugins/kafka`.
+//! `cargo xtask perf kafka`: the benchmark in `tests/tests/e2e/process/official_plugins/kafka`.
 
-use std::env;
 use std::path::{self, PathBuf};
 
-use crate::cargo::{cargo, execute, target_directory};
+use crate::cargo::{broker_binary, cargo, execute};
 use crate::{rabbitmq, tools};
 
-/// The options of `cargo xtask perf-kafka`.
+/// The options of `cargo xtask perf kafka`.
 #[derive(Debug, clap::Args)]
 pub struct Measure {
     /// A broker with the feature bridge-kafka [default: an optimised build of this one]
@@ -33,12 +32,6 @@ pub fn measure(args: &Measure) -> anyhow::Result<()> {
 
 fn build() -> anyhow::Result<PathBuf> {
     eprintln!("building ciqadamq with optimisation and Kafka, which takes many minutes the first time");
-    execute(&mut cargo(&[
-        "build",
-        "--package=ciqadamq",
-        "--locked",
-        "--profile=benchmark",
-        "--features=bridge-kafka",
-    ])?)?;
-    Ok(target_directory()?.join(format!("benchmark/ciqadamq{}", env::consts::EXE_SUFFIX)))
+    execute(&mut cargo(&["build", "--package=ciqadamq", "--locked", "--release", "--features=bridge-kafka"])?)?;
+    broker_binary(true)
 }

@@ -1,15 +1,16 @@
-//! `cargo xtask lint`: formatting, layers, plugins, clippy, the console, the JavaScript client, the test clients, the HTTP
-//! example, documentation, features, dependencies, workflows.
+//! `cargo xtask lint`: formatting, layers, the tests' areas, plugins, clippy, the console, the JavaScript client, the
+//! test clients, the HTTP example, documentation, features, dependencies, workflows.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::cargo::{KAFKA, cargo, cmake, execute, locate, root, target_directory};
+use crate::cargo::{KAFKA, cargo, execute, locate, require_kafka, root, target_directory};
 use crate::phases::Phases;
 use crate::tools::Tool;
 use crate::{
-    chat, client, deny, features, layers, perf, plugins, requirements, rustdoc, simulate, tools, versions, wire_forms,
+    areas, chat, client, deny, features, fmt, layers, perf, plugins, requirements, rustdoc, simulate, tools, versions,
+    wire_forms,
 };
 
 const CLIENTS: &str = "tests/clients";
@@ -18,9 +19,11 @@ const HTTP_EXAMPLE: &str = "examples/chat-http";
 type Check = fn() -> anyhow::Result<()>;
 
 /// Each check with its name.
-pub const CHECKS: [(&str, Check); 16] = [
-    ("formatting", formatting),
+pub const CHECKS: [(&str, Check); 18] = [
+    ("formatting", fmt::check_rust),
+    ("Markdown", fmt::check_markdown),
     ("layers", layers::check),
+    ("areas of the tests", areas::check),
     ("plugins", plugins::check),
     ("versions", versions::check),
     ("wire forms", wire_forms::check),
@@ -39,22 +42,13 @@ pub const CHECKS: [(&str, Check); 16] = [
 
 /// Runs every check, even after one has failed, and reports at the end.
 pub fn run() -> anyhow::Result<()> {
-    cmake()?;
+    require_kafka()?;
     let phases = Phases::start("lint")?;
     for (name, check) in CHECKS {
         phases.run(name, check);
     }
     phases.finish()?;
     eprintln!("lint: all passed");
-    Ok(())
-}
-
-fn formatting() -> anyhow::Result<()> {
-    execute(&mut cargo(&["fmt", "--all", "--check"])?)?;
-    // These are separate workspaces, which `--all` does not cover.
-    for manifest in ["perf/Cargo.toml", "fuzz/Cargo.toml"] {
-        execute(&mut cargo(&["fmt", "--manifest-path", manifest, "--check"])?)?;
-    }
     Ok(())
 }
 
@@ -65,8 +59,8 @@ fn clippy() -> anyhow::Result<()> {
     execute(own.args(perf::package()?).args(["--", "-D", "warnings"]))
 }
 
-/// The lints and formatting of the manual's test, the console, the API reference page and the chat example, and the
-/// types of the last two.
+/// The lints and formatting of the manual's test, the console, the API reference page and the chat examples' pages,
+/// and the types of all but the first two.
 ///
 /// A test checks the console's types, because they come from the OpenAPI document of a running broker.
 fn console() -> anyhow::Result<()> {
@@ -81,7 +75,8 @@ fn console() -> anyhow::Result<()> {
     let check = |source: &Path| execute(Command::new(bin.join("tsc")).current_dir(source)).and(style(source));
     let rest = root().join("crates/ciqadamq-rest");
     style(&root().join("tests/clients/manual"))?;
-    style(&rest.join("console")).and(check(&rest.join("src/docs"))).and(check(&chat::install()?))
+    style(&rest.join("console")).and(check(&rest.join("src/docs"))).and(check(&chat::install()?))?;
+    check(&root().join(HTTP_EXAMPLE))
 }
 
 /// The lints, formatting and types of `clients/js`, and the lints and formatting of its end-to-end tests.
@@ -105,6 +100,8 @@ fn test_clients() -> anyhow::Result<()> {
     client_style("work")?;
     client_style("servers")?;
     script_style(&format!("{CLIENTS}/ledger"))?;
+    script_style(&format!("{CLIENTS}/accounts"))?;
+    script_style(&format!("{CLIENTS}/site"))?;
     client_types("amqp", &tools::AMQP_PYTHON, &tools::AMQP_MODULES)?;
     client_types("servers", &tools::GUNICORN_PYTHON, &tools::EXPRESS_MODULES)
 }
@@ -160,7 +157,7 @@ fn linter(dir: &str, bin: &Path, program: &str) -> Command {
     command
 }
 
-/// The hosted workflows with their shell commands, and the scripts of CI and of the Debian package.
+/// The hosted workflows with their shell commands, and the scripts of CI, of the Debian package and of the Compose sites.
 fn workflows() -> anyhow::Result<()> {
     let Some(bin) = requirements::linter(&tools::WORKFLOW_LINTERS)? else { return Ok(()) };
     let shellcheck = bin.join("shellcheck");
@@ -171,5 +168,7 @@ fn workflows() -> anyhow::Result<()> {
         actionlint.arg(workflow?.path());
     }
     let scripts = [".ci/run", ".ci/install", "deploy/debian/postinst", "deploy/debian/prerm", "deploy/debian/postrm"];
-    execute(&mut actionlint).and(execute(Command::new(shellcheck).args(scripts).current_dir(root())))
+    let of_site = ["volumes.sh", "haproxy/renew", "site/move.sh", "site/restore.sh", "site/config/backup/daily.sh"];
+    let of_site = of_site.map(|path| format!("deploy/{path}"));
+    execute(&mut actionlint).and(execute(Command::new(shellcheck).args(scripts).args(of_site).current_dir(root())))
 }

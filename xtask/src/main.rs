@@ -1,8 +1,9 @@
 //! The tasks of this repository: `cargo xtask help`.
 //!
-//! Each task has its own file. All tasks go through [`cargo`], which provides the protobuf compiler, so that a machine
-//! with a Rust toolchain, a C/C++ compiler and make can build everything.
+//! Each task has its own file. All tasks go through [`cargo`], which gives the builds the same environment, so
+//! that they share their work.
 
+mod areas;
 mod built;
 mod cargo;
 mod changed;
@@ -16,6 +17,8 @@ mod docs;
 mod e2e;
 mod faults;
 mod features;
+mod files;
+mod fmt;
 mod fuzz;
 mod haproxy;
 mod image;
@@ -83,6 +86,8 @@ enum Task {
     Simulate(simulate::Args),
     /// Run the fuzz targets
     Fuzz(fuzz::Args),
+    /// Format the Rust code and the Markdown
+    Fmt,
     /// Formatting, clippy, documentation, licences, workflows
     Lint,
     /// Check the dependencies against the RustSec advisories; needs the network
@@ -105,62 +110,14 @@ enum Task {
     Faults(faults::Args),
     /// Compare verdicts and AMQP behaviour with a real RabbitMQ, and run its management tools against the broker
     Rabbitmq(rabbitmq::Compare),
-    /// Measure the RabbitMQ import, and the cost of an imported user
-    PerfRabbitmq(rabbitmq::Measure),
-    /// Measure the CPU time per message between MQTT devices and an AMQP backend, beside a real RabbitMQ
-    PerfAmqp(rabbitmq::MeasureAmqp),
-    /// Measure 1,000 logins through a slow HTTP authentication service, beside a real RabbitMQ
-    PerfAuthHttp(rabbitmq::Server),
-    /// Measure both Kafka bridges on librdkafka's mock, alone or beside those of another binary
-    PerfKafka(kafka::Measure),
     /// The same as `test --with-checks`
     Ci {
         /// Run the simulations and the fuzzers even if their code is that of the last release
         #[arg(long)]
         everything: bool,
     },
-    /// Throughput, latency and CPU of deliveries, alone or against other brokers
-    #[command(disable_help_flag = true)]
+    /// Run a benchmark; `perf --help` lists them
     Perf(perf::Args),
-    /// CPU and memory for growing numbers of clients, idle and with messages
-    #[command(disable_help_flag = true)]
-    PerfResources(perf::Args),
-    /// How long clients wait to connect and to subscribe on a cluster, and what idle nodes cost
-    #[command(disable_help_flag = true)]
-    PerfConnects(perf::Args),
-    /// How long logins and messages take beside silent sockets, password guesses and a stalled subscriber
-    #[command(disable_help_flag = true)]
-    PerfStorms(perf::Args),
-    /// Broadcasts, pauses, memory and restarts with up to a million sessions, and the loss of a node
-    #[command(disable_help_flag = true)]
-    PerfScale(perf::Args),
-    /// Memory, logins, broadcasts and pauses with up to a million online connections, over in-memory streams
-    #[command(disable_help_flag = true)]
-    PerfMillion(perf::Args),
-    /// Rehearse a chat service whose workers are down, with greedy users and the loss of a node
-    #[command(disable_help_flag = true)]
-    PerfRehearsal(perf::Args),
-    /// One message for a list of users, beside a separate publish for each of them
-    #[command(disable_help_flag = true)]
-    PerfRooms(perf::Args),
-    /// A work queue beside a plain group, publishes with and without idempotency keys, and NATS JetStream
-    #[command(disable_help_flag = true)]
-    PerfWork(perf::Args),
-    /// A text's whole path through an HTTP backend: requests, syncs, CPU time, latency and the highest rate
-    #[command(disable_help_flag = true)]
-    PerfTexts(perf::Args),
-    /// What an absence, a lost disk and a purge cost with 5 GB on each of three nodes
-    #[command(disable_help_flag = true)]
-    PerfStorage(perf::Args),
-    /// Latencies, a burst and the failover on three nodes with a round trip between them and slow syncs
-    #[command(disable_help_flag = true)]
-    PerfZones(perf::Args),
-    /// Many clients and as many messages as are sustained, for minutes: losses, and memory over time
-    #[command(disable_help_flag = true)]
-    PerfSoak(perf::Args),
-    /// Where the broker's CPU time goes under a workload
-    #[command(disable_help_flag = true)]
-    Flamegraph(perf::Args),
 }
 
 fn main() -> ExitCode {
@@ -190,6 +147,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Release(args) => release::run(&args),
         Task::Simulate(args) => simulate::run(&args),
         Task::Fuzz(args) => fuzz::run(&args),
+        Task::Fmt => fmt::run(),
         Task::Lint => lint::run(),
         Task::Advisories => deny::advisories(),
         Task::ClusterUp(args) => cluster::up(&args),
@@ -201,24 +159,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::E2e(args) => e2e::run(&args),
         Task::Faults(args) => faults::run(&args),
         Task::Rabbitmq(args) => rabbitmq::compare(&args),
-        Task::PerfRabbitmq(args) => rabbitmq::measure(&args),
-        Task::PerfAmqp(args) => rabbitmq::measure_amqp(&args),
-        Task::PerfAuthHttp(server) => rabbitmq::measure_auth_http(&server),
-        Task::PerfKafka(args) => kafka::measure(&args),
         Task::Ci { everything } => test::run(&test::Args::ci(everything)),
-        Task::Perf(args) => perf::run("perf", &args),
-        Task::PerfResources(args) => perf::run("perf-resources", &args),
-        Task::PerfConnects(args) => perf::run("perf-connects", &args),
-        Task::PerfStorms(args) => perf::run("perf-storms", &args),
-        Task::PerfScale(args) => perf::run("perf-scale", &args),
-        Task::PerfMillion(args) => perf::run_million(&args),
-        Task::PerfRehearsal(args) => perf::run("perf-rehearsal", &args),
-        Task::PerfRooms(args) => perf::run("perf-rooms", &args),
-        Task::PerfWork(args) => perf::run("perf-work", &args),
-        Task::PerfTexts(args) => perf::run("perf-texts", &args),
-        Task::PerfStorage(args) => perf::run("perf-storage", &args),
-        Task::PerfZones(args) => perf::run("perf-zones", &args),
-        Task::PerfSoak(args) => perf::run("perf-soak", &args),
-        Task::Flamegraph(args) => perf::run("flamegraph", &args),
+        Task::Perf(args) => perf::run(&args),
     }
 }

@@ -14,7 +14,7 @@ pub fn lines() -> impl Iterator<Item = &'static str> {
     let readme = include_str!("../../README.md");
     let (_, rest) = readme.split_once("<!-- next lines -->").unwrap_or_default();
     let (block, _) = rest.split_once("<!-- end -->").unwrap_or_default();
-    block.lines().map(str::trim_end).filter(|line| !line.starts_with("```")).skip_while(|line| line.is_empty())
+    block.trim().lines().map(str::trim_end).filter(|line| !line.starts_with("```"))
 }
 
 #[cfg(test)]

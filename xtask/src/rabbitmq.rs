@@ -1,4 +1,5 @@
-//! `cargo xtask rabbitmq`, `perf-rabbitmq`, `perf-amqp` and `perf-auth-http`: the ignored tests in `tests/tests/e2e/migrations/rabbitmq`.
+//! `cargo xtask rabbitmq`, `perf rabbitmq`, `perf amqp` and `perf auth-http`: the ignored tests in
+//! `tests/tests/e2e/migrations/rabbitmq`, and in the modules `on_rabbitmq` of other areas.
 
 use std::env;
 use std::path::{self, PathBuf};
@@ -6,7 +7,7 @@ use std::process::Command;
 
 use anyhow::Context as _;
 
-use crate::cargo::{TEST_FEATURES, build_benchmark_broker, build_broker, cargo, execute, locate};
+use crate::cargo::{build_benchmark_broker, build_broker, cargo, execute, locate, test_features};
 use crate::{lint, tools};
 
 /// Debian's real server script. The wrapper on `PATH` first switches to a user who cannot read the test's directory.
@@ -25,7 +26,7 @@ pub struct Compare {
     seed: Option<u64>,
 }
 
-/// The options of `cargo xtask perf-rabbitmq`.
+/// The options of `cargo xtask perf rabbitmq`.
 #[derive(Debug, clap::Args)]
 pub struct Measure {
     /// Users in the large import. The numbers of connections and messages follow from it
@@ -33,7 +34,7 @@ pub struct Measure {
     users: u32,
 }
 
-/// The options of `cargo xtask perf-amqp`.
+/// The options of `cargo xtask perf amqp`.
 #[derive(Debug, clap::Args)]
 pub struct MeasureAmqp {
     #[command(flatten)]
@@ -64,11 +65,11 @@ impl Server {
 pub fn compare(args: &Compare) -> anyhow::Result<()> {
     let server = args.server.find()?;
     locate("php").context("install php-cli, php-amqp and php-symfony-amqp-messenger from Debian")?;
-    let mut tests = e2e_tests(&["rabbitmq::live::", "amqp::libraries::"], false)?;
+    let mut tests = e2e_tests(&["rabbitmq::live::", "::on_rabbitmq::", "amqp::libraries::"], false)?;
     tests.env("CIQADAMQ_RABBITMQ", server);
     match &args.server_3 {
         Some(script) => tests.env("CIQADAMQ_RABBITMQ_3", path::absolute(script)?),
-        None => tests.args(["--skip", "live::settings::version_3_"]),
+        None => tests.args(["--skip", "on_rabbitmq::version_3_"]),
     };
     tests.envs(args.seed.map(|seed| ("CIQADAMQ_RABBITMQ_SEED", seed.to_string())));
     let clients =
@@ -112,7 +113,7 @@ fn e2e_tests(filters: &[&str], is_benchmark: bool) -> anyhow::Result<Command> {
 /// Runs end-to-end tests, also ignored ones, against this broker, and shows their output.
 pub fn e2e_tests_of(broker: PathBuf, filters: &[&str]) -> anyhow::Result<Command> {
     let mut tests = cargo(&["test", "--workspace", "--locked", "--test", "e2e"])?;
-    tests.args(TEST_FEATURES).arg("--");
+    tests.args(test_features()).arg("--");
     tests.args(filters).args(["--include-ignored", "--nocapture", "--test-threads=1"]).env("CIQADAMQ_BIN", broker);
     Ok(tests)
 }

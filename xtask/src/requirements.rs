@@ -61,6 +61,9 @@ const CONTAINER_TEST: &str = "test_broker::container::";
 /// The tests that follow the commands of `ciqadamq init` to a chat in a browser.
 const INIT_CHAT_TESTS: &str = "init::chat::chromium_";
 
+/// The tests of `examples/chat-http` as its Dockerfile lays it out.
+const DEPLOYED_CHAT_TESTS: &str = "init::chat::deployed_example::";
+
 /// The test that runs the code of the manual's recipes.
 const RECIPES_TEST: &str = "recipes::documented_recipes_";
 
@@ -101,11 +104,14 @@ const REQUIRED: &[Row] = &[
             "real_provider::mqtt_js_",
             HTTP_PROMISE_TEST,
             INIT_CHAT_TESTS,
+            DEPLOYED_CHAT_TESTS,
             RECIPES_TEST,
         ],
     ),
     (&[Programs(&["npm"])], &["client_js_passes_its_unit_"]),
     (&[Programs(&["npm"]), NodeTool(tools::WEB_BUILDERS)], &["_from_its_tarball_"]),
+    (&[NodeTool(tools::APP_MODULES)], &["_from_its_tarball_runs_an_app_"]),
+    (&[Programs(&["mosquitto", "nginx"])], &["client_js_link_passes_its_stories_with_mosquitto_"]),
     (&[Tool(tools::AMQP_PYTHON)], &["pika_serves_", "haproxy::pika_", "libraries::pika_sends_", "workers::pika_"]),
     (&[NodeTool(tools::AMQP_MODULES)], &["amqplib_serves_"]),
     (&[BEARSSL], &["devices::tls::bearssl_", "mosquitto_serves_bearssl_"]),
@@ -137,7 +143,15 @@ const REQUIRED: &[Row] = &[
     // Backends and proxies
     (
         &[Tool(tools::CHAT_PYTHON)],
-        &[HTTP_PROMISE_TEST, INIT_CHAT_TESTS, "chat::python::", "platforms::chat::", RECIPES_TEST, RESTORED_APPS_TEST],
+        &[
+            HTTP_PROMISE_TEST,
+            INIT_CHAT_TESTS,
+            DEPLOYED_CHAT_TESTS,
+            "chat::python::",
+            "platforms::chat::",
+            RECIPES_TEST,
+            RESTORED_APPS_TEST,
+        ],
     ),
     (&[Programs(&["nginx"]), Tool(tools::GUNICORN_PYTHON)], GUNICORN_TESTS),
     (&[Programs(&["nginx"]), Tool(tools::PHP_FPM)], PHP_TESTS),
@@ -195,11 +209,30 @@ const REQUIRED: &[Row] = &[
             "real_brokers::the_chart_",
             "real_brokers::no_change_of_the_chart_",
             "real_brokers::preset::",
+            "real_brokers::restore::",
         ],
     ),
     (
         &[Programs(&["nsenter", "setpriv"]), MOUNT, NETWORK_NAMESPACE, OTHER_USERS, Tool(tools::COMPOSE)],
         &["deploying::platforms::"],
+    ),
+    (
+        &[Programs(&["git", "haproxy", "openssl", "sha256sum"])],
+        &["platforms::proxy::", "platforms::secrets::", "platforms::volumes::"],
+    ),
+    (&[Tool(tools::COMPOSE)], &["init::compose::compose_"]),
+    (
+        &[
+            Programs(&["buildah", "chromium", "curl", "debootstrap", "nsenter", "openssl", "sync"]),
+            MOUNT,
+            NETWORK_NAMESPACE,
+            OTHER_USERS,
+            PACKET_FILTER,
+            NodeTool(tools::BROWSER_MODULES),
+            Tool(tools::COMPOSE),
+            Tool(tools::SITE_PROGRAMS),
+        ],
+        &["deploying::one_server::"],
     ),
     (&[Programs(&["promtool"])], &["alerts::promtool_", "dashboard::promtool_"]),
     (
@@ -260,7 +293,7 @@ const REQUIRED: &[Row] = &[
         ],
     ),
     // Privileges
-    (&[OTHER_USERS], &["file_permissions::"]),
+    (&[OTHER_USERS], &["file_permissions::", "init::compose::"]),
     (&[Programs(&["setpriv"]), OTHER_USERS, MOUNT], &[CONTAINER_TEST, "runner::tests::root_"]),
     (&[MOUNT], &["disk::a_", "both_backends::a_full_disk_", "deployment::update::"]),
     (&[NETWORK_NAMESPACE], &["middleboxes::", "helm::addresses::"]),

@@ -7,15 +7,16 @@ use std::{env, fs};
 
 use anyhow::Context as _;
 
-use crate::cargo::{TEST_FEATURES, broker_binary, cargo, execute, is_there, output, root, target_directory};
+use crate::cargo::{broker_binary, cargo, execute, is_there, output, root, target_directory, test_features};
 use crate::phases::Phases;
 use crate::requirements::{Needs, Setup};
 use crate::targets::Selection;
 use crate::{built, perf};
 
 /// The ignored tests that are no long checks, each with the reason. `--long` prints these, and runs all others.
-const NOT_LONG_CHECKS: [(&str, &str); 7] = [
+const NOT_LONG_CHECKS: [(&str, &str); 8] = [
     ("rabbitmq::live::", "`cargo xtask rabbitmq` runs them"),
+    ("::on_rabbitmq::", "`cargo xtask rabbitmq` runs them"),
     ("rabbitmq::benchmark::", "they only measure"),
     ("kafka::benchmark::", "they only measure"),
     ("alone::throughput", "they only measure"),
@@ -58,7 +59,7 @@ impl Suite {
             // Together with the tests, so that the dependencies have the features that they have in the tests.
             let is_test = |binary: &&String| binary.starts_with("--test");
             execute(
-                build.args(&selection.packages).args(TEST_FEATURES).args(selection.binaries.iter().filter(is_test)),
+                build.args(&selection.packages).args(test_features()).args(selection.binaries.iter().filter(is_test)),
             )?;
         }
         let tests = list(cargo(&["test", "--locked", "--timings"])?.args(selection.args()), filter, long)?;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cargo::TEST_FEATURES;
+use crate::cargo::test_features;
 use crate::workspace::{BROKER, Package, TestBinary};
 
 /// The test binaries to build.
@@ -65,7 +65,7 @@ impl Selection {
 
     /// The arguments for cargo and nextest.
     pub fn args(&self) -> impl Iterator<Item = &str> {
-        self.packages.iter().chain(&self.binaries).map(String::as_str).chain(TEST_FEATURES)
+        self.packages.iter().chain(&self.binaries).map(String::as_str).chain(test_features())
     }
 
     fn in_workspace(binaries: &[&str], needs_broker: bool) -> Self {

@@ -1,17 +1,17 @@
 //! `cargo xtask test`: decides which tests and checks run, and in which order.
 
-use std::thread;
+use std::{env, thread};
 
 use anyhow::Context as _;
 
-use crate::cargo::{TEST_FEATURES, cargo, cmake, execute};
+use crate::cargo::{cargo, execute, require_kafka, test_features};
 use crate::phases::Phases;
 use crate::requirements::Setup;
 use crate::slow_checks::{Check, Plan};
 use crate::suite::{self, Suite};
 use crate::targets::Selection;
 use crate::workspace::{self, BROKER, END_TO_END, Package};
-use crate::{changed, fuzz, inventory, lint, perf, plugins, simulate};
+use crate::{changed, fmt, fuzz, inventory, lint, perf, plugins, simulate};
 
 /// The end-to-end modules of the quick tier. Their tests start one broker, need no other program and wait for no timeout.
 pub const QUICK_E2E: &[&str] = &["main_job::", "access_rule::", "credentials::", "qos::", "withdrawal::"];
@@ -51,7 +51,10 @@ impl Args {
 
 /// Builds and runs the selected tests and checks, and prints the time of each phase.
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    cmake()?;
+    // The other tiers have tests of the Kafka bridges.
+    if !args.quick {
+        require_kafka()?;
+    }
     let packages = workspace::packages()?;
     let phases = Phases::start("test")?;
     if args.quick {
@@ -70,6 +73,10 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         let plan = Plan::new(checks, &packages, args.everything);
         run_all(&phases, args.with_checks, &plan);
         plan.report();
+    }
+    // With this variable, the tests of the generated pages have written them without wrapping.
+    if env::var_os("UPDATE_DOCS").is_some() {
+        phases.run("format the generated pages", fmt::format_markdown);
     }
     phases.finish()
 }
@@ -170,5 +177,5 @@ fn build(packages: &[&Package], filter: &[String], long: bool) -> anyhow::Result
 
 /// nextest does not run documentation tests.
 fn run_doc_tests() -> anyhow::Result<()> {
-    execute(cargo(&["test", "--workspace", "--locked", "--no-fail-fast", "--doc"])?.args(TEST_FEATURES))
+    execute(cargo(&["test", "--workspace", "--locked", "--no-fail-fast", "--doc"])?.args(test_features()))
 }

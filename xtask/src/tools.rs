@@ -8,6 +8,7 @@ use std::{env, fs};
 use anyhow::{Context as _, ensure};
 
 use crate::cargo::{cargo, execute, is_there, locate, output, root, target_directory};
+use crate::image::bases;
 use crate::{client, cross};
 
 /// A third party's package of the OpenBao binary, and therefore pinned. Debian 12 does not ship OpenBao.
@@ -179,7 +180,7 @@ pub const MQTT_JS: Tool = Tool {
     install: |dir| npm_install(&dir.join("node"), &["mqtt@5"]),
 };
 
-/// A `node_modules` directory with the package in `clients/js`, from its tarball, and with MQTT.js.
+/// A `node_modules` directory with the package in `clients/js`, from its tarball, and with MQTT.js and SQLite.
 pub const CLIENT_MODULES: Tool = Tool {
     variable: "CIQADAMQ_CLIENT_MODULES",
     program: None,
@@ -195,6 +196,28 @@ pub const WEB_BUILDERS: Tool = Tool {
     path: "web-builders/node_modules/.bin",
     works: |bin| ["vite", "tsc"].iter().all(|name| is_there(Command::new(bin.join(name)).arg("--version"))),
     install: |dir| npm_install(&dir.join("web-builders"), &["vite@8.4.6", TYPESCRIPT_PACKAGE]),
+};
+
+/// A `node_modules` directory with Jest, Metro and React, which run apps on the package in `clients/js`.
+pub const APP_MODULES: Tool = Tool {
+    variable: "CIQADAMQ_APP_MODULES",
+    program: None,
+    path: "apps/node_modules",
+    works: |modules| ["jest", "metro", "react-dom"].iter().all(|name| modules.join(name).is_dir()),
+    install: |dir| {
+        // Later versions of Metro and of the preset need Node.js 22.
+        let packages = [
+            "@babel/core@7.29.21",
+            "@babel/runtime@7.29.22",
+            "@react-native/babel-preset@0.83.10",
+            "abort-controller@3.0.0",
+            "jest@30.5.2",
+            "metro@0.83.8",
+            "react-dom@19.3.1",
+            "react@19.3.1",
+        ];
+        npm_install(&dir.join("apps"), &packages)
+    },
 };
 
 /// A `node_modules` directory with the OpenID Connect provider `oidc-provider`.
@@ -246,6 +269,18 @@ pub const PYTHON_LINTERS: Tool = Tool {
     path: "venv/bin",
     works: |bin| ["ruff", "mypy"].iter().all(|name| is_there(Command::new(bin.join(name)).arg("--version"))),
     install: |dir| ["ruff==0.17.8", "mypy==2.5.0"].into_iter().try_for_each(|package| pip_install(dir, package)),
+};
+
+/// mdformat with GitHub's tables. It is pinned, because another version may format a page differently.
+pub const MDFORMAT: Tool = Tool {
+    variable: "CIQADAMQ_MDFORMAT",
+    program: None,
+    path: "mdformat/venv/bin/mdformat",
+    works: |mdformat| is_there(Command::new(mdformat).args(["--extensions=gfm", "-"])),
+    install: |dir| {
+        let packages = ["mdformat==1.0.0", "mdformat-gfm==1.0.0"];
+        packages.into_iter().try_for_each(|package| pip_install(&dir.join("mdformat"), package))
+    },
 };
 
 /// Schemathesis, which generates requests from the OpenAPI document.
@@ -330,6 +365,24 @@ pub const COMPOSE: Tool = Tool {
     install: |dir| conda_install(&dir.join("compose"), &["docker-compose=5"]),
 };
 
+/// The parts of the local images for a site of `init --compose`: a Debian with Python and Node.js in `base`, Caddy in
+/// `caddy`, and the monitoring programs and Pebble in `debian`. Its installation needs root.
+pub const SITE_PROGRAMS: Tool = Tool {
+    variable: "CIQADAMQ_SITE_PROGRAMS",
+    program: None,
+    path: "site",
+    works: |dir| dir.join("debian/usr/bin/pebble").is_file(),
+    install: |dir| {
+        let base = dir.join("site/base");
+        bases::bootstrap(&base, "ca-certificates,libssl3,python3-venv")?;
+        bases::copy_root_certificates(&base)?;
+        conda_install(&base.join("opt/node"), &["nodejs==24.16.0"])?;
+        conda_install(&dir.join("site/caddy"), &["caddy=2.11"])?;
+        let packages = ["pebble", "prometheus", "prometheus-alertmanager", "prometheus-blackbox-exporter"];
+        unpack_debian_packages(&dir.join("site/debian"), &packages)
+    },
+};
+
 /// mdBook, from conda-forge or else from its crate. A program on `PATH` may be too old for `docs/book.toml`.
 pub const MDBOOK: Tool = Tool {
     variable: "CIQADAMQ_MDBOOK",
@@ -350,7 +403,7 @@ pub const MOSQUITTO_PASSWD: Tool = Tool {
     // `mosquitto_passwd` has no option that succeeds without a file, so this looks for its usage text.
     works: |program| Command::new(program).output().is_ok_and(|output| output.stdout.starts_with(b"mosquitto_passwd")),
     install: |dir| match locate("apt-get") {
-        Some(_) => unpack_debian_package(&dir.join("mosquitto"), "mosquitto"),
+        Some(_) => unpack_debian_packages(&dir.join("mosquitto"), &["mosquitto"]),
         None => conda_install(&dir.join("mosquitto/usr"), &["mosquitto"]),
     },
 };
@@ -461,10 +514,10 @@ fn cargo_install_unoptimised(dir: &Path, package: &str) -> anyhow::Result<()> {
 }
 
 /// Needs no root, because it keeps package lists of its own and installs no dependencies.
-fn unpack_debian_package(dir: &Path, package: &str) -> anyhow::Result<()> {
+fn unpack_debian_packages(dir: &Path, packages: &[&str]) -> anyhow::Result<()> {
     let downloads = dir.join("downloads");
     fs::create_dir_all(downloads.join("partial"))?;
-    for args in [&["update"][..], &["download", package]] {
+    for args in [vec!["update"], [&["download"], packages].concat()] {
         let mut apt = Command::new("apt-get");
         apt.args(["-qq", "-o", "Dir::Cache::pkgcache=", "-o", "Dir::Cache::srcpkgcache=", "-o"]);
         execute(apt.arg(format!("Dir::State::Lists={}", downloads.display())).args(args).current_dir(&downloads))?;

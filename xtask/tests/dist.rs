@@ -37,11 +37,6 @@ const CLIENT_CHECKS: &str = r#"
 tar -xzf ciqadamq-client-*.tgz
 test "$(LC_ALL=C ls package | xargs)" = "LICENSE-APACHE LICENSE-MIT README.md dist package.json"
 cmp ciqadamq-client-*.min.js package/dist/ciqadamq-client.min.js
-cmp ciqadamq-client-*.notices.txt package/dist/THIRD-PARTY-NOTICES
-head -n 1 ciqadamq-client-*.min.js | grep -q THIRD-PARTY-NOTICES
-for part in mqtt mqtt-packet readable-stream @jspm/core ieee754; do
-  grep -q "^$part: " ciqadamq-client-*.notices.txt
-done
 "#;
 
 #[test]

@@ -1,4 +1,4 @@
-//! `cargo xtask perf-million`: one node with more online connections than a process may open sockets.
+//! `cargo xtask perf million`: one node with more online connections than a process may open sockets.
 //!
 //! The node runs in this process, and gets in-memory streams in place of the gate's sockets. One thread runs all clients,
 //! so that their CPU time can be told from the node's. `perf/README.md` gives the method.
@@ -21,7 +21,7 @@ use crate::site::Site;
 
 /// Measures one node with many online connections. It needs Linux, and about 8 kB of memory for each connection.
 #[derive(Parser)]
-#[command(bin_name = "cargo xtask perf-million")]
+#[command(bin_name = "cargo xtask perf million")]
 struct Args {
     /// Online devices, three for each user
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]

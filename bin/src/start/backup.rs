@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ciqadamq_backup::protocol::SERVICE;
-use ciqadamq_backup::{BackupDeps, BackupService, await_key};
+use ciqadamq_backup::{BackupAge, BackupDeps, BackupService, await_key};
 use ciqadamq_broker::{Bridges, Connections};
 use ciqadamq_core::{Condition, Health, watched};
 use tracing::{info, warn};
@@ -13,13 +13,19 @@ use super::{MISSING_QUEUE, Node};
 const AWAITING: &str = "await_restore refuses clients and backends until `ciqadamq restore FILE` is complete";
 
 impl Node<'_> {
-    pub(super) fn offer_backup(&self, connections: Arc<Connections>) -> Arc<BackupService> {
+    pub(super) fn open_backup_age(&self) -> Arc<BackupAge> {
+        let data_dir = self.config.db.data_dir();
+        BackupAge::open(&data_dir, self.log.clone(), self.peers.clone(), self.health.clone(), &self.internal)
+    }
+
+    pub(super) fn offer_backup(&self, connections: Arc<Connections>, age: Arc<BackupAge>) -> Arc<BackupService> {
         let deps = BackupDeps {
             directory: self.users.clone(),
             passwords: self.pool.clone(),
             log: self.log.clone(),
             commits: connections,
             health: self.health.clone(),
+            age,
             logs_retained: self.logs_retained(),
         };
         let service = BackupService::start(deps);

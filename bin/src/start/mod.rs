@@ -87,7 +87,8 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
     let hash_bytes = u64::from(node.auth.params.m_cost) << 10;
     let monitor = ResourceMonitor::start(connections.clone(), config.limits.memory_bytes, hash_bytes, &node.metrics)?;
     let cluster = node.prepare_cluster()?;
-    let backups = node.offer_backup(connections.clone());
+    let backup_age = node.open_backup_age();
+    let backups = node.offer_backup(connections.clone(), backup_age.clone());
     // Nodes find each other through the API, and `/ready` says what this one waits for.
     let rest = node.open_api(connections.clone()).await?;
     node.secrets.watch();
@@ -129,6 +130,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
         anyhow::Ok(())
     };
     unless(lost(cluster.as_ref()), restored).await??;
+    backup_age.watch(config.backup_max_age_secs);
     let gate = gate.map(|gate| connections.serve(gate));
     crate::listeners::record(config, &node.listeners);
     node.health.set(LISTENERS, Condition::Met);
@@ -150,6 +152,7 @@ pub async fn start(config: &Config) -> anyhow::Result<Running> {
         secrets,
         rules,
         certificates,
+        backup_age,
         reload_failed,
         cluster,
         _monitor: monitor,

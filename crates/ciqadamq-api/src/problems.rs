@@ -12,7 +12,7 @@ pub struct Problem {
     pub severity: String,
     /// the kinds of its effects, such as `refused` beside `no_consumer`
     pub other_kinds: Vec<String>,
-    /// what it is about: `group`, `queue` (AMQP), `session`, `user`, `bridge`, `topic`, `devices`, `store`, `acl`, `settings` or `node`
+    /// what it is about: `group`, `queue` (AMQP), `session`, `user`, `bridge`, `topic`, `devices`, `store`, `acl`, `settings`, `backup` or `node`
     pub holder: String,
     /// the group's `NAME/FILTER`, the queue's name, the Client Identifier, the userid, the bridge's title, the topic's filter or the node's id; otherwise empty
     pub name: String,

@@ -1,8 +1,10 @@
-//! Logouts and bans of userids.
+//! Logouts, bans and recent logins of userids.
 
 use ciqadamq_core::UseridStatus;
 use salvo::oapi::ToSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::FailedLogin;
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[salvo(schema(name = UseridView))]
@@ -69,5 +71,59 @@ pub struct BanList {
 impl From<UseridStatus> for UseridView {
     fn from(UseridStatus { userid, banned_at, logged_out_at, .. }: UseridStatus) -> Self {
         Self { userid, disabled: banned_at.is_some(), disabled_at: banned_at, logged_out_at }
+    }
+}
+
+/// What the nodes remember of a userid's logins since its last logout, ban or erasure.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[salvo(schema(name = RecentLogins))]
+pub struct RecentLogins {
+    /// up to 10: the connected ones, and then those that have left last
+    pub clients: Vec<RecentClient>,
+    /// the last 10 different ones, newest first
+    pub refused_logins: Vec<RefusedLogin>,
+    /// nodes whose records are missing from this response, in whole or in part
+    pub unreachable_nodes: Vec<u64>,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[salvo(schema(name = RecentClient))]
+pub struct RecentClient {
+    /// the first 128 bytes of the client id
+    pub clientid: String,
+    pub username: String,
+    pub online: bool,
+    /// when it connected if it is online, and otherwise when it left, in Unix milliseconds
+    pub since: i64,
+    /// why it left, as in a diagnosis; null if it is online, or no node remembers
+    #[salvo(schema(required))]
+    pub disconnect_code: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[salvo(schema(name = RefusedLogin))]
+pub struct RefusedLogin {
+    /// null if one of the clients has sent a name that is not this userid's, because that may be a password
+    #[salvo(schema(required))]
+    pub username: Option<String>,
+    #[serde(flatten)]
+    pub login: FailedLogin,
+}
+
+impl From<ciqadamq_core::RecentLogins> for RecentLogins {
+    fn from(found: ciqadamq_core::RecentLogins) -> Self {
+        let client = |client: ciqadamq_core::RecentClient| RecentClient {
+            clientid: client.client_id,
+            username: client.username,
+            online: client.is_online,
+            since: client.at,
+            disconnect_code: client.disconnect_code,
+        };
+        let refusal = |ciqadamq_core::RefusedLogin { username, login }| RefusedLogin { username, login: login.into() };
+        Self {
+            clients: found.clients.into_iter().map(client).collect(),
+            refused_logins: found.refused.into_iter().map(refusal).collect(),
+            unreachable_nodes: found.unreachable,
+        }
     }
 }

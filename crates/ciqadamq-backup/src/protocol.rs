@@ -42,6 +42,8 @@ pub enum Call {
         /// Leaves existing users as they are.
         skip_existing: bool,
     },
+    /// Says that the caller has stored the whole backup, which only then counts as the last one. Returns nothing.
+    Saved(Transfer),
 }
 
 /// The options of a restore. They may follow [`Call::Restore`] in the same request, where earlier releases ignore them.

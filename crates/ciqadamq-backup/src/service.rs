@@ -25,6 +25,7 @@ use tracing::info;
 
 use self::backup::Backup;
 use self::restore::Upload;
+use crate::BackupAge;
 use crate::protocol::{Call, RestoreOptions, Transfer};
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -45,6 +46,8 @@ pub struct BackupDeps {
     pub commits: Arc<dyn Commits>,
     /// Reports an unfinished restore.
     pub health: Arc<Health>,
+    /// Learns of each complete backup and restore.
+    pub age: Arc<BackupAge>,
     /// Whether the session log keeps the Retained Messages.
     pub logs_retained: bool,
 }
@@ -53,6 +56,8 @@ pub struct BackupDeps {
 pub struct BackupService {
     deps: BackupDeps,
     backup: Slot<Backup>,
+    /// The last backup that was read to its end, until its reader has stored it.
+    unconfirmed: Mutex<Option<Transfer>>,
     restore: Slot<Upload>,
 }
 
@@ -71,7 +76,12 @@ impl BackupService {
     /// Creates the service, and starts a task that expires idle transfers and reports an unfinished restore. The task
     /// ends with the service.
     pub fn start(deps: BackupDeps) -> Arc<Self> {
-        let service = Arc::new(Self { deps, backup: Slot(Mutex::default()), restore: Slot(Mutex::default()) });
+        let service = Arc::new(Self {
+            deps,
+            backup: Slot(Mutex::default()),
+            unconfirmed: Mutex::default(),
+            restore: Slot(Mutex::default()),
+        });
         tokio::spawn(watched("unfinished backups", maintain(Arc::downgrade(&service))));
         service
     }
@@ -85,10 +95,18 @@ impl BackupService {
             Call::Read(id) => {
                 let mut backup = self.backup.take(id).await?;
                 let (piece, backup) = spawn_blocking(move || anyhow::Ok((backup.next_piece()?, backup))).await??;
-                if !piece.is_empty() {
+                if piece.is_empty() {
+                    *self.unconfirmed.lock().await = Some(id);
+                } else {
                     self.backup.put_back(id, backup).await;
                 }
                 to_stdvec(&Blob(piece.into()))
+            }
+            Call::Saved(id) => {
+                let confirmed = self.unconfirmed.lock().await.take_if(|read| *read == id);
+                confirmed.context("this backup was not read to its end, or another has followed it")?;
+                self.deps.age.note_backup().await;
+                to_stdvec(&())
             }
             Call::Restore(backup, summary) => {
                 to_stdvec(&match Upload::begin(context, backup, summary, options).await? {
@@ -99,7 +117,10 @@ impl BackupService {
             Call::Write(id, piece) => {
                 let mut upload = self.restore.take(id).await?;
                 let is_complete = upload.write(context, &piece.0).await?;
-                if !is_complete {
+                if is_complete {
+                    // The file holds all that the cluster has now, however old it is.
+                    self.deps.age.note_backup().await;
+                } else {
                     self.restore.put_back(id, upload).await;
                 }
                 to_stdvec(&is_complete)
@@ -127,8 +148,8 @@ impl InternalService for BackupService {
     }
 
     fn scope_of(&self, body: &[u8]) -> Option<ApiScope> {
-        let only_reads = matches!(postcard::from_bytes(body), Ok(Call::Backup | Call::Read(_)));
-        Some(if only_reads { ApiScope::Backup } else { ApiScope::Admin })
+        let is_of_backup = matches!(postcard::from_bytes(body), Ok(Call::Backup | Call::Read(_) | Call::Saved(_)));
+        Some(if is_of_backup { ApiScope::Backup } else { ApiScope::Admin })
     }
 }
 

@@ -54,6 +54,12 @@ impl Dates {
         ends.filter(|end| *end > now).min()
     }
 
+    /// Describes the files that have one of these standings. It names their keys, and not their paths.
+    pub(super) fn problems(&self, standings: &[Standing], now: SystemTime) -> Vec<String> {
+        let affected = self.0.iter().filter(|dated| standings.contains(&dated.validity.standing(now)));
+        affected.filter_map(|dated| Some(format!("{} {}", dated.file.key, dated.validity.problem(now)?))).collect()
+    }
+
     /// Notes that the warnings of the configuration have covered the present state.
     pub(super) fn mark_reported(&mut self, now: SystemTime) {
         for dated in &mut self.0 {

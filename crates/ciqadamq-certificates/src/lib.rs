@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, bail};
 use ciqadamq_config::{CertificateFile, Config, PeerRefusal, reload};
 use ciqadamq_core::{Condition, Health, watched_thread};
-use ciqadamq_gate::{Chain, ClientTls, Gate, ServerTls, tls_config};
+use ciqadamq_gate::{Chain, ClientTls, Gate, ServerTls, Standing, tls_config};
 use ciqadamq_os::pem;
 use ciqadamq_peers::HttpPeers;
 use parking_lot::Mutex;
@@ -25,6 +25,11 @@ use self::expiry::{Dates, Metrics};
 const POLL: Duration = Duration::from_secs(1);
 /// The condition that names refused files.
 const CONDITION: &str = "certificates";
+/// The conditions that name the files in use with these standings. Clients refuse one that is not valid yet too.
+const DATE_CONDITIONS: [(&str, &[Standing]); 2] = [
+    ("certificate-expired", &[Standing::Expired, Standing::NotYetValid]),
+    ("certificate-expiring", &[Standing::ExpiresSoon]),
+];
 
 /// The TLS settings in use. Dropping this stops watching their files.
 pub struct Certificates {
@@ -116,6 +121,7 @@ impl Certificates {
                 this.watched.lock().push(watched);
             }
         }
+        this.report_dates(&this.watched.lock());
         if !this.watched.lock().is_empty() {
             let weak = Arc::downgrade(&this);
             std::thread::Builder::new()
@@ -169,10 +175,23 @@ impl Certificates {
                 refusal.summary()
             ));
         }
+        self.set_condition(CONDITION, &facts);
+        self.report_dates(groups);
+    }
+
+    fn report_dates(&self, groups: &[Watched]) {
+        let now = SystemTime::now();
+        for (name, standings) in DATE_CONDITIONS {
+            let facts: Vec<_> = groups.iter().flat_map(|watched| watched.in_use.problems(standings, now)).collect();
+            self.set_condition(name, &facts);
+        }
+    }
+
+    fn set_condition(&self, name: &'static str, facts: &[String]) {
         if facts.is_empty() {
-            self.health.remove(CONDITION);
+            self.health.remove(name);
         } else {
-            self.health.set(CONDITION, Condition::Degraded(facts.join("; ")));
+            self.health.set(name, Condition::Degraded(facts.join("; ")));
         }
     }
 

@@ -4,6 +4,8 @@
 
 mod args;
 mod certificate;
+#[cfg(unix)]
+mod compose;
 mod configuration;
 mod files;
 mod host;
@@ -37,6 +39,12 @@ pub fn run(args: &InitArgs) -> ExitCode {
 }
 
 fn create(args: &InitArgs) -> anyhow::Result<String> {
+    if args.compose {
+        #[cfg(unix)]
+        return compose::create(args);
+        #[cfg(not(unix))]
+        anyhow::bail!("--compose needs the owners and links of Unix; run this command in the broker's image");
+    }
     let site = Site::plan(args)?;
     let mut contents = secrets::generate(&site);
     let documents: Vec<_> =

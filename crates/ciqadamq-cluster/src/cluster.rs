@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use ciqadamq_core::{Condition, Forwarding, FrameHandler, InternalService, NodeId, ServiceError, watched};
 use ciqadamq_gate::{ClientTls, ServerTls};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
 use rmqtt::grpc::GrpcClients;
@@ -73,18 +73,23 @@ impl Cluster {
 
     /// Opens the port for the other nodes, and checks that `raft` can be opened when the routing plugin starts.
     ///
+    /// A future is compiled in the crate that awaits it, and the launcher has a low optimisation level. Boxing this
+    /// future makes the tasks that receive messages compile in this crate instead.
+    ///
     /// # Errors
     /// If either port cannot be opened.
-    pub async fn listen(self: &Arc<Self>, addr: SocketAddr, raft: SocketAddr) -> anyhow::Result<()> {
-        if self.member.config.has_plugin {
-            // The plugin would end the process without naming the port.
-            drop(port::bind("cluster.raft_laddr", raft)?);
-        }
-        let tunnels = std::mem::take(&mut *self.tunnels.lock());
-        for (node, reservation) in tunnels {
-            tunnel::open(self.member.clone(), node, reservation.socket)?;
-        }
-        port::open(self.member.clone(), self.links.clone(), self.filters.clone(), addr).await
+    pub fn listen(self: &Arc<Self>, addr: SocketAddr, raft: SocketAddr) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            if self.member.config.has_plugin {
+                // The plugin would end the process without naming the port.
+                drop(port::bind("cluster.raft_laddr", raft)?);
+            }
+            let tunnels = std::mem::take(&mut *self.tunnels.lock());
+            for (node, reservation) in tunnels {
+                tunnel::open(self.member.clone(), node, reservation.socket)?;
+            }
+            port::open(self.member.clone(), self.links.clone(), self.filters.clone(), addr).await
+        })
     }
 
     /// Starts probing the other nodes, and waits until `rmqtt-cluster-raft` may start.
@@ -136,9 +141,9 @@ impl Cluster {
     }
 
     /// Starts exchanging frames and filters. Returns when both flow to and from every live node that serves, or after
-    /// 5 s. Later calls do nothing.
-    pub async fn start_forwarding(&self, handler: Arc<dyn FrameHandler>) {
-        self.forwarder().await.start(handler).await;
+    /// 5 s. Later calls do nothing. The future is boxed for the same reason as that of [`Self::listen`].
+    pub fn start_forwarding(&self, handler: Arc<dyn FrameHandler>) -> BoxFuture<'_, ()> {
+        Box::pin(async move { self.forwarder().await.start(handler).await })
     }
 
     /// Waits until the routing cluster needs a restart of this process, and returns the reason.

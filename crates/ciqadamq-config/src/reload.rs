@@ -28,6 +28,7 @@ pub fn applies(key: &str, started: &Config, new: &Config) -> bool {
 /// See [`quotas::reloaded`].
 pub fn in_force(previous: &Config, new: &Config) -> anyhow::Result<Config> {
     let mut running = quotas::reloaded(previous, new)?;
+    running.backup_max_age_secs = new.backup_max_age_secs;
     running.acl.clone_from(&new.acl);
     running.acl.enabled = previous.acl.enabled;
     for (name, group) in &mut running.http_groups {
@@ -46,7 +47,10 @@ pub(crate) fn is_indirect(key: &str) -> bool {
 /// Whether a reload applies every change of this key.
 pub(crate) fn always_applies(key: &str) -> bool {
     let is_acl_rule = key.starts_with("acl.") && key != "acl.enabled";
-    key == "log" || key.starts_with("production.") || is_acl_rule || quotas::KEYS.contains(&key)
+    matches!(key, "log" | "backup_max_age_secs")
+        || key.starts_with("production.")
+        || is_acl_rule
+        || quotas::KEYS.contains(&key)
 }
 
 /// The settings of an HTTP group that only a restart changes.

@@ -98,6 +98,41 @@ pub struct FailedLogins {
     pub unreachable: Vec<NodeId>,
 }
 
+/// A client that a userid has connected lately. The order of the fields is the wire format.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RecentClient {
+    /// The start of its Client Identifier.
+    pub client_id: String,
+    /// The user name of its last connection.
+    pub username: String,
+    /// Whether it is connected.
+    pub is_online: bool,
+    /// When it connected if it is online, and otherwise when it left.
+    pub at: i64,
+    /// Why it left, if a node remembers that.
+    pub disconnect_code: Option<String>,
+}
+
+/// Refused logins of a userid.
+#[derive(Debug)]
+pub struct RefusedLogin {
+    /// `None` if one of the userid's clients has sent a name that is not the userid's. That name may be a password.
+    pub username: Option<String>,
+    /// The attempts.
+    pub login: FailedLogin,
+}
+
+/// What the nodes remember of a userid's logins since its last logout.
+#[derive(Debug)]
+pub struct RecentLogins {
+    /// The connected ones first, and then the newest first.
+    pub clients: Vec<RecentClient>,
+    /// Newest first.
+    pub refused: Vec<RefusedLogin>,
+    /// The nodes whose records are missing.
+    pub unreachable: Vec<NodeId>,
+}
+
 /// Selects a part of a session's queue.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct QueueQuery {

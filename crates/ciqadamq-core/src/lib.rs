@@ -126,8 +126,8 @@ pub use host::host_key;
 pub use idempotency::{IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_PROPERTY, KeyFault};
 pub use identity::{ClusterIdentity, Misdirected};
 pub use inspection::{
-    FailedLogin, FailedLogins, Inspection, Page, QueuePage, QueueQuery, QueuedMessage, Sample, SessionDetails,
-    SharedGroup, Timeline, UserPresence,
+    FailedLogin, FailedLogins, Inspection, Page, QueuePage, QueueQuery, QueuedMessage, RecentClient, RecentLogins,
+    RefusedLogin, Sample, SessionDetails, SharedGroup, Timeline, UserPresence,
 };
 pub use internal::{
     CallStream, INTERNAL_BODY_BYTES_MAX, InternalService, InternalServices, Lane, NodeId, PeerError, Peers,

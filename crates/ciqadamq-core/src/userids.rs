@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 
-use crate::{OperationError, Page, SharedGroup, UserId};
+use crate::{OperationError, Page, RecentLogins, SharedGroup, UserId};
 
 /// The userids of the whole cluster. A userid needs no built-in user.
 ///
@@ -17,6 +17,9 @@ pub trait Userids: Send + Sync {
     fn is_banned(&self, userid: &str) -> bool {
         self.userid_status(userid).banned_at.is_some()
     }
+
+    /// The recent clients and refused logins of a userid. Unlike the other queries, this one asks all nodes.
+    async fn recent_logins(&self, userid: &UserId) -> Result<RecentLogins, OperationError>;
 
     /// A page of the banned userids that sort after `after`.
     fn banned_userids(&self, after: &str, limit: usize) -> Page<UseridStatus>;

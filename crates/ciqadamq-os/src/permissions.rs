@@ -11,6 +11,8 @@ use std::path::Path;
 
 #[cfg(unix)]
 use unix as system;
+#[cfg(unix)]
+pub use unix::user_and_group;
 
 /// Adds the cause and the remedy to a permission error from reading `path`. Other errors stay as they are.
 pub fn explain_read(path: &Path, error: Error) -> Error {

@@ -18,29 +18,42 @@ import { stuckDevices } from "./stuck.js";
 import { person, userids } from "./userids.js";
 import { user, users } from "./users.js";
 
-/** @type {[path: string, page: Page, menuLabel?: string][]} */
+/** @type {[path: string, page: Page][]} */
 const PAGES = [
-  ["overview", overview, "Overview"],
-  ["users", users, "Users"],
+  ["overview", overview],
+  ["users", users],
   ["users/show", user],
-  ["userids", userids, "People"],
+  ["userids", userids],
   ["userids/show", person],
-  ["sessions", sessions, "Sessions"],
+  ["sessions", sessions],
   ["sessions/show", session],
-  ["stuck", stuckDevices, "Stuck devices"],
-  ["groups", groups, "Shared groups"],
+  ["stuck", stuckDevices],
+  ["groups", groups],
   ["groups/show", group],
-  ["queues", amqpQueues, "AMQP queues"],
+  ["queues", amqpQueues],
   ["queues/show", amqpQueue],
-  ["exchanges", amqpExchanges, "AMQP exchanges"],
+  ["exchanges", amqpExchanges],
   ["exchanges/show", amqpExchange],
-  ["store", store, "Store"],
-  ["acl", acl, "ACL check"],
-  ["publish", publish, "Publish"],
-  ["retained", retained, "Retained"],
+  ["store", store],
+  ["acl", acl],
+  ["publish", publish],
+  ["retained", retained],
   ["retained/show", retainedMessage],
-  ["delayed", delayed, "Delayed"],
-  ["cluster", cluster, "Cluster"],
+  ["delayed", delayed],
+  ["cluster", cluster],
+];
+
+/**
+ * The groups of the menu, with the label of each page. The first has no heading.
+ * @type {[title: string, labels: Record<string, string>][]}
+ */
+const MENU = [
+  ["", { overview: "Overview" }],
+  ["Clients", { sessions: "Sessions", stuck: "Stuck devices" }],
+  ["Access", { users: "Built-in users", userids: "Bans and logouts", acl: "ACL check" }],
+  ["Queues", { groups: "Shared groups", queues: "AMQP queues", exchanges: "AMQP exchanges" }],
+  ["Messages", { publish: "Publish", retained: "Retained messages", delayed: "Delayed messages" }],
+  ["Broker", { store: "Store usage", cluster: "Cluster and plugins" }],
 ];
 
 /**
@@ -101,25 +114,32 @@ function showSignIn(reason) {
 
 /** @param {string} current */
 function menu(current) {
-  const links = PAGES.map(
-    ([path, , label]) =>
-      label &&
-      mayOpen(path) &&
-      h("a", { href: href(path), ariaCurrent: current.startsWith(path) ? "page" : null }, label),
+  // The style sheet shows this button only on a narrow screen, where the open menu would push the page out of view.
+  const toggle = button("Menu", () => setOpen(toggle.ariaExpanded !== "true"), "menu-toggle");
+  const setOpen = (/** @type {boolean} */ isOpen) => toggle.setAttribute("aria-expanded", String(isOpen));
+  setOpen(false);
+  const account = box(
+    "actions",
+    button("Sign out", () => signOut()),
+    !canWrite() && badge(scopes().join() === "read" ? "read-only" : scopes().join(", ")),
   );
-  const reference = h("a", { href: "/docs" }, "API reference");
-  return h(
-    "nav",
-    {},
-    brand(),
-    ...links,
-    reference,
-    box(
-      "actions",
-      button("Sign out", () => signOut()),
-      !canWrite() && badge(scopes().join() === "read" ? "read-only" : scopes().join(", ")),
-    ),
-  );
+  const footer = box("menu-group", h("a", { href: "/docs" }, "API reference"), account);
+  const menuGroups = MENU.map(([title, labels]) => menuGroup(title, labels, current));
+  return h("nav", {}, brand(), toggle, box("menu", ...menuGroups, footer));
+}
+
+/**
+ * Leaves out the pages that the token cannot open, and the whole group if none remains.
+ * @param {string} title
+ * @param {Record<string, string>} labels
+ * @param {string} current
+ */
+function menuGroup(title, labels, current) {
+  const links = Object.entries(labels)
+    .filter(([path]) => mayOpen(path))
+    .map(([path, label]) => h("a", { href: href(path), ariaCurrent: current.startsWith(path) ? "page" : null }, label));
+  const properties = { className: "menu-group", role: "group", ariaLabel: title || null };
+  return links.length > 0 && h("div", properties, title && h("h2", { className: "menu-title" }, title), ...links);
 }
 
 function brand() {

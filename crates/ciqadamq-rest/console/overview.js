@@ -5,6 +5,7 @@ import { BYTES, chart } from "./chart.js";
 import { nodeTable } from "./cluster.js";
 import { box, bytes, facts, h, heading, missingNodes, number } from "./dom.js";
 import { follow, totals } from "./history.js";
+import { countInternal } from "./internal.js";
 import { live } from "./live.js";
 import { problems } from "./problems.js";
 
@@ -13,7 +14,10 @@ import { problems } from "./problems.js";
 /** @type {Page} */
 export function overview(_params, signal) {
   const loadHistory = follow();
-  const load = () => Promise.all([call("GET stats"), call("GET cluster"), loadHistory()]);
+  // Internal sessions come and go with the configuration, so one count serves the whole visit and the charts. A node
+  // that awaits a restore refuses to list sessions, but must still show its overview.
+  const internalCount = countInternal().catch(() => 0);
+  const load = () => Promise.all([call("GET stats"), call("GET cluster"), loadHistory(), internalCount]);
   return [
     heading("Overview"),
     live(
@@ -21,17 +25,21 @@ export function overview(_params, signal) {
       () => call("GET problems"),
       (list) => [problems(list)],
     ),
-    live(signal, load, ([stats, { nodes }, history]) => {
-      const samples = totals(history);
+    live(signal, load, ([stats, { nodes }, history, internal]) => {
+      const samples = totals(history).map((sample) => withoutInternal(sample, internal));
+      const totalCounts = counts(withoutInternal(stats, internal), nodes);
       return [
         ...missingNodes(stats.unreachable_nodes),
-        box("totals", facts({ ...counts(stats, nodes), ...resources(history, samples.at(-1)) })),
+        box("totals", facts({ ...totalCounts, ...resources(history, samples.at(-1)) })),
         box("columns charts", ...charts(history, samples)),
         nodeTable(nodes),
       ];
     }),
   ];
 }
+
+/** @type {<Counts extends { sessions: number }>(counts: Counts, internal: number) => Counts} */
+const withoutInternal = (counts, internal) => ({ ...counts, sessions: Math.max(0, counts.sessions - internal) });
 
 /** @type {(value: string, remark: string) => Child} */
 const remarked = (value, remark) => h("span", {}, value, h("small", {}, remark));

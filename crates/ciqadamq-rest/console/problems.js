@@ -26,6 +26,7 @@ function place({ holder, name }) {
   if (holder === "topic") return link(name, "groups");
   if (holder === "devices") return link("Devices", "stuck");
   if (holder === "acl") return "ACL";
+  if (holder === "backup") return "Backups";
   if (holder === "settings") return link("Settings", "cluster");
   if (holder === "user") return link("User", "userids/show", { userid: name });
   return holder === "node" ? link(`Node ${name}`, "cluster") : link("Store", "store");

@@ -21,7 +21,7 @@ export function publish(params) {
 /** @param {Values} values */
 async function send(values) {
   if (values.retain && !values.payload) {
-    throw new Error("An empty payload would delete the retained message. Use the Retained page for that.");
+    throw new Error("An empty payload would delete the retained message. Use the page Retained messages for that.");
   }
   const { topic = "", payload = "" } = values;
   const encoding = values.encoding === "base64" ? "base64" : "utf8";

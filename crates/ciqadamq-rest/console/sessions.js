@@ -19,7 +19,8 @@ import {
   table,
   time,
 } from "./dom.js";
-import { confirmed, search, select } from "./forms.js";
+import { checkbox, confirmed, search, select } from "./forms.js";
+import { INTERNAL_PREFIX, isInternal, loadWithoutInternal } from "./internal.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
 import { loadQueue, queue } from "./queue.js";
 import { tracer } from "./trace.js";
@@ -39,6 +40,7 @@ export const sessions = (params, signal) => [
     params,
     { prefix: "Client id starts with", username: "Username", userid: "User id" },
     select("State", "state", ["any", "online", "offline"], params.state),
+    checkbox("Show internal sessions", "internal", Boolean(params.internal)),
   ),
   card("Results", sessionList("sessions", params, signal)),
   params.prefix &&
@@ -72,8 +74,10 @@ export const sessionList = (page, params, signal) =>
   live(
     signal,
     () => {
-      const { state = "", ...filters } = params;
-      return call("GET sessions", { query: { ...filters, online: IS_ONLINE[state], limit: PAGE_SIZE } });
+      const { state = "", internal, ...filters } = params;
+      const query = { ...filters, online: IS_ONLINE[state], limit: PAGE_SIZE };
+      const showsInternal = internal || filters.prefix?.startsWith(INTERNAL_PREFIX);
+      return showsInternal ? call("GET sessions", { query }) : loadWithoutInternal(query);
     },
     ({ sessions, next }) => [
       table(sessions, next ? "No sessions found so far. The next page continues the search." : "No sessions found.", {
@@ -97,7 +101,11 @@ const isAmqp = ({ session }) => session?.protocol === AMQP;
 const state = (session) => (session.online ? badge("online", "good") : badge("offline"));
 
 /** @param {Schemas["SessionView"]} session */
-const owner = ({ username, userid }) => (userid ? link(username, "users/show", { username }) : username);
+function owner(session) {
+  const { username, userid } = session;
+  if (isInternal(session)) return badge("internal");
+  return userid ? link(username, "users/show", { username }) : username;
+}
 
 /** @param {Schemas["Diagnosis"]} diagnosis */
 function summary({ session, last_disconnect: last }) {

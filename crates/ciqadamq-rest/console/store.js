@@ -9,7 +9,7 @@ const BUDGET = 0.75;
 
 /** @type {Page} */
 export const store = (_params, signal) => [
-  heading("Store"),
+  heading("Store usage"),
   live(
     signal,
     () => call("GET store"),

@@ -1,7 +1,24 @@
 // The list of bans, and one person by user id, whatever the kind of login.
 
 import { call, can } from "./api.js";
-import { badge, box, button, card, facts, fill, go, heading, hint, link, notice, number, table, time } from "./dom.js";
+import {
+  badge,
+  box,
+  button,
+  card,
+  code,
+  facts,
+  fill,
+  go,
+  heading,
+  hint,
+  link,
+  missingNodes,
+  notice,
+  number,
+  table,
+  time,
+} from "./dom.js";
 import { confirmed, dialog, form, input } from "./forms.js";
 import { endingGroups } from "./groups.js";
 import { live, PAGE_SIZE, pager } from "./live.js";
@@ -10,7 +27,7 @@ import { accounts } from "./store.js";
 
 /** @type {Page} */
 export const userids = (params, signal) => [
-  heading("People"),
+  heading("Bans and logouts"),
   card(
     "Log out, ban or erase",
     form([input("User id", "userid", "", { required: true })], "Open", async (values) => go("userids/show", values)),
@@ -57,6 +74,30 @@ export const person = ({ userid = "", after }, signal) => [
 const activity = (userid, after, signal) => [
   ...presenceAndStore(async () => userid, signal),
   card("Devices", sessionList("userids/show", { userid, after }, signal)),
+  card(
+    "Recent logins",
+    live(signal, () => call("GET userids/{}/logins", { name: userid }), recentLogins),
+  ),
+];
+
+/** @param {Schemas["RecentLogins"]} response */
+const recentLogins = ({ clients, refused_logins, unreachable_nodes }) => [
+  ...missingNodes(unreachable_nodes),
+  table(clients, "No client is recorded.", {
+    "Client id": ({ clientid }) => code(clientid),
+    Username: ({ username }) => username,
+    State: ({ online }) => (online ? badge("online", "good") : badge("offline")),
+    Since: ({ since }) => time(since),
+    "Last disconnect": ({ disconnect_code }) => disconnect_code,
+  }),
+  table(refused_logins, "No refused login is recorded.", {
+    "Refused at": ({ at }) => time(at),
+    "Client id": ({ clientid }) => code(clientid),
+    Username: ({ username }) => username,
+    Address: ({ address }) => address,
+    Reason: ({ reason }) => reason,
+    Count: ({ count }) => number(count),
+  }),
 ];
 
 /** @param {string} userid */

@@ -27,7 +27,7 @@ import { presenceAndStore, useridLink } from "./userids.js";
 
 /** @type {Page} */
 export const users = (params, signal) => [
-  heading("Users", can("users") && button("New user", create, "primary")),
+  heading("Built-in users", can("users") && button("New user", create, "primary")),
   search("users", params, { prefix: "Username starts with", userid: "User id" }),
   card(
     "Results",

@@ -25,8 +25,8 @@ const FILES: &[(&str, &str, &str)] = embed! {
     "image/svg+xml": "icon.svg";
     "text/javascript; charset=utf-8":
         "acl.js" "amqp.js" "api.js" "chart.js" "cluster.js" "delayed.js" "dom.js" "exchanges.js" "forms.js" "groups.js"
-        "history.js" "lanes.js" "live.js" "main.js" "overview.js" "problems.js" "publish.js" "queue.js" "retained.js" "sessions.js"
-        "store.js" "stuck.js" "trace.js" "userids.js" "users.js" "work.js";
+        "history.js" "internal.js" "lanes.js" "live.js" "main.js" "overview.js" "problems.js" "publish.js" "queue.js"
+        "retained.js" "sessions.js" "store.js" "stuck.js" "trace.js" "userids.js" "users.js" "work.js";
 };
 
 #[handler]

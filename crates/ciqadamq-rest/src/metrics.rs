@@ -7,6 +7,7 @@ use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, R
 use salvo::http::{Method, StatusCode};
 
 use self::problems::ProblemGauge;
+pub(crate) use self::problems::ProblemLabels;
 
 /// The metrics of one API. They are registered once, however often the listener restarts.
 #[derive(Debug)]

@@ -84,6 +84,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
             [post(userids::log_out_userid).scope(Users), delete(userids::clear_logout).scope(Users)],
         ),
         Route::new("/api/v1/userids/{userid}/groups", [get(userids::list_groups_of_userid).readable().scope(Users)]),
+        Route::new("/api/v1/userids/{userid}/logins", [get(userids::list_logins_of_userid).readable()]),
         Route::new("/api/v1/bans", [get(userids::list_bans).query(PAGE).readable().scope(Users)]),
         Route::new("/api/v1/presence", [post(presence::query_presence).readable()]),
         Route::new(

@@ -1,11 +1,26 @@
-//! Lets more proposals share a commit, when that costs no throughput. No I/O and no clock.
+//! Delays small batches by a few milliseconds, so that more proposals share a commit. No I/O and no clock.
 //!
-//! A commit costs several task wake-ups however little it carries, so a node pauses before each of many small batches.
-//! That slows down a client that waits for one commit before it causes the next. Such a client is found in two ways:
+//! A commit costs a sync and several task wake-ups, however little it carries. While commits follow each other closely,
+//! a node therefore *pauses* before it sends a small batch, and collects further proposals meanwhile. The idea is that
+//! of a database's group commit with a commit delay.
 //!
-//! - [`Lockstep`] recognises a single sender. Only the batches with its messages skip their pause.
-//! - Other loops, such as a worker with a backlog or a request and its response, show only in the node's totals. Uneven
-//!   traffic can look the same, so suspect pauses begin a *trial* without pauses. It ends when it only adds commits.
+//! A pause harms a client that waits for one commit before it causes the next, because such a client gets only one
+//! request through for each pause. The node finds these clients in two ways:
+//!
+//! - [`Lockstep`] recognises a single sender by its rhythm. Only the batches with its messages then skip their pause.
+//! - Other loops involve several connections, such as a request and its response. They show only in the node's totals,
+//!   where uneven traffic looks the same. The node tells the two apart by a *trial*, which is a period without pauses.
+//!   If no client becomes faster and the batches only become smaller, the trial ends early and the pauses resume.
+//!
+//! Two counters steer the trials. The *suspicion* counts the recent pauses that may have held a client back, and a
+//! trial begins when it reaches its maximum. The *confidence* counts how often trials have shown that the pauses do no
+//! harm. A higher confidence makes trials rarer, and a negative one makes them longer.
+//!
+//! For example, a worker with a backlog acknowledges its messages, and gets the next ones only after that commit. Each
+//! pause then holds an awaited acknowledgement, so the third pause begins a trial. The worker becomes faster, so the
+//! trial runs to its end, and the confidence falls. Further trials last longer, up to a second each.
+//!
+//! The crate's README lists each rule with the measured cost of leaving it out.
 
 mod lockstep;
 #[cfg(test)]
@@ -28,20 +43,25 @@ pub(crate) const STEP: Duration = Duration::from_millis(1);
 const STEPS_MAX: u32 = 3;
 /// A cluster's commits take longer, so it leaves out the last step for a batch with this many messages.
 const CLUSTER_ENOUGH: usize = 4;
-/// A batch of this [`Load::size`] is sent at once.
+/// A batch of this [`Load::size`] shares its commit well enough, so it is sent at once.
 const BATCH_ENOUGH: usize = 32;
 /// Commits count as frequent while the average gap between them is below this.
 const FREQUENT: Duration = Duration::from_millis(2);
-/// Pauses begin when the gaps have been shorter than that by this much in all, which takes at least eight commits.
+/// Pauses are in force while [`Pacing::lead`] is at least this, which takes eight or more frequent commits.
 const LEAD_MIN: Duration = Duration::from_millis(16);
+/// The most lead that a node can save up. Pauses thus outlast a quiet gap of about 32 ms.
 const LEAD_MAX: Duration = Duration::from_millis(48);
-/// A suspect pause adds this to the suspicion, and any other subtracts one. A loop may show in only every other pause.
+/// A pause that may have held a client back adds this to the suspicion, and any other pause subtracts one. The weights
+/// differ because a loop may show in only every other pause.
 const SUSPECT: u32 = 2;
+/// A trial begins at this suspicion, which takes three suspect pauses in a row.
 const SUSPICION_MAX: u32 = 3 * SUSPECT;
-/// The longest trial, and the longest wait for the next one. Each step that the confidence lacks halves them.
+/// The longest trial, and the longest wait for the next one. See [`period`].
 const PERIOD_MAX: Duration = Duration::from_secs(1);
+/// The confidence stays between this value and its negative.
 const CONFIDENCE_MAX: i32 = 4;
-/// From this confidence on, a pause outlasts a step in which nothing arrives.
+/// A step in which nothing arrives usually ends the pause, because the clients may be waiting. From this confidence on,
+/// the trials have shown that the traffic is merely uneven, so the pause goes on.
 const PATIENT_FROM: i32 = 2;
 
 /// What a batch holds so far.
@@ -51,6 +71,7 @@ pub(crate) struct Load {
     pub(crate) messages: usize,
     /// The acknowledgements and other requests whose clients may be unable to go on before the commit.
     pub(crate) awaited: usize,
+    /// Whether the batch holds something that must not pause, such as a login.
     pub(crate) is_urgent: bool,
 }
 
@@ -76,16 +97,20 @@ impl Load {
 #[derive(Clone, Copy)]
 pub(crate) struct Pause {
     steps: u32,
+    /// The batch's changes before this step. If the number stays the same, nothing has arrived during the step.
     changes: usize,
 }
 
+/// Decides for one node whether each batch pauses, and for how long.
 pub(crate) struct Pacing {
     is_clustered: bool,
     last_commit: Instant,
     last_batch: Instant,
-    /// See [`LEAD_MIN`].
+    /// Measures how frequent the commits are, as a token bucket does. Each batch adds [`FREQUENT`], and the time since
+    /// the last commit is taken off.
     lead: Duration,
     recent: Recent,
+    /// Rises with each pause that may have held a client back. See [`SUSPECT`].
     suspicion: u32,
     /// Rises with each trial that has only added commits, and falls with each other one.
     confidence: i32,
@@ -93,6 +118,7 @@ pub(crate) struct Pacing {
     next_trial: Instant,
 }
 
+/// A period without pauses, whose batches are compared with those from just before it.
 struct Trial {
     ends: Instant,
     with_pauses: Tally,
@@ -179,6 +205,7 @@ impl Pacing {
     }
 }
 
+/// [`PERIOD_MAX`] at the highest confidence, and half as long for each point below that.
 fn period(confidence: i32) -> Duration {
     PERIOD_MAX / (1 << (CONFIDENCE_MAX - confidence))
 }

@@ -1,4 +1,4 @@
-//! `cargo xtask perf-rehearsal`: a chat service with `configs/chat.toml` on three nodes, while much goes wrong.
+//! `cargo xtask perf rehearsal`: a chat service with `configs/chat.toml` on three nodes, while much goes wrong.
 //!
 //! The site is untidy, the backend and then the push worker are down, three users are greedy, and the leader is killed.
 //! The run fails if an acknowledged message is lost, or an honest user is refused.

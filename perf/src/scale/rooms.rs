@@ -1,4 +1,4 @@
-//! `cargo xtask perf-rooms`: one message for a list of users, beside a separate publish for each of them.
+//! `cargo xtask perf rooms`: one message for a list of users, beside a separate publish for each of them.
 
 use std::cell::Cell;
 use std::path::PathBuf;

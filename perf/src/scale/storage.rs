@@ -1,4 +1,4 @@
-//! `cargo xtask perf-storage`: what an absence, a lost disk and a purge cost in a large store on three nodes.
+//! `cargo xtask perf storage`: what an absence, a lost disk and a purge cost in a large store on three nodes.
 //!
 //! Messages keep arriving throughout. The run fails if the node that lost its disk cannot deliver all of them in the end.
 

@@ -1,4 +1,4 @@
-//! `cargo xtask perf-texts`: the whole path of a text, from a person's device through the backend to other people.
+//! `cargo xtask perf texts`: the whole path of a text, from a person's device through the backend to other people.
 //!
 //! Each variant gets a fresh node from `ciqadamq init`, and a [`stage`] with its [`people`] and its backend. The [`app`]
 //! is the same behind the [`web`] server and the MQTT [`worker`]. The [`ledger`] knows every step that a text must take,
@@ -108,7 +108,7 @@ enum Audience {
 
 /// Measures, writes `perf-texts.csv` and prints a table. A failure ends only its own variant, but fails the run.
 pub async fn run(args: &Args) -> anyhow::Result<()> {
-    ensure!(cfg!(target_os = "linux"), "perf-texts needs Linux");
+    ensure!(cfg!(target_os = "linux"), "`perf texts` needs Linux");
     ensure!(args.small_room.max(args.large_room) <= args.users, "a room has more members than there are --users");
     let plan = plan(args)?;
     let progress = bar(plan.len() as u64)?;

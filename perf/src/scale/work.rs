@@ -1,4 +1,4 @@
-//! `cargo xtask perf-work`: a work queue beside a plain declared group, and publishes with and without idempotency keys.
+//! `cargo xtask perf work`: a work queue beside a plain declared group, and publishes with and without idempotency keys.
 //!
 //! The [`load`] is the same for our [`own`] broker and for [`nats`]. Each measurement has a fresh server.
 //! The scenario [`http`] measures an HTTP group, and [`failures`] has those with failing workers.
@@ -115,7 +115,7 @@ struct Series {
 
 /// Runs the scenarios, and writes `perf-work.csv`.
 pub async fn run(args: &Args) -> anyhow::Result<()> {
-    ensure!(cfg!(target_os = "linux"), "perf-work needs Linux");
+    ensure!(cfg!(target_os = "linux"), "`perf work` needs Linux");
     let progress = bar(1)?;
     let mut results = Results::create(&args.out, "perf-work", progress.clone())?;
     for scenario in &args.scenarios {

@@ -1,19 +1,20 @@
 // A chat app on ciqadamq-client. It checks nothing, and leaves three files for the ledger:
 //
 // - `texts` is its own storage, with each text and its source.
-// - `storage` is the client's storage.
+// - `storage` is the client's storage, or lists the changes of its SQLite database.
 // - `calls` lists the client's calls to the app, and the outcome of each `send`.
 
 const { fileStorage } = require("./file_storage.js");
 const { historyPages } = require("./history.js");
 const { LineFile } = require("./line_file.js");
+const { sqliteStorage } = require("./sqlite_storage.js");
 
 class App {
   #connect;
   #settings;
   #client;
   #texts = new LineFile("texts");
-  #storage = fileStorage("storage");
+  #storage;
   #calls = new LineFile("calls");
   /** The sends, handlers and reloads of the history that have not ended. */
   #running = new Set();
@@ -23,6 +24,7 @@ class App {
   constructor(connect, settings) {
     this.#connect = connect;
     this.#settings = settings;
+    this.#storage = settings.hasSqlite ? sqliteStorage("storage") : fileStorage("storage");
     this.#open();
   }
 

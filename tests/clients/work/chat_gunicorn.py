@@ -1,5 +1,6 @@
 """A configuration file for gunicorn, which changes examples/chat-http for its tests. The example must be on PYTHONPATH.
 
+The backend has the demonstration's people, and each of their devices has the password `password-of-USERNAME`.
 The variable ROOMS has further rooms in JSON. The push service hangs for a user while the file `hang-USERID` exists.
 A push to a user whose name starts with `together` waits until 20 such pushes run.
 Each query of the history hangs while the file `slow-history` exists.
@@ -12,9 +13,10 @@ import time
 from pathlib import Path
 
 import chat
+import demo
 import people
 import push
-from broker import Broker, Json
+from broker import Broker, Json, Login
 from database import Database
 from output import say
 
@@ -25,6 +27,7 @@ post = Broker.post
 handle = chat.handle
 call_push_service = push.call_push_service
 history = Database.history
+open_database = Database.__init__
 together = threading.Barrier(20)
 
 
@@ -59,7 +62,16 @@ def hang_and_read(database: Database, userid: str, before: int, limit: int) -> l
     return history(database, userid, before, limit)
 
 
-people.ROOMS.update(json.loads(os.environ["ROOMS"]))
+def open_with_devices(database: Database, path: Path) -> None:
+    open_database(database, path)
+    with database.transaction(writes=True) as transaction:
+        for username, userid in demo.DEVICES.items():
+            transaction.add_device(Login(username, userid, f"password-of-{username}"))
+
+
+people.CONTACTS.update(demo.CONTACTS)
+people.ROOMS.update(demo.ROOMS | json.loads(os.environ["ROOMS"]))
+Database.__init__ = open_with_devices
 Broker.post = post_aloud
 chat.handle = handle_aloud
 push.call_push_service = hang_and_push

@@ -6,11 +6,12 @@ While the file BROKEN_FILE exists, each request fails: by turns before and after
 
 import itertools
 import os
+import sys
 import uuid
 
 import app
 import chat
-import people
+import demo
 from broker import Broker, Json
 from database import Database
 
@@ -27,12 +28,12 @@ def handle_unless_broken(database: Database, broker: Broker, items: list[Json]) 
 
 
 userids = os.environ["USERIDS"].split(",")
-people.CONTACTS.update(dict.fromkeys(userids, userids))
-people.ROOMS.update({",".join(members): list(members) for members in itertools.permutations(userids, 3)})
-people.DEVICES.clear()
-people.DEVICES.update({f"{userid}-app": userid for userid in userids})
-people.password_of = lambda *_: os.environ["PASSWORD"]
+demo.CONTACTS = dict.fromkeys(userids, userids)
+demo.ROOMS = {",".join(members): list(members) for members in itertools.permutations(userids, 3)}
+demo.DEVICES = {f"{userid}-app": userid for userid in userids}
+demo.new_password = lambda: os.environ["PASSWORD"]
 chat.handle = handle_unless_broken
 if os.environ.get("CIQADAMQ_FAULTS_WITHOUT") == "keys":
     chat.key_of = lambda *_: str(uuid.uuid4())
+sys.argv.append("--demo")
 app.main()

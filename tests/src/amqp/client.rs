@@ -191,6 +191,13 @@ impl Client {
         has_input || self.stream.fill(&mut self.buffer, Instant::now() + timeout).unwrap() != Fill::Timeout
     }
 
+    /// Checks that a step closes the channel with this code, and opens another channel.
+    #[track_caller]
+    pub fn expect_channel_close<T>(&mut self, code: u16, step: impl FnOnce(&mut Self) -> Reply<T>) {
+        assert_eq!(step(self).err(), Some(Closed::Channel(code)), "{}", self.close_text);
+        self.open_channel().unwrap();
+    }
+
     fn is_wanted(&self, command: &Command, methods: &[Method]) -> bool {
         methods.contains(&command.method) && [0, self.channel].contains(&command.channel)
     }

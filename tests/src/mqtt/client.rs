@@ -360,6 +360,12 @@ impl Client {
         }
     }
 
+    /// Like [`Self::until`], but returns only the payloads.
+    #[track_caller]
+    pub fn texts_until(&mut self, topic: &str, payload: &str) -> Vec<String> {
+        self.until(topic, payload).iter().map(|message| message.text()).collect()
+    }
+
     /// Sends PINGREQ and waits for PINGRESP. Returns `false` if the connection is closed instead.
     ///
     /// # Panics

@@ -27,6 +27,24 @@ impl Message {
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.payload).into_owned()
     }
+
+    /// The JSON of an event under `$events/{kind}`. Checks that the topic names its user, and that it has a time.
+    #[track_caller]
+    pub fn event(&self, kind: &str) -> serde_json::Value {
+        let event: serde_json::Value = serde_json::from_slice(&self.payload).unwrap();
+        assert_eq!(self.topic, format!("$events/{kind}/{}", event["userid"].as_str().unwrap()));
+        assert!(event["at"].is_i64(), "{event}");
+        event
+    }
+
+    /// The names and values of the User Properties, in their order.
+    pub fn user_properties(&self) -> Vec<(&str, &str)> {
+        let pairs = self.properties.0.iter().filter_map(|(_, value)| match value {
+            Value::Pair(name, value) => Some((str::from_utf8(name).unwrap(), str::from_utf8(value).unwrap())),
+            _ => None,
+        });
+        pairs.collect()
+    }
 }
 
 /// A packet that arrived.

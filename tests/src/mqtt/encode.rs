@@ -1,6 +1,6 @@
 //! Packets that a client sends.
 
-use super::properties::Properties;
+use super::properties::{Properties, Value, id};
 
 /// Protocol version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,9 +107,14 @@ impl Publish {
 
     /// With one more property (v5).
     #[must_use]
-    pub fn with(mut self, id: u8, value: super::Value) -> Self {
+    pub fn with(mut self, id: u8, value: Value) -> Self {
         self.properties = self.properties.with(id, value);
         self
+    }
+
+    /// Adds a User Property.
+    pub fn with_user_property(self, name: &str, value: &str) -> Self {
+        self.with(id::USER_PROPERTY, Value::Pair(name.into(), value.into()))
     }
 
     /// With a Message Expiry Interval in seconds.

@@ -76,4 +76,16 @@ impl Client {
             }
         }
     }
+
+    /// Sends a QoS 2 message, up to its PUBREC.
+    pub fn publish_and_hold(&mut self, message: &Publish, id: u16) {
+        self.send(&publish(self.version, message, id));
+        self.expect_ack(kind::PUBREC, id);
+    }
+
+    /// Sends PUBREL, and waits for PUBCOMP.
+    pub fn release(&mut self, id: u16) {
+        self.ack(kind::PUBREL, id);
+        self.expect_ack(kind::PUBCOMP, id);
+    }
 }

@@ -47,6 +47,18 @@ impl OpenBao {
         Self::launch(programs::openbao(), true)
     }
 
+    /// Writes the policy `ciqadamq` as the manual gives it.
+    pub fn write_documented_policy(&self) {
+        let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/secrets.md")).unwrap();
+        let (_, rest) = manual.split_once("vault policy write ciqadamq - <<'END'\n").unwrap();
+        self.write_policy(rest.split_once("END\n").unwrap().0);
+    }
+
+    /// Writes the policy `ciqadamq` with these rules.
+    pub fn write_policy(&self, rules: &str) {
+        self.call("PUT", "sys/policies/acl/ciqadamq", &json!({"policy": rules}));
+    }
+
     fn launch(mut command: Command, tls: bool) -> Self {
         let dir = tempfile::Builder::new().prefix("openbao-").tempdir().unwrap();
         // Reserve two ports, because the server also listens on the port after its own.

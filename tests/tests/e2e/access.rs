@@ -1,7 +1,7 @@
 //! Who may subscribe and publish what, and what happens when a right ends.
 
-pub mod access_rule;
-pub mod audit;
+mod access_rule;
+mod audit;
 mod changes;
 mod filters;
 mod names;

@@ -7,7 +7,7 @@ mod errors;
 mod input;
 mod metrics;
 mod openapi;
-pub mod operations;
+mod operations;
 mod other_versions;
 mod pipes;
 mod rest;

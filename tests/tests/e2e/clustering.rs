@@ -8,13 +8,14 @@ mod failover;
 #[cfg(target_os = "linux")]
 mod faulty_node;
 mod membership;
+mod messages;
 #[cfg(target_os = "linux")]
-pub mod middleboxes;
-pub mod moved;
-pub mod nodes;
+mod middleboxes;
+mod moved;
+mod nodes;
 mod other_cluster;
-pub mod publisher_moves;
+mod publisher_moves;
 mod quorum_returns;
-pub mod replication;
+mod replication;
 mod restarts;
 mod token_rotation;

@@ -11,6 +11,8 @@ mod kubernetes;
 #[cfg(target_os = "linux")]
 mod nginx;
 #[cfg(target_os = "linux")]
+mod one_server;
+#[cfg(target_os = "linux")]
 mod platforms;
 #[cfg(target_os = "linux")]
 mod test_broker;

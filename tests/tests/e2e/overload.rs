@@ -2,15 +2,15 @@
 
 #[cfg(target_os = "linux")]
 mod bursts;
+mod connections;
 mod entries;
 #[cfg(target_os = "linux")]
 mod handshakes;
-mod hostile;
 mod limits;
 mod malformed;
 mod memory;
 mod pool;
 #[cfg(target_os = "linux")]
-pub(crate) mod resources;
+mod resources;
 mod sizes;
 mod storms;

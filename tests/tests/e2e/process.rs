@@ -8,10 +8,10 @@ mod journal;
 #[cfg(unix)]
 mod last_requests;
 mod lifecycle;
-pub mod official_plugins;
+mod official_plugins;
 mod plugins;
 #[cfg(unix)]
-pub mod reload;
+mod reload;
 #[cfg(unix)]
 mod shutdown_delay;
-pub mod tls_files;
+mod tls_files;

@@ -3,17 +3,19 @@
 #[cfg(unix)]
 mod await_restore;
 #[cfg(unix)]
-pub mod backup;
+mod backup;
+#[cfg(target_os = "linux")]
+mod backup_age;
 #[cfg(target_os = "linux")]
 mod capacity;
 mod commits;
 mod crash;
 #[cfg(unix)]
 mod data_directory;
-pub mod disk;
-pub mod durable;
+mod disk;
+mod durable;
 #[cfg(unix)]
 mod restored_exchanges;
 mod size;
 #[cfg(unix)]
-pub mod store;
+mod store;

@@ -1,6 +1,6 @@
 //! Where tokens and the pepper come from.
 
-pub mod hashicorp_vault;
-pub mod openbao;
-pub mod secrets;
+mod hashicorp_vault;
+mod openbao;
+mod secrets;
 mod vault_lockout;

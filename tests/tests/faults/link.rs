@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::mqtt::{Event, Packet, Properties, Publish, Stream, Value, id, kind, packet, subscribe};
+use ciqadamq_tests::mqtt::{Event, Packet, Properties, Publish, Stream, Value, kind, packet, subscribe};
 use ciqadamq_tests::{Client, Connect, Message};
 
 use crate::actor::{Ended, POLL};
@@ -133,11 +133,6 @@ impl Link {
 /// The end of a connection on which the client has got a packet that it cannot use.
 pub fn unexpected(packet: &Packet) -> Ended {
     Ended::Unexplained(format!("unexpected {packet:?}"))
-}
-
-/// Adds a User Property.
-pub fn with_property(message: Publish, name: &str, value: &str) -> Publish {
-    message.with(id::USER_PROPERTY, Value::Pair(name.into(), value.into()))
 }
 
 /// The value of a User Property.

@@ -56,23 +56,12 @@ impl Base {
     }
 
     fn fill(&self, tree: &Path) -> anyhow::Result<()> {
-        let debootstrap = locate("debootstrap").context("--local-bases needs the package debootstrap")?;
-        ensure!(
-            !tree.exists(),
-            "{} is left from an interrupted run; unmount what is in it, and delete it",
-            tree.display()
-        );
-        fs::create_dir_all(tree).with_context(|| tree.display().to_string())?;
-        execute(Command::new(debootstrap).args(["--variant=minbase", "--include", self.packages, SUITE]).arg(tree))?;
-        let downloads = tree.join("var/cache/apt/archives");
-        fs::remove_dir_all(&downloads).with_context(|| downloads.display().to_string())?;
+        bootstrap(tree, self.packages)?;
         if self.has_toolchain {
             let sysroot = output(Command::new("rustc").args(["--print", "sysroot"]).current_dir(root()))?;
             ensure!(Path::new(&sysroot) != Path::new("/usr"), "--local-bases needs a toolchain from rustup");
             execute(Command::new("cp").args(["-a", "bin", "lib"]).arg(tree.join("usr/local")).current_dir(sysroot))?;
-            // Cargo may reach crates.io through a proxy whose authority only this machine trusts.
-            fs::copy(Path::new("/").join(ROOT_CERTIFICATES), tree.join(ROOT_CERTIFICATES))
-                .context("cannot copy this machine's root certificates")?;
+            copy_root_certificates(tree)?;
         }
         Ok(())
     }
@@ -91,4 +80,20 @@ impl Base {
             }
         }
     }
+}
+
+/// Installs a minimal Debian into a new directory, with further packages that commas separate.
+pub fn bootstrap(tree: &Path, packages: &str) -> anyhow::Result<()> {
+    let debootstrap = locate("debootstrap").context("a local base image needs the package debootstrap")?;
+    ensure!(!tree.exists(), "{} is left from an interrupted run; unmount what is in it, and delete it", tree.display());
+    fs::create_dir_all(tree).with_context(|| tree.display().to_string())?;
+    output(Command::new(debootstrap).args(["--variant=minbase", "--include", packages, SUITE]).arg(tree))?;
+    let downloads = tree.join("var/cache/apt/archives");
+    fs::remove_dir_all(&downloads).with_context(|| downloads.display().to_string())
+}
+
+/// A build may reach its registries through a proxy whose authority only this machine trusts.
+pub fn copy_root_certificates(tree: &Path) -> anyhow::Result<()> {
+    let copied = fs::copy(Path::new("/").join(ROOT_CERTIFICATES), tree.join(ROOT_CERTIFICATES));
+    copied.map(drop).context("cannot copy this machine's root certificates")
 }

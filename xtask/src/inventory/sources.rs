@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
-/// The directories with files that are not ours, besides hidden ones.
-const FOREIGN: [&str; 3] = ["target", "node_modules", "site-packages"];
+use crate::files;
 
 const SCRIPT_EXTENSIONS: [&str; 5] = ["js", "mjs", "cjs", "ts", "py"];
 
@@ -29,12 +28,9 @@ pub struct Source {
 
 /// Reads the source files in and below `dir`.
 pub fn read(dir: &Path) -> anyhow::Result<Vec<Source>> {
-    let mut paths = Vec::new();
-    collect(dir, &mut paths)?;
-    paths.sort();
     let mut rust = Vec::new();
     let mut sources = Vec::new();
-    for path in paths {
+    for path in files::below(dir)? {
         let text = || fs::read_to_string(&path).with_context(|| path.display().to_string());
         let extension = path.extension().unwrap_or_default();
         if extension == "rs" {
@@ -57,20 +53,6 @@ pub fn read(dir: &Path) -> anyhow::Result<Vec<Source>> {
         });
     }
     Ok(sources)
-}
-
-fn collect(dir: &Path, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
-    for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let kind = entry.file_type()?;
-        if kind.is_file() {
-            files.push(entry.path());
-        } else if kind.is_dir() && !name.starts_with('.') && !FOREIGN.contains(&name.as_str()) {
-            collect(&entry.path(), files)?;
-        }
-    }
-    Ok(())
 }
 
 /// The names of a file's test functions, and of its macros that make some.

@@ -17,9 +17,43 @@ pub fn with_links_into(tree: &str, notes: &str) -> String {
     linked
 }
 
+/// Puts each paragraph and list item on one line, because the page of a release shows every line break.
+pub fn unwrapped(notes: &str) -> String {
+    let mut text = String::new();
+    let mut is_in_code = false;
+    let mut follows_prose = false;
+    for line in notes.lines() {
+        let content = line.trim_start();
+        let is_fence = content.starts_with("```");
+        let is_prose = !is_in_code && !is_fence && !content.is_empty() && !content.starts_with('|');
+        if follows_prose && is_prose && !starts_list_item(content) {
+            text += &format!(" {content}");
+        } else {
+            text += &format!("\n{line}");
+        }
+        is_in_code ^= is_fence;
+        follows_prose = is_prose;
+    }
+    text.trim_start().into()
+}
+
+/// The formatter escapes such a marker if it is only the first word of a wrapped line.
+fn starts_list_item(content: &str) -> bool {
+    let marker = content.split(' ').next().unwrap_or_default();
+    marker == "-" || marker.strip_suffix('.').is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_prose_loses_its_line_breaks() {
+        let notes = "### Fixed\n\nOne\ntwo.\n\n- Port\n  5672\\. Then\n  1. a\n     b\n- c";
+        assert_eq!(unwrapped(notes), "### Fixed\n\nOne two.\n\n- Port 5672\\. Then\n  1. a b\n- c");
+        let table_and_code = "- a\n\n  | b |\n  | -- |\n\n  ```sh\n  c\n  d\n  ```";
+        assert_eq!(unwrapped(table_and_code), table_and_code);
+    }
 
     #[test]
     fn only_relative_links_change() {

@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use toml_edit::DocumentMut;
 
+use super::notes::unwrapped;
 use crate::client;
 
 const MANIFEST: &str = "bin/Cargo.toml";
@@ -18,7 +19,7 @@ const UNRELEASED: &str = "Not released yet";
 pub struct Release {
     /// The tag without its `v`.
     pub version: String,
-    /// The release's section of the changelog.
+    /// The release's section of the changelog, without the line breaks of the wrapping.
     pub notes: String,
 }
 
@@ -34,7 +35,7 @@ pub fn check(root: &Path, tag: &str) -> anyhow::Result<Release> {
     let client_version = client::version(root)?;
     let changelog = read(CHANGELOG)?;
     let (heading, notes) = changelog.split("\n## ").nth(1).and_then(|section| section.split_once('\n')).unzip();
-    let notes = notes.unwrap_or_default().trim();
+    let notes = unwrapped(notes.unwrap_or_default().trim());
 
     let mut problems = Vec::new();
     for (file, place, found) in [
@@ -52,7 +53,7 @@ pub fn check(root: &Path, tag: &str) -> anyhow::Result<Release> {
         problems.push(format!("{CHANGELOG} says \"{UNRELEASED}\""));
     }
     ensure!(problems.is_empty(), "cannot release {tag}: {}", problems.join("; "));
-    Ok(Release { version: version.into(), notes: notes.into() })
+    Ok(Release { version: version.into(), notes })
 }
 
 #[cfg(test)]
@@ -89,7 +90,7 @@ mod tests {
             ("appVersion", "other", "the appVersion in deploy/helm/Chart.yaml is missing"),
             (r#": "1"#, r#": "9"#, "the version in clients/js/package.json is 9.2.3"),
             ("## 1.2.3", "## 1.2.30", "the first section in CHANGELOG.md is 1.2.30"),
-            ("New", UNRELEASED, "CHANGELOG.md says \"Not released yet\""),
+            ("New", "Not released\nyet", "CHANGELOG.md says \"Not released yet\""),
         ] {
             let error = check_with("v1.2.3", from, to).unwrap_err();
             assert_eq!(error.to_string(), format!("cannot release v1.2.3: {problem}"));

@@ -13,6 +13,7 @@ mod policies;
 mod publish;
 mod queue_details;
 mod queues;
+mod recent_logins;
 pub(crate) mod responder;
 mod retained;
 mod store;

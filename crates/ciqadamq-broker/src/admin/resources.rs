@@ -1,6 +1,7 @@
 //! Measures the process and acts near its limits. It has a thread, so that a flood of messages cannot delay it.
 
 mod alarm;
+mod disk;
 mod metrics;
 mod pressure;
 
@@ -169,6 +170,7 @@ impl Monitor {
         if let Some(free) = store.path.ancestors().find_map(|dir| fs2::available_space(dir).ok()) {
             usage.disk_free_bytes = free;
             usage.disk_reserve_bytes = store.reserve_bytes;
+            disk::report(&self.health, free, store);
         }
     }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::limits::holder::Holder;
 
-/// A limit counts as nearly reached once this fraction of it is used. The shipped alerts use the same value.
+/// A limit counts as nearly reached once this fraction of it is used.
 pub(crate) const NEAR_LIMIT: f64 = 0.7;
 pub(crate) const MEMORY_KEY: &str = "mqtt.msg_max_memory_bytes";
 const STORE_KEYS: &str = "mqtt.msg_max_bytes, mqtt.msg_max_msgs, mqtt.msg_max_memory_bytes";

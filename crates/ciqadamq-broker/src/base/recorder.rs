@@ -10,7 +10,7 @@ mod trouble;
 use std::num::NonZeroU16;
 
 use ciqadamq_core::jwt::redact;
-use ciqadamq_core::{ClientHistory, FailedLogin, NodeId, Subject, Trace, TraceBatch, excerpt};
+use ciqadamq_core::{ClientHistory, FailedLogin, NodeId, Principal, RecentClient, Subject, Trace, TraceBatch, excerpt};
 use ciqadamq_protocol::{Event, code};
 use ciqadamq_session_state::Millis;
 use parking_lot::Mutex;
@@ -18,7 +18,7 @@ use rmqtt::types::{CodecPublish, ConnectInfo, Id, Publish, QoS, Reason, TopicFil
 
 pub(crate) use self::departure::Departure;
 use self::history::{Action, History};
-pub(crate) use self::history::{merge, merge_login};
+pub(crate) use self::history::{merge, merge_login, refusals_under_other_names};
 pub(crate) use self::publishers::PublisherSample;
 use self::publishers::Publishers;
 use self::streaks::Streaks;
@@ -59,6 +59,15 @@ impl Recorder {
 
     pub(crate) fn failed_logins(&self, username: &str) -> Vec<FailedLogin> {
         self.history.failed_logins(username)
+    }
+
+    /// The latest clients of a userid that have left this node.
+    pub(crate) fn past_clients(&self, userid: &str) -> Vec<RecentClient> {
+        self.history.past_clients(userid)
+    }
+
+    pub(crate) fn forget_userid(&self, userid: &str) {
+        self.history.forget_userid(userid);
     }
 
     /// The chosen streaks that show a stuck device. `now` is the log time.
@@ -181,8 +190,8 @@ impl Recorder {
         self.traces.record(id, "dropped", || format!("{reason} count={count}"));
     }
 
-    pub(crate) fn closed(&self, id: &Id, close: &Close, is_revoked: bool) {
-        let departure = Departure::new(id, close, is_revoked);
+    pub(crate) fn closed(&self, id: &Id, principal: Option<&Principal>, close: &Close, is_revoked: bool) {
+        let departure = Departure::new(id, principal, close, is_revoked);
         self.traces.record(id, "closed", || departure.text.to_string());
         self.history.set_departure(&id.client_id, departure);
     }

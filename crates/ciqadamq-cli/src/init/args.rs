@@ -16,6 +16,9 @@ pub(crate) struct InitArgs {
     /// Recommended: let the configuration name this preset in place of its settings. A cluster's nodes then share one file
     #[arg(long, value_name = "NAME", value_parser = [preset::CHAT])]
     pub preset: Option<String>,
+    /// Write a whole site for one server with Docker Compose: the preset, a backend, a certificate, alerts and backups
+    #[arg(long, requires = "node", conflicts_with_all = ["backend", "tls_cert", "tls_key", "tls_ca", "proxy", "data_dir"])]
+    pub compose: bool,
     /// The URL to which the broker posts the users' messages and all events, in batches [default: no HTTP groups]
     #[arg(long, value_name = "URL", value_parser = url)]
     pub backend: Option<String>,
@@ -34,10 +37,10 @@ pub(crate) struct InitArgs {
     /// The IP address or network of a proxy in front of the nodes; may be repeated. Without TLS, it allows open plain ports
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub proxy: Vec<String>,
-    /// The memory of each node, such as 4GB [default: that of this machine]
+    /// The memory of each node, such as 4GB [default: that of this machine, or half of it with --compose]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub memory: Option<u64>,
-    /// The disk space for each node's data, such as 50GB [default: what is free on this machine]
+    /// The disk space for each node's data, such as 50GB [default: what is free on this machine, or a third of it with --compose]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub disk: Option<u64>,
     /// The directory for the stored data [default: `data` in DIR]

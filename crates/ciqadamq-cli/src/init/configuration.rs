@@ -8,6 +8,7 @@ use ciqadamq_config::show_large_size;
 use ciqadamq_config::sizing::Sizing;
 use toml_edit::{DocumentMut, Item, Table, Value};
 
+use super::InitArgs;
 use super::site::{API_PORT, INTERNAL_PORT, LINK_PORT, MQTT_PORT, MQTT_TLS_PORT, Node, Site, WS_PORT, WSS_PORT};
 
 const HEADER: &str = "# Written by `ciqadamq init`. The manual's configuration reference describes every key.\n\
@@ -29,10 +30,20 @@ pub(crate) fn render(site: &Site<'_>, node: &Node) -> anyhow::Result<DocumentMut
     listeners(&mut root, site, node);
     proxies(&mut root, site);
     backend(&mut root, site);
-    logins(&mut root, site);
+    logins(&mut root, site.args);
     directories(&mut root, &node.data_dir, &site.secrets_dir());
     cluster(&mut root, site, node)?;
     Ok(document)
+}
+
+/// Adds the options that a site with the preset takes as they are, whatever its platform.
+#[cfg(unix)]
+pub(crate) fn add_options(root: &mut Section<'_>, args: &InitArgs) {
+    accepted(root, args);
+    if args.userid_pattern != USERID_PATTERN {
+        userid_pattern(root, args);
+    }
+    logins(root, args);
 }
 
 fn preset(site: &Site<'_>) -> DocumentMut {
@@ -92,9 +103,13 @@ fn production(root: &mut Section<'_>, site: &Site<'_>) {
         let comment = "Only the proxy, the backend and the nodes may reach the plain ports.";
         root.section("production").explain("tls_at_proxy", true, comment);
     }
-    if !site.args.accept.is_empty() {
+    accepted(root, site.args);
+}
+
+fn accepted(root: &mut Section<'_>, args: &InitArgs) {
+    if !args.accept.is_empty() {
         let comment = "`check-config --production` allows these findings.";
-        root.section("production").explain("accept", Value::from_iter(&site.args.accept), comment);
+        root.section("production").explain("accept", Value::from_iter(&args.accept), comment);
     }
 }
 
@@ -132,14 +147,12 @@ fn proxies(root: &mut Section<'_>, site: &Site<'_>) {
 
 /// Adds what a preset lacks: without one the token and the HTTP group, and otherwise only the site's own userids.
 fn backend(root: &mut Section<'_>, site: &Site<'_>) {
-    let token = format!("api.tokens.{BACKEND}");
     let has_preset = site.args.preset.is_some();
     if !has_preset {
-        root.section(&token).set("scopes", Value::from_iter(BACKEND_SCOPES));
+        root.section(&format!("api.tokens.{BACKEND}")).set("scopes", Value::from_iter(BACKEND_SCOPES));
     }
     if !has_preset || site.args.userid_pattern != USERID_PATTERN {
-        let comment = "All your userids must match this, and no other second level of your topics may.";
-        root.section(&token).explain("userid_pattern", &site.args.userid_pattern, comment);
+        userid_pattern(root, site.args);
     }
     if !has_preset && let Some(url) = &site.args.backend {
         let mut group = root.section(&format!("http_groups.{BACKEND}"));
@@ -149,11 +162,16 @@ fn backend(root: &mut Section<'_>, site: &Site<'_>) {
     }
 }
 
-fn logins(root: &mut Section<'_>, site: &Site<'_>) {
-    let Some(issuer) = &site.args.issuer else { return };
+fn userid_pattern(root: &mut Section<'_>, args: &InitArgs) {
+    let comment = "All your userids must match this, and no other second level of your topics may.";
+    root.section(&format!("api.tokens.{BACKEND}")).explain("userid_pattern", &args.userid_pattern, comment);
+}
+
+fn logins(root: &mut Section<'_>, args: &InitArgs) {
+    let Some(issuer) = &args.issuer else { return };
     let mut oidc = root.section("auth.oidc");
     oidc.explain("issuer", issuer, "A client sends its token's sub as the user name, and the token as the password.");
-    oidc.set("audience", Value::from_iter(&site.args.audience));
+    oidc.set("audience", Value::from_iter(&args.audience));
 }
 
 pub fn directories(root: &mut Section<'_>, data_dir: &Path, secrets_dir: &Path) {

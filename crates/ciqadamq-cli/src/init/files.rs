@@ -67,7 +67,12 @@ fn check_unused(site: &Site<'_>, contents: &[(PathBuf, String)]) -> anyhow::Resu
     let secrets_dir = site.secrets_dir();
     let files = contents.iter().map(|(path, _)| path.clone()).filter(|path| !path.starts_with(&secrets_dir));
     let stores = site.nodes.iter().flat_map(|node| ["users", "sessions"].map(|store| node.data_dir.join(store)));
-    let taken = files.chain([site.secrets_dir()]).chain(stores).filter(|path| path.symlink_metadata().is_ok());
+    require_absent(files.chain([site.secrets_dir()]).chain(stores))
+}
+
+/// Fails with a list of the paths that exist.
+pub(crate) fn require_absent(paths: impl Iterator<Item = PathBuf>) -> anyhow::Result<()> {
+    let taken = paths.filter(|path| path.symlink_metadata().is_ok());
     let lines: String = taken.map(|path| format!("\n  {}", path.display())).collect();
     ensure!(lines.is_empty(), "init overwrites nothing; choose another directory, or move these away:{lines}");
     Ok(())

@@ -18,19 +18,30 @@ pub struct Size {
     pub listed: Option<Sizing>,
 }
 
+/// A node gets one of this many equal parts of its machine's memory and free disk space, unless the options give a size.
+#[derive(Debug, Clone, Copy)]
+pub struct Shares {
+    pub memory: u64,
+    pub disk: u64,
+}
+
 impl Size {
     /// Takes a size that `args` lack from this machine, which the nodes on a loopback address share.
     pub fn plan(args: &InitArgs, hosts: &[Host], data_dir: &Path, warnings: &mut Vec<String>) -> anyhow::Result<Self> {
         let nodes_here = hosts.iter().filter(|host| host.is_loopback()).count().max(1) as u64;
-        let memory = memory(args, nodes_here)?;
-        let disk = disk(args, data_dir, nodes_here)?;
-        let listed = args.preset.is_none().then(|| listed_limits(args, memory, disk, warnings));
-        Ok(Self { memory, disk, listed })
+        let mut size = Self::with_preset(args, data_dir, Shares { memory: nodes_here, disk: nodes_here })?;
+        size.listed = args.preset.is_none().then(|| listed_limits(args, size.memory, size.disk, warnings));
+        Ok(size)
+    }
+
+    /// The sizes alone, from which a preset derives the limits.
+    pub fn with_preset(args: &InitArgs, data_dir: &Path, shares: Shares) -> anyhow::Result<Self> {
+        Ok(Self { memory: memory(args, shares.memory)?, disk: disk(args, data_dir, shares.disk)?, listed: None })
     }
 }
 
-fn memory(args: &InitArgs, nodes_here: u64) -> anyhow::Result<u64> {
-    let share = || Some(memory_limit(&Config::default())? / nodes_here);
+fn memory(args: &InitArgs, shares: u64) -> anyhow::Result<u64> {
+    let share = || Some(memory_limit(&Config::default())? / shares);
     let memory = args.memory.or_else(share).context("this system does not report its memory; use --memory")?;
     ensure!(
         memory >= MEMORY_MIN,
@@ -42,9 +53,9 @@ fn memory(args: &InitArgs, nodes_here: u64) -> anyhow::Result<u64> {
     Ok(if is_rounded { memory >> 20 << 20 } else { memory })
 }
 
-fn disk(args: &InitArgs, data_dir: &Path, nodes_here: u64) -> anyhow::Result<u64> {
+fn disk(args: &InitArgs, data_dir: &Path, shares: u64) -> anyhow::Result<u64> {
     let free = || data_dir.ancestors().find_map(|dir| fs2::available_space(dir).ok());
-    let share = || Some((free()? / nodes_here) >> 20 << 20);
+    let share = || Some((free()? / shares) >> 20 << 20);
     let disk = args.disk.or_else(share).context("this system does not report its free disk space; use --disk")?;
     ensure!(
         disk >= DISK_MIN,

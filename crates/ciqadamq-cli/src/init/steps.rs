@@ -86,7 +86,7 @@ fn backend(site: &Site<'_>) -> String {
              python3 -m venv venv && venv/bin/pip install -r examples/chat-http/requirements.txt\n    \
              npm install --prefix examples/chat\n\n\
              Start the example there in a terminal of its own, and open the address that it prints:\n    \
-             venv/bin/python examples/chat-http/app.py {}",
+             venv/bin/python examples/chat-http/app.py {} --demo",
             shell_path(&file)
         ),
         Some(_) => text,

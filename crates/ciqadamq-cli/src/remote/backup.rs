@@ -25,8 +25,9 @@ pub fn backup(global: &Global, args: &ApiArgs, path: &Path) -> ExitCode {
     if !is_standard_stream(path) {
         return run_with(api, async |api| {
             let mut output = Output::create(path)?;
-            let summary = download(&api, |piece| output.write(piece)).await?;
+            let (transfer, summary) = download(&api, |piece| output.write(piece)).await?;
             output.commit()?;
+            confirm(&api, transfer).await;
             Ok(report("saved", summary, args.json))
         });
     }
@@ -120,21 +121,32 @@ async fn backup_to_stdout(api: &Api, as_json: bool) -> Result<Done, Failure> {
         ));
     }
     let incomplete = |error| Failure::Usage(format!("standard output: {error}; the backup is incomplete"));
-    let summary = download(api, |piece| stdout.write_all(piece).map_err(incomplete)).await?;
+    let (transfer, summary) = download(api, |piece| stdout.write_all(piece).map_err(incomplete)).await?;
     stdout.flush().map_err(incomplete)?;
+    confirm(api, transfer).await;
     Ok(report("saved", summary, as_json))
+}
+
+/// Tells the node that the backup is stored. The backup is good even if that fails, as it does with a node of 2.8.0.
+async fn confirm(api: &Api, transfer: Transfer) {
+    if let Err(failure) = api.call_backup::<()>(&Call::Saved(transfer)).await {
+        eprintln!("warning: the backup is complete, but does not count for backup_max_age_secs: {failure}");
+    }
 }
 
 /// Checks each piece before `write` gets it, so that the output of a damaged backup lacks its end and cannot be
 /// restored.
-async fn download(api: &Api, mut write: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<Summary, Failure> {
+async fn download(
+    api: &Api,
+    mut write: impl FnMut(&[u8]) -> Result<(), Failure>,
+) -> Result<(Transfer, Summary), Failure> {
     let mut decoder = Decoder::default();
     let invalid = |error: ArchiveError| Failure::Refused(error.to_string());
     let transfer = api.call_backup(&Call::Backup).await?;
     loop {
         let piece: Vec<u8> = api.call_backup(&Call::Read(transfer)).await?;
         if piece.is_empty() {
-            return Ok(decoder.finish().map_err(invalid)?.1);
+            return Ok((transfer, decoder.finish().map_err(invalid)?.1));
         }
         decoder.check(&piece).map_err(invalid)?;
         write(&piece)?;

@@ -1,5 +1,7 @@
 //! `ciqadamq userids ...`
 
+mod logins;
+
 use ciqadamq_api::{BanList, ChangeUserid, SessionList, UserList, UserView, UseridDetails, UseridView, UseridWarning};
 use ciqadamq_core::UserId;
 use clap::{Args, Subcommand};
@@ -14,7 +16,7 @@ use super::{Done, Failure, groups};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UseridsCommand {
-    /// Show whether a user id is banned, and when it was last logged out
+    /// Show a user id's ban and last logout, its recent clients, and its refused logins
     Show {
         /// The application's user id, not a login name
         userid: String,
@@ -53,12 +55,7 @@ type Report = (String, Value);
 
 pub(super) async fn run(api: &Api, command: &UseridsCommand, as_json: bool) -> Result<Done, Failure> {
     let (text, body) = match command {
-        UseridsCommand::Show { userid } => {
-            let body = api.get(&path(userid)?).await?;
-            let details: UseridDetails = read(&body)?;
-            details.warnings.iter().for_each(warn);
-            (table().text(&[details.state]), body)
-        }
+        UseridsCommand::Show { userid } => show(api, userid).await?,
         UseridsCommand::Logout(args) => log_out(api, args).await?,
         UseridsCommand::ClearLogout { userid } => clear_logout(api, userid).await?,
         UseridsCommand::Ban(args) => ban(api, args).await?,
@@ -67,6 +64,23 @@ pub(super) async fn run(api: &Api, command: &UseridsCommand, as_json: bool) -> R
         UseridsCommand::Erase(args) => erase(api, args).await?,
     };
     Ok(Done::of(text, &body, as_json))
+}
+
+async fn show(api: &Api, userid: &str) -> Result<Report, Failure> {
+    let path = path(userid)?;
+    let mut body = api.get(&path).await?;
+    let details: UseridDetails = read(&body)?;
+    details.warnings.iter().for_each(warn);
+    // A token without the scope `read`, and a node of 2.8.0, still give the ban and the logout.
+    let logins = match api.get(&format!("{path}/logins")).await {
+        Ok(response) => {
+            let text = logins::text(&read(&response)?);
+            body["logins"] = response;
+            text
+        }
+        Err(failure) => format!("The recent clients and refused logins are not available: {failure}"),
+    };
+    Ok((format!("{}\n\n{logins}", table().text(&[details.state])), body))
 }
 
 async fn log_out(api: &Api, args: &EndArgs) -> Result<Report, Failure> {

@@ -88,6 +88,7 @@ keys! {
     log ("RUST_LOG") = Filter;
     shutdown_delay_secs ("SHUTDOWN_DELAY_SECS") = Secs::<u16>(0, 600);
     await_restore ("AWAIT_RESTORE") = Bool;
+    backup_max_age_secs = Secs::<u32>(0, YEAR_SECS as u32);
     http_groups = HttpGroups;
 
     preset.name = Opt(Choice(&[(preset::CHAT, preset::CHAT)]));

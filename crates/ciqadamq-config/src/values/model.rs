@@ -62,6 +62,8 @@ pub struct Config {
     pub shutdown_delay_secs: u16,
     /// Whether the node is unavailable while its cluster is empty, until a restore is complete.
     pub await_restore: bool,
+    /// The age above which the last backup is a problem. Seconds; 0 = never.
+    pub backup_max_age_secs: u32,
 }
 
 impl Config {

@@ -11,7 +11,7 @@ use x509_cert::der::Decode as _;
 use super::{TlsError, invalid, read_certs};
 
 /// A certificate expires soon within this time, or in the last quarter of its lifetime if that is shorter. Automatic
-/// renewals happen earlier. `deploy/prometheus/alerts.yml` has the same rule.
+/// renewals happen earlier.
 const SOON: Duration = Duration::from_secs(14 * 86_400);
 
 /// The period in which a file can be used (RFC 5280 §4.1.2.5).

@@ -49,9 +49,10 @@ metrics! {
     REST_CONNECTIONS: IntGauge = "ciqadamq_rest_connections";
     /// Refused tokens: `missing`, `wrong`, `braked` (throttled), `busy`, `forbidden` (lacks a scope).
     REST_TOKEN_REFUSALS_TOTAL: IntCounterVec = "ciqadamq_rest_token_refusals_total" by "reason";
-    /// The cluster's [problems](problems.md#problems), as `ciqadamq status` lists them. A scrape starts an update, at most
-    /// every 10 s, and the next scrape shows its result.
-    PROBLEMS: IntGaugeVec = "ciqadamq_problems" by "kind", "severity";
+    /// The cluster's [problems](problems.md#problems), as `ciqadamq status` lists them. The kind `node` has a series for
+    /// each `node` and each of its [reasons](problems.md#readiness), or the reason `unreachable`. A scrape updates the metric,
+    /// at most every 10 s. If that takes over half a second, the next scrape shows the result.
+    PROBLEMS: IntGaugeVec = "ciqadamq_problems" by "kind", "severity", "node", "reason";
 }
 
 metrics! {

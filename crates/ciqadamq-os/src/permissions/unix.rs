@@ -151,8 +151,13 @@ fn closed_ancestor_remedy(path: &Path) -> Option<String> {
 
 fn creation_remedy(dir: &Path) -> Option<String> {
     let obstacle = Obstacle::to_creating(dir)?;
-    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    let (user, group) = user_and_group();
     Some(obstacle.remedy(&format!("install -d -m 700 -o {user} -g {group} {}", shell_path(dir))))
+}
+
+/// The numbers of the user and the group that own this process's new files.
+pub fn user_and_group() -> (u32, u32) {
+    (geteuid().as_raw(), getegid().as_raw())
 }
 
 /// Asks the kernel, which also considers the process's supplementary groups and the file's ACL.

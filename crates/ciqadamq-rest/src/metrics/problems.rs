@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ciqadamq_api::Problem;
 use ciqadamq_metric_table as table;
 use parking_lot::Mutex;
 use prometheus::{IntGaugeVec, Registry};
@@ -11,12 +10,23 @@ use prometheus::{IntGaugeVec, Registry};
 /// The list asks all other nodes, so frequent scrapes share one update.
 const UPDATE_EVERY: Duration = Duration::from_secs(10);
 
+/// The labels of one problem. They have no name that a user or an operator has chosen, so their values are few.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ProblemLabels {
+    pub(crate) kind: String,
+    pub(crate) severity: String,
+    /// The id of the node that has the problem. Like the reason, it is empty for other kinds than `node`.
+    pub(crate) node: String,
+    /// The name of the node's condition.
+    pub(crate) reason: String,
+}
+
 #[derive(Debug)]
 pub(crate) struct ProblemGauge {
     gauge: IntGaugeVec,
     updated_at: Mutex<Option<Instant>>,
-    /// By kind and severity. A series stays at 0 after its last problem, so no scrape sees a gap during an update.
-    counts: Mutex<BTreeMap<[String; 2], i64>>,
+    /// A series stays at 0 after its last problem, so no scrape sees a gap during an update.
+    counts: Mutex<BTreeMap<ProblemLabels, i64>>,
 }
 
 impl ProblemGauge {
@@ -35,14 +45,14 @@ impl ProblemGauge {
         is_due
     }
 
-    pub(crate) fn set(&self, problems: &[Problem]) {
+    pub(crate) fn set(&self, problems: Vec<ProblemLabels>) {
         let mut counts = self.counts.lock();
         counts.values_mut().for_each(|count| *count = 0);
-        for problem in problems {
-            *counts.entry([problem.kind.clone(), problem.severity.clone()]).or_default() += 1;
+        for labels in problems {
+            *counts.entry(labels).or_default() += 1;
         }
-        for ([kind, severity], count) in counts.iter() {
-            self.gauge.with_label_values(&[kind, severity]).set(*count);
+        for (ProblemLabels { kind, severity, node, reason }, count) in counts.iter() {
+            self.gauge.with_label_values(&[kind, severity, node, reason]).set(*count);
         }
     }
 }

@@ -61,7 +61,7 @@ pub(crate) async fn show_ready(depot: &mut Depot) -> Answer {
 )]
 pub(crate) async fn show_metrics(depot: &mut Depot) -> Answer {
     let call = Call::of(depot)?;
-    super::problems::update_metric(call);
+    super::problems::update_metric(call).await;
     let text =
         metrics::render(&call.app.deps.metrics).map_err(|_| ApiError::internal("the metrics could not be rendered"))?;
     Ok(Reply::bytes("text/plain; version=0.0.4; charset=utf-8", text))

@@ -1,20 +1,30 @@
 //! `GET /api/v1/problems`: what an operator should look at now.
 
+use std::time::Duration;
+
 use ciqadamq_api as api;
 use ciqadamq_core::{Health, Misdirected, ProblemSeverity, Problems};
 use ciqadamq_peers::{HANDSHAKE_REFUSED, NAME_UNRESOLVED};
 use futures::future::join;
 use salvo::Depot;
 use salvo::oapi::endpoint;
+use tokio::time::timeout;
 use tracing::debug;
 
 use super::cluster;
 use crate::app::Call;
 use crate::error::ApiError;
+use crate::metrics::ProblemLabels;
 use crate::reply::{Answer, Reply};
 
 /// Every node reports this condition for the same cause, which the store's own problem names.
 const STORE_FULL: &str = "the session store is full";
+/// Every node reports this condition for the cluster's last backup, which is a problem of its own.
+const OLD_BACKUP: &str = "backup";
+/// The metric's reason for a node that does not report its state.
+const UNREACHABLE: &str = "unreachable";
+/// How long a scrape waits for the list. A healthy cluster needs much less, so an alert comes one scrape sooner.
+const SCRAPE_WAIT: Duration = Duration::from_millis(500);
 /// The parts of the memory alarm's text that name a cause with a remedy of its own.
 const ALARM_BY_OTHERS: &str = "other processes";
 const ALARM_BY_TRANSIT: &str = "slow receivers";
@@ -22,7 +32,8 @@ const ALARM_BY_MEMORY_STORE: &str = "all messages in memory";
 /// The part of a call's error that says that the other node runs, but has another replication token.
 const TOKEN_REJECTED: &str = "rejected this node's credential";
 /// The conditions with which a node stays ready, but refuses clients or messages, or misses those of other nodes.
-const REFUSING: [&str; 8] = [
+const REFUSING: [&str; 9] = [
+    "certificate-expired",
     "connections",
     "memory",
     "memory-alarm",
@@ -31,6 +42,18 @@ const REFUSING: [&str; 8] = [
     "restore",
     "session-conflict",
     "session-store",
+];
+/// The further conditions that can keep a node from being ready.
+const BLOCKING: [&str; 9] = [
+    Health::AWAIT_RESTORE,
+    Health::RUNNING,
+    "listeners",
+    "messages",
+    "routes",
+    "session-import",
+    "sessions",
+    "tasks",
+    "users",
 ];
 
 /// List the cluster's current problems
@@ -42,34 +65,94 @@ const REFUSING: [&str; 8] = [
     responses((status_code = 200, description = "the problems", body = api::ProblemList))
 )]
 pub(crate) async fn list_problems(depot: &mut Depot) -> Answer {
-    Reply::json(&find(Call::of(depot)?).await?)
+    Reply::json(&find(Call::of(depot)?).await?.0)
 }
 
-/// Updates the metric of the problems in the background. A scrape must not wait for a node that is down.
-pub(super) fn update_metric(call: &Call) {
+/// Updates the metric of the problems. A slow update ends in the background, because a scrape must not wait for a node
+/// that is down.
+pub(super) async fn update_metric(call: &Call) {
     if call.app.metrics.problems.begin_update() {
         let call = call.clone();
-        tokio::spawn(async move {
+        let update = tokio::spawn(async move {
             match find(&call).await {
-                Ok(list) => call.app.metrics.problems.set(&list.problems),
+                Ok((_, labels)) => call.app.metrics.problems.set(labels),
                 Err(error) => debug!(?error, "the metric of the problems keeps its values"),
             }
         });
+        if timeout(SCRAPE_WAIT, update).await.is_err() {
+            debug!("the next scrape gets the current problems");
+        }
     }
 }
 
-async fn find(call: &Call) -> Result<api::ProblemList, ApiError> {
+/// Returns the list, and the same problems as series of the metric.
+async fn find(call: &Call) -> Result<(api::ProblemList, Vec<ProblemLabels>), ApiError> {
     let (view, of_queues) = join(cluster::view(call), call.operations()?.problems()).await;
-    let mut problems: Vec<_> = view.nodes.iter().filter_map(of_node).collect();
+    let (mut problems, mut labels) = (Vec::new(), Vec::new());
+    for node in &view.nodes {
+        if let Some(problem) = of_node(node) {
+            labels.extend(labels_of_node(node, &problem));
+            problems.push(problem);
+        }
+    }
     let Problems { items, omitted, unreachable, notes, .. } = match of_queues {
         Ok(found) => found,
         // The conditions of a node that is starting say why it has no queues.
         Err(_) if !problems.is_empty() => Problems::default(),
         Err(error) => return Err(error.into()),
     };
-    problems.extend(items.into_iter().map(api::Problem::from));
+    for problem in items.into_iter().map(api::Problem::from).chain(of_backup(&view.nodes)) {
+        labels.push(labels_of(&problem));
+        problems.push(problem);
+    }
     problems.sort_by_key(|problem| problem.severity != ProblemSeverity::Critical.as_str());
-    Ok(api::ProblemList { problems, omitted, unreachable_nodes: unreachable, notes })
+    Ok((api::ProblemList { problems, omitted, unreachable_nodes: unreachable, notes }, labels))
+}
+
+fn labels_of(problem: &api::Problem) -> ProblemLabels {
+    ProblemLabels { kind: problem.kind.clone(), severity: problem.severity.clone(), ..ProblemLabels::default() }
+}
+
+/// One series for each reason, so that an alert says what is wrong. Only the reasons that make the problem critical have
+/// that severity: a changed key that needs a restart stays a warning on a node whose disk is full.
+fn labels_of_node(node: &api::ClusterNode, problem: &api::Problem) -> Vec<ProblemLabels> {
+    let of_reason =
+        |reason: &str| ProblemLabels { node: problem.name.clone(), reason: reason.into(), ..labels_of(problem) };
+    let Some(state) = &node.state else { return vec![of_reason(UNREACHABLE)] };
+    let has_grave_reason = reasons(state).any(|(reason, _)| is_grave(state, reason));
+    let labels = reasons(state).map(|(reason, _)| {
+        let mut labels = of_reason(reason);
+        if has_grave_reason && !is_grave(state, reason) {
+            labels.severity = ProblemSeverity::Warning.as_str().into();
+        }
+        labels
+    });
+    labels.collect()
+}
+
+/// The names and texts of the conditions that are the node's own problem.
+fn reasons(state: &api::NodeState) -> impl Iterator<Item = (&str, &str)> {
+    let all = state.conditions.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+    all.filter(|(name, text)| *text != "met" && *text != STORE_FULL && *name != OLD_BACKUP)
+}
+
+/// Whether this condition makes the node refuse clients or messages.
+fn is_grave(state: &api::NodeState, condition: &str) -> bool {
+    REFUSING.contains(&condition) || !state.ready && BLOCKING.contains(&condition)
+}
+
+fn of_backup(nodes: &[api::ClusterNode]) -> Option<api::Problem> {
+    let text = nodes.iter().find_map(|node| node.state.as_ref()?.conditions.get(OLD_BACKUP))?;
+    Some(api::Problem {
+        kind: "old_backup".into(),
+        severity: ProblemSeverity::Warning.as_str().into(),
+        other_kinds: Vec::new(),
+        holder: "backup".into(),
+        name: String::new(),
+        cause: format!("A backup is overdue: {text}."),
+        remedy: "Run `ciqadamq backup FILE` now. Then read the log of the job that takes your backups, and repair it."
+            .into(),
+    })
 }
 
 /// A removed node stays a problem for as long as the configuration lists it.
@@ -112,9 +195,7 @@ fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
         return Some(problem(ProblemSeverity::Critical, cause, remedy.into()));
     };
     let (mut facts, mut remedies, mut refuses) = (Vec::new(), Vec::new(), !state.ready);
-    for (name, condition) in
-        state.conditions.iter().filter(|(_, condition)| *condition != "met" && *condition != STORE_FULL)
-    {
+    for (name, condition) in reasons(state) {
         facts.push(format!("Node {} reports {name}: {condition}.", node.id));
         let remedy = remedy_of(name, state.conditions.get("memory-alarm").map_or("", String::as_str));
         // Once a restore has begun, a restart without the key no longer helps.
@@ -122,9 +203,10 @@ fn of_node(node: &api::ClusterNode) -> Option<api::Problem> {
         if !is_overtaken && !remedies.contains(&remedy) {
             remedies.push(remedy);
         }
-        refuses |= REFUSING.contains(&name.as_str());
+        refuses |= REFUSING.contains(&name);
     }
-    let only_awaits_stop = facts.len() == 1 && state.conditions.contains_key(Health::SHUTDOWN_DELAY);
+    let only_awaits_stop =
+        state.conditions.contains_key(Health::SHUTDOWN_DELAY) && !reasons(state).any(|(name, _)| is_grave(state, name));
     let severity = if refuses && !only_awaits_stop { ProblemSeverity::Critical } else { ProblemSeverity::Warning };
     (!facts.is_empty()).then(|| problem(severity, facts.join(" "), remedies.join(" ")))
 }
@@ -184,6 +266,13 @@ fn remedy_of(condition: &str, alarm: &str) -> &'static str {
         "certificates" => {
             "Correct what `ciqadamq check-config` and the node's log name. The node loads new files by itself. Until \
              then, restart no node."
+        }
+        "certificate-expired" | "certificate-expiring" => {
+            "Renew the certificate, or read the log of the program that should have. The node loads new files by itself."
+        }
+        "disk-low" => {
+            "Free space on that disk, or enlarge it. The node refuses messages below 64 MiB, and recovers without a \
+             restart. Delete no file of its stores."
         }
         "token-rotation" => {
             "Give every member the same replication token, the one that you set last. A mounted Secret can take two \

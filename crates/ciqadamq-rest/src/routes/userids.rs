@@ -57,6 +57,19 @@ pub(crate) async fn read_userid(depot: &mut Depot) -> Answer {
     show(Call::of(depot)?)
 }
 
+/// List a userid's recent clients and refused logins
+///
+/// Each node keeps its records in memory. The response leaves out what preceded the last logout, ban or erasure.
+#[endpoint(
+    operation_id = "list_logins_of_userid", tags("users"),
+    parameters(("userid" = String, Path, description = "1 to 64 of `A-Za-z0-9_-`")),
+    responses((status_code = 200, description = "the clients and the refused logins", body = api::RecentLogins))
+)]
+pub(crate) async fn list_logins_of_userid(depot: &mut Depot) -> Answer {
+    let call = Call::of(depot)?;
+    Reply::json(&api::RecentLogins::from(call.userids()?.recent_logins(&userid(call)?).await?))
+}
+
 /// List the groups that would end with a userid's sessions
 ///
 /// These are up to 1,000 undeclared groups that have no member of another userid. A logout, a ban or an erasure discards

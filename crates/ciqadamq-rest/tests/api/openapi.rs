@@ -16,6 +16,7 @@ pub const PATHS: &[(&str, &[&str])] = &[
     ("/api/v1/userids/{userid}", &["delete", "get", "patch"]),
     ("/api/v1/userids/{userid}/logout", &["delete", "post"]),
     ("/api/v1/userids/{userid}/groups", &["get"]),
+    ("/api/v1/userids/{userid}/logins", &["get"]),
     ("/api/v1/bans", &["get"]),
     ("/api/v1/presence", &["post"]),
     ("/api/v1/groups", &["get"]),

@@ -1,26 +1,33 @@
 //! Recognises a sender that waits for its confirmations before it sends more.
 //!
-//! Such a sender would get one round of messages through for each pause. It is silent during a pause, and sends again
-//! soon after it. So does a sender whose own pace matches that of the pauses, but only the first is quicker without them.
+//! Such a sender would get only one round of messages through for each pause. For example, a backend that awaits each
+//! PUBACK would send one message in every 6 ms or so, however fast the disk is.
+//!
+//! The sender shows a rhythm: it is silent during a pause, and sends again soon after its confirmation. After four such
+//! rounds it gets an *exemption*, and the batches with its messages skip their pause for a second.
+//!
+//! A sender on a timer can have the same rhythm by chance, but does not become faster without the pauses. The exemption
+//! therefore ends early if the rounds stay as slow as before.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A shorter silence before the last confirmation has included no pause.
+/// A sender that was silent for less than this before its confirmation cannot have waited for a pause.
 const SILENCE_MIN: Duration = Duration::from_millis(2);
 /// A distant or busy sender may take this long to react, which is about one pause.
 const REACTION_MAX: Duration = Duration::from_millis(6);
-/// An exemption begins or ends after this many rounds in a row that speak for it.
+/// An exemption begins after this many held-back rounds in a row, and ends early after as many slow ones.
 const ROUNDS_MIN: u32 = 4;
-/// After this time, the next pauses show whether they still hold the sender back.
+/// The length of an exemption. The pauses then resume, and show whether they still hold the sender back.
 const EXEMPT_FOR: Duration = Duration::from_secs(1);
 
 /// The rhythm of one sender. A *round* lasts while it has unconfirmed messages.
 #[derive(Default)]
 pub struct Lockstep {
-    /// Whether the sender's socket lacks `TCP_NODELAY`. A pause then helps a round of several messages: in two commits, its
-    /// second confirmation would wait 40 ms for the TCP acknowledgement of the first.
+    /// Whether the sender's socket lacks `TCP_NODELAY`. Such a sender is exempt only if it sends single messages.
+    /// Without a pause, a round of several messages takes two commits. Nagle's algorithm would then hold the second
+    /// confirmation back for 40 ms, until TCP has acknowledged the first.
     pub has_nagle: bool,
     round: Option<Round>,
     sent_since_confirmation: u32,
@@ -35,11 +42,13 @@ struct Round {
     messages: u32,
 }
 
+/// What the earlier rounds have shown about a sender that a pause has held back at least once.
 #[derive(Default)]
 struct Evidence {
     held_back: Streak,
     exemption: Option<Exemption>,
-    /// Until then only quick reactions count, because an exemption has not made the sender quicker.
+    /// Set when an exemption has not made the sender faster. Until this time, the sender does not get the allowance of
+    /// [`REACTION_MAX`], and must react within half of its silence.
     doubted_until: Option<Instant>,
 }
 
@@ -53,7 +62,8 @@ struct Streak {
 
 struct Exemption {
     until: Instant,
-    /// Half of the messages of a round that was held back. A sender with fewer open can go on, so they may wait.
+    /// The pause is skipped once the sender has sent this many messages since its last confirmation, which is half of
+    /// its usual round. Before that, the sender can still go on without a confirmation.
     urgent_from: u32,
     /// A round is slow if it takes this long for each message, which is nearly as long as with pauses.
     slow_from: Duration,

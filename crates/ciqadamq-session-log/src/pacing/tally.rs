@@ -1,4 +1,6 @@
-//! Compares the work that a node's batches carry with and without pauses.
+//! Judges a trial, by comparing its batches with those that had pauses just before it.
+//!
+//! Pauses are worth keeping if they make the batches clearly larger, and no client is faster without them.
 
 use std::collections::VecDeque;
 use std::ops::AddAssign;
@@ -8,17 +10,18 @@ use tokio::time::Instant;
 
 use super::Load;
 
-/// Fewer batches allow no verdict.
+/// A trial is judged only after this many batches, because fewer could differ by chance.
 const BATCHES_MIN: f64 = 16.0;
-/// Batches with this many requests on average are cheap, so any gain justifies them.
+/// If a trial's batches still average this many requests, their commits are cheap, and [`GAIN_MIN`] does not apply.
 const SIZE_ENOUGH: f64 = 8.0;
-/// Pauses must make the batches larger by this factor.
+/// Pauses are worth keeping only if they make the batches larger by this factor.
 const GROWTH_MIN: f64 = 1.5;
-/// The rate of messages may rise by this share by chance. Awaited requests get half of that margin.
+/// The rate of messages must rise by this share to count as faster, because a smaller rise may be chance. Awaited
+/// requests need half of that share.
 const GAIN_MIN: f64 = 0.2;
-/// One further request is worth this many commits.
+/// A trial counts as faster only if it gains at least one request for each this many of its commits.
 const COMMITS_PER_GAIN: f64 = 20.0;
-/// A batch is forgotten at either limit.
+/// A trial is compared with the batches of this time before it, and with at most [`RECENT_BATCHES_MAX`] of them.
 const RECENT: Duration = Duration::from_millis(250);
 const RECENT_BATCHES_MAX: usize = 256;
 

@@ -2,7 +2,7 @@
 //!
 //! The store cannot ask the allocator, because every replica must refuse and drop the same messages. Each item therefore
 //! has a fixed *charge*, which is part of the format. A charge is an upper limit of the item's memory at rest, in the state,
-//! in its indexes and in the log's index of payloads. `tests/state/version_10/charges.rs` compares them with the allocator.
+//! in its indexes and in the log's index of payloads. `tests/state/store/charges.rs` compares them with the allocator.
 
 use serde::{Deserialize, Serialize};
 

@@ -11,9 +11,9 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 use crate::rig::Rig;
+use crate::rig::amqp::binding;
+use crate::rig::chat::{chat_policy, device, worker};
 use crate::values::*;
-use crate::version_4::topology::binding;
-use crate::version_4::{chat_policy, device, sized, worker};
 
 const TINY: Limits = Limits {
     queue_messages: 12,

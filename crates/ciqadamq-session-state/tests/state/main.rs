@@ -1,24 +1,34 @@
 //! Tests of the state machine and the node logic, through the public interface.
 #![allow(clippy::unwrap_used, reason = "test support code")]
 
-mod allowed_events;
+mod amqp;
+mod backend_queues;
 mod cluster;
+mod delayed;
+mod divergence;
+mod entry_costs;
+mod epochs;
+mod events;
+mod formats;
 mod greed;
+mod groups;
+mod idempotency_keys;
+mod lags;
 mod model;
 mod month;
+mod outbox;
 mod packet_ids;
 mod reroutes;
+mod retained;
 mod rig;
 mod rooms;
 mod simulation;
+mod store;
 mod stories;
+mod streams;
+mod thresholds;
 mod turns;
+mod upgrades;
+mod userids;
 mod values;
-mod version_10;
-mod version_3;
-mod version_4;
-mod version_5;
-mod version_6;
-mod version_7;
-mod version_8;
-mod versions;
+mod work_queues;

@@ -7,8 +7,8 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::rig::Rig;
+use crate::rig::chat::{ROOMY, chat_policy, device, worker};
 use crate::values::*;
-use crate::version_4::{ROOMY, chat_policy, device, sized, worker};
 
 const USERS: usize = 1000;
 const HOURS: usize = 30 * 24;

@@ -5,8 +5,8 @@ use std::num::NonZeroU16;
 use ciqadamq_session_state::*;
 
 use crate::rig::Rig;
+use crate::rig::chat::{ROOMY, chat_policy, device};
 use crate::values::*;
-use crate::version_4::{ROOMY, chat_policy, device};
 
 const BURST: usize = 50;
 

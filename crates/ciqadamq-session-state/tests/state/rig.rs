@@ -1,5 +1,8 @@
 //! One process under version 3 or later, which runs each call to completion and checks its indexes after every entry.
 
+pub mod amqp;
+pub mod chat;
+
 use std::collections::BTreeMap;
 
 use ciqadamq_session_state::*;

@@ -1,17 +1,17 @@
 //! Rooms at their real size, with UUIDs as userids.
 
 pub mod allocator;
+mod equivalence;
 mod full_store;
+mod lists;
 mod memory;
 mod queues;
 
 use ciqadamq_session_state::*;
 
 use crate::rig::Rig;
+use crate::rig::chat::{CHAT, chat_policy, device};
 use crate::values::*;
-use crate::version_4::{chat_policy, device, numbers, sized};
-use crate::version_5::CHAT;
-use crate::version_6::listed;
 
 const TOPIC: &str = "chat/{userid}/room";
 const MONTH_SECS: u32 = 30 * 86_400;

@@ -16,6 +16,8 @@ pub const LIMITS: Limits = Limits {
     retained_per_user: 0,
     store_memory: MemoryLimit::None,
 };
+pub const NONE: [&str; 0] = [];
+pub const HOUR: Millis = 3_600_000;
 
 pub fn owner(username: &str, login: u64) -> Owner {
     Owner { username: username.into(), userid: Some(username.into()), login: ciqadamq_core::Revision(login) }
@@ -38,6 +40,28 @@ pub fn persistent(client_id: &str) -> Attach {
 
 pub fn clean(client_id: &str) -> Attach {
     Attach { clean_start: true, expiry_secs: 0, ..persistent(client_id) }
+}
+
+pub fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
+    range.map(|number| number.to_string()).collect()
+}
+
+pub fn expiring_device(client_id: &str, userid: &str) -> Attach {
+    Attach { owner: owner(userid, 1), ..persistent(client_id) }
+}
+
+pub fn sized(topic: &str, text: &str, size: u32) -> Message {
+    Message { size: size.try_into().unwrap(), ..message(topic, Q1, text) }
+}
+
+pub fn listed(userids: &[&str]) -> Vec<ListedUser> {
+    let user = |userid: &&str| ListedUser { userid: (*userid).into(), is_reached_directly: false, members: Vec::new() };
+    userids.iter().map(user).collect()
+}
+
+/// A message without an expiry of its own.
+pub fn lasting(topic: &str, text: &str) -> Message {
+    Message { expiry_secs: u32::MAX, ..message(topic, Q1, text) }
 }
 
 pub fn will(text: &str, delay_secs: u32) -> Option<Will> {

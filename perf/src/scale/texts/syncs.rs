@@ -1,6 +1,6 @@
 //! Counts a broker's syncs with a preloaded library. No metric has them, because a single node syncs only some commits.
 //!
-//! The library of `perf-zones` counts only the syncs that it delays, and its other wrappers would add to the CPU time.
+//! The library of `perf zones` counts only the syncs that it delays, and its other wrappers would add to the CPU time.
 
 use std::fs;
 use std::process::Command;

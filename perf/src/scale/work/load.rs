@@ -1,4 +1,4 @@
-//! The scenarios of `perf-work`, for any server.
+//! The scenarios of `perf work`, for any server.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};

@@ -4,8 +4,6 @@
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Outcome, Toml, Version, Watcher};
 
-use crate::access::audit;
-
 /// A filter, a topic it matches, and whether a plain user and an admin may subscribe it.
 const FILTERS: &[(&str, &str, bool, bool)] = &[
     ("chat/ua/m/all", "chat/ua/m/all", true, true),
@@ -252,7 +250,7 @@ fn a_session_does_not_keep_what_a_stricter_rule_forbids() {
         }
         // The event is logged only once, because the subscription is also removed from the session store.
         let told: Vec<_> =
-            audit::events(&broker).into_iter().filter(|event| event["event"] == "subscription_withdrawn").collect();
+            broker.audit_events().into_iter().filter(|event| event["event"] == "subscription_withdrawn").collect();
         assert_eq!(told.len(), 1, "{told:?}");
         assert_eq!((told[0]["username"].as_str(), told[0]["topic"].as_str()), (Some("ua-token"), Some(filter)));
     }

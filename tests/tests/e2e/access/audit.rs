@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use ciqadamq_tests::audit::documented;
 use ciqadamq_tests::mqtt::{Answer, Publish};
 use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, WAIT, eventually, request};
-use serde_json::{Value, json};
+use serde_json::json;
 
-/// Events that a single broker with one configuration cannot cause. See [`crate::clustering::nodes`], [`crate::access::access_rule`],
-/// [`super::scopes`], [`crate::backends::amqp`], [`crate::migrations::rabbitmq`] and [`crate::admin::operations::amqp_queues`].
+/// Events that a single broker with one configuration cannot cause. The modules `clustering::nodes`,
+/// `access::access_rule`, `access::scopes`, `backends::amqp`, `migrations::rabbitmq` and
+/// `admin::operations::amqp_queues` test them.
 const ELSEWHERE: [&str; 9] = [
     "amqp_refused",
     "delayed_cancelled",
@@ -19,28 +21,6 @@ const ELSEWHERE: [&str; 9] = [
     "request_forbidden",
     "subscription_withdrawn",
 ];
-
-/// The events of the table in `docs/reference/audit.md`, and the fields that each has.
-pub fn documented() -> Vec<(String, Vec<String>)> {
-    let page = include_str!("../../../../docs/reference/audit.md");
-    let table = page.split("<!-- audit events -->").nth(1).expect("the table is marked");
-    let code = |cell: &str| -> Vec<String> { cell.split('`').skip(1).step_by(2).map(str::to_owned).collect() };
-    table
-        .lines()
-        .filter(|line| line.starts_with("| `"))
-        .map(|line| {
-            let cells: Vec<&str> = line.split('|').collect();
-            (code(cells[1])[0].clone(), code(cells[2]))
-        })
-        .collect()
-}
-
-/// What a broker with `--log-format json` has logged for the audit.
-pub fn events(broker: &Broker) -> Vec<Value> {
-    let log = broker.log();
-    let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    lines.filter(|line| line["target"] == "audit").collect()
-}
 
 /// Causes every audit event except those in `ELSEWHERE`.
 fn cause_all(broker: &Broker) {
@@ -153,7 +133,7 @@ fn every_documented_event_occurs_with_its_fields_and_no_other_does() {
     let begun = std::time::Instant::now();
     loop {
         let seen: BTreeSet<String> =
-            events(&broker).iter().map(|event| event["event"].as_str().unwrap_or_default().to_owned()).collect();
+            broker.audit_events().iter().map(|event| event["event"].as_str().unwrap_or_default().to_owned()).collect();
         let missing: Vec<_> = names.iter().filter(|name| !seen.contains(**name)).collect();
         if missing.is_empty() {
             let unknown: Vec<_> = seen.iter().filter(|name| !names.contains(name.as_str())).collect();
@@ -163,7 +143,7 @@ fn every_documented_event_occurs_with_its_fields_and_no_other_does() {
         assert!(begun.elapsed() < WAIT, "did not occur: {missing:?}");
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
-    let all = events(&broker);
+    let all = broker.audit_events();
     for (name, fields) in &documented {
         for event in all.iter().filter(|event| event["event"] == name.as_str()) {
             for field in fields {
@@ -174,4 +154,20 @@ fn every_documented_event_occurs_with_its_fields_and_no_other_does() {
     // No log line of any level may contain a secret.
     let log = broker.log();
     assert!(!log.contains(&broker.rest.token) && !log.contains("argon2id$"), "a secret is in the log");
+}
+
+#[test]
+fn a_client_id_cannot_write_lines_of_its_own_into_the_log() {
+    let broker = Broker::start_default();
+    let ua = broker.user("ua");
+    let forged = "x\n2026-01-01T00:00:00Z ERROR forged \u{1b}[2J";
+    let mut phone = broker.client(&ua, Version::V5, forged);
+    assert!(!phone.may_subscribe("#"));
+    let log = broker.log();
+    assert!(log.contains("subscribe_refused"), "{log}");
+    assert!(
+        !log.contains('\u{1b}')
+            && !log.lines().any(|line| line.contains("Z ERROR forged") && line.starts_with("2026-01-01")),
+        "{log}"
+    );
 }

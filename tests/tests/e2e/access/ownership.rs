@@ -248,3 +248,34 @@ fn a_new_connection_does_not_resume_a_clean_session() {
         new.expect("updates/ua/x", "end");
     }
 }
+
+#[test]
+fn a_login_with_fewer_rights_does_not_inherit_what_it_may_not_see() {
+    let broker = Broker::start_default();
+    let mut watcher = broker.watch();
+    for version in Version::COMMON {
+        for (superuser, admin, filter, topic) in
+            [(true, false, "#", "chat/ub/secret"), (false, true, "adminfanout/#", "adminfanout/x")]
+        {
+            let strong = broker.create("strong", "ua", superuser, admin);
+            let weak = broker.create("weak", "ua", false, false);
+            let (mut first, _) = broker.connect(&strong.connect(version, "dev1").persistent(600)).accepted();
+            first.subscribe(&[filter]);
+            first.disconnect();
+            broker.rest.wait_offline("dev1");
+            watcher.publish(topic, "queued");
+
+            let (mut second, connack) = broker.connect(&weak.connect(version, "dev1").persistent(600)).accepted();
+            assert!(!connack.session_present, "{version:?} {filter}");
+            second.subscribe(&["chat/ua/#"]);
+            watcher.publish(topic, "live");
+            watcher.publish("chat/ua/x", "own");
+            // The first message that it receives is one that it may read.
+            second.expect("chat/ua/x", "own");
+            for user in ["strong", "weak"] {
+                broker.rest.delete_user(user);
+            }
+            broker.rest.wait_gone("dev1");
+        }
+    }
+}

@@ -1,16 +1,11 @@
 //! A user cannot make the backend respond to somebody else.
 
-use ciqadamq_tests::amqp::{Confirm, Message, Queue, table};
+use ciqadamq_tests::amqp::{Confirm, Message, Native, Queue, table};
+use ciqadamq_tests::auth_http::{self, Service};
 use ciqadamq_tests::mqtt::{Publish, Value, id};
+use ciqadamq_tests::rabbitmq::{PASSWORD, Site, login};
 use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version};
 use serde_json::json;
-
-use crate::backends::amqp::native::Native;
-use crate::backends::amqp::site::{Site, closes_channel};
-use crate::backends::rooms::with_property;
-use crate::logins::auth_http::asking;
-use crate::logins::auth_http::service::{self, Service};
-use crate::migrations::rabbitmq::support::{PASSWORD, login};
 
 const OWN: &str = "chat/ua/response";
 const FOREIGN: &str = "chat/ub/inbox";
@@ -84,7 +79,7 @@ fn a_native_user_cannot_aim_an_amqp_backend_at_another_topic_or_queue() {
     let node = Native::start(BrokerOptions::new());
     let (mut backend, ua) = (node.backend(), node.broker.user("ua"));
     let inbox = backend.declare_bound(&Queue::durable("inbox"), &["chatsync"]);
-    let posing = with_property(Publish::new("chatsync", "posing", 1), HEADER, "chat.ub.inbox");
+    let posing = Publish::new("chatsync", "posing", 1).with_user_property(HEADER, "chat.ub.inbox");
     assert_eq!(node.broker.client(&ua, Version::V5, "phone").publish(&posing), Outcome::Acked(0));
     assert_eq!(backend.get(&inbox, true).unwrap().unwrap().message.properties.headers, table([]));
 
@@ -92,10 +87,10 @@ fn a_native_user_cannot_aim_an_amqp_backend_at_another_topic_or_queue() {
     user.declare(&Queue::exclusive("jobs")).unwrap();
     let forged = || Message::new("chatsync", "forged");
     for key in ["chat.ub.inbox", "chat.ub.#", "fanout.ua", "x/ua.ub"] {
-        closes_channel(user, 403, |user| user.publish(&with_header(forged(), key)));
+        user.expect_channel_close(403, |user| user.publish(&with_header(forged(), key)));
     }
     for address in ["mqtt-subscription-b.ua.qos1", "inbox", "jobs", "chat.ub.inbox", "amq.topic/chat.ub.inbox"] {
-        closes_channel(user, 403, |user| user.publish(&with_reply_to(forged(), address)));
+        user.expect_channel_close(403, |user| user.publish(&with_reply_to(forged(), address)));
     }
     let own_queue = user.declare(&Queue::exclusive("")).unwrap().name;
     for address in [&own_queue, "chat.ua.response", "amq.topic/chat.ua.response"] {
@@ -117,7 +112,9 @@ fn an_imported_user_may_name_what_its_permissions_let_it_read() {
 
     let user = &mut site.log_in("ua").unwrap();
     for address in ["mqtt-subscription-phoneqos1", "inbox"] {
-        closes_channel(user, 403, |user| user.publish(&with_reply_to(Message::new("chatsync", "forged"), address)));
+        user.expect_channel_close(403, |user| {
+            user.publish(&with_reply_to(Message::new("chatsync", "forged"), address))
+        });
     }
     assert_eq!(user.publish(&with_reply_to(Message::new("chatsync", "queue"), "replies-ua")), Ok(Confirm::Routed));
     for (topic, outcome, status) in [(OWN, DENIED, 400), ("own/response", Outcome::Acked(0), 200)] {
@@ -149,9 +146,9 @@ fn a_trusted_name_may_name_any_topic_over_the_management_api() {
 #[test]
 fn a_service_user_may_name_what_its_service_lets_it_read() {
     let service = Service::start();
-    let broker = Broker::start(asking(&service, BrokerOptions::new()));
+    let broker = Broker::start(BrokerOptions::new().asking(&service));
     let mut backend = broker.watch();
-    let connect = login("ann", "phone").login("ann", service::PASSWORD);
+    let connect = login("ann", "phone").login("ann", auth_http::PASSWORD);
     assert_eq!(broker.connect(&connect.clone().will(request("ann/out", "bob/in"))).refused(), 0x87);
     for (topic, outcome) in [("bob/in", DENIED), ("ann/in", Outcome::Acked(0))] {
         assert_eq!(broker.connect(&connect).accepted().0.publish(&request("ann/out", topic)), outcome);

@@ -1,8 +1,7 @@
 //! The Prometheus alert rules, and the metrics that they depend on.
 
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, eventually, programs};
-
-use crate::vaults::secrets::text;
+use ciqadamq_tests::programs::{self, text};
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, eventually};
 
 #[test]
 fn promtool_passes_the_rule_tests() {
@@ -36,11 +35,26 @@ fn each_rule_has_a_severity_that_the_manual_explains() {
 fn each_runbook_link_leads_to_a_row() {
     let rules = include_str!("../../../../deploy/prometheus/alerts.yml");
     let runbook = include_str!("../../../../docs/operating/recover.md");
-    let anchors: Vec<_> = rules.lines().filter_map(|line| line.split_once("docs/operating/recover.md#")).collect();
-    assert!(anchors.len() >= 5, "{anchors:?}");
-    for (_, anchor) in anchors {
-        assert!(runbook.contains(&format!("| <a id=\"{anchor}\"></a>")), "{anchor}");
+    let links = rules.lines().filter_map(|line| line.split_once("docs/operating/recover.md#"));
+    let fixed: Vec<_> = links.map(|(_, anchor)| anchor).filter(|anchor| !anchor.starts_with("{{")).collect();
+    assert!(fixed.len() >= 5, "{fixed:?}");
+
+    // The other links end with a problem's kind or a node's reason. Those start the rows of the reference's tables.
+    let reference = include_str!("../../../../docs/reference/problems.md");
+    let first_cells = reference.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
+    let quoted = first_cells.flat_map(|cell| cell.split('`').step_by(2));
+    let names: Vec<_> = quoted.filter_map(|text| text.split(':').next()).filter(|name| !name.contains(' ')).collect();
+    assert!(names.contains(&"old_backup") && names.contains(&"disk-low"), "{names:?}");
+    for anchor in fixed.into_iter().chain(names) {
+        assert!(runbook.contains(&format!("<a id=\"{anchor}\"></a>")), "{anchor}");
     }
+}
+
+#[test]
+fn the_metric_of_the_problems_names_a_node_that_is_down() {
+    let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
+    cluster.kill(3);
+    cluster[1].rest.wait_for_problem_series(&["node", "3", "unreachable", "critical"], 1.0);
 }
 
 #[test]

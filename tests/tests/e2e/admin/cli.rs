@@ -1,14 +1,11 @@
 //! The command line against a running node.
 
 use std::fs;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Version, command, eventually};
 use serde_json::Value;
-
-fn text(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
-}
 
 /// A broker, and the command-line arguments for calling its API.
 struct Cli {

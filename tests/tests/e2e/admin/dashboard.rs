@@ -3,11 +3,11 @@
 use std::fs;
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{BrokerOptions, Cluster, Version, eventually, free_addresses, programs};
+use ciqadamq_tests::programs::{self, text};
+use ciqadamq_tests::{BrokerOptions, Cluster, Version, eventually, free_addresses};
 use serde_json::{Value, json};
 
 use crate::admin::operations::amqp_queues::declare_queue;
-use crate::vaults::secrets::text;
 
 /// Each query, and each label of its legend, as an expression that is 1 if it has a result.
 fn checks() -> Vec<String> {

@@ -2,10 +2,9 @@
 
 use std::fs;
 
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::{Broker, free_addresses};
 use serde_json::json;
-
-use crate::vaults::secrets::text;
 
 #[test]
 fn the_command_line_names_the_remedy() {

@@ -2,10 +2,9 @@
 
 use std::fs;
 
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Version, command, random_token, request};
 use tempfile::TempDir;
-
-use crate::vaults::secrets::text;
 
 #[test]
 fn password_and_token_files_may_have_a_byte_order_mark_and_blank_lines() {

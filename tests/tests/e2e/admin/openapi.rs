@@ -4,12 +4,10 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
-use ciqadamq_tests::programs::{find, openapi_generator_python, output, script};
+use ciqadamq_tests::programs::{find, openapi_generator_python, output, script, text};
 use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, command};
 use serde_json::Value;
 use tempfile::TempDir;
-
-use crate::vaults::secrets::text;
 
 fn printed() -> String {
     output(command(TempDir::new().unwrap().path()).arg("openapi"))

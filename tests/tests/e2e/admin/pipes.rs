@@ -5,10 +5,9 @@ use std::io::{Read as _, Write as _};
 use std::process::{Child, Output, Stdio};
 
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::{Broker, Connect, Link, Version, command};
 use serde_json::json;
-
-use crate::vaults::secrets::text;
 
 /// The command has no temporary directory, as in a container with a read-only root.
 fn spawn(node: &Broker, line: &str) -> Child {
@@ -61,7 +60,9 @@ fn a_piped_backup_is_restored_and_a_damaged_stream_changes_nothing() {
     let files = || fs::read_dir(new.dir().join("data")).unwrap().count();
     let files_before = files();
     assert!(pipe(&new, "restore -", &saved, 0).stdout.starts_with(b"restored: 2 users"));
-    assert_eq!(files(), files_before);
+    // The temporary copy is gone, and only the restore's time has been added.
+    assert!(new.dir().join("data/last-backup").exists());
+    assert_eq!(files(), files_before + 1);
     let mut client = new.client(&ann, Version::V5, "phone");
     client.subscribe(&["state/7"]);
     client.expect("state/7", &payload);

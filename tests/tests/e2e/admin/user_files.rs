@@ -3,20 +3,13 @@
 use std::fs;
 
 use ciqadamq_tests::{Broker, Connect, Link, Version};
-use serde_json::{Value, json};
-
-use crate::logins::userids::set_banned;
-use crate::storage::backup::run;
+use serde_json::json;
 
 #[track_caller]
 fn import(broker: &Broker, content: &str, flags: &str, code: i32, expected: &str) {
     fs::write(broker.dir().join("users"), content).unwrap();
-    let report = run(broker, format!("users import users {flags}").trim(), code);
+    let report = broker.cli(format!("users import users {flags}").trim(), code);
     assert!(report.contains(expected), "{report}");
-}
-
-fn users(broker: &Broker) -> Value {
-    broker.rest.get("/internal/users-full").json()["users"].take()
 }
 
 #[test]
@@ -27,7 +20,7 @@ fn an_import_changes_only_what_differs_and_a_bad_file_changes_nothing() {
     import(&broker, &format!("{file}last;u;;$2b$12$bcrypt"), "", 2, "row 212: `password_hash` cannot be used");
     import(&broker, &format!("{file}last;u;;"), "", 2, "row 212: a new user needs a `password`");
     import(&broker, &file, "--dry-run", 0, "dry run: 210 created");
-    assert_eq!(users(&broker), json!([]));
+    assert_eq!(broker.rest.stored_users(), json!([]));
 
     import(&broker, &file, "", 0, "210/210 users");
     let log_in = |name: &str, password: &str| {
@@ -58,8 +51,8 @@ fn a_typed_file_is_imported_with_a_note_on_its_further_column() {
 fn a_banned_user_stays_out_after_an_export_and_import() {
     let (old, new) = (Broker::start_default(), Broker::start_default());
     let users = [old.user("ann"), old.user("bob")];
-    set_banned(&old, "bob", true);
-    run(&old, "users export users.csv --with-hashes", 0);
+    old.rest.set_banned("bob", true);
+    old.cli("users export users.csv --with-hashes", 0);
     import(&new, &fs::read_to_string(old.dir().join("users.csv")).unwrap(), "", 0, "2 created");
     assert_eq!(users.map(|user| new.connect(&user.connect(Version::V5, "")).is_accepted()), [true, false]);
 }
@@ -68,31 +61,31 @@ fn a_banned_user_stays_out_after_an_export_and_import() {
 fn every_export_format_moves_users_with_their_rabbitmq_permissions() {
     let (old, new) = (Broker::start_default(), Broker::start_default());
     fs::write(old.dir().join("definitions"), include_str!("../../../fixtures/rabbitmq/definitions.json")).unwrap();
-    run(&old, "import rabbitmq definitions", 0);
+    old.cli("import rabbitmq definitions", 0);
     old.create("=1+1", "-u", true, true);
     old.rest.change_user(&old.user("off").username, &json!({"disabled": true}));
-    let plain = run(&old, "users export", 0);
+    let plain = old.cli("users export", 0);
     assert!(plain.contains("\"'=1+1\",\"'-u\"") && !plain.contains("argon2"), "{plain}");
     import(&old, &plain, "", 0, "0 created, 0 updated");
     for (name, start) in [("u.csv", "\"username\""), ("u.json", "{\n"), ("u.jsonl", "{\"")] {
-        run(&old, &format!("users export {name} --with-hashes"), 0);
+        old.cli(&format!("users export {name} --with-hashes"), 0);
         let content = fs::read_to_string(old.dir().join(name)).unwrap();
         assert!(content.starts_with(start), "{name}");
         import(&new, &content, "", 0, " 0 updated");
-        assert_eq!(users(&new), users(&old));
+        assert_eq!(new.rest.stored_users(), old.rest.stored_users());
     }
 }
 
 #[test]
 fn an_unsupported_output_is_rejected_and_no_file_is_written() {
     let broker = Broker::start_default();
-    let report = run(&broker, "users export users.XLSX", 2);
+    let report = broker.cli("users export users.XLSX", 2);
     assert!(report.contains("a workbook") && !broker.dir().join("users.XLSX").exists(), "{report}");
 }
 
 #[test]
 fn help_lists_the_options_of_the_command_before_the_shared_ones() {
-    let help = run(&Broker::start_default(), "users import -h", 0);
+    let help = Broker::start_default().cli("users import -h", 0);
     let at = |option: &str| help.find(option).unwrap();
     assert!(at("--ignore-column") < at("--api").min(at("--config")), "{help}");
 }

@@ -11,7 +11,7 @@ macro_rules! shared_cases {
             $(
                 #[test]
                 fn $case() {
-                    let (_broker, site) = crate::backends::amqp::site::Site::start(crate::backends::amqp::site::rabbitmq_defaults());
+                    let (_broker, site) = ciqadamq_tests::rabbitmq::Site::start(ciqadamq_tests::rabbitmq::rabbitmq_defaults());
                     super::$case(&site);
                 }
             )+
@@ -26,7 +26,7 @@ macro_rules! shared_story {
 
         #[test]
         fn $test() {
-            let (_broker, site) = crate::backends::amqp::site::Site::start(crate::backends::amqp::site::rabbitmq_defaults());
+            let (_broker, site) = ciqadamq_tests::rabbitmq::Site::start(ciqadamq_tests::rabbitmq::rabbitmq_defaults());
             for (name, case) in CASES {
                 println!("{name}");
                 case(&site);
@@ -51,25 +51,26 @@ mod frames;
 mod libraries;
 #[cfg(unix)]
 mod listener;
-pub mod native;
 mod native_users;
+mod on_rabbitmq;
 mod permissions;
 mod policies;
 mod priorities;
 mod properties;
 mod queue_limits;
 mod queues;
-pub mod rabbitmq_3;
+mod rabbitmq_3;
 mod replies;
 mod retries;
 mod routing;
 mod settings;
-pub mod site;
+
+use ciqadamq_tests::rabbitmq::Site;
 
 /// A case and its name.
-pub type Case = (&'static str, fn(&site::Site));
+pub type Case = (&'static str, fn(&Site));
 
-pub const SHARED_CASES: [&[Case]; 15] = [
+const SHARED_CASES: [&[Case]; 15] = [
     routing::CASES,
     properties::CASES,
     delivery::CASES,

@@ -1,6 +1,5 @@
 //! Groups that deliver over HTTP. The tests of work queues have the rules of lanes and parking.
 
-pub mod application;
 mod backlog;
 mod batches;
 mod cluster;
@@ -17,34 +16,20 @@ mod security;
 mod servers;
 mod window;
 
+use ciqadamq_tests::chatsync::{TOPIC, numbers, send};
+use ciqadamq_tests::http_group::{Application, FILTERS, Request, SECRET};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, eventually};
 use serde_json::{Value, json};
 
-use self::application::{Application, Request};
-use super::chat::{leave_session, resume};
-use super::declared::{TOPIC, clean_client, listed, numbers, send};
-use crate::storage::backup::run;
-use crate::storage::store::wait_for_problem;
-
-const SECRET: &str = "whsec_dGhlIGZpcnN0IHNlY3JldCBvZiB0aGVzZSB0ZXN0cw==";
 const SHARE_NAME: &str = "http+app";
 const GROUP: &str = "http+app/chatsync";
 const TITLE: &str = "HTTP group app";
-const FILTERS: &str = "http_groups.app.filters";
-
-pub fn options(app: &Application) -> BrokerOptions {
-    BrokerOptions::new()
-        .set("http_groups.app.url", app.url())
-        .set(FILTERS, [TOPIC])
-        .set("http_groups.app.batches", false)
-        .set("http_groups.app.secret", SECRET)
-}
 
 /// A connected device of a new user.
 #[track_caller]
 fn phone(node: &Broker, userid: &str) -> Client {
-    clean_client(node, &node.user(userid), userid)
+    node.clean_client(&node.user(userid), userid)
 }
 
 /// The payloads of one sender.
@@ -61,7 +46,7 @@ fn count_requests(node: &Broker, outcome: &str) -> usize {
 #[track_caller]
 fn expect_status(node: &Broker, kind: &str, name: &str, parts: &[&str]) {
     eventually(&format!("the problem has {parts:?}"), || {
-        let problem = wait_for_problem(node, kind, name).to_string();
+        let problem = node.rest.wait_for_problem(kind, name).to_string();
         parts.iter().all(|part| problem.contains(part)).then_some(())
     });
 }

@@ -6,14 +6,11 @@ mod online_only;
 mod refusals;
 mod upgrade;
 
+use ciqadamq_tests::amqp::Native;
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rooms::to_users;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Outcome, eventually};
 use serde_json::{Value, json};
-
-use super::amqp::native::Native;
-use super::chat::{leave_session, resume};
-use super::declared::clean_client;
-use super::rooms::{to_users, user_properties, with_property};
 
 const EVENTS: &str = "x-ciqadamq-events";
 const ONLINE_ONLY: &str = "x-ciqadamq-online-only";
@@ -28,14 +25,6 @@ fn post(node: &Broker, message: &Value) -> Value {
     let response = node.rest.post("/api/v1/publish", message);
     assert_eq!(response.status, 200, "{}", response.text());
     response.json()
-}
-
-/// Waits until the log has applied a cluster version.
-#[track_caller]
-pub fn wait_for_version(node: &Broker, version: u8) {
-    eventually(&format!("cluster version {version} is in force"), || {
-        (node.rest.metric("ciqadamq_sessions_cluster_version", &[]) >= version.into()).then_some(())
-    });
 }
 
 fn stored_messages(node: &Broker) -> Value {

@@ -6,15 +6,14 @@ mod forgotten;
 mod groups;
 mod sessions;
 
+use ciqadamq_tests::chatsync::TOPIC;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, Client, Outcome, Version};
-
-use crate::backends::declared::{TOPIC, clean_client};
 
 /// The clean session of a new user.
 #[track_caller]
 fn phone(node: &Broker, userid: &str) -> Client {
-    clean_client(node, &node.user(userid), userid)
+    node.clean_client(&node.user(userid), userid)
 }
 
 /// The texts of a worker's messages so far. The worker must have subscribed to the users' topic.

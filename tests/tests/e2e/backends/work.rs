@@ -2,7 +2,7 @@
 
 mod cluster;
 mod declarations;
-pub mod epochs;
+mod epochs;
 mod failures;
 mod key_refusals;
 mod keys;
@@ -11,27 +11,22 @@ mod libraries;
 mod members;
 mod opt_in;
 
+use ciqadamq_tests::chatsync::{PATH, SHARED, TOPIC, numbers, send};
 use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
 use ciqadamq_tests::mqtt::{Publish, kind, packet};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Message, Outcome, Response, Version, eventually};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, EPOCH, Message, Outcome, Response, Version, eventually};
 use serde_json::{Value, json};
-
-use super::chat::{leave_session, resume};
-use super::declared::{PATH, SHARED, TOPIC, clean_client, listed, numbers, put, send};
-use super::rooms::{user_properties, with_property};
-use crate::storage::backup::run;
-use crate::storage::store::{texts_until, wait_for_problem};
 
 const GROUP: &str = "workers/chatsync";
 const INBOX: &str = "chat/bob/inbox";
-const EPOCH: &str = "$session/epoch";
+
 const KEY: &str = "x-idempotency-key";
 const DUPLICATES: &str = "ciqadamq_idempotency_duplicates_total";
 const UNSPECIFIED_ERROR: u8 = 0x80;
 
 #[track_caller]
 fn declare(node: &Broker, work: &Value) {
-    let response = put(node, PATH, &json!({"work": work}));
+    let response = node.rest.put(PATH, &json!({"work": work}));
     assert!(response.status < 300, "{}", response.text());
 }
 
@@ -67,7 +62,7 @@ fn wait_for_failed(node: &Broker, state: &str, count: usize) -> Vec<Value> {
 
 /// A message for bob.
 fn keyed(key: &str, text: &str, qos: u8) -> Publish {
-    with_property(Publish::new(INBOX, text, qos), KEY, key)
+    Publish::new(INBOX, text, qos).with_user_property(KEY, key)
 }
 
 fn keyed_json(key: &str, text: &str) -> Value {
@@ -90,9 +85,9 @@ fn is_duplicate(node: &Broker, message: &Value) -> bool {
 /// Restores a backup of this broker into a new one.
 #[track_caller]
 pub fn restored_copy(old: &Broker, options: BrokerOptions) -> Broker {
-    run(old, "backup saved", 0);
+    old.cli("backup saved", 0);
     let new = Broker::start(options);
     std::fs::copy(old.dir().join("saved"), new.dir().join("saved")).unwrap();
-    run(&new, "restore saved", 0);
+    new.cli("restore saved", 0);
     new
 }

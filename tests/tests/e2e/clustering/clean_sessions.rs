@@ -6,14 +6,12 @@ use std::time::{Duration, Instant};
 use ciqadamq_tests::amqp::{self, Confirm, Login};
 use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::mqtt::{Event, Publish};
+use ciqadamq_tests::rooms::to_users;
 use ciqadamq_tests::{
     Account, Broker, BrokerOptions, Client, Cluster, Detour, Signal, Version, WAIT, eventually, eventually_within,
     free_addresses,
 };
 use serde_json::json;
-
-use crate::backends::rooms::to_users;
-use crate::storage::durable::{publish_and_hold, release};
 
 const TOPIC: &str = "chat/ann/inbox";
 const CAUGHT_UP: &str = "node has caught up";
@@ -186,8 +184,8 @@ fn a_clean_session_gets_a_qos_2_message_whose_repeat_another_node_acknowledges()
     witness.expect(TOPIC, "once");
     cluster.kill(1);
     let mut phone = cluster[2].connect_when_available(&connect).0;
-    publish_and_hold(&mut phone, Version::V5, &Publish { dup: true, ..message }, id);
-    release(&mut phone, id);
+    phone.publish_and_hold(&Publish { dup: true, ..message }, id);
+    phone.release(id);
     phone.publish_ok(TOPIC, "end", 1);
     backend.expect(TOPIC, "once");
     backend.expect(TOPIC, "end");

@@ -28,7 +28,7 @@ fn messages_reach_every_node() {
     Cluster::start_default().run_cases(&[
         a_message_published_on_one_node_reaches_devices_on_all,
         a_message_published_on_another_node_right_after_a_suback_arrives,
-        crate::messaging::resubscribing::a_device_repeats_its_subscription_on_any_node_without_a_commit,
+        crate::clustering::messages::a_device_repeats_its_subscription_on_any_node_without_a_commit,
         a_shared_subscription_with_members_on_two_nodes_gets_each_message_once,
         a_session_moves_to_another_node_with_its_subscriptions_and_its_queue_in_order,
         nothing_is_lost_while_an_online_session_moves_between_nodes,
@@ -42,8 +42,8 @@ fn stored_messages_are_the_same_on_every_node() {
     Cluster::start_default().run_cases(&[
         crate::clustering::moved::a_queue_that_overflowed_on_one_node_has_its_newest_in_order_on_another,
         crate::clustering::publisher_moves::a_qos_2_message_sent_again_on_another_node_is_delivered_once,
-        crate::messaging::shares::messages_of_an_ended_member_go_to_a_member_on_another_node,
-        crate::messaging::retained::concurrent_retained_messages_of_two_nodes_converge,
+        crate::clustering::messages::messages_of_an_ended_member_go_to_a_member_on_another_node,
+        crate::clustering::messages::concurrent_retained_messages_of_two_nodes_converge,
     ]);
 }
 

@@ -8,9 +8,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::{Account, Broker, Cluster, Version, eventually_within};
-
-use crate::vaults::secrets::text;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const CUT: Duration = Duration::from_secs(3);

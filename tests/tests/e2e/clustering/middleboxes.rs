@@ -3,7 +3,8 @@
 use std::io::Read as _;
 use std::net::{SocketAddr, TcpStream};
 
-use ciqadamq_tests::{Cluster, WAIT, eventually_within, programs};
+use ciqadamq_tests::programs::run;
+use ciqadamq_tests::{Cluster, WAIT, eventually_within, in_namespace};
 
 #[test]
 fn nodes_behind_a_nat_pool_are_admitted_and_a_stranger_is_not() {
@@ -61,20 +62,4 @@ fn assert_one_raft(cluster: &Cluster) {
 fn address(cluster: &Cluster, key: &str) -> SocketAddr {
     let config = std::fs::read_to_string(cluster[1].config()).unwrap();
     config.lines().find(|line| line.starts_with(key)).unwrap().split('"').nth(1).unwrap().parse().unwrap()
-}
-
-/// Runs a test on a thread that sees only a new loopback interface, as do the processes that it starts.
-pub fn in_namespace(test: fn()) {
-    let thread = std::thread::spawn(move || {
-        // SAFETY: the call takes no pointer, and affects only this thread.
-        let result = unsafe { libc::unshare(libc::CLONE_NEWNET) };
-        assert_eq!(result, 0, "this test needs the right to create a network namespace");
-        run("ip", "link set lo up");
-        test();
-    });
-    thread.join().unwrap();
-}
-
-pub fn run(program: &str, args: &str) {
-    assert!(programs::find(program).args(args.split(' ')).status().unwrap().success(), "{program} {args}");
 }

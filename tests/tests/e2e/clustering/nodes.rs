@@ -1,9 +1,7 @@
 //! The status that nodes report about each other, and adding and removing nodes.
 
-use ciqadamq_tests::{BrokerOptions, Cluster, Version, eventually};
+use ciqadamq_tests::{BrokerOptions, Cluster, Version, audit, eventually};
 use serde_json::{Value, json};
-
-use crate::access::audit;
 
 /// The nodes, as the API of node `n` reports them.
 #[track_caller]
@@ -96,7 +94,7 @@ fn removing_and_adding_a_node_is_audited() {
     cluster.wait_ready();
     assert_eq!(shown(&cluster, 3)[2]["users"]["count"], 1);
 
-    let events = audit::events(&cluster[1]);
+    let events = cluster[1].audit_events();
     for (name, fields) in audit::documented().into_iter().filter(|(name, _)| name.starts_with("member_")) {
         let event = events.iter().find(|event| event["event"] == name.as_str());
         let event = event.unwrap_or_else(|| panic!("{name} did not occur: {events:?}"));

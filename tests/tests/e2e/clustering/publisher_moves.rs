@@ -3,8 +3,6 @@
 use ciqadamq_tests::mqtt::{Connect, Publish};
 use ciqadamq_tests::{Account, Client, Cluster, Version};
 
-use crate::storage::durable::{publish_and_hold, release};
-
 const TOPIC: &str = "chatsync";
 
 /// Connects one persistent subscriber to each node.
@@ -33,11 +31,11 @@ fn all_get(cluster: &Cluster, root: &Account, readers: &mut [Client], version: V
     }
 }
 
-fn again(version: Version, connect: &Connect, cluster: &Cluster, node: u8, ids: std::ops::Range<u16>) -> Client {
+fn again(connect: &Connect, cluster: &Cluster, node: u8, ids: std::ops::Range<u16>) -> Client {
     let (mut phone, connack) = cluster[node].connect(connect).accepted();
     assert!(connack.session_present);
     for id in ids {
-        publish_and_hold(&mut phone, version, &Publish { dup: true, ..message(id) }, id);
+        phone.publish_and_hold(&Publish { dup: true, ..message(id) }, id);
     }
     phone
 }
@@ -52,19 +50,19 @@ pub(crate) fn a_qos_2_message_sent_again_on_another_node_is_delivered_once(clust
     for version in Version::COMMON {
         let connect = ua.connect(version, "phone").persistent(600);
         let (mut phone, _) = cluster[1].connect(&connect).accepted();
-        (1..4).for_each(|id| publish_and_hold(&mut phone, version, &message(id), id));
+        (1..4).for_each(|id| phone.publish_and_hold(&message(id), id));
         // The client moves to node 2 while it is still connected, to node 3 after it has gone offline, and back to node
         // 1.
-        let moved = again(version, &connect, cluster, 2, 1..4);
+        let moved = again(&connect, cluster, 2, 1..4);
         drop(phone);
         moved.cut();
         cluster[2].rest.wait_offline("phone");
-        again(version, &connect, cluster, 3, 1..4).cut();
-        let mut phone = again(version, &connect, cluster, 1, 1..4);
-        (1..4).for_each(|id| release(&mut phone, id));
+        again(&connect, cluster, 3, 1..4).cut();
+        let mut phone = again(&connect, cluster, 1, 1..4);
+        (1..4).for_each(|id| phone.release(id));
         // A released packet identifier can be reused.
-        publish_and_hold(&mut phone, version, &message(1), 1);
-        release(&mut phone, 1);
+        phone.publish_and_hold(&message(1), 1);
+        phone.release(1);
         all_get(cluster, &root, &mut readers, version, &["1", "2", "3", "1"]);
         phone.disconnect();
         cluster[1].rest.delete("/api/v1/sessions/phone");
@@ -81,10 +79,10 @@ fn a_qos_2_message_resent_on_another_node_after_a_crash_reaches_every_subscriber
         let _readers = readers(&cluster, &root);
         let connect = ua.connect(version, "phone").persistent(600);
         let (mut phone, _) = cluster[1].connect(&connect).accepted();
-        publish_and_hold(&mut phone, version, &message(1), 1);
+        phone.publish_and_hold(&message(1), 1);
         // Only two nodes have the second message.
         cluster.stop(3);
-        publish_and_hold(&mut phone, version, &message(2), 2);
+        phone.publish_and_hold(&message(2), 2);
         cluster.kill(1);
         drop(phone);
         cluster.resume(3);
@@ -92,8 +90,8 @@ fn a_qos_2_message_resent_on_another_node_after_a_crash_reaches_every_subscriber
         cluster.wait_ready();
         // A node that was marked down has closed its connections.
         let mut readers = readers(&cluster, &root);
-        let mut phone = again(version, &connect, &cluster, 2, 1..3);
-        (1..3).for_each(|id| release(&mut phone, id));
+        let mut phone = again(&connect, &cluster, 2, 1..3);
+        (1..3).for_each(|id| phone.release(id));
         all_get(&cluster, &root, &mut readers, version, &["1", "2"]);
         for node in cluster.ids() {
             assert_eq!(cluster[node].rest.delete(&format!("/api/v1/sessions/reader{node}")).status, 204);

@@ -8,7 +8,6 @@ pub(crate) mod devices;
 mod disk;
 mod erasure;
 mod memory;
-mod migration;
 mod node_loss;
 mod quorum;
 mod shared;

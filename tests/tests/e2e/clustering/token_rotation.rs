@@ -4,10 +4,9 @@ use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::{Cluster, Random, Traffic, eventually, eventually_within, random_token, request};
 use tempfile::TempDir;
-
-use crate::vaults::secrets::{nothing_shows, text};
 
 const OVERLAP: Duration = Duration::from_secs(1);
 /// Covers the pause between two probes.
@@ -147,7 +146,7 @@ fn nodes_that_get_new_tokens_later_than_the_overlap_stay_in_the_cluster() {
     site.write(2, "repl-token", &first);
     site.wait_retired(&[&second, &third]);
     traffic.finish();
-    nothing_shows(&site.cluster[1], &[&first, &second, &third]);
+    site.cluster[1].assert_hides(&[&first, &second, &third]);
 }
 
 #[test]

@@ -12,11 +12,9 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use ciqadamq_tests::programs;
+use ciqadamq_tests::programs::{self, text};
 use serde_json::{Deserializer, Value, json};
 use tempfile::TempDir;
-
-use crate::vaults::secrets::text;
 
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm");
 
@@ -63,6 +61,7 @@ fn a_mistake_in_the_values_is_refused_with_its_place() {
         (json!({"memory": "1.5Gi"}), "memory must be a whole number of Mi, Gi"),
         (json!({"memory": "255Mi"}), "memory must be at least 256Mi"),
         (json!({"volume": {"size": "500Mi"}}), "volume.size must be a whole number of Gi, Ti"),
+        (json!({"volume": {"name": "secrets"}}), "/volume/name"),
         (json!({"image": {"repository": ""}}), "set image.repository"),
         (json!({"existingSecret": ""}), "each run would replace the tokens"),
         (json!({"loadBalancer": {"enabled": true}}), "loadBalancer needs tls.secretName"),
@@ -121,10 +120,11 @@ fn prometheus_gets_the_shipped_alerts_for_the_job_of_its_monitor() {
     let endpoint = &objects["PodMonitor/ciqadamq"]["spec"]["podMetricsEndpoints"][0];
     assert_eq!(endpoint["relabelings"][0]["replacement"], "mqtt/ciqadamq");
     let rules = objects["PrometheusRule/ciqadamq"]["spec"]["groups"][0]["rules"].as_array().unwrap();
-    assert_eq!(rules[0]["expr"], r#"up{job="mqtt/ciqadamq"} == 0"#);
+    assert_eq!(rules[0]["expr"], r#"up{job="mqtt/ciqadamq"} == 0 or changes(up{job="mqtt/ciqadamq"}[10m]) > 6"#);
     assert_eq!(rules.len(), include_str!("../../../../deploy/prometheus/alerts.yml").matches("- alert:").count());
     for rule in rules {
         assert_eq!(rule["labels"]["job"], "mqtt/ciqadamq", "{rule}");
+        assert!(!rule["expr"].as_str().unwrap().contains(r#"job="ciqadamq"#), "{rule}");
         assert!(rule["labels"]["severity"].is_string(), "{rule}");
         for series in rule["expr"].as_str().unwrap().split("ciqadamq_").skip(1) {
             let matchers = series.trim_start_matches(|letter: char| letter.is_alphanumeric() || letter == '_');

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod chat;
+mod compose;
 mod preset;
 mod production;
 mod sites;

@@ -11,14 +11,13 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::vault::OpenBao;
 use ciqadamq_tests::{command, eventually_within, random_token};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use self::control_plane::{ControlPlane, PATIENCE};
-use crate::vaults::hashicorp_vault::write_documented_policy;
-use crate::vaults::secrets::text;
 
 pub const MANIFESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/kubernetes");
 const PODS: [&str; 3] = ["ciqadamq-1", "ciqadamq-2", "ciqadamq-3"];
@@ -192,7 +191,7 @@ fn the_vault_component_logs_in_with_the_pods_token() {
 
     let vault = OpenBao::start_hashicorp();
     vault.put("api-token", &random_token());
-    write_documented_policy(&vault);
+    vault.write_documented_policy();
     vault.call("POST", "sys/auth/kubernetes", &json!({"type": "kubernetes"}));
     let config = json!({"kubernetes_host": format!("https://{}", plane.api), "disable_local_ca_jwt": true,
         "kubernetes_ca_cert": fs::read_to_string(plane.ca_file()).unwrap(), "token_reviewer_jwt": plane.token});

@@ -5,13 +5,11 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Child;
 
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Version, WAIT, command, eventually, free_addresses, programs};
+use ciqadamq_tests::openssl::{P256, issue};
+use ciqadamq_tests::programs::{self, text};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Version, WAIT, command, eventually, free_addresses};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::process::reload::logged;
-use crate::process::tls_files::{P256, issue};
-use crate::vaults::secrets::text;
 
 const PROXY: &str = "127.0.0.1";
 
@@ -150,7 +148,7 @@ fn a_proxy_header_counts_before_the_forwarded_address() {
         assert_eq!(listed_host(&broker, socket, &user, client_id), expected, "{start} {forwarded}");
     }
     // Without a response, a proxy would take the node for down.
-    logged(&broker, "192.0.2.3:", || assert_eq!(upgrade(broker.ws, "POST", "X-Forwarded-For: 192.0.2.3").1, 400));
+    broker.expect_log("192.0.2.3:", || assert_eq!(upgrade(broker.ws, "POST", "X-Forwarded-For: 192.0.2.3").1, 400));
     // The TCP listener still needs the header.
     assert!(!broker.connect(&user.connect(Version::V5, "e")).is_accepted());
 }

@@ -6,16 +6,24 @@
 mod chart;
 mod chat;
 mod compose;
+mod engine;
 mod machine;
+pub mod mailbox;
+pub mod manual;
+mod proxy;
+mod secrets;
+mod shell;
+mod systemd;
 mod upgrade;
+mod volumes;
 
 use std::collections::BTreeMap;
 
+use ciqadamq_tests::in_namespace;
 use serde_json::json;
 
 use self::compose::Project;
 use self::machine::{Container, Machine};
-use crate::clustering::middleboxes::in_namespace;
 
 const BACKEND_URL: &str = "http://backend:3000/events";
 /// The variable in Compose, the file in the chart's Secret, and the value.
@@ -137,7 +145,7 @@ fn compose_gives_the_nodes_each_variable_of_its_file() {
 fn one_edit_overrides_the_preset_on_all_nodes_of_compose() {
     in_namespace(|| {
         let machine = Machine::new();
-        let project = Project::with_preset("PRESET_BACKEND_URL=\nWEBHOOK_SECRET_BACKEND=");
+        let project = Project::with_preset("PRESET_BACKEND_URL=");
         project.edit("cluster.toml", "[mqtt]\n", "[mqtt]\nmax_mqueue_len = 123\n");
         for node in project.nodes() {
             let settings = chat_settings(&machine, &node);

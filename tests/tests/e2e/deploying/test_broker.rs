@@ -11,11 +11,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::{env, fs};
 
+use ciqadamq_tests::http_group::Application;
 use ciqadamq_tests::{Client, Connect, Link, Rest, Version, command};
 use serde_json::json;
 use tempfile::TempDir;
-
-use crate::backends::http_groups::application::Application;
 
 const PAGE: &str = include_str!("../../../../docs/testing.md");
 

@@ -13,8 +13,6 @@ use std::time::Duration;
 
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Version, WAIT, programs};
 
-use crate::backends::chat::retention::sample_options;
-
 /// A child process whose output a test waits for. Dropping the value kills the process.
 struct Running {
     child: Child,
@@ -178,12 +176,13 @@ fn rumqttc_v5_is_told_why_it_is_refused() {
 #[test]
 fn the_next_lines_of_the_readme_work_word_for_word() {
     let preset = BrokerOptions::new().set("preset.name", "chat").set("preset.memory", "1GB").set("preset.disk", "4GB");
-    [sample_options(), preset].into_iter().for_each(type_the_next_lines);
+    [BrokerOptions::chat(), preset].into_iter().for_each(type_the_next_lines);
 }
 
 fn type_the_next_lines(options: BrokerOptions) {
     let readme = include_str!("../../../../README.md");
-    let (_, rest) = readme.split_once("<!-- next lines -->\n```sh\n").expect("the block in the README");
+    let (_, marked) = readme.split_once("<!-- next lines -->").expect("the marker in the README");
+    let (_, rest) = marked.split_once("```sh\n").expect("the block in the README");
     let (lines, _) = rest.split_once("```").expect("the end of the block");
     let broker = Broker::start(options.own_token());
     // Only the ports differ: other tests run at the same time.
@@ -241,7 +240,7 @@ fn expect_first_chat(chat: &Running) {
 
 #[test]
 fn documented_examples_relay_each_message_once() {
-    let broker = Broker::start(sample_options());
+    let broker = Broker::start(BrokerOptions::chat());
     let backend = broker.superuser("backend");
     let _workers = ["worker-1", "worker-2"].map(|name| {
         let worker = Running::start(python_example(&broker, &backend, name));

@@ -4,8 +4,6 @@ use ciqadamq_tests::mqtt::reason::NO_MATCHING_SUBSCRIBERS;
 use ciqadamq_tests::mqtt::{Answer, Publish, kind, packet, publish};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Outcome, Version, eventually};
 
-use crate::access::audit::events;
-
 /// User name, password and Clean Session, with Will QoS 1 and no Will.
 const STRAY_WILL_QOS: u8 = 0xCA;
 
@@ -81,7 +79,8 @@ fn every_refused_connect_leaves_its_reason_in_the_audit_log_and_the_history() {
     ] {
         assert!(!matches!(broker.connect(&connect), Answer::Accepted(..)), "{detail}");
         let client_id = String::from_utf8(connect.client_id).unwrap();
-        let event = eventually(detail, || events(&broker).into_iter().find(|event| event["client_id"] == *client_id));
+        let event =
+            eventually(detail, || broker.audit_events().into_iter().find(|event| event["client_id"] == *client_id));
         assert_eq!([&event["event"], &event["reason"]], ["connect_refused", reason], "{event}");
         assert!(event["detail"].as_str().unwrap().contains(detail), "{event}");
         assert!(broker.rest.metric("ciqadamq_connect_refused_total", &[reason]) >= 1.0);

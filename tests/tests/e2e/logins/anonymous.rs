@@ -1,12 +1,10 @@
 //! MQTT clients without credentials, with `auth.anonymous_user`.
 
+use ciqadamq_tests::auth_http::Service;
 use ciqadamq_tests::mqtt::{Publish, Value, id};
+use ciqadamq_tests::rabbitmq::{definitions, import};
 use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Outcome, Version};
 use serde_json::json;
-
-use crate::logins::auth_http::asking;
-use crate::logins::auth_http::service::Service;
-use crate::migrations::rabbitmq::support::{definitions, import};
 
 fn options() -> BrokerOptions {
     BrokerOptions::new().set("auth.anonymous_user", "guest")
@@ -77,7 +75,7 @@ fn neither_an_anonymous_client_nor_its_will_becomes_a_superuser() {
 fn the_chain_decides_whose_permissions_an_imported_anonymous_user_has() {
     let service = Service::start();
     for (backends, expected) in [("internal,http", [1, 0x87]), ("http", [0x87, 1])] {
-        let broker = Broker::start(asking(&service, options().set("auth_http.backends", backends)));
+        let broker = Broker::start(options().set("auth_http.backends", backends).asking(&service));
         import(&broker, &definitions([("guest", "", "^stored")]), &[]);
         let (mut device, _) = broker.connect(&anonymous("device")).accepted();
         assert_eq!(device.try_subscribe(&[("stored/t", 1), ("guest/t", 1)]), expected);

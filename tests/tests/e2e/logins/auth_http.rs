@@ -1,22 +1,21 @@
 //! ciqadamq-auth-http with a mock service.
 
 mod amqp;
-pub mod chains;
-pub mod crowds;
+mod chains;
+mod crowds;
 mod failures;
 mod logins;
-pub mod requests;
-pub mod responses;
-pub mod service;
+mod on_rabbitmq;
+mod requests;
+mod responses;
 mod sessions;
 mod topics;
 
 use std::net::SocketAddr;
 
 use ciqadamq_tests::amqp::{Client as AmqpClient, Login, Reply};
+use ciqadamq_tests::auth_http::{PASSWORD, Service};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Version, free_addresses};
-
-use self::service::{PASSWORD, Service};
 
 /// A broker that asks a service, and has an AMQP listener.
 struct Site {
@@ -30,7 +29,7 @@ impl Site {
         let service = Service::start();
         let [amqp] = free_addresses();
         let options = options.with_unavailable_code();
-        let broker = Broker::start(asking(&service, options).set("rabbitmq.amqp_addr", amqp.to_string()));
+        let broker = Broker::start(options.asking(&service).set("rabbitmq.amqp_addr", amqp.to_string()));
         Self { broker, service, amqp }
     }
 
@@ -48,15 +47,6 @@ impl Site {
     fn connect_amqp(&self, username: &str) -> Reply<AmqpClient> {
         Login::new(username, PASSWORD).connect(self.amqp)
     }
-}
-
-pub fn asking(service: &Service, options: BrokerOptions) -> BrokerOptions {
-    let options = options.set("plugins.enable", ["ciqadamq-auth-http"]).or_set("auth_http.http_method", "get");
-    service.urls().into_iter().fold(options, |options, (key, url)| options.set(&key, url))
-}
-
-fn compatible() -> BrokerOptions {
-    BrokerOptions::new().set("rabbitmq.compatible", true)
 }
 
 /// A clean MQTT 5 session with the password that the service accepts.

@@ -4,16 +4,8 @@ use std::collections::BTreeSet;
 use std::{fs, thread};
 
 use ciqadamq_tests::mqtt::{Publish, Value as Property, id, reason};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Cluster, Connect, Outcome, Version, eventually};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Cluster, Connect, Outcome, Version};
 use serde_json::json;
-
-use crate::storage::backup::run;
-
-/// Waits until user records may hold what version 2.1 cannot read.
-pub fn wait_past_version_1(node: &Broker) {
-    let version = || node.rest.metric("ciqadamq_sessions_cluster_version", &[]);
-    eventually("the cluster leaves version 1", || (version() > 1.0).then_some(()));
-}
 
 fn phone(user: &Account) -> Connect {
     user.connect(Version::V5, "phone").persistent(600)
@@ -27,7 +19,7 @@ fn subscribe(node: &Broker, connect: &Connect) {
 }
 
 fn rotate(node: &Broker, user: &Account, password: &str) -> Account {
-    wait_past_version_1(node);
+    node.rest.wait_for_cluster_version(2);
     node.rest.change_user(&user.username, &json!({"password": password, "keep_sessions": true}));
     Account { password: password.into(), ..user.clone() }
 }
@@ -138,19 +130,19 @@ fn a_later_revocation_or_another_username_gets_no_kept_queue() {
 #[test]
 fn the_command_line_keeps_a_queue_and_a_backup_restores_it() {
     let old = Broker::start_default();
-    wait_past_version_1(&old);
+    old.rest.wait_for_cluster_version(2);
     let ann = old.user("ann");
     subscribe(&old, &phone(&ann));
     old.client(&old.superuser("root"), Version::V5, "backend").publish_ok("chat/ann/m", "kept", 1);
     fs::write(old.dir().join("password"), "new").unwrap();
-    assert!(run(&old, &format!("users set {} --keep-sessions", ann.username), 2).contains("add --password"));
-    run(&old, &format!("users set {} --password-file password --keep-sessions", ann.username), 0);
-    assert!(!run(&old, "users export --with-hashes", 0).contains("kept="));
-    run(&old, "backup file", 0);
+    assert!(old.cli(&format!("users set {} --keep-sessions", ann.username), 2).contains("add --password"));
+    old.cli(&format!("users set {} --password-file password --keep-sessions", ann.username), 0);
+    assert!(!old.cli("users export --with-hashes", 0).contains("kept="));
+    old.cli("backup file", 0);
 
     let new = Broker::start_default();
     fs::copy(old.dir().join("file"), new.dir().join("file")).unwrap();
-    run(&new, "restore file", 0);
+    new.cli("restore file", 0);
     new.connect_when_available(&phone(&Account { password: "new".into(), ..ann })).0.expect("chat/ann/m", "kept");
 }
 

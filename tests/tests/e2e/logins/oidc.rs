@@ -4,24 +4,20 @@
 mod benchmark;
 mod hidden_tokens;
 mod keys;
-pub mod mock;
 mod providers;
 mod real_provider;
 mod reconnects;
 mod refusals;
 pub mod renewal;
 mod rights;
-pub mod script;
 mod settings;
 pub mod signing;
 mod stored_keys;
 
-use std::time::UNIX_EPOCH;
-
-use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, eventually, random_token};
+use ciqadamq_tests::oidc::Provider;
+use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, eventually, random_token, unix_secs};
 use serde_json::{Value, json};
 
-use self::mock::Provider;
 use self::signing::Key;
 
 /// A broker that accepts the tokens of a mock provider for the audience `chat`.
@@ -55,12 +51,8 @@ fn trusting(issuer: &str, options: BrokerOptions) -> BrokerOptions {
     options.set("auth.oidc.issuer", issuer).set("auth.oidc.audience", "chat")
 }
 
-fn now() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap().as_secs()
-}
-
 fn claims(issuer: &str, sub: &str) -> Value {
-    json!({"iss": issuer, "aud": "chat", "sub": sub, "iat": now(), "exp": now() + 3600})
+    json!({"iss": issuer, "aud": "chat", "sub": sub, "iat": unix_secs(), "exp": unix_secs() + 3600})
 }
 
 /// Replaces fields of an object. Null removes one.
@@ -75,17 +67,15 @@ fn login(username: &str, token: &str) -> Connect {
     Connect::new(Version::V5, Link::Tcp, random_token()).login(username, token)
 }
 
-fn problems(broker: &Broker) -> Vec<Value> {
-    broker.rest.get("/api/v1/problems").json()["problems"].as_array().unwrap().clone()
-}
-
 /// Waits for a problem whose cause has this text.
 #[track_caller]
 fn wait_for_problem(broker: &Broker, text: &str) -> Value {
-    eventually(text, || problems(broker).into_iter().find(|problem| problem["cause"].as_str().unwrap().contains(text)))
+    eventually(text, || {
+        broker.rest.problems().into_iter().find(|problem| problem["cause"].as_str().unwrap().contains(text))
+    })
 }
 
 /// The problems of a busy machine do not count.
 fn lists_oidc_problem(broker: &Broker) -> bool {
-    problems(broker).iter().any(|problem| problem["cause"].as_str().unwrap().contains("oidc-"))
+    broker.rest.problems().iter().any(|problem| problem["cause"].as_str().unwrap().contains("oidc-"))
 }

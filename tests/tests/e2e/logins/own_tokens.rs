@@ -1,15 +1,14 @@
 //! A site's own tokens, which rmqtt-auth-jwt verifies.
 
 use ciqadamq_tests::amqp::{Closed, Login};
+use ciqadamq_tests::jwt::{SECRET, token, with_secret};
 use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, free_addresses};
 use serde_json::{Value, json};
 
 use super::oidc::renewal::update_secret;
-use crate::process::official_plugins::external::{SECRET, token, with_secret};
-use crate::process::official_plugins::start_sample;
 
 fn start() -> Broker {
-    start_sample(with_secret(BrokerOptions::new()), "rmqtt-auth-jwt", &[])
+    Broker::start_with_plugin_sample(with_secret(BrokerOptions::new()), "rmqtt-auth-jwt", &[])
 }
 
 /// A login as `service` to the session `worker`.
@@ -54,7 +53,7 @@ fn a_sign_up_under_the_name_of_a_superusers_token_takes_nothing_from_it() {
 fn an_amqp_connection_takes_no_new_token_with_other_rights() {
     let [amqp] = free_addresses();
     let options = with_secret(BrokerOptions::new()).set("rabbitmq.amqp_addr", amqp.to_string());
-    let _broker = start_sample(options, "rmqtt-auth-jwt", &[]);
+    let _broker = Broker::start_with_plugin_sample(options, "rmqtt-auth-jwt", &[]);
     let with = |superuser: bool, topic: &str| {
         let acl = [json!({"permission": "allow", "action": "all", "topic": topic})];
         token(SECRET, &json!({"sub": "service", "exp": 4_000_000_000_u64, "superuser": superuser, "acl": acl}))

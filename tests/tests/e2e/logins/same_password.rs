@@ -4,13 +4,10 @@ use std::fs;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ciqadamq_tests::mqtt::reason;
+use ciqadamq_tests::rabbitmq::{self, PASSWORD};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Connect, Version, eventually};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha512};
-
-use crate::logins::kept_sessions::wait_past_version_1;
-use crate::migrations::rabbitmq::support::{self as rabbitmq, PASSWORD};
-use crate::storage::backup::run;
 
 /// A user's connected phone, and its offline tablet with a queued message.
 struct Devices {
@@ -68,7 +65,7 @@ fn wait_for_another_hash(broker: &Broker, old: &Value) {
 #[track_caller]
 fn import(broker: &Broker, content: &str, expected: &str) {
     fs::write(broker.dir().join("users"), content).unwrap();
-    let report = run(broker, "users import users", 0);
+    let report = broker.cli("users import users", 0);
     assert!(report.contains(expected), "{report}");
 }
 
@@ -87,7 +84,7 @@ fn mosquitto_line(user: &Account) -> String {
 #[test]
 fn no_route_ends_a_session_for_the_same_password() {
     let broker = Broker::start_default();
-    wait_past_version_1(&broker);
+    broker.rest.wait_for_cluster_version(2);
     let ann = broker.user("ann");
     let (name, password) = (&ann.username, &ann.password);
     let (mut devices, stored) = (Devices::of(&broker, &ann), record(&broker, name));
@@ -100,7 +97,7 @@ fn no_route_ends_a_session_for_the_same_password() {
         devices.assert_connected(&change.to_string());
     }
     fs::write(broker.dir().join("password"), password).unwrap();
-    run(&broker, &format!("users set {name} --password-file password"), 0);
+    broker.cli(&format!("users set {name} --password-file password"), 0);
     devices.assert_connected("the command line");
     import(&broker, &format!("username,userid,password\n{name},ann,{password}\n"), "1 unchanged");
     import(&broker, &json!([stored]).to_string(), "1 unchanged");
@@ -160,7 +157,7 @@ fn disabling_and_enabling_a_user_ends_its_sessions_and_keeps_its_password() {
     let ann = broker.user("ann");
     let mut devices = Devices::of(&broker, &ann);
     for disabled in [true, false] {
-        run(&broker, &format!("users set {} --disabled {disabled}", ann.username), 0);
+        broker.cli(&format!("users set {} --disabled {disabled}", ann.username), 0);
     }
     assert_eq!(devices.phone.expect_closed(), Some(reason::ADMINISTRATIVE));
     assert!(!broker.connect(&devices.tablet).accepted().1.session_present);
@@ -169,7 +166,7 @@ fn disabling_and_enabling_a_user_ends_its_sessions_and_keeps_its_password() {
 #[test]
 fn an_imported_hash_is_recognised_after_a_login_has_upgraded_it() {
     let (broker, other) = (Broker::start_default(), Broker::start(BrokerOptions::new().set("auth.argon2.t_cost", 3)));
-    wait_past_version_1(&broker);
+    broker.rest.wait_for_cluster_version(2);
     let (sensor, ann) = (account("sensor", "old"), other.user("ann"));
     let files = [(&sensor, mosquitto_line(&sensor)), (&ann, json!([record(&other, &ann.username)]).to_string())];
     let [mut of_sensor, _] = files.map(|(user, file)| {
@@ -194,7 +191,7 @@ fn an_imported_hash_is_recognised_after_a_login_has_upgraded_it() {
 #[test]
 fn the_same_password_replaces_a_weak_hash_once() {
     let broker = Broker::start_default();
-    wait_past_version_1(&broker);
+    broker.rest.wait_for_cluster_version(2);
     let sensor = account("sensor", "old");
     import(&broker, &mosquitto_line(&sensor), "1 created");
     let [first, second] = [(); 2].map(|()| {

@@ -57,3 +57,19 @@ fn a_throttled_name_reveals_nothing_about_the_password() {
         assert_eq!(codes, [0x86, 0x86, 0x86, 0x88, 0x88, 0x88], "{name}");
     }
 }
+
+#[test]
+fn a_new_password_works_at_once_whatever_failed_before() {
+    let broker =
+        Broker::start(BrokerOptions::new().set("auth.brake_failures_per_user", 3).set("auth.brake_window_secs", 3600));
+    let ua = broker.user("ua");
+    let guess = |n| Connect::new(Version::V5, Link::Tcp, "guess").login(&ua.username, format!("guess{n}"));
+    for n in 0..5 {
+        assert!(!broker.connect(&guess(n)).is_accepted());
+    }
+    let right = ua.connect(Version::V5, "phone");
+    broker.connect(&right).unavailable();
+    broker.rest.change_user(&ua.username, &json!({"password": "a new one"}));
+    let renewed = Connect::new(Version::V5, Link::Tcp, "phone").login(&ua.username, "a new one");
+    broker.connect(&renewed).accepted();
+}

@@ -7,8 +7,6 @@ use ciqadamq_tests::mqtt::reason;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Version, eventually};
 use serde_json::{Value, json};
 
-use crate::storage::backup::run;
-
 const PEPPER: &str = "the pepper of this cluster";
 const HASHED: &str = "ciqadamq_auth_logins_hashed_total";
 const RECEIVED: &str = "ciqadamq_auth_verifiers_received_total";
@@ -30,7 +28,7 @@ fn create_many(node: &Broker, count: usize) -> Vec<Account> {
     let others: Vec<_> = (1..count).map(account).collect();
     let row = |user: &Account| json!({"username": user.username, "userid": user.userid, "password_hash": hash});
     fs::write(node.dir().join("users"), Value::from_iter(others.iter().map(row)).to_string()).unwrap();
-    run(node, "users import users", 0);
+    node.cli("users import users", 0);
     [others, vec![first]].concat()
 }
 
@@ -115,16 +113,16 @@ fn a_node_with_another_pepper_is_reported_and_accepts_everybody() {
 fn exports_and_backups_carry_no_verifier() {
     let mut old = Broker::start_default();
     let users = create(&old, 3);
-    let export = run(&old, "users export --with-hashes", 0);
+    let export = old.cli("users export --with-hashes", 0);
     old.set("auth.pepper", PEPPER);
     old.restart();
     assert_eq!(hashes_for(&old, &users), 3);
-    assert_eq!(run(&old, "users export --with-hashes", 0), export);
-    run(&old, "backup file", 0);
+    assert_eq!(old.cli("users export --with-hashes", 0), export);
+    old.cli("backup file", 0);
 
     let new = Broker::start(peppered());
     fs::copy(old.dir().join("file"), new.dir().join("file")).unwrap();
-    run(&new, "restore file", 0);
+    new.cli("restore file", 0);
     assert_eq!(hashes_for(&new, &users), 3);
 }
 
@@ -140,7 +138,7 @@ fn a_pepper_file_locks_nobody_out_and_yields_to_a_configured_pepper() {
     }
 
     fs::write(&file, "short").unwrap();
-    assert!(run(&broker, "secrets check", 1).contains("auth.pepper_file: cannot use"));
+    assert!(broker.cli("secrets check", 1).contains("auth.pepper_file: cannot use"));
     broker.set("auth.pepper", PEPPER);
     broker.restart();
     assert_eq!(hashes_for(&broker, &users), 0);

@@ -5,9 +5,6 @@ use std::fs;
 use ciqadamq_tests::mqtt::{Outcome, Publish};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Cluster, Connect, Traffic, Version, eventually};
 
-use crate::backends::chat::{leave_session, resume};
-use crate::storage::backup::run;
-
 const DEVICES: usize = 6;
 
 fn options() -> BrokerOptions {
@@ -52,10 +49,10 @@ fn private_messages_outlast_broadcasts_a_crash_and_a_restore() {
     assert_eq!(broker.rest.metric("ciqadamq_session_store_owed", &[]) as usize, 21 * DEVICES + 1);
     assert_eq!(broker.rest.session("d0").unwrap()["queued"], 22);
 
-    run(&broker, "backup saved", 0);
+    broker.cli("backup saved", 0);
     let restored = Broker::start(options());
     fs::copy(broker.dir().join("saved"), restored.dir().join("saved")).unwrap();
-    run(&restored, "restore saved", 0);
+    restored.cli("restore saved", 0);
     broker.kill9();
     broker.start_again();
     let broadcasts: Vec<String> = (31..50).map(|n| n.to_string()).chain(["qos 0".into()]).collect();
@@ -134,13 +131,13 @@ fn a_full_store_serves_online_devices_and_can_drop_the_oldest() {
         let broker =
             Broker::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 20).set("mqtt.store_overflow", overflow));
         let user = broker.user("ua");
-        let mut online = resume(&broker, &user, "online");
+        let mut online = broker.resume_session(&user, "online");
         online.subscribe(&["chat/ua/online"]);
         let mut backend = backend(&broker);
         // One queue cannot fill the store, so each device has one message.
         for n in 0..=20 {
             let topic = format!("chat/ua/{n}");
-            leave_session(&broker, &user, &format!("away{n}"), &[&topic]);
+            broker.leave_session(&user, &format!("away{n}"), &[&topic]);
             let outcome = backend.publish(&Publish::new(&topic, "kept", 1));
             assert_eq!(outcome, Outcome::Acked(if n == 20 && overflow == "refuse" { 0x97 } else { 0 }));
         }

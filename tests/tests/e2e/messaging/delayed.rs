@@ -7,9 +7,6 @@ use std::time::Duration;
 use ciqadamq_tests::mqtt::{Outcome, Publish};
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Role, Traffic, Version};
 
-use crate::process::official_plugins::start;
-use crate::storage::backup::run;
-
 fn with_plugin(options: BrokerOptions) -> BrokerOptions {
     options.set("plugins.enable", ["rmqtt-delayed"])
 }
@@ -64,12 +61,12 @@ fn delayed_messages_survive_a_crash_and_a_restore_and_count_against_the_quota() 
     backend.publish_ok("$delayed/3600/chat/ua/m", "much later", 1);
     backend.publish_ok("$delayed/4/chat/ua/m", "later", 1);
     assert_eq!(backend.publish(&Publish::new("$delayed/1/chat/ua/m", "refused", 1)), Outcome::Acked(0x97));
-    run(&broker, "backup saved", 0);
+    broker.cli("backup saved", 0);
     broker.kill9();
     broker.start_again();
     let restored = Broker::start(options());
     fs::copy(broker.dir().join("saved"), restored.dir().join("saved")).unwrap();
-    run(&restored, "restore saved", 0);
+    restored.cli("restore saved", 0);
     for node in [&broker, &restored] {
         node.connect(&phone).accepted().0.expect("chat/ua/m", "later");
     }
@@ -79,7 +76,7 @@ fn delayed_messages_survive_a_crash_and_a_restore_and_count_against_the_quota() 
 fn the_plugins_limit_refuses_a_message_unless_the_operator_wants_it_published_at_once() {
     for (choice, code, expected) in [("", 0x97, &[][..]), ("publish_immediate = true", 0, &["third"])] {
         let settings = format!("publish_max = 2\n{choice}");
-        let broker = start(BrokerOptions::new(), "rmqtt-delayed", &settings);
+        let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-delayed", &settings);
         let mut backend = broker.client(&broker.superuser("root"), Version::V5, "backend");
         let mut phone = broker.client(&broker.user("ua"), Version::V5, "phone");
         phone.subscribe(&["chat/ua/m"]);
@@ -92,7 +89,7 @@ fn the_plugins_limit_refuses_a_message_unless_the_operator_wants_it_published_at
 
 #[test]
 fn an_mqtt_3_publisher_gets_no_acknowledgement_beyond_the_plugins_limit() {
-    let broker = start(BrokerOptions::new(), "rmqtt-delayed", "publish_max = 1");
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-delayed", "publish_max = 1");
     let mut backend = broker.client(&broker.superuser("root"), Version::V311, "backend");
     backend.publish_ok("$delayed/3600/chat/ua/m", "first", 1);
     let outcome = backend.publish(&Publish::new("$delayed/3600/chat/ua/m", "second", 1));
@@ -110,10 +107,10 @@ fn a_restore_under_a_shorter_setting_keeps_each_messages_expiry() {
     client.disconnect();
     old.rest.wait_offline("phone");
     old.client(&old.superuser("root"), Version::V5, "backend").publish_ok("chat/ua/m", "kept", 1);
-    run(&old, "backup saved", 0);
+    old.cli("backup saved", 0);
     let new = Broker::start(BrokerOptions::new().set("mqtt.message_expiry_secs", 1));
     fs::copy(old.dir().join("saved"), new.dir().join("saved")).unwrap();
-    run(&new, "restore saved", 0);
+    new.cli("restore saved", 0);
     // The message must be older than the new setting.
     thread::sleep(Duration::from_millis(1100));
     let message = new.connect(&phone).accepted().0.expect("chat/ua/m", "kept");

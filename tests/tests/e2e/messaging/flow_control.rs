@@ -1,5 +1,6 @@
 //! Flow control: a client that keeps reading loses nothing, and one that stops affects nobody else.
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::thread;
 use std::time::Duration;
@@ -312,4 +313,54 @@ fn backlog_longer_than_the_packet_identifiers_survives_a_crash() {
     broker.kill9();
     broker.start_again();
     expect_numbers(&mut broker.connect(&connect).accepted().0, 0..50_000);
+}
+
+/// No timeout ends a stalled connection here, so a test fails if the broker waits for one.
+fn keeps_stalled_clients() -> Broker {
+    Broker::start(BrokerOptions::new().set("limits.lag_secs", 0))
+}
+
+/// Publishes more than both socket buffers hold, so the session's task blocks in the middle of a write.
+fn stuck(broker: &Broker, connect: &Connect, messages: usize) -> Client {
+    let (mut phone, _) = broker.connect(connect).accepted();
+    phone.subscribe(&["chat/ua/x"]);
+    let mut backend = broker.client(&broker.superuser("backend"), Version::V5, "backend");
+    let filling = "x".repeat(128 * 1024);
+    for n in 0..messages {
+        backend.publish_ok("chat/ua/x", &format!("{n} {filling}"), 1);
+    }
+    broker.rest.delete_user("backend");
+    println!("{}", broker.rest.session("phone").unwrap());
+    phone
+}
+
+/// Simulates a phone that lost its network: its connection stalls in the middle of a message.
+#[test]
+fn a_stalled_client_gets_all_its_messages_after_a_reconnect() {
+    const MESSAGES: usize = 400;
+    for version in Version::COMMON {
+        let broker = keeps_stalled_clients();
+        let ua = broker.user("ua");
+        let connect = ua.connect(version, "phone").persistent(600);
+        let gone = stuck(&broker, &connect, MESSAGES);
+        let (mut phone, connack) = broker.connect(&connect).accepted();
+        assert!(connack.session_present);
+        let mut got = HashSet::new();
+        while got.len() < MESSAGES {
+            let text = phone.message().text();
+            got.insert(text.split(' ').next().map(str::to_owned).unwrap());
+        }
+        drop(gone);
+    }
+}
+
+#[test]
+fn a_client_that_does_not_read_is_closed_as_quickly_as_others() {
+    for version in Version::COMMON {
+        let broker = keeps_stalled_clients();
+        let ua = broker.user("ua");
+        let _gone = stuck(&broker, &ua.connect(version, "phone").persistent(600), 400);
+        broker.rest.delete_user(&ua.username);
+        broker.rest.wait_gone("phone");
+    }
 }

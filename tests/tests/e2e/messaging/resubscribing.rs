@@ -1,7 +1,9 @@
 //! A SUBSCRIBE that changes nothing needs no commit, and every other one takes effect.
 
+#[cfg(target_os = "linux")]
+use ciqadamq_tests::Cluster;
 use ciqadamq_tests::mqtt::{Packet, Publish, Value, id, kind, subscribe, unsubscribe};
-use ciqadamq_tests::{Broker, Client, Cluster, Connect, Outcome, Version};
+use ciqadamq_tests::{Broker, Client, Connect, Outcome, Version};
 
 const FILTER: &str = "chat/ua/#";
 const TOPIC: &str = "chat/ua/x";
@@ -14,17 +16,10 @@ const RETAIN_AS_PUBLISHED: u8 = 0x08;
 const RETAINED_IF_NEW: u8 = 0x10;
 const RETAINED_NEVER: u8 = 0x20;
 
-fn commits_during(broker: &Broker, step: impl FnOnce()) -> usize {
-    let commits = || broker.rest.metric("ciqadamq_session_store_commits_total", &[]) as usize;
-    let before = commits();
-    step();
-    commits() - before
-}
-
 #[track_caller]
 fn assert_repeats_without_commits(broker: &Broker, client: &mut Client, filter: &str, options: u8) {
     let repeat = |_| assert_eq!(client.try_subscribe(&[(filter, options)]), [options & 3]);
-    let commits = commits_during(broker, || (0..REPEATS).for_each(repeat));
+    let commits = broker.rest.commits_during(|| (0..REPEATS).for_each(repeat));
     assert!(commits < REPEATS / 2, "{commits} commits for {filter} with the options {options:#x}");
 }
 
@@ -72,7 +67,7 @@ fn a_takeover_shares_one_commit_with_the_end_of_the_old_connection() {
     phone.subscribe(&[FILTER]);
     // A busy machine can delay a login beyond the old connection's batch, so not every takeover takes one commit.
     let fewest = (0..REPEATS).map(|_| {
-        commits_during(&broker, || {
+        broker.rest.commits_during(|| {
             phone = resume(&broker, &connect);
             phone.subscribe(&[FILTER]);
         })
@@ -150,33 +145,6 @@ fn a_repeated_subscription_follows_the_earlier_packets_of_its_connection() {
     phone.expect_ack(kind::PUBACK, published);
     assert_eq!(phone.packet(), Packet::Suback { id: 102, codes: vec![1] });
     assert!(phone.expect(TOPIC, "own state").retain);
-}
-
-pub(crate) fn a_device_repeats_its_subscription_on_any_node_without_a_commit(cluster: &Cluster) {
-    let root = cluster[1].superuser("root");
-    let mut backends: Vec<_> =
-        cluster.ids().map(|n| cluster[n].client(&root, Version::V5, &format!("backend{n}"))).collect();
-    let connect = cluster[1].user("ua").connect(Version::V5, "phone").persistent(600);
-    let (mut phone, _) = cluster[1].connect(&connect).accepted();
-    phone.subscribe(&[FILTER]);
-    let mut commits = 0;
-    for (round, node) in [2, 3, 1].into_iter().cycle().take(REPEATS).enumerate() {
-        // In every other round the old connection is still open, as after a change of the network.
-        let old = if round % 2 == 0 {
-            Some(phone)
-        } else {
-            phone.disconnect();
-            None
-        };
-        phone = resume(&cluster[node], &connect);
-        commits += commits_during(&cluster[node], || phone.subscribe(&[FILTER]));
-        // The message is published on the node of the old connection. At QoS 0 it bypasses the log.
-        let text = round.to_string();
-        backends[round % 3].publish_ok(TOPIC, &text, (round / 2 % 2) as u8);
-        phone.until(TOPIC, &text);
-        drop(old);
-    }
-    assert!(commits < REPEATS / 2, "{commits} commits");
 }
 
 #[test]

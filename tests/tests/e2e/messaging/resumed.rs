@@ -1,8 +1,9 @@
 //! A session resumes where it stopped, however the previous connection ended and whatever limits the new one has.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::{Event, Message, Packet, kind, packet};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Version, WAIT, eventually};
@@ -344,4 +345,132 @@ fn unwritten_messages_are_resent_with_memory_durability_too() {
         broker.rest.delete("/api/v1/sessions/phone");
         broker.rest.wait_gone("phone");
     }
+}
+
+/// Several publishers keep a message in transit during every takeover.
+#[test]
+fn a_client_that_is_taken_over_again_and_again_misses_nothing() {
+    const PUBLISHERS: u32 = 4;
+    // A client that reconnects this often reads slowly. A long queue keeps overflow out of this test.
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 32_000));
+    let (root, ua) = (broker.superuser("root"), broker.user("ua"));
+    for version in Version::COMMON {
+        let connect = ua.connect(version, "phone").persistent(600);
+        let (mut phone, _) = broker.connect(&connect).accepted();
+        phone.subscribe(&["chat/ua/x"]);
+        let stop = AtomicBool::new(false);
+        let mut got = Vec::new();
+        let sent: Vec<String> = thread::scope(|scope| {
+            let publishers: Vec<_> = (0..PUBLISHERS)
+                .map(|n| {
+                    let (broker, root, stop) = (&broker, &root, &stop);
+                    scope.spawn(move || {
+                        let mut publisher = broker.client(root, Version::V5, &format!("publisher{n}"));
+                        let mut sent = Vec::new();
+                        while !stop.load(Ordering::Acquire) {
+                            let text = format!("{n}/{}", sent.len());
+                            publisher.publish_ok("chat/ua/x", &text, 1);
+                            sent.push(text);
+                        }
+                        publisher.disconnect();
+                        sent
+                    })
+                })
+                .collect();
+            for _ in 0..20 {
+                for _ in 0..10 {
+                    got.push(phone.message().text());
+                }
+                let (next, connack) = broker.connect(&connect).accepted();
+                assert!(connack.session_present);
+                phone = next;
+            }
+            stop.store(true, Ordering::Release);
+            publishers.into_iter().flat_map(|publisher| publisher.join().unwrap()).collect()
+        });
+        broker.client(&root, Version::V5, "last").publish_ok("chat/ua/x", "end", 1);
+        got.extend(phone.until("chat/ua/x", "end").iter().map(|m| m.text()));
+        // Unacknowledged messages are redelivered, so duplicates are allowed. No message may be missing.
+        let got: HashSet<String> = got.into_iter().collect();
+        let missing: Vec<_> = sent.iter().filter(|text| !got.contains(*text)).collect();
+        assert!(missing.is_empty(), "{version:?}: of {} sent are missing: {missing:?}", sent.len());
+        assert_eq!(broker.rest.delete("/api/v1/sessions/phone").status, 204);
+    }
+}
+
+/// With a smaller Receive Maximum, the engine's count of free slots goes below zero.
+#[test]
+fn a_smaller_receive_maximum_applies_after_a_reconnect() {
+    let broker = Broker::start_default();
+    let (root, ua) = (broker.superuser("root"), broker.user("ua"));
+    let mut backend = broker.client(&root, Version::V5, "backend");
+    let connect = ua.connect(Version::V5, "phone").persistent(600);
+    let (mut phone, _) = broker.connect(&connect.clone().receive_maximum(20)).accepted();
+    phone.subscribe(&["chat/ua/x"]);
+    phone.auto_ack = false;
+    for n in 0..20 {
+        backend.publish_ok("chat/ua/x", &n.to_string(), 1);
+    }
+    for n in 0..20 {
+        phone.expect("chat/ua/x", &n.to_string());
+    }
+    let (mut phone, _) = broker.connect(&connect.receive_maximum(3)).accepted();
+    phone.auto_ack = false;
+    let mut unacknowledged: VecDeque<u16> = VecDeque::new();
+    for n in 0..20 {
+        if unacknowledged.len() == 3 {
+            // A message beyond the window would arrive before the PINGRESP.
+            assert!(phone.ping());
+            assert_eq!(phone.message_within(Duration::from_millis(1)), Err(Event::Timeout));
+            phone.ack(kind::PUBACK, unacknowledged.pop_front().unwrap());
+        }
+        let message = phone.expect("chat/ua/x", &n.to_string());
+        unacknowledged.extend(message.packet_id);
+    }
+}
+
+/// The engine adds a session to its table before it writes CONNACK. If that write failed, the session used to stay
+/// there forever, and the next client with that id inherited its routes.
+#[test]
+fn a_session_whose_connack_could_not_be_written_goes_offline() {
+    let options = BrokerOptions::new().set("auth.cache_ttl_secs", 0).set("auth.argon2.m_cost", 8192);
+    let broker = Broker::start(options);
+    let mut watcher = broker.watch();
+    let ua = broker.user("ua");
+    let own = ua.connect(Version::V5, "dev1").persistent(600);
+    let (mut phone, _) = broker.connect(&own).accepted();
+    phone.subscribe(&["chat/ua/#"]);
+    phone.disconnect();
+    broker.rest.wait_offline("dev1");
+    let begun = Instant::now();
+    while broker.rest.metric("ciqadamq_auth_sessions_revived_total", &[]) < 2.0 {
+        assert!(begun.elapsed() < Duration::from_secs(60), "no session lost its connection before CONNACK");
+        for connect in [&own, &ua.connect(Version::V311, "clean")] {
+            let mut client = Client::open(connect, broker.tcp).unwrap();
+            client.send(&connect.encode());
+            // Reset the connection while the broker hashes the password.
+            client.stream.reset();
+        }
+        // Wait for two periodic checks to find these sessions. A login in the meantime would take them over.
+        let looked = Instant::now() + Duration::from_millis(11_000);
+        while Instant::now() < looked && broker.rest.metric("ciqadamq_auth_sessions_revived_total", &[]) < 2.0 {
+            thread::sleep(Duration::from_millis(50));
+        }
+    }
+    broker.rest.wait_gone("clean");
+    broker.rest.wait_offline("dev1");
+    watcher.publish("chat/ua/x", "while it is away");
+    let (mut phone, connack) = broker.connect(&own).accepted();
+    assert!(connack.session_present);
+    phone.expect("chat/ua/x", "while it is away");
+    phone.disconnect();
+    // The next user of the client id inherits no subscription.
+    broker.rest.delete_user(&ua.username);
+    broker.rest.wait_gone("dev1");
+    let ub = broker.user("ub");
+    let mut other = broker.client(&ub, Version::V5, "dev1");
+    other.subscribe(&["chat/ub/#"]);
+    watcher.publish("chat/ua/x", "nobody's");
+    watcher.publish("chat/ub/x", "end");
+    assert_eq!(other.until("chat/ub/x", "end"), []);
 }

@@ -199,19 +199,6 @@ fn a_retained_message_is_for_the_subscription_that_asked_for_it_and_never_for_a_
     }
 }
 
-/// Like `retained`, but reads until a pause. Nothing marks the last retained message, and a live message may overtake
-/// them.
-fn retained_on(node: &Broker, root: &Account) -> Vec<(String, String)> {
-    let mut late = node.client(root, Version::V5, "late");
-    late.subscribe(&["#"]);
-    let messages = std::iter::from_fn(|| late.message_within(Duration::from_millis(500)).ok());
-    // Ignore live messages that were meant for an earlier client with this id.
-    let mut got: Vec<_> = messages.filter(|m| m.retain).map(|m| (m.topic.clone(), m.text())).collect();
-    late.disconnect();
-    got.sort();
-    got
-}
-
 fn of(all: &[(&str, &str)]) -> Vec<(String, String)> {
     all.iter().map(|(topic, text)| ((*topic).to_owned(), (*text).to_owned())).collect()
 }
@@ -219,7 +206,7 @@ fn of(all: &[(&str, &str)]) -> Vec<(String, String)> {
 #[track_caller]
 fn wait_on(node: &Broker, root: &Account, expected: &[(&str, &str)]) {
     let expected = of(expected);
-    eventually(&format!("retained are {expected:?}"), || (retained_on(node, root) == expected).then_some(()));
+    eventually(&format!("retained are {expected:?}"), || (node.retained_messages(root) == expected).then_some(()));
 }
 
 #[test]
@@ -247,13 +234,13 @@ fn a_restarted_node_catches_up_on_retained_messages_and_restores_no_cleared_one(
     cluster[3].spawn();
     cluster.wait_ready();
     let after = of(&[("again", "new"), ("changed", "new"), ("further", "new"), ("kept", "as it was")]);
-    assert_eq!(retained_on(&cluster[3], &root), after, "at once");
+    assert_eq!(cluster[3].retained_messages(&root), after, "at once");
     // The cleared messages do not return on the other nodes, from that node or from their own disks.
     for node in [1, 2] {
         cluster.kill(node);
         cluster[node].spawn();
         cluster.wait_ready();
-        assert_eq!(retained_on(&cluster[node], &root), after, "node {node}");
+        assert_eq!(cluster[node].retained_messages(&root), after, "node {node}");
     }
 }
 
@@ -276,29 +263,6 @@ fn a_partitioned_node_retains_nothing_and_catches_up() {
     for node in cluster.ids() {
         wait_on(&cluster[node], &root, &[("here", "new")]);
     }
-}
-
-pub(crate) fn concurrent_retained_messages_of_two_nodes_converge(cluster: &Cluster) {
-    let root = cluster[1].superuser("root");
-    let publishers: Vec<_> = [1, 2]
-        .map(|node| {
-            let mut client = cluster[node].client(&root, Version::V5, &format!("backend{node}"));
-            thread::spawn(move || {
-                for n in 0..90 {
-                    // Both nodes write the same topics, as when a Will races with its client's return. Every seventh
-                    // message clears its topic.
-                    let text = if n % 7 == u32::from(node) { String::new() } else { format!("{n} of node {node}") };
-                    client.publish(&Publish::new(format!("t/{}", n % 30), &text, 1).retained());
-                }
-            })
-        })
-        .into_iter()
-        .collect();
-    publishers.into_iter().for_each(|publisher| publisher.join().unwrap());
-    eventually("all nodes retain the same", || {
-        let all: Vec<_> = cluster.ids().map(|node| retained_on(&cluster[node], &root)).collect();
-        (all[0] == all[1] && all[1] == all[2]).then_some(())
-    });
 }
 
 /// A client subscribes to presence topics while they are all set or cleared. Its last message on each must be the

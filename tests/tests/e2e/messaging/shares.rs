@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ciqadamq_tests::mqtt::{Connect, id};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Cluster, Version, WAIT, eventually};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Version, WAIT, eventually};
 
 const JOBS: u32 = 10;
 
@@ -152,15 +152,6 @@ fn members_that_die_one_after_the_other_lose_nothing() {
     second.stream.reset();
     let mut busy = busy(&broker, &root);
     first.cut();
-    assert_eq!(jobs(&mut busy, JOBS as usize), (0..JOBS).collect::<Vec<_>>());
-}
-
-pub(crate) fn messages_of_an_ended_member_go_to_a_member_on_another_node(cluster: &Cluster) {
-    let (root, ua) = (cluster[1].superuser("root"), cluster[1].user("ua"));
-    let worker = idle(&cluster[1], &root.connect(Version::V5, "idle").receive_maximum(2));
-    publish(&mut cluster[3].client(&ua, Version::V5, "device"), 1);
-    let mut busy = busy(&cluster[2], &root);
-    worker.cut();
     assert_eq!(jobs(&mut busy, JOBS as usize), (0..JOBS).collect::<Vec<_>>());
 }
 

@@ -2,7 +2,8 @@
 
 #[cfg(unix)]
 mod accounts;
-pub(crate) mod data;
+mod cluster_import;
+mod data;
 #[cfg(unix)]
 mod declarations;
 #[cfg(unix)]

@@ -9,9 +9,6 @@ use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, eventually, 
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::logins::kept_sessions::wait_past_version_1;
-use crate::storage::backup::run;
-
 /// The password behind every hash in the fixtures.
 const PASSWORD: &str = "pä:ss,1";
 /// A hash, its salt and the options that describe it.
@@ -21,14 +18,14 @@ const EMQX_HEADER: &str = "user_id,password_hash,salt,is_superuser";
 
 fn start() -> Broker {
     let broker = Broker::start_default();
-    wait_past_version_1(&broker);
+    broker.rest.wait_for_cluster_version(2);
     broker
 }
 
 #[track_caller]
 fn import(broker: &Broker, content: &str, flags: &str, code: i32) -> String {
     fs::write(broker.dir().join("users"), content).unwrap();
-    run(broker, format!("users import users {flags}").trim(), code)
+    broker.cli(format!("users import users {flags}").trim(), code)
 }
 
 fn log_in(broker: &Broker, name: &str, password: &str) -> Answer {
@@ -120,7 +117,7 @@ fn long_salts_of_mosquitto_2_1_work_and_survive_an_export() {
     let old = start();
     import(&old, MOSQUITTO_2_1, "", 0);
     let new = start();
-    import(&new, &run(&old, "users export --with-hashes", 0), "", 0);
+    import(&new, &old.cli("users export --with-hashes", 0), "", 0);
     for name in ["argon", "pbkdf2", "sha512"] {
         assert_moves_in(&new, name, PASSWORD);
     }

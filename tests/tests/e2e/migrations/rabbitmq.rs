@@ -16,4 +16,13 @@ mod queues;
 mod recordings;
 mod sessions;
 mod settings;
-pub mod support;
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+/// The users that a report calls skipped or narrowed.
+fn narrowed(report: &Value) -> BTreeSet<&str> {
+    let findings = report["findings"].as_array().unwrap().iter();
+    findings.filter(|finding| finding["kind"] != "notice").map(|finding| finding["user"].as_str().unwrap()).collect()
+}

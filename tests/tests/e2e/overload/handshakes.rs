@@ -6,10 +6,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::{Event, Packet, Publish};
+use ciqadamq_tests::openssl::site_certificate;
 use ciqadamq_tests::{Broker, BrokerOptions, Cgroup, Client, Cluster, Role, Signal, SiteOptions, Version};
 
 use self::phones::Phones;
-use crate::process::tls_files::site_certificate;
 
 const PHONES: usize = 6000;
 const ADDRESSES: u8 = 200;

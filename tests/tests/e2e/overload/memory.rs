@@ -14,9 +14,8 @@ mod slow;
 mod stalled;
 mod uploads;
 
+use ciqadamq_tests::amqp::Native;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Version};
-
-use crate::backends::amqp::native::Native;
 
 const LIMIT_BYTES: u64 = 256 << 20;
 

@@ -1,6 +1,6 @@
 //! A node keeps within its limits of open files and memory.
 
-pub(crate) mod alarm;
+mod alarm;
 mod connections;
 mod start;
 
@@ -8,13 +8,11 @@ use std::io::Read as _;
 use std::net::{SocketAddr, TcpStream};
 
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::{
-    Broker, BrokerOptions, Cluster, Outcome, Version, WAIT, eventually, eventually_within, free_addresses,
+    Broker, BrokerOptions, Cluster, Outcome, Version, WAIT, eventually, eventually_within, free_addresses, rabbitmq,
 };
 use serde_json::Value;
-
-use crate::migrations::rabbitmq::support;
-use crate::vaults::secrets::text;
 
 const REFUSED: &str = "ciqadamq_gate_refused_total";
 
@@ -91,7 +89,7 @@ fn a_node_with_256_mb_sheds_subscribers_that_do_not_read_and_serves_one_that_doe
 
 #[test]
 fn a_node_without_memory_refuses_clients_and_says_so() {
-    let (mut broker, api) = support::start();
+    let (mut broker, api) = rabbitmq::start();
     broker.set("limits.memory_bytes", "8MB");
     broker.restart();
     let check = broker.run(&["--config", "ciqadamq.toml", "check-config"]);

@@ -17,9 +17,8 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ciqadamq_tests::rabbitmq::{ADMIN, Management, PASSWORD, compatible, import_admin};
 use ciqadamq_tests::{Broker, BrokerOptions, Cgroup, Response, free_addresses, request};
-
-use crate::migrations::rabbitmq::support::{ADMIN, Management, PASSWORD, compatible, import_admin};
 
 const MB: u64 = 1_000_000;
 

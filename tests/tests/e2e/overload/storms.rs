@@ -1,6 +1,6 @@
 //! Floods of clients: silent sockets, password guesses, reconnects after a restart, and races for one client id.
 //!
-//! `cargo xtask test --long storms::` runs the tests that take minutes. `cargo xtask perf-storms` measures the delays.
+//! `cargo xtask test --long storms::` runs the tests that take minutes. `cargo xtask perf storms` measures the delays.
 
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use ciqadamq_tests::{command, eventually_within, free_addresses, request};
+use ciqadamq_tests::{command, eventually_within, free_addresses, programs, request};
 use tempfile::TempDir;
 
 const IMAGE_USER: (u32, u32) = (10_001, 10_001);
@@ -152,7 +152,7 @@ fn check_config_reports_an_unusable_data_directory_and_creates_none() {
     let mounts = Mounts::new();
     let check = || {
         let output = command(mounts.0.path()).arg("check-config").uid(IMAGE_USER.0).gid(IMAGE_USER.1).output().unwrap();
-        (output.status.success(), crate::vaults::secrets::text(&output))
+        (output.status.success(), programs::text(&output))
     };
     let (is_ok, output) = check();
     assert!(is_ok && !output.contains("data directory"), "{output}");

@@ -8,12 +8,11 @@ use std::thread;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ciqadamq_tests::rabbitmq::{ADMIN, PASSWORD, import_admin};
 use ciqadamq_tests::{
     Broker, BrokerOptions, Cluster, Host, Role, Signal, Version, WAIT, eventually, free_addresses, happens_within,
 };
 use serde_json::{Value, json};
-
-use crate::migrations::rabbitmq::support::{ADMIN, PASSWORD, import_admin};
 
 const PUBLISH: &str = "/api/v1/publish";
 const PUBLISHERS: usize = 8;

@@ -2,25 +2,7 @@
 
 use std::fs;
 
-use ciqadamq_tests::{Broker, BrokerOptions, Signal, Version, eventually, free_addresses, random_token};
-
-use crate::storage::backup::run;
-
-/// Runs `cause`, and waits for a new log line with this text.
-#[track_caller]
-pub fn logged(broker: &Broker, text: &str, cause: impl FnOnce()) {
-    let before = broker.log().matches(text).count();
-    cause();
-    eventually(text, || (broker.log().matches(text).count() > before).then_some(()));
-}
-
-#[track_caller]
-pub fn reload(broker: &Broker, edits: &[(&str, &str)], expected: &str) {
-    let config =
-        edits.iter().fold(fs::read_to_string(broker.config()).unwrap(), |text, (old, new)| text.replace(old, new));
-    fs::write(broker.config(), config).unwrap();
-    logged(broker, expected, || broker.signal(Signal::Hangup));
-}
+use ciqadamq_tests::{Broker, BrokerOptions, Version, free_addresses, random_token};
 
 #[test]
 fn a_stricter_acl_removes_subscriptions_and_keeps_connections() {
@@ -37,7 +19,7 @@ fn a_stricter_acl_removes_subscriptions_and_keeps_connections() {
     offline.disconnect();
     broker.rest.wait_offline("offline");
 
-    reload(&broker, &[("before", "after"), ("disconnect", "drop")], "configuration reloaded");
+    broker.reload(&[("before", "after"), ("disconnect", "drop")], "configuration reloaded");
     assert!(!broker.log().contains("need a restart"));
     let id = clean.send_publish(&ciqadamq_tests::mqtt::Publish::new("before", "x", 1));
     assert_eq!(clean.expect_ack(4, id), 0x87);
@@ -68,7 +50,7 @@ fn a_stricter_acl_withholds_the_queued_messages_that_it_forbids() {
         backend.publish_ok(topic, text, 1);
     }
 
-    reload(&broker, &[("\"internal\"", "\"news\"")], "configuration reloaded");
+    broker.reload(&[("\"internal\"", "\"news\"")], "configuration reloaded");
     for mut client in [slow, broker.connect(&phone).accepted().0] {
         client.expect("chat/ann", "first");
         client.expect("chat/ann", "last");
@@ -78,18 +60,15 @@ fn a_stricter_acl_withholds_the_queued_messages_that_it_forbids() {
 #[test]
 fn a_bad_file_changes_nothing_and_a_good_one_names_the_keys_that_need_a_restart() {
     let broker = Broker::start(BrokerOptions::new().set("log", "info").set("mqtt.max_mqueue_len", 77));
-    reload(
-        &broker,
-        &[("\"info\"", "\"info,ciqadamq_rest=debug\""), ("len = 77", "len = 0")],
-        "configuration not reloaded",
-    );
+    broker
+        .reload(&[("\"info\"", "\"info,ciqadamq_rest=debug\""), ("len = 77", "len = 0")], "configuration not reloaded");
     assert!(
         broker.is_ready() && broker.log().contains("mqtt.max_mqueue_len") && !broker.log().contains("REST request")
     );
 
     let token = random_token();
-    reload(&broker, &[("len = 0", "len = 78"), (&broker.rest.token, &token)], "\"mqtt.max_mqueue_len, api.token\"");
-    logged(&broker, "REST request", || assert_eq!(broker.rest.get("/api/v1/users").status, 200));
+    broker.reload(&[("len = 0", "len = 78"), (&broker.rest.token, &token)], "\"mqtt.max_mqueue_len, api.token\"");
+    broker.expect_log("REST request", || assert_eq!(broker.rest.get("/api/v1/users").status, 200));
     assert!(!broker.log().contains(&token));
 }
 
@@ -97,19 +76,19 @@ fn a_bad_file_changes_nothing_and_a_good_one_names_the_keys_that_need_a_restart(
 fn status_names_the_keys_that_wait_for_a_restart_until_they_are_undone_or_applied() {
     let preset = BrokerOptions::new().set("preset.name", "chat").set("preset.memory", "1GB").set("preset.disk", "50GB");
     let mut broker = Broker::start(preset.set("cluster.version_max", 9));
-    reload(&broker, &[("1GB", "2GB"), ("version_max = 9", "version_max = 10")], "configuration reloaded");
-    let status = run(&broker, "status", 1);
+    broker.reload(&[("1GB", "2GB"), ("version_max = 9", "version_max = 10")], "configuration reloaded");
+    let status = broker.cli("status", 1);
     assert!(status.contains("need a restart: ") && status.contains("[warning]"), "{status}");
     assert!(status.contains("mqtt.msg_max_msgs") && status.contains("cluster.version_max"), "{status}");
 
-    reload(&broker, &[("2GB", "1GB"), ("version_max = 10", "version_max = 9")], "configuration reloaded");
-    let status = run(&broker, "status", 1);
+    broker.reload(&[("2GB", "1GB"), ("version_max = 10", "version_max = 9")], "configuration reloaded");
+    let status = broker.cli("status", 1);
     assert!(status.contains("below cluster version 10") && !status.contains("need a restart"), "{status}");
 
     broker.set("cluster.version_max", 10);
     broker.set("preset.memory", "2GB");
     broker.restart();
-    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+    assert_eq!(broker.cli("status", 0).trim(), "no problems");
 }
 
 #[test]
@@ -129,7 +108,7 @@ fn health_reports_the_running_broker_and_a_failed_reload_is_a_metric_and_a_probl
         (old_addr.as_str(), new_addr.as_str(), true),
     ] {
         fs::write(broker.config(), &good).unwrap();
-        reload(&broker, &[(old, new)], if is_valid { "configuration reloaded" } else { "configuration not reloaded" });
+        broker.reload(&[(old, new)], if is_valid { "configuration reloaded" } else { "configuration not reloaded" });
         assert_eq!(failed(&broker), if is_valid { 0.0 } else { 1.0 }, "{new}");
         let problems = broker.rest.get("/api/v1/problems").json()["problems"].take();
         let [problem] = problems.as_array().unwrap().as_slice() else { panic!("{problems}") };

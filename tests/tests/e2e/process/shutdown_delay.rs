@@ -3,11 +3,10 @@
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::reason;
+use ciqadamq_tests::programs::text;
+use ciqadamq_tests::rabbitmq::{Management, import_admin};
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Signal, Version, eventually, exchange, free_addresses};
 use serde_json::json;
-
-use crate::migrations::rabbitmq::support::{Management, import_admin};
-use crate::vaults::secrets::text;
 
 /// The delay outlasts the test.
 fn long_delay() -> BrokerOptions {

@@ -6,44 +6,16 @@ mod expiry;
 mod plain_ports;
 #[cfg(unix)]
 mod proxies;
-pub mod serving;
+mod serving;
 
 use std::fs;
 use std::path::Path;
 
-use ciqadamq_tests::{Site, TlsFiles, command, programs};
-use tempfile::TempDir;
+use ciqadamq_tests::command;
+use ciqadamq_tests::openssl::{P256, issue, openssl};
+use ciqadamq_tests::programs::text;
 
-use crate::vaults::secrets::text;
-
-pub const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 const OK: &str = "configuration OK";
-
-pub fn openssl(dir: &Path, args: &str) -> bool {
-    programs::find("openssl").args(args.split(' ')).current_dir(dir).output().unwrap().status.success()
-}
-
-/// A certificate for the recommended site's nodes, with an RSA key of so many bits.
-pub fn site_certificate(bits: u32) -> TlsFiles {
-    let dir = TempDir::new().unwrap();
-    let request = |args: &str| assert!(openssl(dir.path(), &format!("req -x509 -nodes {args}")));
-    request("-newkey rsa:2048 -subj /CN=authority -addext keyUsage=keyCertSign -keyout ca.key -out ca");
-    let names = Site::HOSTS.map(|host| format!("DNS:{host}")).join(",");
-    request(&format!(
-        "-newkey rsa:{bits} -subj /CN=chat -CA ca -CAkey ca.key -addext basicConstraints=CA:FALSE \
-         -addext subjectAltName={names} -keyout key -out chain"
-    ));
-    let read = |name| fs::read_to_string(dir.path().join(name)).unwrap();
-    TlsFiles { chain: read("chain"), key: read("key"), ca: Some(read("ca")) }
-}
-
-/// A directory with the files `cert` and `key`.
-pub fn issue(key_type: &str) -> TempDir {
-    let dir = TempDir::new().unwrap();
-    let args = "req -x509 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost -keyout key -out cert";
-    assert!(openssl(dir.path(), &format!("{args} -newkey {key_type}")));
-    dir
-}
 
 #[track_caller]
 fn check(dir: &Path, cert: &str, key: &str, expected: &str) {

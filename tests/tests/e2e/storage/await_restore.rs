@@ -11,8 +11,6 @@ use ciqadamq_tests::mqtt::{Answer, Connect, Link};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Toml, Version, eventually, free_addresses};
 use serde_json::json;
 
-use super::backup::run;
-
 const CONNECTION_FORCED: u16 = 320;
 const AWAITING: &str = "await_restore refuses clients";
 
@@ -46,7 +44,7 @@ fn backup() -> (Account, Vec<u8>) {
     let old = Broker::start_default();
     let ann = old.user("ann");
     old.connect(&phone(&ann)).accepted().0.disconnect();
-    run(&old, "backup saved", 0);
+    old.cli("backup saved", 0);
     (ann, fs::read(old.dir().join("saved")).unwrap())
 }
 
@@ -72,11 +70,11 @@ fn an_empty_node_is_unavailable_to_clients_and_backends_until_its_restore() {
     let ann = node.user("ann");
     let root = node.superuser("root");
     node.connect(&phone(&ann)).accepted().0.disconnect();
-    run(&node, "backup saved", 0);
+    node.cli("backup saved", 0);
     lose_data(&mut node);
 
     assert_eq!(node.rest.get("/health").status, 200);
-    assert!(run(&node, "status", 1).contains("ciqadamq restore FILE"));
+    assert!(node.cli("status", 1).contains("ciqadamq restore FILE"));
     assert!(node.log().contains("awaiting a restore"));
     // As many wrong passwords would throttle the user and the address.
     for attempt in 0..100 {
@@ -97,9 +95,9 @@ fn an_empty_node_is_unavailable_to_clients_and_backends_until_its_restore() {
     ] {
         assert_eq!(response.status, 503, "{}", response.text());
     }
-    assert!(run(&node, "backup saved", 1).contains("awaits a restore"));
+    assert!(node.cli("backup saved", 1).contains("awaits a restore"));
 
-    run(&node, "restore saved", 0);
+    node.cli("restore saved", 0);
     assert!(node.is_ready());
     assert!(node.connect(&phone(&ann)).accepted().1.session_present);
     assert!(Login::from(&root).connect(amqp).is_ok());
@@ -109,11 +107,11 @@ fn an_empty_node_is_unavailable_to_clients_and_backends_until_its_restore() {
 fn the_wait_ends_with_an_empty_backup_or_without_the_key_and_never_returns() {
     // Without authentication every login is accepted, as that of an external user would be.
     let mut node = Broker::start(BrokerOptions::new().set("auth.disabled", true));
-    run(&node, "backup empty", 0);
+    node.cli("backup empty", 0);
     lose_data(&mut node);
     let stranger = Connect::new(Version::V5, Link::Tcp, "stranger");
     assert!(matches!(node.connect(&stranger), Answer::Closed));
-    run(&node, "restore empty", 0);
+    node.cli("restore empty", 0);
     node.restart();
     node.connect(&stranger).accepted();
 
@@ -146,7 +144,7 @@ fn a_cluster_waits_through_an_interrupted_restore_and_strands_no_node_afterwards
     }
 
     assert_eq!(cluster[3].sigterm().code, Some(0));
-    run(&cluster[2], "restore saved --wait 60", 0);
+    cluster[2].cli("restore saved --wait 60", 0);
     cluster[3].spawn();
     cluster.wait_ready();
     assert!(cluster[3].connect_when_available(&phone(&ann)).1.session_present);
@@ -162,10 +160,10 @@ fn a_restore_waits_for_its_cluster() {
     let (ann, saved) = backup();
     let mut cluster = Cluster::prepare_lean(3, |_| awaiting());
     fs::write(cluster[2].dir().join("saved"), &saved).unwrap();
-    assert!(run(&cluster[2], "restore saved --wait 1", 3).contains("waiting: no response"));
+    assert!(cluster[2].cli("restore saved --wait 1", 3).contains("waiting: no response"));
     cluster[2].spawn();
     cluster[2].rest.wait_listening();
-    assert!(run(&cluster[2], "restore saved", 1).contains("cannot begin a restore yet"));
+    assert!(cluster[2].cli("restore saved", 1).contains("cannot begin a restore yet"));
     let mut restore = ciqadamq_tests::command(cluster[2].dir());
     restore.args(["--config", "ciqadamq.toml", "restore", "saved", "--wait", "90"]);
     let restore = thread::spawn(move || restore.output().unwrap());
@@ -195,10 +193,10 @@ fn a_node_without_the_key_waits_with_the_others() {
     let (ann, saved) = backup();
     let mut cluster = start_with_the_key_on_node_3();
     cluster[1].connect(&phone(&ann)).unavailable();
-    assert!(run(&cluster[1], "backup empty", 1).contains("awaits a restore"));
+    assert!(cluster[1].cli("backup empty", 1).contains("awaits a restore"));
 
     fs::write(cluster[1].dir().join("saved"), saved).unwrap();
-    run(&cluster[1], "restore saved --wait 90", 0);
+    cluster[1].cli("restore saved --wait 90", 0);
     cluster.wait_ready();
     assert!(cluster[2].connect_when_available(&phone(&ann)).1.session_present);
 }

@@ -8,17 +8,6 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Traffic, Version, eventually, free_addresses, random_token};
 use serde_json::json;
 
-use super::store::wait_for_problem;
-use crate::vaults::secrets::text;
-
-/// Runs a command with the node's configuration. `line` is split at spaces.
-#[track_caller]
-pub fn run(node: &Broker, line: &str, code: i32) -> String {
-    let output = node.run(&["--config", "ciqadamq.toml"].into_iter().chain(line.split(' ')).collect::<Vec<_>>());
-    assert_eq!(output.status.code(), Some(code), "{line}: {}", text(&output));
-    text(&output)
-}
-
 #[test]
 fn a_backup_under_traffic_restores_everything_acknowledged_before_it() {
     const BEFORE: usize = 200;
@@ -47,7 +36,7 @@ fn a_backup_under_traffic_restores_everything_acknowledged_before_it() {
     backend.publish_burst((0..BEFORE).map(|n| Publish::new("chat/ann", n.to_string(), 1)));
     old[1].rest.change_user(&bob.username, &json!({"admin": false}));
     thread::scope(|scope| {
-        let backup = scope.spawn(|| run(&old[2], "backup saved", 0));
+        let backup = scope.spawn(|| old[2].cli("backup saved", 0));
         (BEFORE..)
             .take_while(|_| !backup.is_finished())
             .for_each(|n| backend.publish_ok("chat/ann", &n.to_string(), 2));
@@ -59,7 +48,7 @@ fn a_backup_under_traffic_restores_everything_acknowledged_before_it() {
     let new = Cluster::start_lean(3, |_| Traffic::options());
     for (node, expected) in [(3, "\nrestored: "), (1, "already restored: ")] {
         fs::write(new[node].dir().join("saved"), &saved).unwrap();
-        let report = format!("\n{}", run(&new[node], "restore saved", 0));
+        let report = format!("\n{}", new[node].cli("restore saved", 0));
         assert!(report.contains(expected) && report.contains(" 3 sessions"), "{report}");
     }
     assert_eq!(new[2].rest.get("/internal/users-full").json(), users);
@@ -86,18 +75,18 @@ fn a_restore_needs_an_intact_file_an_empty_broker_and_the_replication_token() {
     (0..20).for_each(|_| old.rest.change_user(&ann.username, &json!({"admin": true})));
     old.connect(&ann.connect(Version::V5, "phone").persistent(600)).accepted();
     fs::write(old.dir().join("token"), &old.rest.token).unwrap();
-    assert!(run(&old, "backup saved --token-file token", 1).contains("replication token"));
+    assert!(old.cli("backup saved --token-file token", 1).contains("replication token"));
     let path = old.dir().join("saved");
     assert!(!path.exists());
-    run(&old, "backup saved", 0);
+    old.cli("backup saved", 0);
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-    assert!(run(&old, "restore saved", 1).contains("is not empty"));
+    assert!(old.cli("restore saved", 1).contains("is not empty"));
 
     let (mut new, saved) = (Broker::start_default(), fs::read(path).unwrap());
     fs::write(new.dir().join("saved"), &saved[..saved.len() - 1]).unwrap();
-    assert!(run(&new, "restore saved", 2).contains("truncated"));
+    assert!(new.cli("restore saved", 2).contains("truncated"));
     fs::write(new.dir().join("saved"), &saved).unwrap();
-    assert!(run(&new, "restore saved --check", 0).starts_with("valid: 1 users, 1 sessions"));
+    assert!(new.cli("restore saved --check", 0).starts_with("valid: 1 users, 1 sessions"));
     assert_eq!(new.rest.get("/api/v1/users").json()["users"], json!([]));
 
     // Begins a restore and sends nothing: the call, the checksum, and an empty summary.
@@ -114,10 +103,10 @@ fn a_restore_needs_an_intact_file_an_empty_broker_and_the_replication_token() {
     new.start_again();
     eventually("the restore is reported", || new.rest.get("/ready").text().contains("ciqadamq restore").then_some(()));
     new.connect(&new.user("early").connect(Version::V5, "early")).unavailable();
-    let problem = wait_for_problem(&new, "node", "0");
+    let problem = new.rest.wait_for_problem("node", "0");
     assert_eq!(problem["severity"], "critical");
     assert!(problem["remedy"].as_str().unwrap().contains("ciqadamq restore"), "{problem}");
-    run(&new, "restore saved", 0);
+    new.cli("restore saved", 0);
     eventually("the report ends", || (!new.rest.get("/ready").text().contains("restore")).then_some(()));
     new.kill9();
     new.start_again();
@@ -125,6 +114,6 @@ fn a_restore_needs_an_intact_file_an_empty_broker_and_the_replication_token() {
     assert!(new.rest.session("phone").is_some());
     new.rest.change_user(&ann.username, &json!({"password": "another"}));
     new.rest.wait_gone("phone");
-    assert!(run(&new, "restore saved", 0).starts_with("already restored"));
+    assert!(new.cli("restore saved", 0).starts_with("already restored"));
     assert_eq!(new.rest.session("phone"), None);
 }

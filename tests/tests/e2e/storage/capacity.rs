@@ -11,7 +11,6 @@ use ciqadamq_tests::{Broker, Cgroup};
 
 use self::kinds::{Kind, pictures, texts};
 use self::site::{MIB, Phones, Site, preset, userid};
-use crate::storage::store::wait_for_problem;
 
 /// Sixty messages a day.
 const MONTH: usize = 1800;
@@ -38,7 +37,7 @@ fn pictures_fill_the_disks_part_and_a_smaller_size_deletes_none() {
     broker.set("preset.disk", "1GB");
     broker.restart();
     site.publish(0..10, pictures(PICTURES));
-    let problem = wait_for_problem(&broker, "limit_waits", "").to_string();
+    let problem = broker.rest.wait_for_problem("limit_waits", "").to_string();
     assert!(problem.contains("mqtt.msg_max_bytes"), "{problem}");
     site.assert_holds(PICTURES + 10);
 }

@@ -5,14 +5,12 @@ mod site;
 use std::slice;
 use std::time::Duration;
 
-use ciqadamq_tests::amqp::{Message, Queue};
+use ciqadamq_tests::amqp::{Message, Native, Queue};
+use ciqadamq_tests::http_group::Application;
 use ciqadamq_tests::mqtt::{Publish, Value, id};
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Role, Version, eventually, free_addresses};
 
 use self::site::{HTTP_GROUP_TOPIC, Pace, Protocol, Site, commits_per_message, rate_of, ticks};
-use crate::backends::amqp::native::Native;
-use crate::backends::http_groups;
-use crate::backends::http_groups::application::Application;
 
 const MESSAGES: u32 = 4000;
 const INTERVAL: Duration = Duration::from_millis(1);
@@ -42,7 +40,7 @@ fn messages_share_commits_beside_a_backend_that_awaits_a_few_publishes() {
 #[ignore = "takes over a minute"]
 fn backends_beside_2000_messages_a_second_on_any_node() {
     let app = Application::start();
-    let options = http_groups::options(&app).set("http_groups.app.filters", [HTTP_GROUP_TOPIC]);
+    let options = app.options().set("http_groups.app.filters", [HTTP_GROUP_TOPIC]);
     let single = Native::start(options.clone());
     let site = Site { node: &single.broker, amqp: single.amqp, root: &single.root };
     let mut worst = measure("single node", &site, &app);

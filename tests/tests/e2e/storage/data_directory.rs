@@ -4,8 +4,6 @@ use std::fs;
 
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Version};
 
-use crate::storage::backup::run;
-
 /// The `db.url` of `deploy/ciqadamq.toml`.
 fn flat_url(broker: &Broker) -> String {
     format!("sled://{}/users", broker.dir().canonicalize().unwrap().display())
@@ -39,9 +37,9 @@ fn a_configuration_without_db_url_keeps_the_data_of_the_shipped_one() {
     broker.start_again();
     assert_resumes(&broker, &ann);
     assert!(!broker.dir().join("data").exists());
-    assert!(run(&broker, "check-config", 0).contains(&format!("set db.url = \"{}\"", flat_url(&broker))));
+    assert!(broker.cli("check-config", 0).contains(&format!("set db.url = \"{}\"", flat_url(&broker))));
     broker.sigterm();
-    assert!(run(&broker, "store check", 0).contains("1 sessions"));
+    assert!(broker.cli("store check", 0).contains("1 sessions"));
 }
 
 #[test]
@@ -53,7 +51,7 @@ fn the_shipped_configuration_keeps_the_data_of_one_without_db_url() {
     assert_resumes(&broker, &ann);
     assert!(!broker.dir().join("users").exists());
     // The command finds the generated token too.
-    assert!(run(&broker, "users list", 0).contains(&ann.username));
+    assert!(broker.cli("users list", 0).contains(&ann.username));
 }
 
 #[test]

@@ -1,87 +1,14 @@
 //! The session store's disk is full or read-only. The tests mount a small tmpfs, which needs root on Linux.
 
 use std::fs;
-use std::path::PathBuf;
 use std::process::Command;
 
 use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
 use ciqadamq_tests::mqtt::{Event, Packet, Publish, kind, subscribe, unsubscribe};
 use ciqadamq_tests::{
-    Account, Broker, BrokerOptions, Cluster, Connect, DiskError, Host, Outcome, Version, WAIT, eventually,
+    Account, Broker, BrokerOptions, Cluster, Connect, DiskError, Host, Outcome, SmallDisk, Version, WAIT, eventually,
     eventually_within,
 };
-
-/// The size of the small disk. The broker keeps 64 MiB free, and its log needs about 48 MiB.
-const SIZE: &str = "size=160m";
-/// Until a checkpoint, the messages of the purge tests are both in the log and in payload files.
-pub(crate) const SIZE_FOR_PURGE: &str = "size=256m";
-
-pub(crate) struct SmallDisk(PathBuf);
-
-impl SmallDisk {
-    /// Mounts the disk over a data subdirectory, such as `sessions`, of a stopped broker.
-    pub(crate) fn mount(broker: &Broker, what: &str) -> Self {
-        Self::mount_with(broker, what, SIZE)
-    }
-
-    /// `options` are those of tmpfs.
-    pub(crate) fn mount_with(broker: &Broker, what: &str, options: &str) -> Self {
-        Self::mount_at(broker.dir().join("data").join(what), options)
-    }
-
-    /// Mounts the disk in place of any directory.
-    pub(crate) fn mount_at(at: PathBuf, options: &str) -> Self {
-        if at.exists() {
-            fs::remove_dir_all(&at).unwrap();
-        }
-        fs::create_dir_all(&at).unwrap();
-        let mount = Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(&at).status();
-        assert!(mount.is_ok_and(|status| status.success()), "this test needs the right to mount a tmpfs");
-        Self(at)
-    }
-
-    /// Leaves less than the reserve of the session store.
-    fn fill(&self) {
-        self.fill_but(32 << 20);
-    }
-
-    /// Fills the disk until `left` bytes are free.
-    pub(crate) fn fill_but(&self, left: usize) {
-        let df = Command::new("df").args(["-B1", "--output=avail"]).arg(&self.0).output().unwrap();
-        let free: usize = String::from_utf8_lossy(&df.stdout).split_whitespace().last().unwrap().parse().unwrap();
-        self.fill_with(free - left);
-    }
-
-    /// Waits until the payload files have this many bytes and the log is trimmed. The free space is constant afterwards.
-    pub(crate) fn wait_for_checkpoint(&self, payload_bytes: usize) {
-        let size = |dir: &str| -> u64 {
-            fs::read_dir(self.0.join(dir)).unwrap().flat_map(|file| file?.metadata()).map(|file| file.len()).sum()
-        };
-        eventually_within(4 * WAIT, "the log is trimmed", || {
-            (size("raft/payloads") >= payload_bytes as u64 && size("raft/log") < 1 << 20).then_some(())
-        });
-    }
-
-    fn fill_with(&self, bytes: usize) {
-        fs::write(self.0.join("ballast"), vec![0; bytes]).unwrap();
-    }
-
-    pub(crate) fn empty(&self) {
-        fs::remove_file(self.0.join("ballast")).unwrap();
-    }
-
-    fn make_read_only(&self) {
-        let status = Command::new("mount").args(["-o", "remount,ro"]).arg(&self.0).status().unwrap();
-        assert!(status.success());
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // Unmount lazily, because the broker may still be running.
-        Command::new("umount").arg("-l").arg(&self.0).status().ok();
-    }
-}
 
 /// The CONNECT of the persistent session that messages are queued for.
 fn phone_of(ua: &Account) -> Connect {
@@ -101,12 +28,39 @@ fn on_a_small_disk(size: &str) -> (Broker, SmallDisk, [Account; 2]) {
     (broker, disk, [root, ua])
 }
 
+#[test]
+fn a_disk_that_fills_is_a_warning_first_and_critical_once_messages_are_refused() {
+    let smallest_site = BrokerOptions::new().set("limits.memory_bytes", "1GB").set("limits.disk_bytes", "1GB");
+    let mut broker = Broker::start(smallest_site);
+    broker.sigterm();
+    let disk = SmallDisk::mount_with(&broker, "sessions", "size=200m");
+    broker.start_again();
+    // This much stays free when such a site's store is full.
+    assert_eq!(broker.cli("status", 0).trim(), "no problems");
+
+    disk.fill_but(100 << 20);
+    let problem = broker.rest.wait_for_problem("node", "0");
+    assert_eq!(problem["severity"], "warning");
+    assert!(
+        problem["cause"].as_str().unwrap().contains("disk-low: the disk of the data directory has less than 128 MiB")
+    );
+
+    disk.empty();
+    disk.fill();
+    broker.rest.wait_for_problem_series(&["node", "session-store", "critical"], 1.0);
+    broker.rest.wait_for_problem_series(&["node", "disk-low", "warning"], 1.0);
+    assert!(broker.cli("status", 1).contains("[critical]\n  Free space"));
+
+    disk.empty();
+    eventually("the report ends", || broker.rest.get("/api/v1/problems").json()["problems"][0].is_null().then_some(()));
+}
+
 /// The free space is much less than the queue that stays.
 #[test]
 fn a_purge_frees_a_full_disk() {
     const MESSAGE_BYTES: usize = 512 << 10;
     const PAIRS: u8 = 40;
-    let (broker, disk, [root, ua]) = on_a_small_disk(SIZE_FOR_PURGE);
+    let (broker, disk, [root, ua]) = on_a_small_disk(SmallDisk::SIZE_FOR_PURGE);
     let tablet = ua.connect(Version::V5, "tablet").persistent(600);
     let (mut client, _) = broker.connect(&tablet).accepted();
     client.subscribe(&["chat/ua/purged"]);
@@ -130,7 +84,7 @@ fn a_purge_frees_a_full_disk() {
 
 #[test]
 fn a_full_disk_refuses_only_messages_that_need_storing_until_space_is_freed() {
-    let (mut broker, disk, [root, ua]) = on_a_small_disk(SIZE);
+    let (mut broker, disk, [root, ua]) = on_a_small_disk(SmallDisk::SIZE);
     let connect = phone_of(&ua);
     let mut publisher = broker.client(&root, Version::V5, "publisher");
     for n in 0..10 {
@@ -263,7 +217,7 @@ fn what_a_restart_would_undo_is_not_confirmed_while_the_disk_takes_no_writes() {
 
 #[test]
 fn a_read_only_disk_is_named_at_the_start_and_left_alone() {
-    let (mut broker, disk, [root, ua]) = on_a_small_disk(SIZE);
+    let (mut broker, disk, [root, ua]) = on_a_small_disk(SmallDisk::SIZE);
     let connect = phone_of(&ua);
     broker.client(&root, Version::V5, "publisher").publish_ok("chat/ua/x", "kept", 1);
     broker.sigterm();
@@ -273,7 +227,7 @@ fn a_read_only_disk_is_named_at_the_start_and_left_alone() {
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(!output.status.success(), "{text}");
     assert!(text.contains("session store") && text.to_lowercase().contains("read-only"), "{text}");
-    assert!(Command::new("mount").args(["-o", "remount,rw"]).arg(&disk.0).status().unwrap().success());
+    assert!(Command::new("mount").args(["-o", "remount,rw"]).arg(disk.path()).status().unwrap().success());
     broker.start_again();
     let (mut phone, connack) = broker.connect(&connect).accepted();
     assert!(connack.session_present);

@@ -8,8 +8,6 @@ use ciqadamq_tests::mqtt::{Event, Outcome, Packet, Properties, Publish, id, kind
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Version, WAIT, eventually};
 use serde_json::Value;
 
-use crate::backends::chat::fill_store;
-
 /// The two ways in which a broker ends.
 #[derive(Debug, Clone, Copy)]
 enum End {
@@ -136,27 +134,6 @@ fn after_pubrec_a_restart_resends_only_the_pubrel() {
     }
 }
 
-/// Sends a QoS 2 message, up to its PUBREC.
-pub(crate) fn publish_and_hold(client: &mut Client, version: Version, message: &Publish, id: u16) {
-    client.send(&publish(version, message, id));
-    answered(client, kind::PUBREC, id);
-}
-
-/// Sends PUBREL, and waits for PUBCOMP.
-pub(crate) fn release(client: &mut Client, id: u16) {
-    client.ack(kind::PUBREL, id);
-    answered(client, kind::PUBCOMP, id);
-}
-
-#[track_caller]
-fn answered(client: &mut Client, expected: u8, of: u16) {
-    let answer = client.next(WAIT);
-    assert!(
-        matches!(answer, Event::Packet(Packet::Ack { kind, id, .. }) if (kind, id) == (expected, of)),
-        "{answer:?}"
-    );
-}
-
 /// Resends a QoS 2 message whose sender lost its connection between PUBREC and PUBREL.
 fn sent_again(broker: &mut Broker, version: Version, between: impl FnOnce(&mut Broker)) {
     let (root, ua) = (broker.superuser("root"), broker.user("ua"));
@@ -167,21 +144,21 @@ fn sent_again(broker: &mut Broker, version: Version, between: impl FnOnce(&mut B
     let connect = ua.connect(version, "phone").persistent(600);
     let (mut phone, _) = broker.connect(&connect).accepted();
     let message = Publish::new("chatsync", "once", 2);
-    publish_and_hold(&mut phone, version, &message, 9);
+    phone.publish_and_hold(&message, 9);
     phone.cut();
     between(broker);
     let (mut phone, connack) = broker.connect(&connect).accepted();
     assert!(connack.session_present);
     let again = Publish { dup: true, ..message };
-    publish_and_hold(&mut phone, version, &again, 9);
-    release(&mut phone, 9);
+    phone.publish_and_hold(&again, 9);
+    phone.release(9);
     assert!(phone.ping());
     phone.cut();
     broker.rest.wait_offline("phone");
     // A new message with the same identifier and content. It has DUP set, as if its first copy had been lost.
     let (mut phone, _) = broker.connect(&connect).accepted();
-    publish_and_hold(&mut phone, version, &again, 9);
-    release(&mut phone, 9);
+    phone.publish_and_hold(&again, 9);
+    phone.release(9);
     phone.publish_ok("chatsync", "end", 2);
     let (mut client, _) = broker.connect(&reader).accepted();
     let seen: Vec<String> = client.until("chatsync", "end").iter().map(|message| message.text()).collect();
@@ -190,9 +167,9 @@ fn sent_again(broker: &mut Broker, version: Version, between: impl FnOnce(&mut B
 
 #[test]
 fn a_pubrel_that_is_sent_again_releases_no_other_message() {
-    let send = |phone: &mut Client, version, id: u16, dup| {
+    let send = |phone: &mut Client, id: u16, dup| {
         let message = Publish { dup, ..Publish::new("chatsync", id.to_string(), 2) };
-        publish_and_hold(phone, version, &message, id);
+        phone.publish_and_hold(&message, id);
     };
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
@@ -200,23 +177,23 @@ fn a_pubrel_that_is_sent_again_releases_no_other_message() {
     for version in Version::COMMON {
         let connect = ua.connect(version, "phone").persistent(600);
         let (mut phone, _) = broker.connect(&connect).accepted();
-        (1..=4).for_each(|id| send(&mut phone, version, id, false));
-        release(&mut phone, 1);
+        (1..=4).for_each(|id| send(&mut phone, id, false));
+        phone.release(1);
         // Twice, act as if the first message's PUBCOMP and the last two PUBRECs had been lost: reconnect, and resend.
         for _ in 0..2 {
             phone.cut();
             broker.rest.wait_offline("phone");
             (phone, _) = broker.connect(&connect).accepted();
-            release(&mut phone, 1);
-            release(&mut phone, 2);
-            send(&mut phone, version, 3, true);
-            send(&mut phone, version, 4, true);
+            phone.release(1);
+            phone.release(2);
+            send(&mut phone, 3, true);
+            send(&mut phone, 4, true);
         }
-        release(&mut phone, 3);
-        release(&mut phone, 4);
+        phone.release(3);
+        phone.release(4);
         // A new message that reuses an earlier identifier.
-        send(&mut phone, version, 2, false);
-        release(&mut phone, 2);
+        send(&mut phone, 2, false);
+        phone.release(2);
         phone.publish_ok("chatsync", "end", 2);
         let seen: Vec<String> = watcher.seen().into_iter().map(|(_, text)| text).collect();
         assert_eq!(seen, ["1", "2", "3", "4", "2", "end"], "{version:?}");
@@ -228,8 +205,8 @@ fn a_pubrel_that_is_sent_again_releases_no_other_message() {
 
 #[test]
 fn a_message_is_released_by_its_own_pubrel_whatever_else_the_client_sends_again() {
-    let send = |phone: &mut Client, version, id: u16, dup| {
-        phone.send(&publish(version, &Publish { dup, ..Publish::new("chatsync", id.to_string(), 2) }, id));
+    let send = |phone: &mut Client, id: u16, dup| {
+        phone.send(&publish(phone.version, &Publish { dup, ..Publish::new("chatsync", id.to_string(), 2) }, id));
     };
     let broker = Broker::start_default();
     let mut watcher = broker.watch();
@@ -242,31 +219,31 @@ fn a_message_is_released_by_its_own_pubrel_whatever_else_the_client_sends_again(
             broker.connect(&connect).accepted().0
         };
         let (mut phone, _) = broker.connect(&connect).accepted();
-        publish_and_hold(&mut phone, version, &Publish::new("chatsync", "1", 2), 1);
+        phone.publish_and_hold(&Publish::new("chatsync", "1", 2), 1);
         phone.ack(kind::PUBREL, 1);
-        (3..6).for_each(|id| send(&mut phone, version, id, false));
-        answered(&mut phone, kind::PUBCOMP, 1);
-        (3..6).for_each(|id| answered(&mut phone, kind::PUBREC, id));
+        (3..6).for_each(|id| send(&mut phone, id, false));
+        phone.expect_ack(kind::PUBCOMP, 1);
+        (3..6).for_each(|id| _ = phone.expect_ack(kind::PUBREC, id));
         // The PUBREL is sent again and the rest is not, before the connection breaks once more.
         let mut phone = back(phone);
-        release(&mut phone, 1);
+        phone.release(1);
         let mut phone = back(phone);
         for id in 3..6 {
-            send(&mut phone, version, id, true);
-            answered(&mut phone, kind::PUBREC, id);
+            send(&mut phone, id, true);
+            phone.expect_ack(kind::PUBREC, id);
         }
         // An earlier message is released after new ones were sent.
         let mut phone = back(phone);
-        (6..8).for_each(|id| send(&mut phone, version, id, false));
+        (6..8).for_each(|id| send(&mut phone, id, false));
         phone.ack(kind::PUBREL, 5);
-        (6..8).for_each(|id| answered(&mut phone, kind::PUBREC, id));
-        answered(&mut phone, kind::PUBCOMP, 5);
+        (6..8).for_each(|id| _ = phone.expect_ack(kind::PUBREC, id));
+        phone.expect_ack(kind::PUBCOMP, 5);
         let mut phone = back(phone);
         for id in [6, 7, 3, 4] {
-            send(&mut phone, version, id, true);
-            answered(&mut phone, kind::PUBREC, id);
+            send(&mut phone, id, true);
+            phone.expect_ack(kind::PUBREC, id);
         }
-        [3, 4, 6, 7].into_iter().for_each(|id| release(&mut phone, id));
+        [3, 4, 6, 7].into_iter().for_each(|id| phone.release(id));
         let seen: Vec<String> = watcher.seen().into_iter().map(|(_, text)| text).collect();
         assert_eq!(seen, ["1", "3", "4", "5", "6", "7"], "{version:?}");
         phone.disconnect();
@@ -289,8 +266,8 @@ fn a_released_packet_identifier_is_free_on_disk_before_pubcomp() {
         for round in 0..8 {
             // The identifier was released in the previous round, so it is free again.
             let (mut phone, _) = broker.connect(&connect).accepted();
-            publish_and_hold(&mut phone, version, &Publish { dup: round > 0, ..message.clone() }, 1);
-            release(&mut phone, 1);
+            phone.publish_and_hold(&Publish { dup: round > 0, ..message.clone() }, 1);
+            phone.release(1);
             broker.kill9();
             broker.start_again();
         }
@@ -588,7 +565,7 @@ fn a_full_store_refuses_only_messages_that_need_storing() {
     phone.disconnect();
     let mut publisher = broker.client(&root, Version::V5, "publisher");
     publisher.publish_ok("chat/ua/x", "kept", 1);
-    fill_store(&broker, &mut publisher, 9);
+    broker.fill_store(&mut publisher, 9);
     for qos in 1..=2 {
         assert_eq!(publisher.publish(&Publish::new("chat/ua/x", "too many", qos)), Outcome::Acked(0x97));
     }
@@ -679,7 +656,7 @@ fn a_qos_2_message_sent_again_without_dup_is_delivered_once() {
     let (mut watcher, connect) = (broker.watch(), broker.user("ua").connect(Version::V5, "phone").persistent(600));
     for _ in 0..2 {
         let (mut phone, _) = broker.connect(&connect).accepted();
-        publish_and_hold(&mut phone, Version::V5, &Publish::new("chatsync", "once", 2), 9);
+        phone.publish_and_hold(&Publish::new("chatsync", "once", 2), 9);
     }
     assert_eq!(watcher.seen().len(), 1);
 }

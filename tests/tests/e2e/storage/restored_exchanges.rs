@@ -6,9 +6,6 @@ use std::fs;
 use ciqadamq_tests::mqtt::{Event, Packet, Publish, kind};
 use ciqadamq_tests::{Broker, Client, Version, WAIT};
 
-use super::backup::run;
-use super::durable::{publish_and_hold, release};
-
 const INBOX: &str = "chat/ann/inbox";
 
 /// The receiver of MQTT 5.0 §4.3.3: it takes a message at its PUBLISH, and discards any other with that identifier until the
@@ -47,7 +44,7 @@ impl Phone {
 fn restore(old: Broker) -> Broker {
     let new = Broker::start_default();
     fs::copy(old.dir().join("saved"), new.dir().join("saved")).unwrap();
-    run(&new, "restore saved", 0);
+    new.cli("restore saved", 0);
     new
 }
 
@@ -58,7 +55,7 @@ fn a_new_message_reaches_a_phone_that_holds_its_identifier_from_after_the_backup
     let connects = Version::COMMON.map(|version| ann.connect(version, &format!("{version:?}")).persistent(600));
     let mut clients = connects.each_ref().map(|connect| old.connect(connect).accepted().0);
     clients.iter_mut().for_each(|client| assert_eq!(client.try_subscribe(&[(INBOX, 2)]), [2]));
-    run(&old, "backup saved", 0);
+    old.cli("backup saved", 0);
     old.client(&root, Version::V5, "backend").publish_ok(INBOX, "before", 2);
     let phones = clients.map(|mut client| {
         let mut phone = Phone::default();
@@ -90,7 +87,7 @@ fn rumqttc_loses_only_one_connection_to_the_release_of_an_identifier_that_it_doe
     let (root, ann) = (old.superuser("root"), old.user("ann"));
     let mut first = old.connect(&ann.connect(Version::V311, "phone").persistent(600)).accepted().0;
     assert_eq!(first.try_subscribe(&[(INBOX, 2)]), [2]);
-    run(&old, "backup saved", 0);
+    old.cli("backup saved", 0);
 
     let new = restore(old);
     let mut options = MqttOptions::new("phone", "127.0.0.1", new.tcp.port());
@@ -123,18 +120,18 @@ fn a_text_that_repeats_an_exchange_of_the_backup_is_new_unless_it_has_the_dup_fl
     let connect = old.user("ann").connect(Version::V5, "phone").persistent(600);
     let [ok, unconfirmed] = ["ok", "unconfirmed"].map(|text| Publish::new("chatsync", text, 2));
     let mut phone = old.connect(&connect).accepted().0;
-    publish_and_hold(&mut phone, Version::V5, &ok, 1);
-    publish_and_hold(&mut phone, Version::V5, &unconfirmed, 2);
-    run(&old, "backup saved", 0);
-    release(&mut phone, 1);
+    phone.publish_and_hold(&ok, 1);
+    phone.publish_and_hold(&unconfirmed, 2);
+    old.cli("backup saved", 0);
+    phone.release(1);
 
     let new = restore(old);
     let mut backend = new.client(&root, Version::V5, "backend");
     backend.subscribe(&["chatsync"]);
     let mut phone = new.connect(&connect).accepted().0;
-    publish_and_hold(&mut phone, Version::V5, &Publish { dup: true, ..unconfirmed }, 2);
-    publish_and_hold(&mut phone, Version::V5, &ok, 1);
-    [1, 2].into_iter().for_each(|id| release(&mut phone, id));
+    phone.publish_and_hold(&Publish { dup: true, ..unconfirmed }, 2);
+    phone.publish_and_hold(&ok, 1);
+    [1, 2].into_iter().for_each(|id| phone.release(id));
     phone.publish_ok("chatsync", "end", 1);
     backend.expect("chatsync", "ok");
     backend.expect("chatsync", "end");

@@ -8,22 +8,10 @@ use ciqadamq_tests::{Broker, BrokerOptions, eventually, eventually_within, rando
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::storage::backup::run;
 use crate::vaults::openbao::check;
-use crate::vaults::secrets::{nothing_shows, status};
+use crate::vaults::secrets::status;
 
 const READ_ONLY: &str = r#"path "secret/data/ciqada/*" { capabilities = ["read"] }"#;
-
-/// Writes the policy `ciqadamq` as the manual gives it.
-pub fn write_documented_policy(vault: &OpenBao) {
-    let manual = include_str!("../../../../docs/operating/secrets.md");
-    let (_, rest) = manual.split_once("vault policy write ciqadamq - <<'END'\n").unwrap();
-    write_policy(vault, rest.split_once("END\n").unwrap().0);
-}
-
-fn write_policy(vault: &OpenBao, rules: &str) {
-    vault.call("PUT", "sys/policies/acl/ciqadamq", &json!({"policy": rules}));
-}
 
 /// A periodic token with the policy `ciqadamq` alone.
 fn periodic_token(vault: &OpenBao, period: &str) -> String {
@@ -57,7 +45,7 @@ fn live_tokens(vault: &OpenBao) -> BTreeSet<String> {
 #[test]
 fn a_periodic_token_with_the_documented_policy_outlives_its_period() {
     let vault = OpenBao::start_hashicorp();
-    write_documented_policy(&vault);
+    vault.write_documented_policy();
     let options = options(&vault);
     let token = periodic_token(&vault, "15s");
     let unused = periodic_token(&vault, "16s");
@@ -70,7 +58,7 @@ fn a_periodic_token_with_the_documented_policy_outlives_its_period() {
     vault.put("api-token", &rotated);
     assert_eq!(status(broker.rest.addr, &rotated), 200);
     assert_eq!(renewal_reason(&broker), None);
-    nothing_shows(&broker, &[&token, &rotated]);
+    broker.assert_hides(&[&token, &rotated]);
 }
 
 #[test]
@@ -78,7 +66,7 @@ fn a_token_that_may_not_renew_itself_is_reported_at_once() {
     let vault = OpenBao::start_hashicorp();
     let may_look_up = format!("{READ_ONLY}\npath \"auth/token/lookup-self\" {{ capabilities = [\"read\"] }}");
     for policy in [READ_ONLY, &may_look_up] {
-        write_policy(&vault, policy);
+        vault.write_policy(policy);
         let token = periodic_token(&vault, "1h");
         let broker = Broker::start(options(&vault).env("VAULT_TOKEN", &token));
         let reason = eventually("/ready reports the token", || renewal_reason(&broker));
@@ -87,14 +75,14 @@ fn a_token_that_may_not_renew_itself_is_reported_at_once() {
         assert!(broker.log().lines().any(|line| line.contains("WARN") && line.contains("auth/token/renew-self")));
         let (code, said) = check_with(&vault, "", &[("VAULT_TOKEN", &token)]);
         assert!(code == Some(0) && said.contains("warning: the vault refuses to renew"), "{code:?} {said}");
-        nothing_shows(&broker, &[&token]);
+        broker.assert_hides(&[&token]);
     }
 }
 
 #[test]
 fn status_warns_before_a_token_in_a_file_reaches_the_vaults_maximum_lifetime() {
     let vault = OpenBao::start_hashicorp();
-    write_documented_policy(&vault);
+    vault.write_documented_policy();
     let options = options(&vault);
     vault.call("POST", "sys/auth/token/tune", &json!({"default_lease_ttl": "12s", "max_lease_ttl": "24s"}));
     let created = vault.call("POST", "auth/token/create", &json!({"policies": ["ciqadamq"]}));
@@ -122,7 +110,7 @@ fn a_wrong_kv_version_is_named() {
     vault.put("api-token", &random_token());
     vault.call("POST", "sys/mounts/old", &json!({"type": "kv", "options": {"version": "1"}}));
     vault.call("POST", "old/ciqada/api-token", &json!({"value": random_token()}));
-    write_policy(&vault, &format!("{READ_ONLY}\npath \"old/ciqada/*\" {{ capabilities = [\"read\"] }}"));
+    vault.write_policy(&format!("{READ_ONLY}\npath \"old/ciqada/*\" {{ capabilities = [\"read\"] }}"));
     // The wrong path gets 404 with the root token, and 403 with the other.
     for token in [&vault.root, &periodic_token(&vault, "1h")] {
         for (mount, right, wrong) in [("secret", 2, 1), ("old", 1, 2)] {
@@ -141,7 +129,7 @@ fn a_wrong_kv_version_is_named() {
 #[test]
 fn commands_a_failed_start_and_a_stop_revoke_the_token_of_a_role() {
     let vault = OpenBao::start_hashicorp();
-    write_documented_policy(&vault);
+    vault.write_documented_policy();
     let (role_id, secret_id) = vault.app_role("ciqadamq", "1h", "1h");
     vault.call("POST", "auth/approle/role/node", &json!({"token_no_default_policy": true}));
     let login = [("VAULT_AUTH", "approle"), ("VAULT_ROLE_ID", &role_id), ("VAULT_SECRET_ID", &secret_id)];
@@ -154,7 +142,7 @@ fn commands_a_failed_start_and_a_stop_revoke_the_token_of_a_role() {
     wait_revoked("the check has revoked its token");
 
     let mut broker = Broker::start(options);
-    run(&broker, "users list", 0);
+    broker.cli("users list", 0);
     eventually("only the node has a token", || (live_tokens(&vault).len() == before.len() + 1).then_some(()));
     assert_eq!(broker.sigterm().code, Some(0));
     wait_revoked("the node has revoked its token");
@@ -164,7 +152,7 @@ fn commands_a_failed_start_and_a_stop_revoke_the_token_of_a_role() {
     assert_eq!(broker.wait().code, Some(4));
     wait_revoked("the node that could not start has revoked its token");
 
-    write_policy(&vault, READ_ONLY);
+    vault.write_policy(READ_ONLY);
     let (_, said) = check_with(&vault, "", &login);
     assert!(said.contains("must allow auth/token/revoke-self"), "{said}");
 }
@@ -172,7 +160,7 @@ fn commands_a_failed_start_and_a_stop_revoke_the_token_of_a_role() {
 #[test]
 fn a_supplied_token_is_not_revoked() {
     let vault = OpenBao::start_hashicorp();
-    write_documented_policy(&vault);
+    vault.write_documented_policy();
     let token = periodic_token(&vault, "1h");
     let mut broker = Broker::start(options(&vault).env("VAULT_TOKEN", &token));
     assert_eq!(broker.sigterm().code, Some(0));

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::vault::{Load, OpenBao};
 use ciqadamq_tests::{Broker, BrokerOptions, command, eventually, free_addresses, random_token};
 use serde_json::{Value, json};
 
 use crate::vaults::secrets::{
-    API, addresses, degraded, finish, nothing_shows, rotation_in_a_cluster, rotation_under_load, status, text,
-    three_nodes,
+    API, addresses, degraded, finish, rotation_in_a_cluster, rotation_under_load, status, three_nodes,
 };
 
 fn options(bao: &OpenBao) -> BrokerOptions {
@@ -46,7 +46,7 @@ fn a_token_from_openbao_rotates_under_load_and_sealing_affects_no_client() {
     for node in &mut nodes {
         node.rest.token.clone_from(&new);
         assert_eq!(status(node.rest.addr, &new), 200, "the new token from its first request on");
-        nothing_shows(node, &[&old, &current, &new, &bao.root]);
+        node.assert_hides(&[&old, &current, &new, &bao.root]);
     }
     finish(load);
 }
@@ -216,7 +216,7 @@ fn a_node_with_an_approle_outlives_its_tokens() {
     let new = random_token();
     bao.put("api-token", &new);
     assert_eq!(status(broker.rest.addr, &new), 200, "the first request with the new token");
-    nothing_shows(&broker, &[&old, &new, &secret_id, &bao.root]);
+    broker.assert_hides(&[&old, &new, &secret_id, &bao.root]);
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn a_token_in_a_file_is_read_again_when_the_vault_refuses_it() {
     bao.call("POST", "auth/token/revoke", &json!({"token": first}));
     bao.put("api-token", &new);
     assert_eq!(status(broker.rest.addr, &new), 200, "the first request with the new token");
-    nothing_shows(&broker, &[&old, &new, &first, &second]);
+    broker.assert_hides(&[&old, &new, &first, &second]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::process::Output;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::vault::{Hyperion, Load, Mood};
 use ciqadamq_tests::{
     Broker, BrokerOptions, Cluster, Version, command, eventually, free_addresses, random_token, request,
@@ -35,31 +36,6 @@ pub fn degraded(node: SocketAddr) -> String {
     let response = request(node, "GET", "/ready", &[], None).unwrap();
     assert_eq!(response.status, 200, "clients notice nothing: {}", response.text());
     response.json()["reasons"]["secrets"].as_str().unwrap_or_default().to_owned()
-}
-
-/// Checks that none of these secrets appears in the broker's log, command output or API responses.
-#[track_caller]
-pub fn nothing_shows(broker: &Broker, secrets: &[&str]) {
-    let config = broker.config().display().to_string();
-    let mut said = vec![("log", broker.log())];
-    for args in [&["secrets", "check"][..], &["check-config", "--print"]] {
-        let output = broker.run(&[args, &["--config", &config]].concat());
-        said.push(("command", text(&output)));
-    }
-    for path in ["/ready", "/metrics", "/api/v1/cluster", "/api/v1/openapi.json"] {
-        let response = broker.rest.get(path);
-        assert_eq!(response.status, 200, "{path}: {}", response.text());
-        said.push((path, response.text()));
-    }
-    for (place, text) in said {
-        for secret in secrets {
-            assert!(!text.contains(secret), "{place} shows a secret:\n{}", text.replace(secret, "(here)"));
-        }
-    }
-}
-
-pub fn text(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
 /// Rotates the management token of three nodes that share a vault, under 100 requests a second. Returns the load, which
@@ -132,7 +108,7 @@ pub fn rotation_in_a_cluster(options: &BrokerOptions, old: &str, put: impl Fn(&s
     }
     finish(load);
     for n in cluster.ids() {
-        nothing_shows(&cluster[n], &[old, &new, &repl, &pepper]);
+        cluster[n].assert_hides(&[old, &new, &repl, &pepper]);
     }
 }
 
@@ -163,7 +139,7 @@ fn a_token_from_hyperion_vault_rotates_under_load_without_a_failed_request() {
     finish(load);
     for node in &mut nodes {
         node.rest.token.clone_from(&new);
-        nothing_shows(node, &[&old, &new]);
+        node.assert_hides(&[&old, &new]);
     }
 }
 
@@ -194,7 +170,7 @@ fn the_replication_token_authorizes_the_internal_api_and_rotates_too() {
     vault.put(REPL, &new);
     assert_eq!((open(&new), open(&old)), (200, 200));
     assert_eq!(status(broker.rest.addr, &new), 401, "it opens nothing else");
-    nothing_shows(&broker, &[&api, &old, &new]);
+    broker.assert_hides(&[&api, &old, &new]);
 }
 
 #[test]
@@ -223,7 +199,7 @@ fn a_changed_pepper_costs_one_hash_and_refuses_no_login() {
         broker.restart();
         broker.client(&ua, Version::V5, "phone").disconnect();
     }
-    nothing_shows(&broker, &[&api, &first, &second]);
+    broker.assert_hides(&[&api, &first, &second]);
 }
 
 /// Failures and their metric labels. A 403 starts a long pause, so `vault_lockout` tests it.
@@ -301,7 +277,7 @@ fn vault_fails_at_run_time(moods: &[(Mood, &str)]) {
     for intruder in intruders {
         intruder.finish();
     }
-    nothing_shows(&broker, &[&token, &new, "hunter2"]);
+    broker.assert_hides(&[&token, &new, "hunter2"]);
 }
 
 /// Runs the broker until it ends by itself.
@@ -384,7 +360,7 @@ fn the_configured_token_is_used_and_the_internal_api_is_closed_until_the_vault_r
     assert_eq!(status_at(node, "/internal/users-full", &in_vault), 401);
     assert_eq!(status(node, &configured), 200, "the configured one for the overlap");
     eventually("nothing is degraded", || degraded(node).is_empty().then_some(()));
-    nothing_shows(&broker, &[&configured, &in_vault, &repl]);
+    broker.assert_hides(&[&configured, &in_vault, &repl]);
 }
 
 #[test]
@@ -441,7 +417,7 @@ fn secrets_in_files_rotate_when_the_file_changes() {
     assert_eq!(status(broker.rest.addr, &new), 200, "the first request with the new token");
     eventually("the old one is out", || (status(broker.rest.addr, &old) == 401).then_some(()));
     broker.rest.token.clone_from(&new);
-    nothing_shows(&broker, &[&old, &new]);
+    broker.assert_hides(&[&old, &new]);
 }
 
 #[test]

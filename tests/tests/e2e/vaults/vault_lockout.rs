@@ -3,12 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::vault::{Hyperion, Mood, OpenBao};
 use ciqadamq_tests::{Broker, BrokerOptions, Version, command, eventually, free_addresses, random_token};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::vaults::secrets::{API, degraded, nothing_shows, status, text};
+use crate::vaults::secrets::{API, degraded, status};
 
 /// Starts a broker six times, as a supervisor would. Returns the output of the last failed start.
 fn restart_repeatedly(dir: &Path, env: &[(&str, &str)]) -> String {
@@ -81,7 +82,7 @@ fn a_running_node_pauses_after_a_403_until_the_file_is_deleted() {
     assert!(degraded(broker.rest.addr).contains("forbidden"));
     assert_eq!(status(broker.rest.addr, &token), 200);
     broker.client(&broker.user("ua"), Version::V5, "phone").disconnect();
-    nothing_shows(&broker, &[&token, "hunter2"]);
+    broker.assert_hides(&[&token, "hunter2"]);
 
     vault.set_mood(Mood::Well);
     fs::remove_file(broker.dir().join("data/vault-refusal")).unwrap();

@@ -16,7 +16,7 @@ use std::thread;
 use ciqadamq_tests::{Cluster, Random, TlsFiles};
 use tempfile::TempDir;
 
-use self::app::{App, Form, Order, Plan, Route, Transport};
+use self::app::{App, Form, Order, Plan, Route, Storage, Transport};
 use self::ledger::Ledger;
 use self::mishaps::Mishaps;
 use super::Devices;
@@ -28,15 +28,15 @@ pub const RELAY_HOST: &str = "localhost";
 
 /// A user's first device writes the user's letters.
 const PLANS: [Plan; 9] = [
-    Plan("u0", Form::Phone, Transport::WebSocket, Route::Direct),
-    Plan("u1", Form::Phone, Transport::Tls, Route::Relayed),
-    Plan("u2", Form::Phone, Transport::WebSocket, Route::Relayed),
-    Plan("u3", Form::Phone, Transport::Tls, Route::Relayed),
-    Plan("u4", Form::Phone, Transport::Tls, Route::Direct),
-    Plan("u5", Form::Phone, Transport::WebSocket, Route::Direct),
-    Plan("u6", Form::Phone, Transport::Tls, Route::Direct),
-    Plan("u7", Form::Tab, Transport::WebSocket, Route::Relayed),
-    Plan("u0", Form::Tab, Transport::WebSocket, Route::Direct),
+    Plan("u0", Form::Phone, Transport::WebSocket, Route::Direct, Storage::Sqlite),
+    Plan("u1", Form::Phone, Transport::Tls, Route::Relayed, Storage::Sqlite),
+    Plan("u2", Form::Phone, Transport::WebSocket, Route::Relayed, Storage::Sqlite),
+    Plan("u3", Form::Phone, Transport::Tls, Route::Relayed, Storage::File),
+    Plan("u4", Form::Phone, Transport::Tls, Route::Direct, Storage::Sqlite),
+    Plan("u5", Form::Phone, Transport::WebSocket, Route::Direct, Storage::File),
+    Plan("u6", Form::Phone, Transport::Tls, Route::Direct, Storage::File),
+    Plan("u7", Form::Tab, Transport::WebSocket, Route::Relayed, Storage::File),
+    Plan("u0", Form::Tab, Transport::WebSocket, Route::Direct, Storage::File),
 ];
 
 pub struct Apps {

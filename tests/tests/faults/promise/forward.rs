@@ -7,7 +7,6 @@ use ciqadamq_tests::request;
 use serde_json::json;
 
 use super::letter::Letter;
-use crate::link::with_property;
 use crate::violations::{Kind, Violations};
 
 #[derive(Clone)]
@@ -22,10 +21,10 @@ impl Forwarder {
     pub fn message(&self, letter: &Letter) -> Publish {
         let mut message = Publish::new(topic(letter), letter.payload(), 2);
         if self.has_keys {
-            message = with_property(message, "x-idempotency-key", &key(letter));
+            message = message.with_user_property("x-idempotency-key", &key(letter));
         }
         if letter.is_for_room() {
-            message = with_property(message, "x-userids", &letter.to.join(","));
+            message = message.with_user_property("x-userids", &letter.to.join(","));
         }
         message
     }

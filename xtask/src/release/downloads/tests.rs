@@ -12,15 +12,15 @@ fn the_downloads_of_a_release_are_complete_and_verifiable() -> anyhow::Result<()
     let dir = dir.path();
     let names = ["-@-x86_64-linux.tar.gz", "-@.cdx.json", "-@.tgz", "_@-1_amd64.deb"];
     let [tarball, sbom, chart, deb] = names.map(|name| format!("ciqadamq{}", name.replace('@', version)));
-    let [bundle, notices, npm] = ["min.js", "notices.txt", "tgz"].map(|end| format!("ciqadamq-client-{version}.{end}"));
-    for name in [&tarball, &deb, &bundle, &notices, &npm, "ciqadamq_1.0.0-1_amd64.deb"] {
+    let [bundle, npm] = ["min.js", "tgz"].map(|end| format!("ciqadamq-client-{version}.{end}"));
+    for name in [&tarball, &deb, &bundle, &npm, "ciqadamq_1.0.0-1_amd64.deb"] {
         fs::write(dir.join(name), name)?;
     }
 
     assemble(dir, version, "registry.example/broker")?;
-    assert_eq!(verified(dir, version)?, [&tarball, &sbom, &chart, &bundle, &notices, &npm, &deb, CHECKSUMS]);
+    assert_eq!(verified(dir, version)?, [&tarball, &sbom, &chart, &bundle, &npm, &deb, CHECKSUMS]);
     let checked = output(Command::new("sha256sum").args(["--check", CHECKSUMS]).current_dir(dir))?;
-    assert_eq!(checked.lines().count(), 7);
+    assert_eq!(checked.lines().count(), 6);
 
     let mut helm = Command::new(tools::HELM.provide()?);
     let manifests = output(helm.args(["template", "--set=existingSecret=tokens"]).arg(dir.join(chart)))?;

@@ -116,6 +116,11 @@ impl InternalService for Responder {
             Call::Statistics => postcard::to_stdvec(&self.statistics()),
             Call::Departure(client_id) => postcard::to_stdvec(&self.env.recorder().departure(&client_id)),
             Call::FailedLogins(username) => postcard::to_stdvec(&self.env.recorder().failed_logins(&username)),
+            Call::PastClients(userid) => postcard::to_stdvec(&self.env.recorder().past_clients(&userid)),
+            Call::ForgetUserid(userid) => {
+                self.env.recorder().forget_userid(&userid);
+                Ok(Vec::new())
+            }
             Call::Timeline(since) => postcard::to_stdvec(&self.samples(since)),
             Call::ReadQueue(client_id, query) => postcard::to_stdvec(&read_direct(&self.sessions, &client_id, query)),
             Call::PurgeQueue(client_id) => postcard::to_stdvec(&purge_direct(&self.sessions, &client_id)),

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ciqadamq_core::{
-    ExternalLogin, OperationError, Page, Revision, SharedGroup, UserId, UseridStatus, Userids, filter_matches,
+    ExternalLogin, OperationError, Page, RecentLogins, Revision, SharedGroup, UserId, UseridStatus, Userids,
+    filter_matches,
 };
 use ciqadamq_session_log::Durability;
 use ciqadamq_session_state::{BANS_MAX, Operation, Refusal, Session, State, UseridChange};
 use tokio::time::{sleep, timeout};
 
-use super::{groups, lanes, retained, unavailable};
+use super::{groups, lanes, recent_logins, retained, unavailable};
 use crate::admin::connections::Connections;
 use crate::base::failure::{COMMIT_WAIT, Failure};
 use crate::replica::Replica;
@@ -29,6 +30,10 @@ impl Userids for Connections {
 
     fn is_banned(&self, userid: &str) -> bool {
         self.sessions().replica().read(|state| state.restriction(userid).banned_at.is_some())
+    }
+
+    async fn recent_logins(&self, userid: &UserId) -> Result<RecentLogins, OperationError> {
+        recent_logins::list(self, userid).await
     }
 
     fn banned_userids(&self, after: &str, limit: usize) -> Page<UseridStatus> {
@@ -88,6 +93,7 @@ impl Userids for Connections {
             shared_filters: shared_filters.iter().map(|filter| filter.as_str().into()).collect(),
         };
         change(broker.replica(), userid.as_str(), erasure).await?;
+        recent_logins::forget(self, userid).await;
         if broker.retention().logs_retained() {
             return Ok(());
         }

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use ciqadamq_core::excerpt;
 use ciqadamq_core::jwt::redact;
+use ciqadamq_core::{Principal, UserId, excerpt};
 use ciqadamq_protocol::code;
 use rmqtt::types::{Id, Reason};
 use rmqtt::utils::timestamp_millis;
@@ -19,10 +19,15 @@ pub(crate) struct Departure {
     pub(crate) code: Cow<'static, str>,
     pub(crate) text: Cow<'static, str>,
     pub(crate) username: Box<str>,
+    /// This and the userid stay on the node, because the wire format has neither.
+    #[serde(skip)]
+    pub(super) client_id: Box<str>,
+    #[serde(skip)]
+    pub(super) userid: Option<UserId>,
 }
 
 impl Departure {
-    pub(super) fn new(id: &Id, close: &Close, is_revoked: bool) -> Self {
+    pub(super) fn new(id: &Id, principal: Option<&Principal>, close: &Close, is_revoked: bool) -> Self {
         let (code, text) = match &close.reason {
             _ if is_revoked => ("revoked", "the user was deleted, disabled or changed".into()),
             _ if close.is_for_memory => ("low_memory", SHORT_OF_MEMORY.into()),
@@ -41,7 +46,13 @@ impl Departure {
             other => (word_for(close.code), excerpt(&other.to_string()).to_owned().into()),
         };
         let username = excerpt(redact(id.username_ref())).into();
-        Self { at: timestamp_millis(), code: code.into(), text, username }
+        let client_id = excerpt(&id.client_id).into();
+        let userid = principal.map(|principal| principal.userid.clone());
+        Self { at: timestamp_millis(), code: code.into(), text, username, client_id, userid }
+    }
+
+    pub(super) fn is_of(&self, userid: &str) -> bool {
+        self.userid.as_ref().is_some_and(|own| own.as_str() == userid)
     }
 }
 

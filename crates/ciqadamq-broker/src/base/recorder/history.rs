@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ciqadamq_core::{ClientHistory, Denial, FailedLogin, excerpt};
+use ciqadamq_core::{ClientHistory, Denial, FailedLogin, RecentClient, excerpt};
 use parking_lot::Mutex;
 use rmqtt::types::Id;
 use rmqtt::utils::timestamp_millis;
@@ -14,6 +14,9 @@ use super::Departure;
 
 /// The most distinct denials that are kept for one client, and the most distinct failed logins for one user name.
 const DENIALS_MAX: usize = 10;
+/// The most past clients of one userid that a node reports.
+const PAST_CLIENTS_MAX: usize = 10;
+const OTHER_NAME: &str = "refused with a user name that is not this person's";
 
 /// What a client was denied.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,6 +95,36 @@ impl History {
         self.departures.get(client_id)
     }
 
+    /// Searches all departures, because an index by userid would slow down each disconnect for a rare request.
+    pub(super) fn past_clients(&self, userid: &str) -> Vec<RecentClient> {
+        let mut departures = self.departures_of(userid);
+        departures.sort_by_key(|departure| Reverse(departure.at));
+        let describe = |departure: Departure| RecentClient {
+            client_id: departure.client_id.into(),
+            username: departure.username.into(),
+            is_online: false,
+            at: departure.at,
+            disconnect_code: Some(departure.code.into()),
+        };
+        departures.into_iter().take(PAST_CLIENTS_MAX).map(describe).collect()
+    }
+
+    /// Removes the records of the userid's past clients, and the failed logins of their user names.
+    pub(super) fn forget_userid(&self, userid: &str) {
+        for Departure { client_id, username, .. } in self.departures_of(userid) {
+            self.drops.remove(&client_id);
+            self.denials.remove(&client_id);
+            self.refused_logins.remove(&client_id);
+            self.failed_logins.remove(&username);
+        }
+        // A departure has only the start of a long client id, which is not its key.
+        self.departures.retain(|departure| !departure.is_of(userid));
+    }
+
+    fn departures_of(&self, userid: &str) -> Vec<Departure> {
+        self.departures.find(|departure| departure.is_of(userid))
+    }
+
     pub(super) fn of(&self, client_id: &str) -> ClientHistory {
         let drops = self.drops.get(client_id).unwrap_or_default();
         let denials = [&self.denials, &self.refused_logins].map(|table| table.get(client_id).unwrap_or_default());
@@ -122,6 +155,23 @@ impl<V: Clone + Default, const N: usize> Recent<V, N> {
         let key = self.hasher.hash_one(client_id);
         self.generations.lock().iter().find_map(|generation| generation.get(&key)).cloned()
     }
+
+    fn find(&self, matches: impl Fn(&V) -> bool) -> Vec<V> {
+        self.generations.lock().iter().flat_map(HashMap::values).filter(|value| matches(value)).cloned().collect()
+    }
+
+    fn remove(&self, client_id: &str) {
+        let key = self.hasher.hash_one(client_id);
+        for generation in self.generations.lock().iter_mut() {
+            generation.remove(&key);
+        }
+    }
+
+    fn retain(&self, keeps: impl Fn(&V) -> bool) {
+        for generation in self.generations.lock().iter_mut() {
+            generation.retain(|_, value| keeps(value));
+        }
+    }
 }
 
 /// Adds one node's record.
@@ -147,6 +197,20 @@ pub(crate) fn merge_login(all: &mut Vec<FailedLogin>, new: FailedLogin) {
     }
     all.sort_by_key(|login| Reverse(login.at));
     all.truncate(DENIALS_MAX);
+}
+
+/// Adds up a client's refused logins with other user names than these. The result has neither their names nor their
+/// reasons, which may quote a name.
+pub(crate) fn refusals_under_other_names(
+    histories: impl Iterator<Item = ClientHistory>,
+    client_id: &str,
+    names: &[String],
+) -> Option<FailedLogin> {
+    let is_other = |denial: &Denial| !names.iter().any(|name| excerpt(name) == denial.subject);
+    let denials = histories.flat_map(|history| history.denials);
+    let refusals = denials.filter(|denial| denial.action == Action::Connect.name() && is_other(denial));
+    let (at, count) = refusals.map(|denial| (denial.at, denial.count)).reduce(|a, b| (a.0.max(b.0), a.1 + b.1))?;
+    Some(FailedLogin { at, client_id: client_id.into(), address: None, reason: OTHER_NAME.into(), count })
 }
 
 /// Adds a denial. A repeated one is counted, so that it does not displace the others.

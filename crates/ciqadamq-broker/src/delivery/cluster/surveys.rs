@@ -47,6 +47,10 @@ pub(crate) enum Call {
     Publishers,
     /// Asks for the [`crate::base::targets::Target`] of the group with this `NAME/FILTER`.
     Target(String),
+    /// Asks for the clients of this userid that have left a node.
+    PastClients(String),
+    /// Makes a node forget those clients, because the userid was erased.
+    ForgetUserid(String),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -129,7 +129,7 @@ impl QueueClient {
         let is_orderly = error.is_none();
         let reason = error.map_or(Reason::ConnectDisconnect(None), Reason::from);
         let close = self.close_reason().unwrap_or_else(|| Close::lost(reason));
-        broker.recorder().closed(&session.engine.id, &close, session.is_revoked());
+        broker.recorder().closed(&session.engine.id, session.caller.principal(), &close, session.is_revoked());
         session.mailbox.with(|state| state.has_ended = true);
         broker.subscriptions().remove_routes(&session).await;
         guarded(self.drain_publications()).await;

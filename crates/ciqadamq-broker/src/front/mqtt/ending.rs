@@ -42,7 +42,7 @@ impl Client {
     pub(super) async fn finish(mut self: Box<Self>, close: Box<Close>) {
         let (broker, session) = (self.broker.clone(), self.session.clone());
         debug!(client_id = &*session.engine.id.client_id, reason = %close.reason, "connection ended");
-        broker.recorder().closed(&session.engine.id, &close, session.is_revoked());
+        broker.recorder().closed(&session.engine.id, session.caller.principal(), &close, session.is_revoked());
         let takeover = self.note_end(&close);
         self.note_memberships_at_qos_0();
         let mailbox = session.mailbox.clone();

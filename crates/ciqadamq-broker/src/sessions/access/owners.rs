@@ -132,9 +132,14 @@ impl Owners {
 
     /// The first user name with this userid. `None` also if the directory is unavailable.
     pub(crate) fn username_of(&self, userid: &str) -> Option<String> {
-        let query = UserQuery { userid: Some(UserId::new(userid).ok()?), limit: 1, ..UserQuery::default() };
-        let page = self.directory.as_ref()?.list(&query).ok()?;
-        page.users.first().map(|user| user.username.to_string())
+        self.usernames_of(&UserId::new(userid).ok()?, 1).pop()
+    }
+
+    /// The first user names with this userid. There are none while the directory is unavailable.
+    pub(crate) fn usernames_of(&self, userid: &UserId, limit: usize) -> Vec<String> {
+        let query = UserQuery { userid: Some(userid.clone()), limit, ..UserQuery::default() };
+        let page = self.directory.as_ref().and_then(|directory| directory.list(&query).ok());
+        page.into_iter().flat_map(|page| page.users).map(|user| user.username.to_string()).collect()
     }
 
     /// Returns the account of a built-in user. Fails if the user does not exist or the directory is unavailable.

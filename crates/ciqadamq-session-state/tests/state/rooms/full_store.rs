@@ -3,7 +3,7 @@
 use ciqadamq_core::{Address, ExchangeName, Routing};
 
 use super::*;
-use crate::version_4::worker;
+use crate::rig::chat::worker;
 
 /// Room for about 200 messages to 200 members.
 const SMALL: Limits = Limits { store_bytes: 2_000_000, ..CHAT };

@@ -4,8 +4,8 @@ use ciqadamq_session_state::RaftGroupId;
 
 use super::allocator::memory_of;
 use super::*;
-use crate::version_4::topology::dead_letter_to;
-use crate::version_4::worker;
+use crate::rig::amqp::dead_letter_to;
+use crate::rig::chat::worker;
 
 /// A user's copies cost the same in a room of any size. Its events cost most in one of over 64 members.
 const MEMBERS: usize = 100;

@@ -5,7 +5,7 @@ use ciqadamq_core::{Address, ExchangeName, Routing};
 
 use super::allocator::allocations_of;
 use super::*;
-use crate::version_5::held_letters::{REJECTING, careful};
+use crate::rig::amqp::{REJECTING, careful};
 
 #[test]
 fn the_copies_of_a_list_keep_their_order_with_a_priority_and_through_a_restore() {

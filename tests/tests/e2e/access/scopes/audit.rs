@@ -1,17 +1,17 @@
 //! An auditor can tell who made a superuser, and what it and each token did.
 
+use ciqadamq_tests::audit::documented;
 use ciqadamq_tests::{Broker, Connect, Link, Version, eventually};
 use serde_json::{Value, json};
 
 use super::users::import;
 use super::{SCOPES, api, options, token};
-use crate::access::audit::{documented, events};
 
 /// Waits for an audit event with these fields, and checks that it has the documented ones too.
 #[track_caller]
 fn assert_logged(broker: &Broker, fields: &Value) -> Value {
     let matches = |event: &Value| fields.as_object().unwrap().iter().all(|(name, value)| event[name] == *value);
-    let event = eventually(&format!("the log has {fields}"), || events(broker).into_iter().find(matches));
+    let event = eventually(&format!("the log has {fields}"), || broker.audit_events().into_iter().find(matches));
     let (_, names) = documented().into_iter().find(|(name, _)| event["event"] == name.as_str()).unwrap();
     assert!(names.iter().all(|name| !event[name].is_null()), "{event} lacks one of {names:?}");
     event
@@ -64,6 +64,6 @@ fn a_superuser_with_changing_client_ids_leaves_room_for_the_login_of_another() {
         }
     }
     assert_logged(&broker, &json!({"event": "superuser_login", "username": "root"}));
-    let lines = events(&broker).into_iter().filter(|event| event["event"] == "superuser_login").count();
+    let lines = broker.audit_events().into_iter().filter(|event| event["event"] == "superuser_login").count();
     assert!(lines < logins / 2, "{lines} lines");
 }

@@ -6,7 +6,6 @@ use ciqadamq_tests::{Broker, eventually, free_addresses, random_token};
 use serde_json::json;
 
 use super::{options, token};
-use crate::access::audit::events;
 
 /// Runs a command that has only the node's address and a token. Returns its error, if it fails.
 fn run(broker: &Broker, url: &str, scope: &str, command: &str) -> Result<(), String> {
@@ -50,7 +49,10 @@ fn each_command_works_with_its_scope_and_names_a_missing_one() {
     assert!(error.contains("`admin` to restore or import"), "{error}");
     for name in ["root", "device"] {
         let created = eventually("the import is audited", || {
-            events(&broker).into_iter().find(|event| event["event"] == "user_created" && event["username"] == name)
+            broker
+                .audit_events()
+                .into_iter()
+                .find(|event| event["event"] == "user_created" && event["username"] == name)
         });
         assert_eq!((&created["by"], &created["superuser"]), (&json!("token:only-admin"), &json!(name == "root")));
     }

@@ -29,6 +29,7 @@ const OPERATIONS: &[(&str, &[&str])] = &[
     ("POST /api/v1/userids/{userid}/logout", USERS),
     ("DELETE /api/v1/userids/{userid}/logout", USERS),
     ("GET /api/v1/userids/{userid}/groups", READ_OR_USERS),
+    ("GET /api/v1/userids/{userid}/logins", READ),
     ("GET /api/v1/bans", READ_OR_USERS),
     ("POST /api/v1/presence", READ),
     ("GET /api/v1/sessions", READ),

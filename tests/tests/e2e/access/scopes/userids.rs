@@ -1,13 +1,10 @@
 //! The scope `users` with logouts, bans and erasures.
 
+use ciqadamq_tests::jwt::{SECRET, token, with_secret};
 use ciqadamq_tests::{Broker, Connect, Link, Response, Rest, Version};
 use serde_json::json;
 
 use super::{api, assert_needs, options};
-use crate::access::audit::events;
-use crate::logins::userids::listed;
-use crate::process::official_plugins::external::{SECRET, token, with_secret};
-use crate::process::official_plugins::start_sample;
 
 fn change_all(rest: &Rest, userid: &str) -> [Response; 5] {
     let path = format!("/api/v1/userids/{userid}");
@@ -23,7 +20,7 @@ fn change_all(rest: &Rest, userid: &str) -> [Response; 5] {
 #[test]
 fn a_provisioner_acts_on_ordinary_userids_only() {
     let options = with_secret(options()).set("limits.trusted_users", ["worker"]);
-    let broker = start_sample(options, "rmqtt-auth-jwt", &[]);
+    let broker = Broker::start_with_plugin_sample(options, "rmqtt-auth-jwt", &[]);
     let users = api(&broker, "users");
     broker.create("root", "root-id", true, false);
     broker.create("moderator", "moderator-id", false, true);
@@ -40,8 +37,8 @@ fn a_provisioner_acts_on_ordinary_userids_only() {
     assert!(backend.ping());
 
     assert_eq!(change_all(&users, "u1").map(|response| response.status), [200, 200, 200, 200, 204]);
-    assert_eq!(listed(&broker, "users", "username"), ["moderator", "root"]);
-    let changes = events(&broker).into_iter().filter(|line| line.to_string().contains("userid_changed"));
+    assert_eq!(broker.rest.listed("users", "username"), ["moderator", "root"]);
+    let changes = broker.audit_events().into_iter().filter(|line| line.to_string().contains("userid_changed"));
     assert_eq!(Vec::from_iter(changes.map(|line| line.to_string().contains("only-users"))), [true; 5]);
 }
 

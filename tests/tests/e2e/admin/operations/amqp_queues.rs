@@ -1,11 +1,10 @@
 //! AMQP queues in the REST API and on the command line.
 
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::{Broker, BrokerOptions, Rest, eventually, random_token};
 use serde_json::{Value, json};
 
 use super::{column, publish};
-use crate::access::audit::events;
-use crate::vaults::secrets::text;
 
 /// Creates a queue as the import does.
 pub fn declare_queue(broker: &Broker, name: &str, key: &str) {
@@ -70,7 +69,7 @@ fn an_operator_lists_purges_and_deletes_queues() {
 
     let audited = eventually("both changes are audited", || {
         let is_own = |event: &Value| event["event"] == "queue_changed" && event["by"] == "management";
-        Some(events(&broker).into_iter().filter(is_own).collect::<Vec<_>>()).filter(|own| own.len() == 2)
+        Some(broker.audit_events().into_iter().filter(is_own).collect::<Vec<_>>()).filter(|own| own.len() == 2)
     });
     for (event, (action, count)) in audited.iter().zip([("purge", 2), ("delete", 1)]) {
         assert!(event["queue"] == "in/box" && event["action"] == action && event["count"] == count, "{event}");

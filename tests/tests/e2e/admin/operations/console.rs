@@ -4,16 +4,15 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
-use ciqadamq_tests::programs::{find, script};
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Version, free_addresses, random_token};
+use ciqadamq_tests::http_group::Application;
+use ciqadamq_tests::jwt::{SECRET, token, with_secret};
+use ciqadamq_tests::programs::{find, script, text};
+use ciqadamq_tests::{
+    Broker, BrokerOptions, Cluster, Version, eventually, free_addresses, random_token, shipped_config,
+};
 use serde_json::json;
 
 use super::amqp_queues::{declare_exchange, declare_queue};
-use crate::backends::http_groups;
-use crate::backends::http_groups::application::Application;
-use crate::process::official_plugins::external::{SECRET, token, with_secret};
-use crate::process::official_plugins::shipped;
-use crate::vaults::secrets::text;
 
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/ciqadamq-rest/console");
 
@@ -67,7 +66,7 @@ fn chromium_operates_three_nodes() {
         options.set("rabbitmq.amqp_addr", amqp[usize::from(n) - 1].to_string())
     });
     for n in cluster.ids() {
-        fs::write(cluster[n].dir().join("rmqtt-auth-jwt.toml"), shipped("plugins/rmqtt-auth-jwt.toml")).unwrap();
+        fs::write(cluster[n].dir().join("rmqtt-auth-jwt.toml"), shipped_config("plugins/rmqtt-auth-jwt.toml")).unwrap();
         cluster[n].spawn();
     }
     cluster.wait_ready();
@@ -96,7 +95,7 @@ fn chromium_operates_three_nodes() {
 fn chromium_shows_the_backend_of_an_http_group() {
     let app = Application::start();
     let url = format!("http://{}/events?key=private-value", app.addr);
-    let broker = Broker::start(http_groups::options(&app).set("http_groups.app.url", url));
+    let broker = Broker::start(app.options().set("http_groups.app.url", url));
     broker.client(&broker.user("u1"), Version::V5, "phone").publish_ok("chatsync", "hello", 1);
     let setup = json!({
         "chromium": find("chromium").get_program().to_str(),
@@ -108,6 +107,31 @@ fn chromium_shows_the_backend_of_an_http_group() {
     let mut node = find("node");
     node.env("NODE_PATH", env::var_os("CIQADAMQ_BROWSER_MODULES").unwrap_or_default());
     assert!(node.arg(script("console_http_group.js")).env("SETUP", setup.to_string()).status().unwrap().success());
+}
+
+#[test]
+fn chromium_hides_internal_sessions_until_they_are_asked_for() {
+    let app = Application::start();
+    let broker = Broker::start(app.options().set("http_groups.app.filters", ["chatsync", "updates"]));
+    let internal = ["$bridge/http+app/chatsync", "$bridge/http+app/updates"];
+    eventually("the group has its sessions", || internal.iter().try_for_each(|id| broker.rest.session(id).map(drop)));
+    // The devices fill more than a page, and one of them sorts before the internal sessions.
+    let devices = Vec::from_iter(["!first".into()].into_iter().chain((10..62).map(|n| format!("phone-{n}"))));
+    let user = broker.user("u1");
+    let connect = |id: &String| broker.connect(&user.connect(Version::V5, id).keep_alive(0)).accepted();
+    let _connections = Vec::from_iter(devices.iter().map(connect));
+    let setup = json!({
+        "chromium": find("chromium").get_program().to_str(),
+        "api": format!("http://{}", broker.rest.addr),
+        "token": broker.rest.token,
+        "devices": devices,
+        "internal": internal,
+        "screenshot": concat!(env!("CARGO_TARGET_TMPDIR"), "/console/internal-sessions.png"),
+    });
+    let mut node = find("node");
+    node.env("NODE_PATH", env::var_os("CIQADAMQ_BROWSER_MODULES").unwrap_or_default());
+    node.arg(script("console_internal_sessions.js")).env("SETUP", setup.to_string());
+    assert!(node.status().unwrap().success());
 }
 
 #[test]

@@ -1,12 +1,7 @@
 //! `status` notices an app that publishes to a forbidden topic.
 
-use std::time::Duration;
-
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Outcome, Version, eventually_within};
-
-use crate::process::reload::reload;
-use crate::storage::backup::run;
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Outcome, Version};
 
 /// The ACL of a site from `init`.
 fn site() -> BrokerOptions {
@@ -20,9 +15,7 @@ fn publish(node: &Broker, user: &Account, client_id: &str, topic: &str) {
 }
 
 fn wait_for_metric(node: &Broker, count: f64) {
-    eventually_within(Duration::from_secs(60), "the metric follows the problems", || {
-        (node.rest.metric("ciqadamq_problems", &["denied_publishes", "critical"]) == count).then_some(())
-    });
+    node.rest.wait_for_problem_series(&["denied_publishes", "critical"], count);
 }
 
 #[test]
@@ -33,11 +26,11 @@ fn two_denied_users_on_two_nodes_are_a_problem_until_the_acl_allows_their_topic(
     let bob = cluster[2].user("bob");
     publish(&cluster[1], &ann, "phone", "chatsync");
     publish(&cluster[2], &ann, "laptop", "chatsync");
-    assert_eq!(run(&cluster[1], "status", 0).trim(), "no problems");
+    assert_eq!(cluster[1].cli("status", 0).trim(), "no problems");
 
     publish(&cluster[2], &bob, "tablet", "chatsync");
     for node in cluster.nodes() {
-        let status = run(node, "status", 1);
+        let status = node.cli("status", 1);
         assert!(status.starts_with("denied_publishes: The ACL has denied messages of 2 of the 2 userids"), "{status}");
         assert!(status.contains(r#"on the topic "chatsync". [critical]"#), "{status}");
         assert!(status.contains("acl.publish_topics") && !status.contains("bob"), "{status}");
@@ -45,11 +38,11 @@ fn two_denied_users_on_two_nodes_are_a_problem_until_the_acl_allows_their_topic(
     wait_for_metric(&cluster[1], 1.0);
 
     for node in cluster.nodes() {
-        reload(node, &[("chatsync/{userid}", "chatsync")], "configuration reloaded");
+        node.reload(&[("chatsync/{userid}", "chatsync")], "configuration reloaded");
     }
     publish(&cluster[1], &ann, "phone", "chatsync");
     publish(&cluster[2], &bob, "tablet", "chatsync");
-    assert_eq!(run(&cluster[1], "status", 0).trim(), "no problems");
+    assert_eq!(cluster[1].cli("status", 0).trim(), "no problems");
     wait_for_metric(&cluster[1], 0.0);
 }
 
@@ -64,10 +57,10 @@ fn a_minority_is_no_problem_and_the_topic_of_a_majority_names_nobody() {
     let write_to_friend = |name| publish(&broker, &broker.user(name), name, &format!("chat/{name}/friend-of-{name}"));
     write_to_friend("u4");
     write_to_friend("u5");
-    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+    assert_eq!(broker.cli("status", 0).trim(), "no problems");
 
     write_to_friend("u6");
-    let status = run(&broker, "status", 1);
+    let status = broker.cli("status", 1);
     assert!(status.contains("4 of the 7 userids") && status.contains(r#"the topic "chat/{userid}/#"."#), "{status}");
 }
 
@@ -82,7 +75,7 @@ fn a_few_denied_users_of_many_are_a_problem_only_while_no_message_is_allowed() {
     for user in &users[..3] {
         publish(&broker, user, &user.userid, "chatsync");
     }
-    assert!(run(&broker, "status", 1).contains("3 of the 3 userids"));
+    assert!(broker.cli("status", 1).contains("3 of the 3 userids"));
 
     publish(&broker, &users[3], "awake", "chatsync/u4");
     assert!(!broker.rest.get("/api/v1/problems").text().contains("denied_publishes"));
@@ -99,8 +92,8 @@ fn after_a_restart_of_a_quiet_site_two_denied_users_of_thirty_are_no_problem() {
     broker.sigterm();
     broker.start_again();
     users[..2].iter().for_each(|user| publish(&broker, user, &user.userid, "chatsync"));
-    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+    assert_eq!(broker.cli("status", 0).trim(), "no problems");
 
     users[2..10].iter().for_each(|user| publish(&broker, user, &user.userid, "chatsync"));
-    assert!(run(&broker, "status", 1).contains("10 of the 10 userids"));
+    assert!(broker.cli("status", 1).contains("10 of the 10 userids"));
 }

@@ -6,9 +6,6 @@ use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, WAIT, eventually, eventually_within};
 use serde_json::Value;
 
-use crate::process::reload::reload;
-use crate::storage::backup::run;
-
 const RELOADED: &str = "configuration reloaded";
 
 /// A difference becomes a problem after 30 s.
@@ -39,7 +36,7 @@ fn wait_for_cause(node: &Broker, keys: &str) {
 
 /// The first sentence of each note in the output of `status`.
 fn wait_for_noted_facts(node: &Broker) -> Vec<String> {
-    let status = eventually("notes", || Some(run(node, "status", 0)).filter(|text| text.contains("note: ")));
+    let status = eventually("notes", || Some(node.cli("status", 0)).filter(|text| text.contains("note: ")));
     status.lines().filter_map(|line| line.strip_prefix("note: ")?.split(". ").next()).map(String::from).collect()
 }
 
@@ -55,11 +52,11 @@ fn status_names_the_keys_and_the_nodes_until_the_same_values_are_in_force() {
     });
     let all = "acl.publish_topics, http_groups.backend.url, mqtt.idempotency_keys";
     eventually("the difference is a note", || problems(&cluster[1])["notes"].to_string().contains(all).then_some(()));
-    let early = run(&cluster[1], "status", 0);
+    let early = cluster[1].cli("status", 0);
     assert!(early.contains("no problems") && early.contains(&format!("note: The nodes differ in {all}")), "{early}");
 
     wait_for_cause(&cluster[1], all);
-    let status = run(&cluster[1], "status", 1);
+    let status = cluster[1].cli("status", 1);
     assert!(status.starts_with("different_settings: ") && status.contains("check-config --print"), "{status}");
     for node in cluster.nodes() {
         let shown = [problems(node).to_string(), node.rest.get("/api/v1/cluster").text(), node.log()].concat();
@@ -71,7 +68,7 @@ fn status_names_the_keys_and_the_nodes_until_the_same_values_are_in_force() {
     eventually("the restarted node reports it", || cause(&cluster[3]).contains(all).then_some(()));
 
     let edits = [("wrong", "right"), ("hidden-three", "hidden-common"), ("keys = 777", "keys = 5000")];
-    reload(&cluster[3], &edits, RELOADED);
+    cluster[3].reload(&edits, RELOADED);
     assert!(cause(&cluster[1]).starts_with("The nodes differ in mqtt.idempotency_keys: "));
 
     cluster.kill(3);
@@ -80,7 +77,7 @@ fn status_names_the_keys_and_the_nodes_until_the_same_values_are_in_force() {
     cluster.wait_ready();
     for node in cluster.nodes() {
         eventually("all is well", || problems(node)["problems"].as_array().unwrap().is_empty().then_some(()));
-        assert_eq!(run(node, "status", 0).trim(), "no problems");
+        assert_eq!(node.cli("status", 0).trim(), "no problems");
     }
 }
 

@@ -30,9 +30,9 @@ fn the_read_only_token_changes_nothing_and_sees_no_payload_or_hash() {
     allowed.sort();
     let expected = "check_access list_bans list_delayed list_exchanges list_failed_logins list_failed_messages \
                     list_group_messages list_groups list_groups_of_user list_groups_of_userid list_lanes \
-                    list_messages list_problems list_queue_messages list_queues list_retained list_sessions \
-                    list_stuck_devices list_users query_presence read_exchange read_group read_queue read_session \
-                    read_user read_userid show_cluster show_docs \
+                    list_logins_of_userid list_messages list_problems list_queue_messages list_queues list_retained \
+                    list_sessions list_stuck_devices list_users query_presence read_exchange read_group read_queue \
+                    read_session read_user read_userid show_cluster show_docs \
                     show_health show_history show_metrics show_openapi show_ready show_stats show_store show_token trace";
     assert_eq!(allowed.join(" "), expected);
     assert_eq!(reader.get("/metrics").status, 200);

@@ -1,5 +1,6 @@
 //! What the nodes remember: disconnect reasons, failed logins and the last hour's statistics.
 
+use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Version, eventually};
 use serde_json::{Value, json};
@@ -20,6 +21,62 @@ fn any_node_reports_the_records_of_all() {
     disconnect_reasons(&cluster);
     failed_logins(&cluster);
     statistics(&cluster);
+}
+
+#[test]
+fn a_persons_clients_and_refused_logins_are_shown_without_a_password_until_the_erasure() {
+    let cluster = Cluster::start_lean(2, |_| BrokerOptions::new());
+    cluster.wait_session_voters(&[1, 2]);
+    let (ann, bob) = (cluster[1].user("ann"), cluster[1].user("bob"));
+    let _laptop = cluster[1].connect_when_available(&ann.connect(Version::V5, "laptop")).0;
+    cluster[2].connect_when_available(&ann.connect(Version::V5, "phone")).0.disconnect();
+    wait_disconnect(&cluster[1], "phone", "client_disconnect");
+    for node in cluster.nodes() {
+        node.connect(&ann.connect(Version::V5, "tablet").login(&ann.username, "outdated-secret")).refused();
+    }
+    cluster[2].connect(&ann.connect(Version::V5, "phone").login("swapped-secret", &ann.username)).refused();
+    cluster[2].connect(&bob.connect(Version::V5, "of-bob").login(&bob.username, "outdated-secret")).refused();
+
+    let shown = cluster[1].cli("userids show ann", 0);
+    for row in [
+        &["laptop", "ann-token", "online"][..],
+        &["phone", "ann-token", "offline", "client_disconnect"],
+        &["tablet", "ann-token", " 2 ", "(0x8"],
+        &["phone", " 1 ", "a user name that is not this person's"],
+    ] {
+        assert!(shown.lines().any(|line| row.iter().all(|part| line.contains(part))), "{row:?}: {shown}");
+    }
+    let as_json = cluster[2].cli("userids show ann --json", 0);
+    assert!(as_json.contains("tablet") && as_json.contains("logged_out_at"), "{as_json}");
+    assert!(!["secret", "bob"].iter().any(|text| shown.contains(text) || as_json.contains(text)), "{shown}{as_json}");
+
+    cluster[1].cli("userids erase ann", 0);
+    for node in cluster.nodes() {
+        let nothing = json!({"clients": [], "refused_logins": [], "unreachable_nodes": []});
+        assert_eq!(node.rest.get("/api/v1/userids/ann/logins").json(), nothing);
+        assert_eq!(node.rest.get("/api/v1/sessions/phone").status, 404);
+    }
+    assert!(cluster[1].cli("userids show bob", 0).contains("of-bob"));
+}
+
+#[test]
+#[ignore = "needs the binary of 2.8.0 in CIQADAMQ_2_8_BIN"]
+fn binary_of_2_8_reports_a_persons_refused_logins_and_lets_the_erasure_pass() {
+    let mut cluster = Cluster::prepare_lean(2, |_| BrokerOptions::new());
+    cluster[2].binary = Some(Release::V2_8.binary());
+    cluster.launch();
+    cluster.wait_session_voters(&[1, 2]);
+    let ann = cluster[1].user("ann");
+    let _laptop = cluster[2].connect_when_available(&ann.connect(Version::V5, "laptop")).0;
+    cluster[2].connect(&ann.connect(Version::V5, "tablet").login(&ann.username, "outdated")).refused();
+
+    let shown = cluster[1].cli("userids show ann", 0);
+    assert!(["laptop", "tablet", "node 2 did not report all"].iter().all(|part| shown.contains(part)), "{shown}");
+    let through_old = cluster[1].cli(&format!("userids show ann --api http://{}", cluster[2].rest.addr), 0);
+    assert!(through_old.contains("LAST LOGOUT") && through_old.contains("not available"), "{through_old}");
+
+    cluster[1].cli("userids erase ann", 0);
+    assert!(cluster[1].cli("userids show ann", 0).contains("no recent clients\n\nno refused logins"));
 }
 
 fn disconnect_reasons(cluster: &Cluster) {

@@ -3,13 +3,8 @@
 mod loops;
 mod unacknowledged;
 
-use ciqadamq_tests::{Broker, BrokerOptions};
+use ciqadamq_tests::Broker;
 use serde_json::Value;
-
-/// A message must then wait for 15 s, and a device that was disconnected stays in the list for 9 s.
-fn short_timers() -> BrokerOptions {
-    BrokerOptions::new().env("CIQADAMQ_TEST_SHORT_TIMERS", "1")
-}
 
 #[track_caller]
 fn report(node: &Broker) -> Value {

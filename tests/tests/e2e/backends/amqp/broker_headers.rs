@@ -2,9 +2,8 @@
 
 use ciqadamq_tests::amqp::{Client, Confirm, Login, Message, Queue, TOPIC, table};
 use ciqadamq_tests::mqtt::{Publish, Value, id};
+use ciqadamq_tests::rabbitmq::Site;
 use ciqadamq_tests::{BrokerOptions, Outcome};
-
-use super::site::Site;
 
 const HISTORY: [&str; 8] = [
     "x-death",

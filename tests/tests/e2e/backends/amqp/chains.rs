@@ -1,13 +1,11 @@
 //! No chain of exchanges, dead-lettering or replies takes a user beyond its topics.
 
-use ciqadamq_tests::amqp::{Client, Closed, Confirm, Exchange, Message, Queue, TOPIC, method, table};
+use ciqadamq_tests::amqp::{Client, Closed, Confirm, Exchange, Message, Native, Queue, TOPIC, method, table};
+use ciqadamq_tests::rabbitmq::{PASSWORD, Site};
 use ciqadamq_tests::{BrokerOptions, Version, eventually};
 use serde_json::{Value, json};
 
-use super::native::Native;
 use super::replies::{NO_ACK, REPLY_TO, echo};
-use super::site::{Site, closes_channel};
-use crate::migrations::rabbitmq::support::PASSWORD;
 
 /// A user with every exchange and queue, and only its own topics.
 fn limited(site: &Site, name: &str) -> Client {
@@ -29,17 +27,19 @@ fn a_user_publishes_only_to_its_topics_through_any_chain() {
 
     let user = &mut limited(&site, "eve");
     user.create_exchange(&Exchange::new("own", "fanout")).unwrap();
-    closes_channel(user, 403, |user| user.link("own", TOPIC, ""));
+    user.expect_channel_close(403, |user| user.link("own", TOPIC, ""));
     let arguments = table([("alternate-exchange", TOPIC.into())]);
-    closes_channel(user, 403, |user| user.create_exchange(&Exchange { arguments, ..Exchange::new("other", "direct") }));
+    user.expect_channel_close(403, |user| {
+        user.create_exchange(&Exchange { arguments, ..Exchange::new("other", "direct") })
+    });
     user.link("own", "outbound", "").unwrap();
     for exchange in ["own", "outbound"] {
         for key in ["chat.bob.m", "chat/bob/m", "chat.bob.+", "$events.presence.bob"] {
-            closes_channel(user, 403, |user| user.publish(&Message::to(exchange, key, "forbidden")));
+            user.expect_channel_close(403, |user| user.publish(&Message::to(exchange, key, "forbidden")));
         }
     }
     site.api.set_topics("eve", r"^chat\.eve\.|^mqtt-", r"^chat\.eve\.");
-    closes_channel(user, 403, |user| user.publish(&Message::direct("mqtt-subscription-victimqos1", "forbidden")));
+    user.expect_channel_close(403, |user| user.publish(&Message::direct("mqtt-subscription-victimqos1", "forbidden")));
     let trap = Queue::durable("trap").with("x-max-length", 0).with("x-dead-letter-exchange", "outbound");
     user.declare(&trap.with("x-dead-letter-routing-key", "chat.bob.m")).unwrap();
     user.fill("trap", &["forbidden"]);
@@ -48,13 +48,13 @@ fn a_user_publishes_only_to_its_topics_through_any_chain() {
 
     // The exchanges and bindings stay, but the user loses the right to publish through them.
     site.api.set_topics("eve", "", r"^chat\.eve\.");
-    closes_channel(user, 403, |user| user.publish(&Message::to("own", "chat.eve.m", "revoked")));
+    user.expect_channel_close(403, |user| user.publish(&Message::to("own", "chat.eve.m", "revoked")));
     site.api.ok("DELETE", "users/eve", &Value::Null);
     assert_eq!(user.closed(), Closed::Connection(320));
     site.create_user("eve", ["", "^own$", ""]);
-    closes_channel(&mut site.log_in("eve").unwrap(), 403, |user| {
-        user.publish(&Message::to("own", "chat.eve.m", "new"))
-    });
+    site.log_in("eve")
+        .unwrap()
+        .expect_channel_close(403, |user| user.publish(&Message::to("own", "chat.eve.m", "new")));
     assert_eq!(backend.publish(&Message::to("own", "end", "end")), Ok(Confirm::Routed));
     victim.expect("end", "end");
     assert_eq!(backend.drain(&inbox), ["allowed", "end"]);
@@ -73,7 +73,7 @@ fn a_user_reads_only_its_topics_through_any_chain() {
 
     let user = &mut limited(&site, "eve");
     user.create_exchange(&Exchange::new("own", "fanout")).unwrap();
-    closes_channel(user, 403, |user| user.link(TOPIC, "own", "#"));
+    user.expect_channel_close(403, |user| user.link(TOPIC, "own", "#"));
     user.link(TOPIC, "own", "chat.eve.#").unwrap();
     for exchange in ["inbound", "failed", "own"] {
         user.declare(&Queue::durable(exchange)).unwrap();
@@ -84,8 +84,10 @@ fn a_user_reads_only_its_topics_through_any_chain() {
     device.publish_ok("chat/bob/m", "foreign", 1);
     for queue in ["inbound", "failed"] {
         assert_eq!(user.get(queue, true).unwrap().unwrap().message.text(), "own");
-        closes_channel(user, 403, |user| user.get(queue, true));
-        closes_channel(user, 403, |user| user.consume(queue).and_then(|_| user.wait_for(&[method::BASIC_DELIVER])));
+        user.expect_channel_close(403, |user| user.get(queue, true));
+        user.expect_channel_close(403, |user| {
+            user.consume(queue).and_then(|_| user.wait_for(&[method::BASIC_DELIVER]))
+        });
         // The message stays for a consumer who may read it.
         let kept = eventually("it is back", || backend.get(queue, true).unwrap());
         assert_eq!((&*kept.message.text(), kept.is_redelivered), ("foreign", false));
@@ -93,9 +95,9 @@ fn a_user_reads_only_its_topics_through_any_chain() {
 
     site.api.set_topics("eve", "", r"^chat\.eve\.status$");
     assert_eq!(user.closed(), Closed::Connection(320));
-    closes_channel(&mut site.log_in("eve").unwrap(), 403, |user| user.get("own", true));
+    site.log_in("eve").unwrap().expect_channel_close(403, |user| user.get("own", true));
     site.api.ok("DELETE", "users/eve", &Value::Null);
-    closes_channel(&mut limited(&site, "heir"), 403, |user| user.get("own", true));
+    limited(&site, "heir").expect_channel_close(403, |user| user.get("own", true));
 }
 
 #[test]
@@ -104,8 +106,8 @@ fn the_rights_of_a_device_give_it_no_exchange_or_queue() {
     site.create_user("device", [r"^(amq\.topic|mqtt-.*)$"; 3]);
     let device = &mut site.log_in("device").unwrap();
     for name in ["mqtt-subscription-phoneqos1", "mqtt-will-phone"] {
-        closes_channel(device, 403, |device| device.create_exchange(&Exchange::new(name, "fanout")));
-        closes_channel(device, 403, |device| device.declare(&Queue::durable(name)));
+        device.expect_channel_close(403, |device| device.create_exchange(&Exchange::new(name, "fanout")));
+        device.expect_channel_close(403, |device| device.declare(&Queue::durable(name)));
         let fanout = serde_json::json!({"type": "fanout"});
         assert_eq!(site.api.call("PUT", &format!("exchanges/%2F/{name}"), &fanout).status, 400);
     }
@@ -119,22 +121,22 @@ fn exchanges_and_dead_lettering_need_their_resource_permissions() {
     let user = &mut site.log_in("worker").unwrap();
     user.create_exchange(&Exchange::new("own", "topic")).unwrap();
     let queue = user.declare_bound(&Queue::durable("own.queue").with("x-dead-letter-exchange", "own"), &[]);
-    closes_channel(user, 403, |user| user.create_exchange(&Exchange::new("other", "topic")));
-    closes_channel(user, 403, |user| user.delete_exchange("foreign", false));
-    closes_channel(user, 403, |user| user.link("foreign", "own", "#"));
-    closes_channel(user, 403, |user| user.link("own", "foreign", "#"));
-    closes_channel(user, 403, |user| user.bind_to("foreign", &queue, "#"));
-    closes_channel(user, 403, |user| user.publish(&Message::to("foreign", "key", "x")));
+    user.expect_channel_close(403, |user| user.create_exchange(&Exchange::new("other", "topic")));
+    user.expect_channel_close(403, |user| user.delete_exchange("foreign", false));
+    user.expect_channel_close(403, |user| user.link("foreign", "own", "#"));
+    user.expect_channel_close(403, |user| user.link("own", "foreign", "#"));
+    user.expect_channel_close(403, |user| user.bind_to("foreign", &queue, "#"));
+    user.expect_channel_close(403, |user| user.publish(&Message::to("foreign", "key", "x")));
     for exchange in ["foreign", ""] {
         let queue = Queue::durable("own.other").with("x-dead-letter-exchange", exchange);
-        closes_channel(user, 403, |user| user.declare(&queue));
+        user.expect_channel_close(403, |user| user.declare(&queue));
     }
 
     let row = serde_json::json!({"exchange": "own", "write": "^a$", "read": "^a$"});
     site.api.ok("PUT", "topic-permissions/%2F/worker", &row);
     let user = &mut site.log_in("worker").unwrap();
-    closes_channel(user, 403, |user| user.bind_to("own", &queue, "#"));
-    closes_channel(user, 403, |user| user.publish(&Message::to("own", "b", "x")));
+    user.expect_channel_close(403, |user| user.bind_to("own", &queue, "#"));
+    user.expect_channel_close(403, |user| user.publish(&Message::to("own", "b", "x")));
     user.bind_to("own", &queue, "a").unwrap();
     assert_eq!(user.publish(&Message::to("own", "a", "x")), Ok(Confirm::Routed));
 }
@@ -149,13 +151,13 @@ fn a_native_user_has_replies_but_no_other_exchange() {
     let _device = node.broker.client(&account, Version::V5, "phone");
     let user = &mut node.log_in(&account).unwrap();
     let own = user.declare_bound(&Queue::exclusive(""), &[]);
-    closes_channel(user, 403, |user| user.create_exchange(&Exchange::new("own", "fanout")));
-    closes_channel(user, 403, |user| user.link(TOPIC, "amq.direct", "chat.u1.#"));
-    closes_channel(user, 403, |user| user.bind_to("amq.fanout", &own, "chat.u1.#"));
-    closes_channel(user, 403, |user| user.bind_with(TOPIC, &own, "#", &table([("any", 1.into())])));
-    closes_channel(user, 403, |user| user.declare(&Queue::exclusive("").with("x-dead-letter-exchange", "")));
-    closes_channel(user, 403, |user| user.publish(&Message::to("amq.fanout", "chatsync", "x")));
-    closes_channel(user, 403, |user| user.publish(&Message::direct("mqtt-subscription-phoneqos1", "x")));
+    user.expect_channel_close(403, |user| user.create_exchange(&Exchange::new("own", "fanout")));
+    user.expect_channel_close(403, |user| user.link(TOPIC, "amq.direct", "chat.u1.#"));
+    user.expect_channel_close(403, |user| user.bind_to("amq.fanout", &own, "chat.u1.#"));
+    user.expect_channel_close(403, |user| user.bind_with(TOPIC, &own, "#", &table([("any", 1.into())])));
+    user.expect_channel_close(403, |user| user.declare(&Queue::exclusive("").with("x-dead-letter-exchange", "")));
+    user.expect_channel_close(403, |user| user.publish(&Message::to("amq.fanout", "chatsync", "x")));
+    user.expect_channel_close(403, |user| user.publish(&Message::direct("mqtt-subscription-phoneqos1", "x")));
 
     backend.consume(&inbox).unwrap();
     user.consume_with(REPLY_TO, "", NO_ACK).unwrap();
@@ -163,7 +165,7 @@ fn a_native_user_has_replies_but_no_other_exchange() {
         .unwrap();
     let address = echo(&mut backend);
     assert_eq!(user.delivery().message.text(), "ping");
-    closes_channel(user, 403, |user| user.publish(&Message::direct(&address, "x")));
+    user.expect_channel_close(403, |user| user.publish(&Message::direct(&address, "x")));
 }
 
 /// A queue that sends each message to the MQTT exchange at once, with this key.

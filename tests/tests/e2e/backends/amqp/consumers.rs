@@ -1,8 +1,7 @@
 //! How consumers share a queue, and what they learn of a message.
 
 use ciqadamq_tests::amqp::{Client, Fields, Message, Queue, Value, frame, kind, method, table};
-
-use super::site::{Site, closes_channel};
+use ciqadamq_tests::rabbitmq::Site;
 
 shared_story![
     consumers_behave_as_in_rabbitmq:
@@ -93,7 +92,7 @@ fn an_exclusive_queue_is_compared_by_its_flag(site: &Site) {
     let backend = &mut site.backend();
     backend.declare(&Queue::exclusive("flagged")).unwrap();
     assert!(backend.declare(&Queue { is_durable: true, ..Queue::exclusive("flagged") }).is_ok());
-    closes_channel(backend, 405, |backend| backend.declare(&Queue::durable("flagged")));
+    backend.expect_channel_close(405, |backend| backend.declare(&Queue::durable("flagged")));
 }
 
 fn a_cancel_does_not_overtake_the_channels_messages(site: &Site) {

@@ -1,8 +1,7 @@
 //! Dead letters as a consumer sees them.
 
 use ciqadamq_tests::amqp::{Client, Confirm, Exchange, Message, Queue, Table, Value, table};
-
-use super::site::{Site, closes_channel};
+use ciqadamq_tests::rabbitmq::Site;
 
 shared_story![
     dead_lettering_behaves_as_in_rabbitmq:
@@ -125,7 +124,7 @@ fn other_dead_letter_arguments_give_406(site: &Site) {
         ("x-dead-letter-routing-key", dead_lettering(Queue::durable("declared"), "b")),
         ("x-dead-letter-routing-key", Queue::durable("keyed").with("x-dead-letter-routing-key", "a")),
     ] {
-        closes_channel(backend, 406, |backend| backend.declare(&queue));
+        backend.expect_channel_close(406, |backend| backend.declare(&queue));
         assert!(backend.close_text.contains(name), "{name}: {}", backend.close_text);
     }
 }

@@ -2,8 +2,7 @@
 
 use ciqadamq_tests::amqp::{Client, Fields, Queue, method};
 use ciqadamq_tests::eventually;
-
-use super::site::{Site, closes_channel};
+use ciqadamq_tests::rabbitmq::Site;
 
 shared_cases![
     prefetch_counts_per_consumer_and_delivery_tags_per_channel,
@@ -180,8 +179,8 @@ fn an_exclusive_consumer_is_the_only_one(site: &Site) {
     let mut first = filled(site, "single", &[]);
     let mut second = site.backend();
     let consumer = first.consume_with("single", "", [false, true]).unwrap();
-    closes_channel(&mut second, 403, |second| second.consume("single"));
+    second.expect_channel_close(403, |second| second.consume("single"));
     first.cancel(&consumer).unwrap();
     second.consume("single").unwrap();
-    closes_channel(&mut first, 403, |first| first.consume_with("single", "", [false, true]));
+    first.expect_channel_close(403, |first| first.consume_with("single", "", [false, true]));
 }

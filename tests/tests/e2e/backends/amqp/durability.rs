@@ -4,14 +4,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 
-use ciqadamq_tests::amqp::{Client, Closed, Confirm, Login, Message, Queue, Value, table};
+use ciqadamq_tests::amqp::{Client, Closed, Confirm, Login, Message, Native, Queue, Value, table};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Role, Version, WAIT, eventually_within, free_addresses};
 
-use super::native::Native;
 use super::queues::wait_deleted;
-use super::site::closes_channel;
-use crate::storage::backup::run;
 
 fn inbox() -> Queue {
     Queue::quorum("inbox").with("x-max-length", 1000)
@@ -42,8 +39,8 @@ fn leave_work(node: &Native) -> Client {
 fn check_work(node: &Native) {
     let backend = &mut connect_when_available(node.amqp, &node.root);
     wait_deleted(backend, "private");
-    closes_channel(backend, 404, |backend| backend.inspect("deleted"));
-    closes_channel(backend, 406, |backend| backend.declare(&Queue::quorum("inbox")));
+    backend.expect_channel_close(404, |backend| backend.inspect("deleted"));
+    backend.expect_channel_close(406, |backend| backend.declare(&Queue::quorum("inbox")));
     assert_eq!(backend.declare(&inbox()).unwrap().consumers, 0);
     assert_eq!(backend.publish(&Message::new("removed", "x")), Ok(Confirm::Returned));
     assert_eq!(backend.publish(&numbered(4)), Ok(Confirm::Routed));
@@ -89,11 +86,11 @@ fn a_shutdown_closes_connections_with_320_and_keeps_the_queues() {
 fn a_backup_restores_queues_bindings_and_messages() {
     let old = Native::start(BrokerOptions::new());
     let _backend = leave_work(&old);
-    run(&old.broker, "backup saved", 0);
+    old.broker.cli("backup saved", 0);
     let [amqp] = free_addresses();
     let broker = Broker::start(BrokerOptions::new().set("rabbitmq.amqp_addr", amqp.to_string()));
     fs::copy(old.broker.dir().join("saved"), broker.dir().join("saved")).unwrap();
-    run(&broker, "restore saved", 0);
+    broker.cli("restore saved", 0);
     check_work(&Native { broker, amqp, root: old.root });
 }
 

@@ -1,12 +1,9 @@
 //! Reply codes, and whether they close the channel or the connection.
 
 use ciqadamq_tests::BrokerOptions;
-use ciqadamq_tests::amqp::{Client, Closed, Confirm, Fields, Login, Message, Queue, method, table};
+use ciqadamq_tests::amqp::{Client, Closed, Confirm, Fields, Login, Message, Native, Queue, method, table};
+use ciqadamq_tests::rabbitmq::{ADMIN, PASSWORD, Site};
 use serde_json::json;
-
-use super::native::Native;
-use super::site::{Site, closes_channel};
-use crate::migrations::rabbitmq::support::{ADMIN, PASSWORD};
 
 shared_cases![
     a_refused_login_closes_the_connection,
@@ -47,21 +44,21 @@ fn prefetch_size_and_immediate_close_the_connection(site: &Site) {
 }
 
 fn a_reserved_queue_name_gives_403(site: &Site) {
-    closes_channel(&mut site.backend(), 403, |backend| backend.declare(&Queue::durable("amq.x")));
+    site.backend().expect_channel_close(403, |backend| backend.declare(&Queue::durable("amq.x")));
 }
 
 fn an_unknown_queue_or_exchange_gives_404(site: &Site) {
     let backend = &mut site.backend();
     let queue = backend.declare_bound(&Queue::exclusive(""), &[]);
-    closes_channel(backend, 404, |backend| backend.inspect("missing"));
-    closes_channel(backend, 404, |backend| backend.bind("missing", "key"));
-    closes_channel(backend, 404, |backend| backend.consume("missing"));
-    closes_channel(backend, 404, |backend| backend.get("missing", true));
-    closes_channel(backend, 404, |backend| backend.purge("missing"));
-    closes_channel(backend, 404, |backend| backend.declare_exchange("missing", "topic", true));
-    closes_channel(backend, 404, |backend| backend.bind_to("missing", &queue, "key"));
+    backend.expect_channel_close(404, |backend| backend.inspect("missing"));
+    backend.expect_channel_close(404, |backend| backend.bind("missing", "key"));
+    backend.expect_channel_close(404, |backend| backend.consume("missing"));
+    backend.expect_channel_close(404, |backend| backend.get("missing", true));
+    backend.expect_channel_close(404, |backend| backend.purge("missing"));
+    backend.expect_channel_close(404, |backend| backend.declare_exchange("missing", "topic", true));
+    backend.expect_channel_close(404, |backend| backend.bind_to("missing", &queue, "key"));
     let message = Message { exchange: "missing".into(), ..Message::new("key", "x") };
-    closes_channel(backend, 404, |backend| backend.publish(&message));
+    backend.expect_channel_close(404, |backend| backend.publish(&message));
 }
 
 fn the_exclusive_queue_of_another_connection_gives_405(site: &Site) {
@@ -69,13 +66,13 @@ fn the_exclusive_queue_of_another_connection_gives_405(site: &Site) {
     let queue = owner.declare_bound(&Queue::exclusive("locked"), &[]);
     owner.fill(&queue, &["kept"]);
     let other = &mut site.backend();
-    closes_channel(other, 405, |other| other.declare(&Queue::exclusive(&queue)));
-    closes_channel(other, 405, |other| other.inspect(&queue));
-    closes_channel(other, 405, |other| other.bind(&queue, "key"));
-    closes_channel(other, 405, |other| other.consume(&queue));
-    closes_channel(other, 405, |other| other.get(&queue, true));
-    closes_channel(other, 405, |other| other.purge(&queue));
-    closes_channel(other, 405, |other| other.delete(&queue));
+    other.expect_channel_close(405, |other| other.declare(&Queue::exclusive(&queue)));
+    other.expect_channel_close(405, |other| other.inspect(&queue));
+    other.expect_channel_close(405, |other| other.bind(&queue, "key"));
+    other.expect_channel_close(405, |other| other.consume(&queue));
+    other.expect_channel_close(405, |other| other.get(&queue, true));
+    other.expect_channel_close(405, |other| other.purge(&queue));
+    other.expect_channel_close(405, |other| other.delete(&queue));
     assert_eq!(owner.drain(&queue), ["kept"]);
 }
 
@@ -92,7 +89,7 @@ fn a_different_declaration_gives_406(site: &Site) {
         ("x-queue-type", queue().with("x-queue-type", "quorum")),
         ("x-max-length", Queue::durable("invalid").with("x-max-length", -1)),
     ] {
-        closes_channel(backend, 406, |backend| backend.declare(&different));
+        backend.expect_channel_close(406, |backend| backend.declare(&different));
         assert!(backend.close_text.contains(name), "{name}: {}", backend.close_text);
     }
     assert_eq!(backend.declare(&queue().with("x-queue-type", "classic")).unwrap().messages, 1);
@@ -101,7 +98,7 @@ fn a_different_declaration_gives_406(site: &Site) {
 fn an_unknown_exchange_type_gives_406(site: &Site) {
     let backend = &mut site.backend();
     for kind in ["x-delayed-message", "misspelt"] {
-        closes_channel(backend, 406, |backend| backend.declare_exchange("later", kind, false));
+        backend.expect_channel_close(406, |backend| backend.declare_exchange("later", kind, false));
         assert!(backend.close_text.contains("exchange type"), "{}", backend.close_text);
     }
 }
@@ -113,13 +110,13 @@ fn a_bad_tag_user_id_expiration_or_size_gives_406(site: &Site) {
     let tag = backend.get(&queue, false).unwrap().unwrap().tag;
     backend.ack(tag);
     backend.ack(tag);
-    closes_channel(backend, 406, |backend| backend.wait_for(&[]));
+    backend.expect_channel_close(406, |backend| backend.wait_for(&[]));
     for message in [
         Message::new("checked", "x").with(|properties| properties.user_id = Some("somebody-else".into())),
         Message::new("checked", "x").with(|properties| properties.expiration = Some("soon".into())),
         Message::new("checked", vec![0; (16 << 20) + 1]),
     ] {
-        closes_channel(backend, 406, |backend| backend.publish(&message));
+        backend.expect_channel_close(406, |backend| backend.publish(&message));
     }
     assert_eq!(backend.get(&queue, true), Ok(None));
 }
@@ -130,7 +127,7 @@ fn a_channel_error_spares_the_other_channels(site: &Site) {
     backend.consume(&queue).unwrap();
     let consuming = backend.channel;
     backend.open_channel().unwrap();
-    closes_channel(&mut backend, 404, |backend| backend.inspect("missing"));
+    backend.expect_channel_close(404, |backend| backend.inspect("missing"));
     backend.fill(&queue, &["still here"]);
     backend.channel = consuming;
     assert_eq!(backend.delivery().message.text(), "still here");
@@ -180,11 +177,11 @@ fn the_text_of_405_says_whether_another_connection_or_the_flag_is_the_cause() {
     owner.declare(&Queue::exclusive("private")).unwrap();
     owner.declare(&Queue::durable("open")).unwrap();
     for queue in [Queue::durable("private"), Queue::exclusive("open")] {
-        closes_channel(&mut owner, 405, |owner| owner.declare(&queue));
+        owner.expect_channel_close(405, |owner| owner.declare(&queue));
         assert!(owner.close_text.contains("another value of 'exclusive'"), "{}", owner.close_text);
     }
     for queue in [Queue::durable("private"), Queue::exclusive("private")] {
-        closes_channel(&mut other, 405, |other| other.declare(&queue));
+        other.expect_channel_close(405, |other| other.declare(&queue));
         assert!(other.close_text.contains("another connection"), "{}", other.close_text);
     }
 }
@@ -196,8 +193,8 @@ fn every_closed_channel_is_counted_and_the_log_names_the_cause() {
     let backend = &mut site.backend();
     backend.declare(&Queue::durable("jobs")).unwrap();
     for _ in 0..ROUNDS {
-        closes_channel(backend, 404, |backend| backend.publish(&Message::to("missing", "key", "private body")));
-        closes_channel(backend, 406, |backend| backend.declare(&Queue::quorum("jobs")));
+        backend.expect_channel_close(404, |backend| backend.publish(&Message::to("missing", "key", "private body")));
+        backend.expect_channel_close(406, |backend| backend.declare(&Queue::quorum("jobs")));
     }
     for code in ["404", "406"] {
         let count = broker.rest.metric("ciqadamq_amqp_errors_total", &[code]);
@@ -210,7 +207,7 @@ fn every_closed_channel_is_counted_and_the_log_names_the_cause() {
     }
     assert!(!log.contains("private body"));
 
-    closes_channel(backend, 404, |backend| backend.publish(&Message::to("misspelt", "key", "")));
+    backend.expect_channel_close(404, |backend| backend.publish(&Message::to("misspelt", "key", "")));
     let is_logged = || broker.log().contains("no exchange 'misspelt'").then_some(());
     ciqadamq_tests::eventually("a repeated error does not hide another", is_logged);
 }

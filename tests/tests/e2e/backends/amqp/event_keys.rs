@@ -1,13 +1,10 @@
 //! Only a superuser can read events, or publish something that a backend would take for one.
 
-use ciqadamq_tests::amqp::{Client, Confirm, Exchange, Login, Message, Queue, TOPIC, table};
+use ciqadamq_tests::amqp::{Client, Confirm, Exchange, Login, Message, Native, Queue, TOPIC, table};
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::{ADMIN, Management, PASSWORD, import_admin, login};
 use ciqadamq_tests::{Broker, BrokerOptions, Connect, Outcome, Version, eventually, free_addresses};
 use serde_json::json;
-
-use super::native::Native;
-use super::site::closes_channel;
-use crate::migrations::rabbitmq::support::{ADMIN, Management, PASSWORD, import_admin, login};
 
 const SPELLINGS: [&str; 4] =
     ["$events/delivered/u2", "$events.delivered.u2", "$events/delivered.u2", "$events.delivered/u2"];
@@ -45,10 +42,10 @@ fn forge_over_amqp(user: &mut Client) {
     // MQTT has no topic for the last key.
     for key in SPELLINGS.into_iter().chain(["$events.delivered.+"]) {
         for exchange in [TOPIC, "outbound", "amq.fanout", ""] {
-            closes_channel(user, 403, |user| user.publish(&Message::to(exchange, key, "AMQP")));
+            user.expect_channel_close(403, |user| user.publish(&Message::to(exchange, key, "AMQP")));
         }
     }
-    closes_channel(user, 403, |user| user.declare(&forging_queue()));
+    user.expect_channel_close(403, |user| user.declare(&forging_queue()));
 }
 
 #[track_caller]
@@ -74,7 +71,7 @@ fn an_imported_user_who_may_write_every_key_cannot_forge_an_event() {
     let queue = json!({"name": "forging", "arguments": arguments});
     assert_eq!(api.call("PUT", "queues/%2F/forging", &queue).status, 401);
     api.ok("POST", "definitions", &json!({"queues": [queue]}));
-    closes_channel(&mut backend, 404, |backend| backend.inspect("forging"));
+    backend.expect_channel_close(404, |backend| backend.inspect("forging"));
 
     assert_nothing_was_forged(&mut backend);
     backend.declare(&forging_queue()).unwrap();
@@ -87,9 +84,9 @@ fn without_the_acl_a_user_can_neither_forge_nor_read_an_event() {
     let user = &mut node.log_in(&account).unwrap();
     let own = user.declare_bound(&Queue::durable("own"), &["$events.other"]);
     for key in ["$events.#", "$events.*.u2", "$events.presence.u2"] {
-        closes_channel(user, 403, |user| user.bind(&own, key));
-        closes_channel(user, 403, |user| user.bind_with(TOPIC, &own, key, &table([("any", 1.into())])));
-        closes_channel(user, 403, |user| user.link(TOPIC, "amq.direct", key));
+        user.expect_channel_close(403, |user| user.bind(&own, key));
+        user.expect_channel_close(403, |user| user.bind_with(TOPIC, &own, key, &table([("any", 1.into())])));
+        user.expect_channel_close(403, |user| user.link(TOPIC, "amq.direct", key));
     }
     forge_over_mqtt(&node.broker, &account.connect(Version::V5, "forger"));
     forge_over_amqp(user);
@@ -100,7 +97,7 @@ fn without_the_acl_a_user_can_neither_forge_nor_read_an_event() {
     user.bind_to("inbound", &own, "").unwrap();
     let _device = node.broker.client(&node.broker.user("u2"), Version::V5, "phone");
     eventually("the event is queued", || (backend.inspect(&own).unwrap().messages == 1).then_some(()));
-    closes_channel(user, 403, |user| user.get(&own, true));
+    user.expect_channel_close(403, |user| user.get(&own, true));
     let kept = eventually("it is back", || backend.get(&own, true).unwrap());
     assert_eq!(kept.message.key, "$events.presence.u2");
 }

@@ -1,12 +1,9 @@
 //! The backend's own exchanges, and the name of the MQTT exchange.
 
-use ciqadamq_tests::amqp::{Closed, Confirm, Exchange, Message, Queue, TOPIC, Value, table};
+use ciqadamq_tests::amqp::{Closed, Confirm, Exchange, Message, Native, Queue, TOPIC, Value, table};
+use ciqadamq_tests::rabbitmq::{ADMIN, Management, PASSWORD, Site, compatible, import, try_import};
 use ciqadamq_tests::{Broker, BrokerOptions, free_addresses};
 use serde_json::json;
-
-use super::native::Native;
-use super::site::{Site, closes_channel};
-use crate::migrations::rabbitmq::support::{ADMIN, Management, PASSWORD, compatible, import, try_import};
 
 shared_story![
     exchanges_behave_as_in_rabbitmq:
@@ -79,7 +76,7 @@ fn an_alternate_exchange_takes_the_rest(site: &Site) {
     backend.create_exchange(&Exchange { arguments, ..Exchange::new("picky", "direct") }).unwrap();
     backend.bind_to("rest", &queue, "").unwrap();
     assert_eq!(backend.publish(&Message::to("picky", "odd", "left over")), Ok(Confirm::Routed));
-    closes_channel(&mut backend, 403, |backend| backend.publish(&Message::to("rest", "", "internal")));
+    backend.expect_channel_close(403, |backend| backend.publish(&Message::to("rest", "", "internal")));
     assert_eq!(backend.drain(&queue), ["left over"]);
 }
 
@@ -88,18 +85,18 @@ fn a_refused_change_of_an_exchange_closes_the_channel(site: &Site) {
     backend.create_exchange(&Exchange::new("settled", "direct")).unwrap();
     backend.link("settled", "amq.fanout", "").unwrap();
     assert_eq!(backend.declare_exchange("settled", "topic", true), Ok(()));
-    closes_channel(backend, 406, |backend| backend.create_exchange(&Exchange::new("settled", "topic")));
-    closes_channel(backend, 406, |backend| backend.create_exchange(&Exchange::new("amq.direct", "topic")));
-    closes_channel(backend, 406, |backend| backend.delete_exchange("settled", true));
-    closes_channel(backend, 403, |backend| backend.create_exchange(&Exchange::new("amq.mine", "topic")));
-    closes_channel(backend, 403, |backend| backend.delete_exchange("amq.direct", false));
-    closes_channel(backend, 403, |backend| backend.link("", "settled", ""));
-    closes_channel(backend, 404, |backend| backend.link("missing", "settled", ""));
-    closes_channel(backend, 404, |backend| backend.link("settled", "missing", ""));
+    backend.expect_channel_close(406, |backend| backend.create_exchange(&Exchange::new("settled", "topic")));
+    backend.expect_channel_close(406, |backend| backend.create_exchange(&Exchange::new("amq.direct", "topic")));
+    backend.expect_channel_close(406, |backend| backend.delete_exchange("settled", true));
+    backend.expect_channel_close(403, |backend| backend.create_exchange(&Exchange::new("amq.mine", "topic")));
+    backend.expect_channel_close(403, |backend| backend.delete_exchange("amq.direct", false));
+    backend.expect_channel_close(403, |backend| backend.link("", "settled", ""));
+    backend.expect_channel_close(404, |backend| backend.link("missing", "settled", ""));
+    backend.expect_channel_close(404, |backend| backend.link("settled", "missing", ""));
     for _ in 0..2 {
         assert_eq!(backend.delete_exchange("settled", false), Ok(()));
     }
-    closes_channel(backend, 404, |backend| backend.publish(&Message::to("settled", "", "x")));
+    backend.expect_channel_close(404, |backend| backend.publish(&Message::to("settled", "", "x")));
 }
 
 fn an_auto_delete_exchange_ends_with_its_last_binding(site: &Site) {
@@ -108,7 +105,7 @@ fn an_auto_delete_exchange_ends_with_its_last_binding(site: &Site) {
     backend.create_exchange(&Exchange { is_auto_delete: true, ..Exchange::new("fleeting", "fanout") }).unwrap();
     backend.bind_to("fleeting", &queue, "").unwrap();
     backend.delete(&queue).unwrap();
-    closes_channel(backend, 404, |backend| backend.declare_exchange("fleeting", "fanout", true));
+    backend.expect_channel_close(404, |backend| backend.declare_exchange("fleeting", "fanout", true));
 }
 
 fn bindings_with_other_arguments_are_other_bindings(site: &Site) {
@@ -164,8 +161,8 @@ fn the_mqtt_exchange_can_have_another_name() {
     device.subscribe(&["chat/down"]);
     backend.declare(&Queue::durable("inbox")).unwrap();
     backend.bind_to("mqtt", "inbox", "chat.up").unwrap();
-    closes_channel(backend, 403, |backend| backend.bind_to("mqtt", "inbox", "#"));
-    closes_channel(backend, 403, |backend| backend.publish(&Message::to("mqtt", "other", "x")));
+    backend.expect_channel_close(403, |backend| backend.bind_to("mqtt", "inbox", "#"));
+    backend.expect_channel_close(403, |backend| backend.publish(&Message::to("mqtt", "other", "x")));
     device.publish_ok("chat/up", "up", 1);
     assert_eq!(backend.get("inbox", true).unwrap().unwrap().message.exchange, "mqtt");
 

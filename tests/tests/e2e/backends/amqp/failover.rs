@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use ciqadamq_tests::amqp::{Client, Confirm, Exchange, Message, Queue};
+use ciqadamq_tests::amqp::{Client, Confirm, Exchange, Message, Native, Queue};
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Role, WAIT, eventually_within, free_addresses};
 
 use super::durability::connect_when_available;
-use super::native::Native;
 use super::replies::{NO_ACK, REPLY_TO, echo, request};
-use crate::storage::backup::run;
 
 /// The exchange `jobs` leads to the queue `work`, whose dead letters go to the queue `dead`.
 fn declare(backend: &mut Client, work: Queue) {
@@ -29,13 +27,13 @@ fn exchanges_and_dead_letters_survive_a_crash_and_a_restore() {
     for body in ["1", "2"] {
         assert_eq!(backend.publish(&Message::to("jobs", "job", body)), Ok(Confirm::Routed));
     }
-    run(&old.broker, "backup saved", 0);
+    old.broker.cli("backup saved", 0);
     old.broker.kill9();
     old.broker.start_again();
     let [amqp] = free_addresses();
     let restored = Broker::start(BrokerOptions::new().set("rabbitmq.amqp_addr", amqp.to_string()));
     fs::copy(old.broker.dir().join("saved"), restored.dir().join("saved")).unwrap();
-    run(&restored, "restore saved", 0);
+    restored.cli("restore saved", 0);
     for addr in [old.amqp, amqp] {
         let mut backend = connect_when_available(addr, &old.root);
         assert_eq!(backend.publish(&Message::to("jobs", "job", "3")), Ok(Confirm::Routed));

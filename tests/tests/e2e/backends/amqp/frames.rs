@@ -3,11 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use ciqadamq_tests::amqp::{Client, Closed, Confirm, Fields, Message, Queue, frame, kind, method};
+use ciqadamq_tests::amqp::{Client, Closed, Confirm, Fields, Message, Native, Queue, frame, kind, method};
 use ciqadamq_tests::{BrokerOptions, WAIT};
-
-use super::native::Native;
-use super::site::closes_channel;
 
 const FRAME_ERROR: u16 = 501;
 const SYNTAX_ERROR: u16 = 502;
@@ -76,11 +73,11 @@ fn a_body_over_max_packet_size_closes_the_channel_before_it_arrives() {
     let node = Native::start(BrokerOptions::new().set("mqtt.max_packet_size", 200_000));
     let backend = &mut node.backend();
     let queue = backend.declare_bound(&Queue::exclusive(""), &["key"]);
-    closes_channel(backend, 406, |backend| backend.publish(&Message::new("key", vec![0; 200_001])));
+    backend.expect_channel_close(406, |backend| backend.publish(&Message::new("key", vec![0; 200_001])));
     let publish = backend.publish_frames(&Message::new("key", ""), [false; 2]).remove(0);
     let header = Fields::new().short(60).short(0).long_long(u64::MAX).short(0);
     backend.send(&[publish, frame(kind::HEADER, backend.channel, &header.0)].concat());
-    closes_channel(backend, 406, |backend| backend.wait_for(&[]));
+    backend.expect_channel_close(406, |backend| backend.wait_for(&[]));
     assert_eq!(backend.publish(&Message::new("key", vec![0; 200_000])), Ok(Confirm::Routed));
     assert_eq!(backend.inspect(&queue).unwrap().messages, 1);
 }

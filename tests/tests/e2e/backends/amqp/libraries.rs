@@ -4,10 +4,8 @@ use std::process::{Child, Command};
 
 use ciqadamq_tests::amqp::Queue;
 use ciqadamq_tests::mqtt::{Publish, Value, id};
+use ciqadamq_tests::rabbitmq::{PASSWORD, Site, login};
 use ciqadamq_tests::{Client, WAIT, eventually, programs};
-
-use super::site::Site;
-use crate::migrations::rabbitmq::support::{PASSWORD, login};
 
 shared_cases![pika_serves_devices, aio_pika_serves_devices, amqplib_serves_devices];
 

@@ -5,10 +5,8 @@ use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt as _;
 
-use ciqadamq_tests::amqp::{Client, Closed, Login, Queue};
+use ciqadamq_tests::amqp::{Client, Closed, Login, Native, Queue};
 use ciqadamq_tests::{BrokerOptions, free_addresses, programs};
-
-use super::native::Native;
 
 #[test]
 fn tls_uses_the_mqtt_certificate() {

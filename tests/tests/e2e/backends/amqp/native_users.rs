@@ -1,15 +1,11 @@
 //! Native users: the ACL, revocation, throttling, and what an operator sees.
 
-use ciqadamq_tests::amqp::{Closed, Confirm, Login, Message, Queue, TOPIC, Table, Value, table};
+use ciqadamq_tests::amqp::{Closed, Confirm, Login, Message, Native, Queue, TOPIC, Table, Value, table};
 use ciqadamq_tests::mqtt::{self, id};
-use ciqadamq_tests::{Account, BrokerOptions, Version, eventually};
+use ciqadamq_tests::{Account, BrokerOptions, Version, audit, eventually};
 use serde_json::json;
 
-use super::native::Native;
 use super::queues::wait_deleted;
-use super::site::closes_channel;
-use crate::access::audit;
-use crate::process::reload::reload;
 
 #[test]
 fn a_native_user_publishes_under_the_acl() {
@@ -19,9 +15,9 @@ fn a_native_user_publishes_under_the_acl() {
     let queue = backend.declare_bound(&Queue::durable("inbox"), &["#"]);
     let user = &mut node.log_in(&node.broker.user("u1")).unwrap();
     for key in ["chat.u2.m", "chat/u2/m", "chat.+", "", "$events.presence.u2", "$delayed.1.chat.u2.m"] {
-        closes_channel(user, 403, |user| user.publish(&Message::new(key, "forbidden")));
+        user.expect_channel_close(403, |user| user.publish(&Message::new(key, "forbidden")));
     }
-    closes_channel(user, 403, |user| user.publish(&Message::direct(&queue, "forbidden")));
+    user.expect_channel_close(403, |user| user.publish(&Message::direct(&queue, "forbidden")));
     assert_eq!(user.publish(&Message::new("chatsync", "allowed")), Ok(Confirm::Routed));
     assert_eq!(backend.drain(&queue), ["allowed"]);
     assert_eq!(watcher.seen(), [("chatsync".into(), "allowed".into())]);
@@ -34,16 +30,16 @@ fn a_native_user_has_only_exclusive_queues_with_bindings_that_the_acl_allows() {
     let foreign = backend.declare_bound(&Queue::durable("inbox"), &[]);
     backend.fill(&foreign, &["kept"]);
     let user = &mut node.log_in(&node.broker.user("u1")).unwrap();
-    closes_channel(user, 403, |user| user.declare(&Queue::durable("mine")));
-    closes_channel(user, 403, |user| user.bind(&foreign, "chat.u1.#"));
-    closes_channel(user, 403, |user| user.consume(&foreign));
-    closes_channel(user, 403, |user| user.get(&foreign, true));
-    closes_channel(user, 403, |user| user.purge(&foreign));
-    closes_channel(user, 403, |user| user.delete(&foreign));
+    user.expect_channel_close(403, |user| user.declare(&Queue::durable("mine")));
+    user.expect_channel_close(403, |user| user.bind(&foreign, "chat.u1.#"));
+    user.expect_channel_close(403, |user| user.consume(&foreign));
+    user.expect_channel_close(403, |user| user.get(&foreign, true));
+    user.expect_channel_close(403, |user| user.purge(&foreign));
+    user.expect_channel_close(403, |user| user.delete(&foreign));
 
     let own = user.declare_bound(&Queue::exclusive(""), &["chat.u1.#", "*.u1.status", "fanout.#"]);
     for key in ["#", "chat.u2.#", "chat.*.m", "#.u1.#", "chat/u2/#", "$events.presence.*", "$share.g.chat.u1"] {
-        closes_channel(user, 403, |user| user.bind(&own, key));
+        user.expect_channel_close(403, |user| user.bind(&own, key));
     }
     assert_eq!(backend.publish(&Message::new("chat.u2.m", "foreign")), Ok(Confirm::Returned));
     assert_eq!(backend.publish(&Message::new("chat.u1.m", "own")), Ok(Confirm::Routed));
@@ -66,7 +62,7 @@ fn a_reload_ends_forbidden_bindings_with_and_without_arguments() {
     // No Topic Filter has this key, and a superuser needs none.
     backend.declare_bound(&Queue::exclusive(""), &["a+b"]);
 
-    reload(&node.broker, &[("removed", "added")], "configuration reloaded");
+    node.broker.reload(&[("removed", "added")], "configuration reloaded");
     assert_eq!(backend.publish(&Message::new("removed.news", "forbidden")), Ok(Confirm::Returned));
     assert_eq!(backend.publish(&Message::new("kept.news", "allowed")), Ok(Confirm::Routed));
     for queue in queues {
@@ -164,7 +160,7 @@ fn a_demoted_superuser_stops_consuming() {
     worker.consume(&queue).unwrap();
     node.broker.rest.change_user(&account.username, &json!({"superuser": false}));
     assert_eq!(worker.closed(), Closed::Connection(320));
-    closes_channel(&mut node.log_in(&account).unwrap(), 403, |worker| worker.consume(&queue));
+    node.log_in(&account).unwrap().expect_channel_close(403, |worker| worker.consume(&queue));
 }
 
 #[test]
@@ -186,16 +182,16 @@ fn wrong_passwords_throttle_the_user_for_both_protocols() {
 #[test]
 fn the_queue_names_of_mqtt_sessions_are_reserved() {
     let node = Native::start(BrokerOptions::new());
-    closes_channel(&mut node.backend(), 403, |backend| backend.declare(&Queue::durable("mqtt-subscription-aqos1")));
+    node.backend().expect_channel_close(403, |backend| backend.declare(&Queue::durable("mqtt-subscription-aqos1")));
 }
 
 #[test]
 fn a_refused_request_is_audited_with_its_documented_fields() {
     let node = Native::start(BrokerOptions::new().args(&["--log-format", "json"]));
     let account = node.broker.user("u1");
-    closes_channel(&mut node.log_in(&account).unwrap(), 403, |user| user.declare(&Queue::durable("mine")));
+    node.log_in(&account).unwrap().expect_channel_close(403, |user| user.declare(&Queue::durable("mine")));
     let event = eventually("the refusal is logged", || {
-        audit::events(&node.broker).into_iter().find(|event| event["event"] == "amqp_refused")
+        node.broker.audit_events().into_iter().find(|event| event["event"] == "amqp_refused")
     });
     assert_eq!((&event["subject"], &event["username"]), (&json!("mine"), &json!(account.username)));
     let (_, fields) = audit::documented().into_iter().find(|(name, _)| name == "amqp_refused").unwrap();
@@ -215,5 +211,5 @@ fn reply_queues_that_have_ended_do_not_count_against_a_native_user() {
         user.cancel(&consumer).unwrap();
     }
     (0..16).for_each(|_| drop(user.declare(&reply_queue).unwrap()));
-    closes_channel(user, 403, |user| user.declare(&reply_queue));
+    user.expect_channel_close(403, |user| user.declare(&reply_queue));
 }

@@ -2,9 +2,8 @@
 
 use ciqadamq_tests::BrokerOptions;
 use ciqadamq_tests::amqp::{Closed, Confirm, Message, Queue, method};
+use ciqadamq_tests::rabbitmq::Site;
 use serde_json::Value;
-
-use super::site::{Site, closes_channel};
 
 shared_cases![
     declaring_and_deleting_need_configure,
@@ -20,9 +19,9 @@ fn declaring_and_deleting_need_configure(site: &Site) {
     let user = &mut site.log_in("declarer").unwrap();
     assert!(user.declare(&Queue::durable("own")).is_ok());
     assert_eq!(user.delete("own"), Ok(0));
-    closes_channel(user, 403, |user| user.declare(&Queue::durable("foreign")));
-    closes_channel(user, 403, |user| user.declare(&Queue::exclusive("")));
-    closes_channel(user, 403, |user| user.delete("foreign"));
+    user.expect_channel_close(403, |user| user.declare(&Queue::durable("foreign")));
+    user.expect_channel_close(403, |user| user.declare(&Queue::exclusive("")));
+    user.expect_channel_close(403, |user| user.delete("foreign"));
     assert!(user.inspect("foreign").is_ok());
 }
 
@@ -31,12 +30,12 @@ fn binding_needs_queue_write_exchange_read_and_the_topic_read_regex(site: &Site)
     let queue = backend.declare_bound(&Queue::durable("bound"), &[]);
     for (name, write, read) in [("no-queue", r"^amq\.topic$", ".*"), ("no-exchange", ".*", "^bound$")] {
         site.create_user(name, [".*", write, read]);
-        closes_channel(&mut site.log_in(name).unwrap(), 403, |user| user.bind(&queue, "news.#"));
+        site.log_in(name).unwrap().expect_channel_close(403, |user| user.bind(&queue, "news.#"));
     }
     site.create_user("binder", ["", "^bound$", r"^amq\.topic$"]);
     site.api.set_topics("binder", "", r"^news\.{username}\.");
     let user = &mut site.log_in("binder").unwrap();
-    closes_channel(user, 403, |user| user.bind(&queue, "news.#"));
+    user.expect_channel_close(403, |user| user.bind(&queue, "news.#"));
     assert_eq!(user.bind(&queue, "news.binder.#"), Ok(()));
     assert_eq!(backend.publish(&Message::new("news.other.x", "x")), Ok(Confirm::Returned));
     assert_eq!(backend.publish(&Message::new("news.binder.x", "x")), Ok(Confirm::Routed));
@@ -50,15 +49,15 @@ fn publishing_needs_exchange_write_and_the_topic_write_regex(site: &Site) {
 
     site.create_user("direct", ["", r"^amq\.default$", ""]);
     let user = &mut site.log_in("direct").unwrap();
-    closes_channel(user, 403, |user| user.publish(&Message::new("updates", "no exchange")));
+    user.expect_channel_close(403, |user| user.publish(&Message::new("updates", "no exchange")));
     user.fill(&queue, &["direct"]);
 
     site.create_user("writer", ["", r"^(amq\.topic|written)$", ""]);
     site.api.set_topics("writer", "^updates$", "");
     let user = &mut site.log_in("writer").unwrap();
-    closes_channel(user, 403, |user| user.publish(&Message::direct(&queue, "no default exchange")));
+    user.expect_channel_close(403, |user| user.publish(&Message::direct(&queue, "no default exchange")));
     for key in ["secrets", "secrets/updates", "secrets.+", ""] {
-        closes_channel(user, 403, |user| user.publish(&Message::new(key, "no topic")));
+        user.expect_channel_close(403, |user| user.publish(&Message::new(key, "no topic")));
     }
     assert_eq!(user.publish(&Message::new("updates", "allowed")), Ok(Confirm::Routed));
     assert_eq!(backend.drain(&queue), ["direct", "allowed"]);
@@ -74,9 +73,9 @@ fn consuming_needs_only_queue_read(site: &Site) {
     site.create_user("reader", ["", "", "^readable$"]);
     site.api.set_topics("reader", "", "");
     let user = &mut site.log_in("reader").unwrap();
-    closes_channel(user, 403, |user| user.consume("hidden"));
-    closes_channel(user, 403, |user| user.get("hidden", true));
-    closes_channel(user, 403, |user| user.purge("hidden"));
+    user.expect_channel_close(403, |user| user.consume("hidden"));
+    user.expect_channel_close(403, |user| user.get("hidden", true));
+    user.expect_channel_close(403, |user| user.purge("hidden"));
     user.consume("readable").unwrap();
     assert_eq!(user.delivery().message.key, "secrets");
     assert_eq!(backend.drain("hidden"), ["x"]);

@@ -2,10 +2,10 @@
 
 use ciqadamq_tests::amqp::{Confirm, Exchange, Message, Queue, table};
 use ciqadamq_tests::eventually;
+use ciqadamq_tests::rabbitmq::Site;
 use serde_json::{Value, json};
 
 use super::dead_letters::{dead_lettering, death, deaths, reject_next};
-use super::site::Site;
 
 shared_story![
     policies_behave_as_in_rabbitmq:

@@ -2,8 +2,7 @@
 
 use ciqadamq_tests::amqp::{Client, Confirm, Message, Queue};
 use ciqadamq_tests::eventually;
-
-use super::site::{Site, closes_channel};
+use ciqadamq_tests::rabbitmq::Site;
 
 shared_story![
     priority_queues_behave_as_in_rabbitmq:
@@ -56,7 +55,7 @@ fn another_or_an_invalid_maximum_gives_406(site: &Site) {
         Queue::durable("invalid").with("x-max-priority", 256),
         Queue::durable("invalid").with("x-max-priority", "3"),
     ] {
-        closes_channel(backend, 406, |backend| backend.declare(&queue));
+        backend.expect_channel_close(406, |backend| backend.declare(&queue));
         assert!(backend.close_text.contains("x-max-priority"), "{}", backend.close_text);
     }
 }

@@ -5,9 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ciqadamq_tests::amqp::{Confirm, Login, Message, Properties, Queue, Value, table};
 use ciqadamq_tests::mqtt::{self, Publish, id};
-
-use super::site::Site;
-use crate::migrations::rabbitmq::support::{ADMIN, PASSWORD};
+use ciqadamq_tests::rabbitmq::{ADMIN, PASSWORD, Site};
 
 shared_cases![
     qos_and_delivery_mode_map_both_ways,

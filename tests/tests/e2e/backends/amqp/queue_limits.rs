@@ -3,13 +3,12 @@
 use std::thread;
 use std::time::Duration;
 
-use ciqadamq_tests::amqp::{Confirm, Message, Queue};
+use ciqadamq_tests::amqp::{Confirm, Message, Native, Queue};
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::Site;
 use ciqadamq_tests::{BrokerOptions, Outcome, Version, eventually};
 
-use super::native::Native;
 use super::queues::wait_deleted;
-use super::site::Site;
 
 shared_cases![
     the_shorter_of_queue_ttl_and_expiration_applies,

@@ -2,9 +2,7 @@
 
 use ciqadamq_tests::amqp::{Client, Closed, Confirm, Login, Message, Queue, TOPIC, Tuning, frame, kind, method};
 use ciqadamq_tests::eventually;
-
-use super::site::{Site, closes_channel};
-use crate::migrations::rabbitmq::support::{ADMIN, PASSWORD};
+use ciqadamq_tests::rabbitmq::{ADMIN, PASSWORD, Site};
 
 shared_cases![
     the_handshake_and_the_topic_exchange_are_as_clients_expect,
@@ -29,7 +27,7 @@ fn the_handshake_and_the_topic_exchange_are_as_clients_expect(site: &Site) {
     assert_eq!(offer, Ok(Tuning { channel_max: 2047, frame_max: 131_072, heartbeat_secs: 60 }));
     assert_eq!(backend.declare_exchange(TOPIC, "topic", false), Ok(()));
     assert_eq!(backend.declare_exchange(TOPIC, "direct", true), Ok(()), "aio-pika looks the exchange up like this");
-    closes_channel(&mut backend, 406, |backend| backend.declare_exchange(TOPIC, "direct", false));
+    backend.expect_channel_close(406, |backend| backend.declare_exchange(TOPIC, "direct", false));
     backend.close();
 }
 
@@ -97,8 +95,8 @@ fn deleting_a_queue_cancels_its_consumers_and_removes_its_bindings(site: &Site) 
     worker.prefetch(1).unwrap();
     let consumer = worker.consume(&queue).unwrap();
     let tag = worker.delivery().tag;
-    closes_channel(&mut backend, 406, |backend| backend.delete_if_unused(&queue));
-    closes_channel(&mut backend, 406, |backend| backend.delete_if_empty(&queue));
+    backend.expect_channel_close(406, |backend| backend.delete_if_unused(&queue));
+    backend.expect_channel_close(406, |backend| backend.delete_if_empty(&queue));
     assert_eq!(backend.delete(&queue), Ok(2));
     assert_eq!(worker.wait_for(&[method::BASIC_CANCEL]).unwrap().arguments.short_text(), consumer);
     assert_eq!(backend.delete(&queue), Ok(0), "deleting a missing queue succeeds");

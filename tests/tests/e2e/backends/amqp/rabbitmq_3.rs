@@ -1,6 +1,7 @@
 //! A site that comes from RabbitMQ 3. `cargo xtask rabbitmq --server-3` runs [`CASES`] against that version.
 
 use ciqadamq_tests::amqp::{Message, Queue};
+use ciqadamq_tests::rabbitmq::{Site, definitions, import};
 use ciqadamq_tests::{BrokerOptions, eventually};
 use serde_json::{Value, json};
 
@@ -8,8 +9,6 @@ use super::Case;
 use super::dead_letters::{dead_lettering, death, deaths};
 use super::policies::expect_policy;
 use super::retries::check_no_delivery_limit;
-use super::site::Site;
-use crate::migrations::rabbitmq::support::{definitions, import};
 
 pub const CASES: [Case; 3] = [
     ("policies", a_policy_applies_only_to_the_type_of_queue_that_its_keys_are_for),

@@ -1,9 +1,9 @@
 //! Direct reply-to.
 
 use ciqadamq_tests::amqp::{Client, Confirm, Message, Queue};
+use ciqadamq_tests::rabbitmq::Site;
 
 use super::queues::wait_deleted;
-use super::site::{Site, closes_channel};
 
 pub const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 /// `no-ack`, and not `exclusive`.
@@ -52,10 +52,10 @@ fn each_channel_gets_the_reply_to_its_own_request(site: &Site) {
 
 fn a_reply_consumer_must_come_first_be_alone_and_not_acknowledge(site: &Site) {
     let client = &mut site.backend();
-    closes_channel(client, 406, |client| client.publish(&request("any", "x")));
-    closes_channel(client, 406, |client| client.consume(REPLY_TO));
+    client.expect_channel_close(406, |client| client.publish(&request("any", "x")));
+    client.expect_channel_close(406, |client| client.consume(REPLY_TO));
     client.consume_with(REPLY_TO, "", NO_ACK).unwrap();
-    closes_channel(client, 406, |client| client.consume_with(REPLY_TO, "", NO_ACK));
+    client.expect_channel_close(406, |client| client.consume_with(REPLY_TO, "", NO_ACK));
 }
 
 #[test]
@@ -73,14 +73,14 @@ fn a_reply_queue_is_private_and_ends_with_its_consumer() {
     let first = client.channel;
 
     server.open_channel().unwrap();
-    closes_channel(server, 405, |server| server.consume(&address));
+    server.expect_channel_close(405, |server| server.consume(&address));
     client.open_channel().unwrap();
-    closes_channel(client, 403, |client| client.bind(&address, "#"));
+    client.expect_channel_close(403, |client| client.bind(&address, "#"));
     for _ in 1..16 {
         client.consume_with(REPLY_TO, "", NO_ACK).unwrap();
         client.open_channel().unwrap();
     }
-    closes_channel(client, 403, |client| client.consume_with(REPLY_TO, "", NO_ACK));
+    client.expect_channel_close(403, |client| client.consume_with(REPLY_TO, "", NO_ACK));
 
     client.channel = first;
     client.cancel(&consumer).unwrap();

@@ -2,12 +2,12 @@
 
 use ciqadamq_tests::amqp::{Closed, Confirm, Exchange, Fields, Message, Queue, TOPIC, method, table};
 use ciqadamq_tests::mqtt::id;
+use ciqadamq_tests::rabbitmq::Site;
 use ciqadamq_tests::{BrokerOptions, eventually};
 use serde_json::{Value, json};
 
 use super::dead_letters::{dead_lettering, deaths, reject_next};
 use super::properties::bytes;
-use super::site::Site;
 
 shared_story![
     retries_behave_as_in_rabbitmq:

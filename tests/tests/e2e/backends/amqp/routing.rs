@@ -3,8 +3,7 @@
 use ciqadamq_tests::amqp::{Confirm, Message, Queue, TOPIC, method};
 use ciqadamq_tests::eventually;
 use ciqadamq_tests::mqtt::Publish;
-
-use super::site::Site;
+use ciqadamq_tests::rabbitmq::Site;
 
 shared_cases![
     slashes_become_dots_and_back,

@@ -2,9 +2,8 @@
 
 use ciqadamq_tests::BrokerOptions;
 use ciqadamq_tests::amqp::{Client, Queue, Value, method};
+use ciqadamq_tests::rabbitmq::Site;
 use serde_json::json;
-
-use super::site::{Site, closes_channel};
 
 /// The `product` and the `version` in `connection.start`.
 fn announced(site: &Site) -> [Value; 2] {
@@ -44,7 +43,8 @@ fn a_declaration_without_a_type_gets_the_default_type() {
         backend.declare(&queue).unwrap();
         assert_eq!(kind(&queue.name), expected, "{}", queue.name);
     }
-    closes_channel(backend, 406, |backend| backend.declare(&Queue::durable("new").with("x-queue-type", "classic")));
+    backend
+        .expect_channel_close(406, |backend| backend.declare(&Queue::durable("new").with("x-queue-type", "classic")));
 
     site.api.ok("PUT", "queues/%2F/untyped", &json!({}));
     site.api.ok("PUT", "queues/%2F/typed", &json!({"arguments": {"x-queue-type": "classic"}}));

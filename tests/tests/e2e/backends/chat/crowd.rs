@@ -7,8 +7,6 @@ use std::time::Duration;
 use ciqadamq_tests::mqtt::{Publish, Value, id::CORRELATION_DATA};
 use ciqadamq_tests::{Account, BrokerOptions, Client, Cluster, Outcome, Random, Role, Version, eventually_within};
 
-use super::{event, leave_session, resume};
-
 const USERS: usize = 200;
 const THREADS: usize = 10;
 const ROUNDS: usize = 4;
@@ -26,7 +24,7 @@ impl Person {
     fn connect(&mut self, cluster: &Cluster, nodes: &[u8], device: usize) -> &mut Client {
         let node = &cluster[nodes[self.random.below(nodes.len() as u64) as usize]];
         let client_id = format!("{}-{device}", self.account.userid);
-        self.devices[device].insert(resume(node, &self.account, &client_id))
+        self.devices[device].insert(node.resume_session(&self.account, &client_id))
     }
 
     /// Sends this user a message, and lets each device do something. A device that does nothing is frozen.
@@ -61,7 +59,7 @@ fn every_acknowledged_message_ends_in_a_receipt_or_a_push_event_across_a_lost_no
     let root = cluster[second].superuser("root");
     // The worker is offline until the end, so QoS 1 never redelivers an event to it.
     let filters = ["$share/push/$events/offline/+", "$share/push/$events/delivered/+"];
-    leave_session(&cluster[second], &root, "worker", &filters);
+    cluster[second].leave_session(&root, "worker", &filters);
     let mut random = Random::from_env();
     let mut people: Vec<_> = (0..USERS)
         .map(|number| Person {
@@ -98,13 +96,13 @@ fn every_acknowledged_message_ends_in_a_receipt_or_a_push_event_across_a_lost_no
 
     let mut open: BTreeSet<&String> = people.iter().flat_map(|person| &person.sent).collect();
     assert!(open.len() > USERS * (ROUNDS - 1), "only {} messages were acknowledged", open.len());
-    let mut worker = resume(&cluster[third], &root, "worker");
+    let mut worker = cluster[third].resume_session(&root, "worker");
     let mut seen = BTreeSet::new();
     let mut reasons = BTreeMap::<String, usize>::new();
     eventually_within(PATIENCE, "every message has an event", || {
         while let Ok(message) = worker.message_within(Duration::from_millis(500)) {
             let kind = message.topic.split('/').nth(1).unwrap();
-            let event = event(kind, &message);
+            let event = message.event(kind);
             let id = event["correlation_data"].as_str().unwrap().to_owned();
             assert_eq!(id.split('-').next(), event["userid"].as_str());
             *reasons.entry(event["reason"].as_str().unwrap_or(kind).into()).or_default() += 1;

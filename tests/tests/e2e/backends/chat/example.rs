@@ -1,15 +1,10 @@
 //! The chat example in a browser.
 
-use std::os::unix::fs::symlink;
-use std::path::Path;
-use std::process::Command;
-use std::{env, fs};
+use std::env;
 
-use ciqadamq_tests::programs::{client_modules, find, output, script};
+use ciqadamq_tests::programs::{install_examples, output, with_browser};
 use ciqadamq_tests::{Broker, BrokerOptions, command};
 use serde_json::json;
-
-use super::retention::sample_options;
 
 #[test]
 fn chromium_chats_through_the_example() {
@@ -24,54 +19,32 @@ fn chromium_chats_through_the_example() {
 
 #[test]
 fn chromium_that_is_killed_or_reloaded_in_a_backlog_shows_every_message_once() {
-    run_page("backlog", sample_options());
+    run_page("backlog", BrokerOptions::chat());
 }
 
 #[test]
 fn chromium_skips_only_the_messages_that_it_cannot_decode() {
-    run_page("unreadable", sample_options());
+    run_page("unreadable", BrokerOptions::chat());
 }
 
 #[test]
 fn chromium_sends_the_texts_of_an_outage_once_and_in_order_after_a_reload() {
-    run_page("outage", sample_options());
+    run_page("outage", BrokerOptions::chat());
 }
 
 #[test]
 fn chromium_shows_why_the_broker_refuses_a_text() {
-    run_page("refusals", sample_options().set("mqtt.max_packet_size", 4096).set("acl.publish_topics", ["other"]));
+    run_page("refusals", BrokerOptions::chat().set("mqtt.max_packet_size", 4096).set("acl.publish_topics", ["other"]));
 }
 
 #[test]
 fn chromium_takes_purged_texts_from_the_history() {
-    run_page("purge", sample_options());
+    run_page("purge", BrokerOptions::chat());
 }
 
 #[test]
 fn chromium_leaves_the_session_to_another_tab() {
-    run_page("takeover", sample_options());
-}
-
-/// Copies the examples into a directory. The built client stands in for their `npm install`.
-pub fn install_examples(dir: &Path) {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for part in ["configs", "examples/chat", "examples/chat/web", "examples/chat-http"] {
-        fs::create_dir_all(dir.join(part)).unwrap();
-        for file in fs::read_dir(root.join(part)).unwrap().map(Result::unwrap).filter(|file| file.path().is_file()) {
-            fs::copy(file.path(), dir.join(part).join(file.file_name())).unwrap();
-        }
-    }
-    fs::create_dir(dir.join("clients")).unwrap();
-    symlink(client_modules().join("ciqadamq-client"), dir.join("clients/js")).unwrap();
-}
-
-/// Node.js with a script that drives Chromium.
-pub fn with_browser(name: &str) -> Command {
-    let mut node = find("node");
-    node.arg(script(name))
-        .env("NODE_PATH", env::var_os("CIQADAMQ_BROWSER_MODULES").unwrap_or_default())
-        .env("CHROMIUM", find("chromium").get_program());
-    node
+    run_page("takeover", BrokerOptions::chat());
 }
 
 /// Runs the page without the example's broker, whose queues are too short for a backlog.

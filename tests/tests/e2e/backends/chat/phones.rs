@@ -1,23 +1,17 @@
 //! Phones that vanish, reconnect at once, or repeat a refused login.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::{Value as Property, id};
-use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, eventually};
+use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, eventually, unix_millis};
 use serde_json::{Value, json};
-
-use super::event;
 
 const SERVER_KEEP_ALIVE: u8 = 0x13;
 
 #[track_caller]
 fn presence(broker: &Broker, userid: &str) -> Value {
     broker.rest.post("/api/v1/presence", &json!({"userids": [userid]})).json()["presence"][userid].take()
-}
-
-fn unix_millis() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
 
 #[test]
@@ -30,7 +24,7 @@ fn the_times_of_a_users_presence_events_rise_strictly() {
     for number in 0..20 {
         broker.client(&ua, Version::V5, &format!("phone{number}")).disconnect();
         for _ in ["online", "offline"] {
-            let at = event("presence", &backend.message())["at"].as_i64().unwrap();
+            let at = backend.message().event("presence")["at"].as_i64().unwrap();
             assert!(at > last, "{at} after {last}");
             last = at;
         }

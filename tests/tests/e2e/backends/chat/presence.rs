@@ -8,8 +8,6 @@ use ciqadamq_tests::{
 };
 use serde_json::{Value, json};
 
-use super::{event, leave_session, resume};
-
 const USERS: usize = 500;
 const THREADS: usize = 20;
 const EVENTS: &str = "$events/presence/+";
@@ -77,7 +75,7 @@ fn events_so_far(node: &Broker, observer: &mut Client, marker: &str) -> BTreeMap
     let _marker = node.client(&node.user(marker), Version::V5, marker);
     let mut states: BTreeMap<String, Vec<bool>> = BTreeMap::new();
     loop {
-        let event = event("presence", &observer.message());
+        let event = observer.message().event("presence");
         if event["userid"] == marker {
             return states;
         }
@@ -92,7 +90,7 @@ fn events_alternate_and_end_in_the_real_state_through_moves_kicks_and_a_lost_nod
     cluster.wait_session_voters(&[1, 2, 3]);
     let [victim, second, third] = cluster.by_role(Role::Leader);
     let root = cluster[1].superuser("root");
-    leave_session(&cluster[victim], &root, "observer", &[EVENTS]);
+    cluster[victim].leave_session(&root, "observer", &[EVENTS]);
     let person =
         |n| Person { account: cluster[1].user(&format!("u{n}")), devices: [None, None], random: random.fork() };
     let mut people: Vec<_> = (0..USERS).map(person).collect();
@@ -122,7 +120,7 @@ fn events_alternate_and_end_in_the_real_state_through_moves_kicks_and_a_lost_nod
             people.iter().all(agrees).then_some(())
         });
     }
-    let states = events_so_far(&cluster[third], &mut resume(&cluster[second], &root, "observer"), "marker");
+    let states = events_so_far(&cluster[third], &mut cluster[second].resume_session(&root, "observer"), "marker");
     for person in &mut people {
         let userid = &person.account.userid;
         let states = &states[userid];

@@ -9,8 +9,6 @@ use ciqadamq_tests::mqtt::{Answer, Publish};
 use ciqadamq_tests::{Broker, Client, Cluster, Connect, Outcome, Role, Version, eventually};
 use serde_json::json;
 
-use super::{event, leave_session, resume};
-
 const WORKERS: &str = "$share/push/$events/offline/+";
 const USERS: usize = 10;
 const MESSAGES: usize = 400;
@@ -48,11 +46,11 @@ fn a_worker_gets_one_event_for_each_acknowledged_message_across_a_leaders_crash(
     for n in 0..USERS {
         let user = cluster[1].user(&format!("u{n}"));
         for device in ["phone", "tablet"] {
-            leave_session(&cluster[second], &user, &format!("u{n}-{device}"), &[&format!("chat/u{n}/#")]);
+            cluster[second].leave_session(&user, &format!("u{n}-{device}"), &[&format!("chat/u{n}/#")]);
         }
     }
     // The worker dies with the leader before it has acknowledged anything, so QoS 1 has no reason to repeat an event.
-    let mut doomed = resume(&cluster[leader], &root, "worker");
+    let mut doomed = cluster[leader].resume_session(&root, "worker");
     doomed.subscribe(&[WORKERS]);
     doomed.auto_ack = false;
 
@@ -66,12 +64,12 @@ fn a_worker_gets_one_event_for_each_acknowledged_message_across_a_leaders_crash(
     let acknowledged = publisher.join().unwrap();
     assert!(acknowledged.contains(&0) && acknowledged.contains(&(MESSAGES - 1)), "{acknowledged:?}");
 
-    let mut worker = resume(&cluster[third], &root, "worker");
+    let mut worker = cluster[third].resume_session(&root, "worker");
     let mut backend = cluster[third].client(&root, Version::V5, "backend");
     backend.publish_ok("chat/u0/m", "end", 1);
     let mut notified = BTreeSet::new();
     loop {
-        let event = event("offline", &worker.message());
+        let event = worker.message().event("offline");
         let Ok(n) = event["payload"].as_str().unwrap().parse::<usize>() else { break };
         assert_eq!(event["topic"], format!("chat/u{}/m", n % USERS));
         assert_eq!(event["userid"], format!("u{}", n % USERS));
@@ -88,11 +86,11 @@ fn only_a_stored_message_that_no_connected_device_gets_is_an_event() {
     let root = broker.superuser("root");
     let absent = broker.user("ua");
     let present = broker.user("ub");
-    leave_session(&broker, &absent, "ua-phone", &["chat/ua/#", "fanout/#"]);
-    leave_session(&broker, &present, "ub-phone", &["chat/ub/#"]);
-    let mut tablet = resume(&broker, &present, "ub-tablet");
+    broker.leave_session(&absent, "ua-phone", &["chat/ua/#", "fanout/#"]);
+    broker.leave_session(&present, "ub-phone", &["chat/ub/#"]);
+    let mut tablet = broker.resume_session(&present, "ub-tablet");
     tablet.subscribe(&["chat/ub/#"]);
-    leave_session(&broker, &root, "worker", &[WORKERS]);
+    broker.leave_session(&root, "worker", &[WORKERS]);
 
     let mut backend = broker.client(&root, Version::V5, "backend");
     backend.publish_ok("chat/ua/m", "QoS 0", 0);
@@ -103,7 +101,7 @@ fn only_a_stored_message_that_no_connected_device_gets_is_an_event() {
     let group = json!({"name": "push", "filter": "$events/offline/+", "members": 1, "online": 0, "backlog": 1});
     assert_eq!(groups, json!({"groups": [group]}));
 
-    let event = event("offline", &resume(&broker, &root, "worker").message());
+    let event = broker.resume_session(&root, "worker").message().event("offline");
     let expected = json!({
         "userid": "ua", "topic": "chat/ua/m", "qos": 2, "at": event["at"], "payload": "/wA=", "payload_encoding": "base64",
         "payload_bytes": 2, "truncated": false, "reason": "offline", "expires_at": event["expires_at"],

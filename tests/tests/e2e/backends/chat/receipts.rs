@@ -4,8 +4,6 @@ use ciqadamq_tests::mqtt::{Publish, Value, id, kind, packet};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Outcome, Version};
 use serde_json::json;
 
-use super::{event, leave_session, resume};
-
 /// A broker, its user `ua`, and a backend that follows push events and receipts.
 fn start(options: BrokerOptions) -> (Broker, Account, Client) {
     let broker = Broker::start(options);
@@ -34,7 +32,7 @@ fn a_message_that_a_connection_never_acknowledges_is_pushed_when_it_ends() {
         if keep_alive == 0 {
             phone.disconnect();
         }
-        let event = event("offline", &backend.message());
+        let event = backend.message().event("offline");
         assert_eq!((&event["payload"], &event["reason"]), (&json!(text), &json!("disconnected")));
     }
 }
@@ -42,17 +40,17 @@ fn a_message_that_a_connection_never_acknowledges_is_pushed_when_it_ends() {
 #[test]
 fn a_late_acknowledgement_has_a_push_event_and_then_a_receipt() {
     let (broker, ua, mut backend) = start(BrokerOptions::new().set("events.push_wait_secs", 1));
-    let [mut phone, mut tablet] = ["phone", "tablet"].map(|name| resume(&broker, &ua, name));
+    let [mut phone, mut tablet] = ["phone", "tablet"].map(|name| broker.resume_session(&ua, name));
     phone.subscribe(&["chat/ua/#"]);
     tablet.subscribe(&["chat/ua/#"]);
     let message = Publish::new("chat/ua/m", "hello", 1)
         .with(id::CORRELATION_DATA, bytes("m17"))
         .with(id::USER_PROPERTY, Value::Pair("from".into(), "ub".into()));
     assert_eq!(backend.publish(&message), Outcome::Acked(0));
-    assert_eq!(event("offline", &backend.message())["reason"], "timeout");
+    assert_eq!(backend.message().event("offline")["reason"], "timeout");
 
     tablet.expect("chat/ua/m", "hello");
-    let receipt = event("delivered", &backend.message());
+    let receipt = backend.message().event("delivered");
     let expected = json!({
         "userid": "ua", "clientid": "tablet", "topic": "chat/ua/m", "qos": 1, "at": receipt["at"],
         "correlation_data": "m17", "correlation_data_encoding": "utf8", "user_properties": [["from", "ub"]],
@@ -68,7 +66,7 @@ fn a_late_acknowledgement_has_a_push_event_and_then_a_receipt() {
 #[test]
 fn a_message_that_a_device_refuses_has_a_push_event_and_no_receipt() {
     let (broker, ua, mut backend) = start(BrokerOptions::new());
-    let mut phone = resume(&broker, &ua, "phone");
+    let mut phone = broker.resume_session(&ua, "phone");
     assert_eq!(phone.try_subscribe(&[("chat/ua/#", 2)]), [2]);
     phone.auto_ack = false;
     for (qos, ack, code, expected) in [
@@ -81,33 +79,33 @@ fn a_message_that_a_device_refuses_has_a_push_event_and_no_receipt() {
         backend.publish_ok(&topic, "hello", qos);
         let [high, low] = phone.expect(&topic, "hello").packet_id.unwrap().to_be_bytes();
         phone.send(&packet(ack, 0, &[high, low, code]));
-        assert_eq!(event(expected, &backend.message())["topic"], topic);
+        assert_eq!(backend.message().event(expected)["topic"], topic);
     }
 }
 
 #[test]
 fn each_device_can_have_its_own_push_event() {
     let (broker, ua, mut backend) = start(BrokerOptions::new().set("events.push_per_device", true));
-    leave_session(&broker, &ua, "phone", &["chat/ua/#"]);
-    let mut desktop = resume(&broker, &ua, "desktop");
+    broker.leave_session(&ua, "phone", &["chat/ua/#"]);
+    let mut desktop = broker.resume_session(&ua, "desktop");
     desktop.subscribe(&["chat/ua/#"]);
     backend.publish_ok("chat/ua/m", "hello", 1);
-    assert_eq!(event("offline", &backend.message())["clientid"], "phone");
+    assert_eq!(backend.message().event("offline")["clientid"], "phone");
     desktop.expect("chat/ua/m", "hello");
-    assert_eq!(event("delivered", &backend.message())["clientid"], "desktop");
+    assert_eq!(backend.message().event("delivered")["clientid"], "desktop");
 }
 
 #[test]
 fn a_push_event_has_the_messages_properties_and_expiry() {
     let (broker, ua, mut backend) = start(BrokerOptions::new());
-    leave_session(&broker, &ua, "phone", &["chat/ua/#"]);
+    broker.leave_session(&ua, "phone", &["chat/ua/#"]);
     let call = Publish::new("chat/ua/call", "ring", 1)
         .with(id::CONTENT_TYPE, bytes("text/plain"))
         .with(id::USER_PROPERTY, Value::Pair("kind".into(), "call".into()));
     assert_eq!(backend.publish(&call.expiring(30)), Outcome::Acked(0));
     let message = backend.message();
     assert!(message.properties.number(id::MESSAGE_EXPIRY).is_some_and(|secs| secs <= 30));
-    let event = event("offline", &message);
+    let event = message.event("offline");
     assert_eq!((&event["content_type"], &event["user_properties"]), (&json!("text/plain"), &json!([["kind", "call"]])));
     let lifetime = event["expires_at"].as_i64().unwrap() - event["at"].as_i64().unwrap();
     assert!((1..=31_000).contains(&lifetime), "{event}");
@@ -119,14 +117,14 @@ fn a_large_payload_is_shortened_in_its_event_and_marked() {
         [(BrokerOptions::new(), 1 << 20), (BrokerOptions::new().set("events.max_bytes", 3072), 3072)]
     {
         let (broker, ua, mut backend) = start(options);
-        leave_session(&broker, &ua, "phone", &["chat/ua/#"]);
+        broker.leave_session(&ua, "phone", &["chat/ua/#"]);
         for payload in [vec![0xff; 800_000], "\"é\u{1}".repeat(200_000).into_bytes()] {
             assert_eq!(backend.publish(&Publish::new("chat/ua/photo", payload, 1)), Outcome::Acked(0));
             let message = backend.message();
             assert!((bytes_max * 9 / 10..=bytes_max).contains(&message.payload.len()), "{}", message.payload.len());
-            let event = event("offline", &message);
+            let event = message.event("offline");
             assert_eq!((&event["truncated"], &event["payload_bytes"]), (&json!(true), &json!(800_000)));
         }
-        assert_eq!(resume(&broker, &ua, "phone").message().payload.len(), 800_000);
+        assert_eq!(broker.resume_session(&ua, "phone").message().payload.len(), 800_000);
     }
 }

@@ -2,30 +2,15 @@
 
 use std::fs;
 
-use ciqadamq_tests::{Broker, BrokerOptions, Toml, Version, command};
-
-use crate::vaults::secrets::text;
+use ciqadamq_tests::programs::text;
+use ciqadamq_tests::{Broker, BrokerOptions, Version, command};
 
 const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../configs/chat.toml");
 const DAYS_30: i64 = 30 * 24 * 3600;
 
-pub fn sample_options() -> BrokerOptions {
-    let mut options = BrokerOptions::new();
-    let mut section = "";
-    let sample = fs::read_to_string(SAMPLE).unwrap();
-    for line in sample.lines().filter(|line| !line.starts_with('#')) {
-        match line.split_once(" = ") {
-            Some((key, value)) => options = options.set(&format!("{section}.{key}"), Toml(value.into())),
-            None if line.is_empty() => {}
-            None => section = line.trim_matches(['[', ']']),
-        }
-    }
-    options
-}
-
 #[test]
 fn the_chat_sample_keeps_sessions_and_messages_for_30_days() {
-    let mut broker = Broker::start(sample_options());
+    let mut broker = Broker::start(BrokerOptions::chat());
     let user = broker.user("ua");
     let devices = [Version::V311, Version::V5].map(|version| {
         let client_id = format!("{version:?}");
@@ -56,7 +41,7 @@ fn the_chat_sample_keeps_sessions_and_messages_for_30_days() {
 
 #[test]
 fn the_chat_sample_allows_each_topic_that_is_allowed_by_default() {
-    let broker = Broker::start(sample_options());
+    let broker = Broker::start(BrokerOptions::chat());
     let mut watcher = broker.watch();
     let mut app = broker.client(&broker.user("ua"), Version::V311, "app");
     for topic in ["chatsync", "updates"] {

@@ -5,9 +5,6 @@ use std::collections::BTreeSet;
 use ciqadamq_tests::{BrokerOptions, eventually};
 
 use super::*;
-use crate::backends::chat::{leave_session, resume};
-use crate::process::official_plugins::start;
-use crate::process::reload::reload;
 
 const NOT_AUTHORIZED: u8 = 0x87;
 const NEWS: &str = "$share/workers/fanout/news";
@@ -17,15 +14,15 @@ const NEWS_PATH: &str = "/api/v1/groups/workers%2Ffanout%2Fnews";
 fn a_user_who_may_read_the_filter_can_neither_join_nor_be_adopted() {
     let broker = Broker::start_default();
     let (backend, ann) = (broker.superuser("backend"), broker.user("ann"));
-    leave_session(&broker, &ann, "phone", &[NEWS]);
-    let response = put(&broker, NEWS_PATH, &json!({}));
+    broker.leave_session(&ann, "phone", &[NEWS]);
+    let response = broker.rest.put(NEWS_PATH, &json!({}));
     assert!(response.status == 409 && response.text().contains("phone"), "{}", response.text());
-    assert_eq!(listed(&broker, "workers")["declaration"], Value::Null);
+    assert_eq!(broker.rest.group("workers")["declaration"], Value::Null);
 
-    let mut phone = resume(&broker, &ann, "phone");
+    let mut phone = broker.resume_session(&ann, "phone");
     phone.unsubscribe(&[NEWS]);
-    assert_eq!(put(&broker, NEWS_PATH, &json!({})).status, 201);
-    let mut worker = clean_client(&broker, &backend, "worker");
+    assert_eq!(broker.rest.put(NEWS_PATH, &json!({})).status, 201);
+    let mut worker = broker.clean_client(&backend, "worker");
     numbers(0..5).iter().for_each(|text| worker.publish_ok("fanout/news", text, 1));
     assert_eq!(phone.try_subscribe(&[(NEWS, 1), ("fanout/end", 1)]), [NOT_AUTHORIZED, 1]);
     let is_explained =
@@ -47,22 +44,22 @@ fn a_trusted_user_joins_only_where_it_may_read_and_leaves_with_its_trust_or_its_
         BrokerOptions::new().set("limits.trusted_users", ["nobody"]).set("acl.fanout_prefixes", ["fanout", "early"]);
     let broker = Broker::start(options);
     let (backend, gateway) = (broker.superuser("backend"), broker.user("gateway"));
-    reload(&broker, &[("nobody", &gateway.username)], "configuration reloaded");
+    broker.reload(&[("nobody", &gateway.username)], "configuration reloaded");
     for path in [PATH, NEWS_PATH, "/api/v1/groups/other%2Fearly%2Fx"] {
-        assert_eq!(put(&broker, path, &json!({})).status, 201);
+        assert_eq!(broker.rest.put(path, &json!({})).status, 201);
     }
-    let mut member = resume(&broker, &gateway, "gateway");
+    let mut member = broker.resume_session(&gateway, "gateway");
     member.auto_ack = false;
     assert_eq!(member.try_subscribe(&[(SHARED, 1), (NEWS, 1), ("$share/other/early/x", 1)]), [NOT_AUTHORIZED, 1, 1]);
-    reload(&broker, &[("early", "late")], "configuration reloaded");
-    eventually("the member without the right leaves", || (listed(&broker, "other")["members"] == 0).then_some(()));
+    broker.reload(&[("early", "late")], "configuration reloaded");
+    eventually("the member without the right leaves", || (broker.rest.group("other")["members"] == 0).then_some(()));
 
-    let mut worker = clean_client(&broker, &backend, "worker");
+    let mut worker = broker.clean_client(&backend, "worker");
     worker.publish_ok("fanout/news", "held", 1);
     member.expect("fanout/news", "held");
-    reload(&broker, &[(&gateway.username, "nobody")], "configuration reloaded");
+    broker.reload(&[(&gateway.username, "nobody")], "configuration reloaded");
     member.expect_closed();
-    let mut member = resume(&broker, &gateway, "gateway");
+    let mut member = broker.resume_session(&gateway, "gateway");
     assert_eq!(member.try_subscribe(&[(NEWS, 1)]), [NOT_AUTHORIZED]);
     worker.subscribe(&[NEWS]);
     worker.expect("fanout/news", "held");
@@ -71,14 +68,18 @@ fn a_trusted_user_joins_only_where_it_may_read_and_leaves_with_its_trust_or_its_
 #[test]
 fn the_messages_of_an_ended_member_return_under_every_strategy() {
     for strategy in ["round_robin", "sticky", "local", "hash_clientid", "hash_topic"] {
-        let broker = start(BrokerOptions::new(), "rmqtt-shared-subscription", &format!("strategy = '{strategy}'"));
+        let broker = Broker::start_with_plugin(
+            BrokerOptions::new(),
+            "rmqtt-shared-subscription",
+            &format!("strategy = '{strategy}'"),
+        );
         let backend = broker.superuser("backend");
         declare(&broker);
         let connect = backend.connect(Version::V5, "hung").persistent(600).receive_maximum(4);
         let mut hung = broker.connect_when_available(&connect).0;
         hung.auto_ack = false;
         assert_eq!(hung.try_subscribe(&[(SHARED, 2)]), [2]);
-        let mut sender = clean_client(&broker, &backend, "sender");
+        let mut sender = broker.clean_client(&backend, "sender");
         for (text, qos) in numbers(0..10).iter().zip([2, 1].into_iter().cycle()) {
             sender.publish_ok(TOPIC, text, qos);
         }

@@ -36,7 +36,7 @@ fn a_burst_that_drains_in_seconds_is_never_listed() {
     backend(&broker).publish_burst(one_for_each_lane(450, "text"));
     eventually_within(3 * WAIT, "the burst has drained", || {
         assert_eq!(broker.rest.get("/api/v1/problems").json()["problems"], json!([]));
-        (listed(&broker, SHARE_NAME)["backlog"] == 0).then_some(())
+        (broker.rest.group(SHARE_NAME)["backlog"] == 0).then_some(())
     });
 }
 

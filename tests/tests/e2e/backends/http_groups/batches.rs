@@ -29,6 +29,27 @@ fn a_probe_comes_first_and_a_signed_list_has_the_bodies_of_single_requests() {
     assert_eq!(broker.rest.metric("ciqadamq_http_group_items_total", &[GROUP]), 1.0);
 }
 
+/// The rules' tests start from this result: the first scrape after the problem has begun shows it.
+#[test]
+fn a_dead_backend_is_a_critical_problem_from_its_first_message_until_it_returns() {
+    let app = Application::down();
+    let broker = Broker::start(batches(&app));
+    let mut ann = phone(&broker, "ann");
+    assert_eq!(broker.cli("status", 0).trim(), "no problems");
+
+    let written = std::time::Instant::now();
+    ann.publish_ok(TOPIC, "hello", 1);
+    expect_status(&broker, "bridge", TITLE, &["cannot connect", "critical"]);
+    println!("`status` has the problem after {:?}", written.elapsed());
+    broker.rest.wait_for_problem_series(&["bridge", "critical"], 1.0);
+    println!("the metric has it after {:?}", written.elapsed());
+
+    let returned = std::time::Instant::now();
+    app.listen(None);
+    wait_for_no_problem(&broker);
+    println!("the problem ends after {:?}", returned.elapsed());
+}
+
 #[test]
 fn a_list_has_at_most_100_items_and_64_kb_and_a_larger_message_goes_alone() {
     let app = Application::down();
@@ -36,7 +57,7 @@ fn a_list_has_at_most_100_items_and_64_kb_and_a_larger_message_goes_alone() {
     let broker = Broker::start(options);
     let sizes = [(600, 10), (60, 5000), (1, 200_000), (5, 10)].into_iter().flat_map(|(count, size)| vec![size; count]);
     let messages = sizes.enumerate().map(|(lane, size)| Publish::new(format!("texts/{lane}"), "x".repeat(size), 1));
-    clean_client(&broker, &broker.superuser("backend"), "backend").publish_burst(messages);
+    broker.clean_client(&broker.superuser("backend"), "backend").publish_burst(messages);
     app.listen(None);
 
     let ids: BTreeSet<_> = items(&app, 666).iter().map(|item| item["id"].to_string()).collect();
@@ -59,7 +80,7 @@ fn an_item_that_is_not_listed_fails_and_holds_up_only_its_sender() {
 
     expect_status(&broker, "parked_messages", GROUP, &["from eve", "responded with 200, but did not list it as done"]);
     app.wait_for(1, |request| request.items().iter().any(|item| item["sender"] == "eve" && item["payload"] == "1"));
-    eventually("the others are done", || (listed(&broker, SHARE_NAME)["backlog"] == 1).then_some(()));
+    eventually("the others are done", || (broker.rest.group(SHARE_NAME)["backlog"] == 1).then_some(()));
     assert_eq!(payloads_of("ann", &items(&app, 0)), numbers(0..20));
 }
 
@@ -110,7 +131,7 @@ fn a_message_that_makes_its_whole_list_fail_is_found_and_parked() {
     app.respond(|request| Some(if request.items().iter().any(|item| item["payload"] == "bad") { 500 } else { 200 }));
     let broker = Broker::start(batches(&app).set(FILTERS, ["texts/+"]).set("http_groups.app.park_after_secs", 1));
     let text = |lane| Publish::new(format!("texts/{lane}"), if lane == 80 { "bad" } else { "good" }, 1);
-    clean_client(&broker, &broker.superuser("backend"), "backend").publish_burst((0..100).map(text));
+    broker.clean_client(&broker.superuser("backend"), "backend").publish_burst((0..100).map(text));
     app.listen(None);
 
     expect_status(&broker, "parked_messages", "http+app/texts/+", &["1 message", "responded with 500"]);
@@ -120,14 +141,12 @@ fn a_message_that_makes_its_whole_list_fail_is_found_and_parked() {
 #[cfg(unix)]
 #[test]
 fn a_reload_turns_batches_on_and_off_and_only_receipts_lose_their_order() {
-    use crate::process::reload::reload;
-
     let app = Application::start();
-    let mut broker = Broker::start(options(&app).set(FILTERS, [TOPIC, PUSHES, RECEIPTS]));
+    let mut broker = Broker::start(app.options().set(FILTERS, [TOPIC, PUSHES, RECEIPTS]));
     let mut ann = phone(&broker, "ann");
     for has_batches in [true, false] {
         broker.set("http_groups.app.batches", has_batches);
-        reload(&broker, &[], "configuration reloaded");
+        broker.reload(&[], "configuration reloaded");
         eventually("the queues have their settings", || {
             let groups = broker.rest.get("/api/v1/groups").json();
             let unordered = groups["groups"].as_array()?.iter().filter(|group| group["work"]["ordered"] == false);
@@ -173,11 +192,11 @@ fn receipts_get_as_many_requests_as_messages() {
     let options = batches(&app).set(FILTERS, [RECEIPTS]).set("http_groups.app.timeout_secs", 300);
     let broker = Broker::start(options.set("http_groups.app.max_event_requests", 1));
     let bob = broker.user("bob");
-    leave_session(&broker, &bob, "bob", &["chat/bob"]);
+    broker.leave_session(&bob, "bob", &["chat/bob"]);
     for _ in 0..16 {
         broker.rest.post("/api/v1/publish", &json!({"topic": "chat/bob", "payload": "hello", "qos": 1}));
     }
-    let mut phone = resume(&broker, &bob, "bob");
+    let mut phone = broker.resume_session(&bob, "bob");
     for _ in 0..16 {
         phone.expect("chat/bob", "hello");
     }
@@ -185,7 +204,7 @@ fn receipts_get_as_many_requests_as_messages() {
 }
 
 fn batches(app: &Application) -> BrokerOptions {
-    options(app).set("http_groups.app.batches", true)
+    app.options().set("http_groups.app.batches", true)
 }
 
 /// Waits until the requests with the status 200 have at least this many items, and returns them.
@@ -204,5 +223,5 @@ fn payloads_of(userid: &str, items: &[Value]) -> Vec<String> {
 
 #[track_caller]
 fn wait_until_empty(node: &Broker) {
-    eventually("the queue is empty", || (listed(node, SHARE_NAME)["backlog"] == 0).then_some(()));
+    eventually("the queue is empty", || (node.rest.group(SHARE_NAME)["backlog"] == 0).then_some(()));
 }

@@ -10,7 +10,7 @@ use super::*;
 #[test]
 fn every_node_names_the_error_and_another_takes_over_from_a_killed_one() {
     let app = Application::down();
-    let mut cluster = Cluster::start_lean(3, |_| options(&app));
+    let mut cluster = Cluster::start_lean(3, |_| app.options());
     cluster.wait_session_voters(&[1, 2, 3]);
     send(&mut phone(&cluster[1], "ann"), 0..20);
     for node in cluster.nodes() {
@@ -38,7 +38,7 @@ fn every_node_shows_the_origin_and_the_latency_but_no_path_or_query() {
         Some(200)
     });
     let url = format!("http://{}/private-path?key=private-value", app.addr);
-    let cluster = Cluster::start_lean(3, |_| options(&app).set("http_groups.app.url", url.as_str()));
+    let cluster = Cluster::start_lean(3, |_| app.options().set("http_groups.app.url", url.as_str()));
     send(&mut phone(&cluster[1], "ann"), 0..3);
     for node in cluster.nodes() {
         let details = eventually("the node knows the latency", || {
@@ -46,7 +46,7 @@ fn every_node_shows_the_origin_and_the_latency_but_no_path_or_query() {
             details["http"]["latency_millis"].is_u64().then_some(details)
         });
         assert!(details["http"]["latency_millis"].as_u64().unwrap() >= 50, "{details}");
-        let shown = run(node, &format!("queues show --group {GROUP}"), 0);
+        let shown = node.cli(&format!("queues show --group {GROUP}"), 0);
         assert!(shown.contains(&format!(" http://{}\n", app.addr)) && shown.contains("latency_millis"), "{shown}");
         assert!(!format!("{details}{shown}").contains("private-"), "{details}");
     }
@@ -56,11 +56,11 @@ fn every_node_shows_the_origin_and_the_latency_but_no_path_or_query() {
 #[test]
 fn a_node_that_cannot_connect_hands_the_queue_to_another() {
     let (app, unreachable) = (Application::start(), Application::down());
-    let cluster = Cluster::start_lean(3, |_| options(&unreachable));
+    let cluster = Cluster::start_lean(3, |_| unreachable.options());
     send(&mut phone(&cluster[1], "ann"), 0..3);
     let reading = reading_node(&cluster);
     for node in cluster.ids().filter(|node| *node != reading) {
-        crate::process::reload::reload(&cluster[node], &[(&unreachable.url(), &app.url())], "configuration reloaded");
+        cluster[node].reload(&[(&unreachable.url(), &app.url())], "configuration reloaded");
     }
     assert_eq!(texts_of("ann", &app.accepted(3)), numbers(0..3));
 }
@@ -68,7 +68,7 @@ fn a_node_that_cannot_connect_hands_the_queue_to_another() {
 #[test]
 fn at_cluster_version_7_the_messages_wait_and_keep_their_sender() {
     let app = Application::start();
-    let mut broker = Broker::start(options(&app).set("cluster.version_max", 7));
+    let mut broker = Broker::start(app.options().set("cluster.version_max", 7));
     send(&mut phone(&broker, "ann"), 0..3);
     expect_status(&broker, "bridge", TITLE, &["cluster version 8"]);
     assert!(app.requests().is_empty());

@@ -1,7 +1,6 @@
 //! The sections of HTTP groups in `check-config` and at a reload.
 
 use super::*;
-use crate::process::reload::reload;
 
 const VALID: &str = "[http_groups.app]\nurl = 'http://127.0.0.1/in'\nfilters = ['chatsync/+']\nbatches = false\n";
 
@@ -101,15 +100,15 @@ fn the_key_headers_and_its_variable_need_each_other() {
 fn a_reload_turns_batches_on_and_off() {
     let app = Application::start();
     app.respond(|_| Some(500));
-    let broker = Broker::start(options(&app));
+    let broker = Broker::start(app.options());
     send(&mut phone(&broker, "ann"), 0..1);
     app.wait_for(1, |request| request.json["type"] == "message");
 
-    reload(&broker, &[("batches = false", "batches = true")], "configuration reloaded");
+    broker.reload(&[("batches = false", "batches = true")], "configuration reloaded");
     app.wait_for(1, |request| request.json["type"] == "batch");
 
     app.respond(|request| Some(if request.json["type"] == "batch" { 500 } else { 200 }));
-    reload(&broker, &[("batches = true", "batches = false")], "configuration reloaded");
+    broker.reload(&[("batches = true", "batches = false")], "configuration reloaded");
     assert_eq!(texts_of("ann", &app.accepted(1)), ["0"]);
     assert!(!broker.log().contains("need a restart"));
 }

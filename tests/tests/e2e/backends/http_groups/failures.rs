@@ -13,9 +13,9 @@ use super::*;
 #[test]
 fn messages_and_push_events_outlast_a_crash_while_the_application_is_down() {
     let app = Application::down();
-    let mut broker = Broker::start(options(&app).set(FILTERS, [TOPIC, "$events/offline/+"]));
+    let mut broker = Broker::start(app.options().set(FILTERS, [TOPIC, "$events/offline/+"]));
     send(&mut phone(&broker, "ann"), 0..10);
-    leave_session(&broker, &broker.user("bob"), "bob", &["chat/bob"]);
+    broker.leave_session(&broker.user("bob"), "bob", &["chat/bob"]);
     broker.rest.post("/api/v1/publish", &json!({"topic": "chat/bob", "payload": "hello", "qos": 1}));
     broker.kill9();
     broker.start_again();
@@ -29,13 +29,13 @@ fn messages_and_push_events_outlast_a_crash_while_the_application_is_down() {
 #[test]
 fn an_application_that_takes_no_connection_fails_no_message_and_gets_no_expired_one() {
     let app = Application::down();
-    let broker = Broker::start(options(&app).set("http_groups.app.park_after_secs", 1));
+    let broker = Broker::start(app.options().set("http_groups.app.park_after_secs", 1));
     let mut ann = phone(&broker, "ann");
     ann.publish(&Publish::new(TOPIC, "expires", 1).with(id::MESSAGE_EXPIRY, mqtt::Value::Int(1)));
     send(&mut ann, 0..3);
 
     expect_status(&broker, "bridge", TITLE, &[&format!("cannot connect to http://{}", app.addr), "refused"]);
-    let work = &listed(&broker, SHARE_NAME)["work"];
+    let work = &broker.rest.group(SHARE_NAME)["work"];
     assert_eq!(json!([work["failing"], work["parked"]]), json!([0, 0]));
     assert!((2..50).contains(&count_requests(&broker, "no_connection")));
     app.listen(None);
@@ -48,7 +48,7 @@ fn an_outage_with_any_status_parks_nothing_follows_no_redirect_and_keeps_the_ids
     const STATUSES: [u16; 5] = [400, 500, 503, 302, 307];
     let app = Application::start();
     app.respond(|request| request.json["sender"].as_str()?[1..].parse().ok());
-    let broker = Broker::start(options(&app).set("http_groups.app.park_after_secs", 60));
+    let broker = Broker::start(app.options().set("http_groups.app.park_after_secs", 60));
     for status in STATUSES {
         send(&mut phone(&broker, &format!("u{status}")), 0..3);
     }
@@ -77,7 +77,7 @@ fn an_outage_with_any_status_parks_nothing_follows_no_redirect_and_keeps_the_ids
 fn three_bad_texts_on_a_quiet_site_are_a_warning() {
     let app = Application::start();
     app.respond(|_| Some(500));
-    let broker = Broker::start(options(&app));
+    let broker = Broker::start(app.options());
     for userid in ["ann", "bob", "cy"] {
         send(&mut phone(&broker, userid), 0..1);
     }
@@ -93,10 +93,10 @@ fn three_bad_texts_on_a_quiet_site_are_a_warning() {
 fn the_failing_push_events_of_one_text_are_a_warning() {
     let app = Application::start();
     app.respond(|_| Some(500));
-    let broker = Broker::start(options(&app).set(FILTERS, ["$events/offline/+"]));
+    let broker = Broker::start(app.options().set(FILTERS, ["$events/offline/+"]));
     let userids: Vec<_> = (0..6).map(|number| format!("member{number}")).collect();
     for userid in &userids {
-        leave_session(&broker, &broker.user(userid), userid, &[&format!("chat/{userid}")]);
+        broker.leave_session(&broker.user(userid), userid, &[&format!("chat/{userid}")]);
     }
     let text = json!({"topic": "chat/{userid}", "userids": userids, "payload": "hello", "qos": 1});
     assert_eq!(broker.rest.post("/api/v1/publish", &text).status, 200);
@@ -113,7 +113,7 @@ fn the_failing_push_events_of_one_text_are_a_warning() {
 fn a_full_quota_of_messages_that_get_404_holds_up_nobody_else() {
     let app = Application::start();
     app.respond(|request| Some(if request.json["sender"] == "eve" { 404 } else { 200 }));
-    let options = options(&app).set("limits.input_messages_per_user", 100).set("http_groups.app.max_requests", 1);
+    let options = app.options().set("limits.input_messages_per_user", 100).set("http_groups.app.max_requests", 1);
     let broker = Broker::start(options);
     let mut eve = phone(&broker, "eve");
     send(&mut eve, 0..100);
@@ -140,7 +140,7 @@ fn failing_lanes_get_half_of_the_requests() {
         }
     });
     let broker =
-        Broker::start(options(&app).set("http_groups.app.max_requests", 4).set("http_groups.app.timeout_secs", 300));
+        Broker::start(app.options().set("http_groups.app.max_requests", 4).set("http_groups.app.timeout_secs", 300));
     send_bad_texts(&broker, 6);
     wait_for_held_retries(&broker, 6);
     send(&mut phone(&broker, "ann"), 0..5);
@@ -161,7 +161,7 @@ fn a_first_retry_does_not_wait_behind_forty_senders_whose_requests_hang() {
             _ => None,
         }
     });
-    let broker = Broker::start(options(&app).set("http_groups.app.timeout_secs", 300));
+    let broker = Broker::start(app.options().set("http_groups.app.timeout_secs", 300));
     send_bad_texts(&broker, 40);
     wait_for_held_retries(&broker, 40);
     send(&mut phone(&broker, "ann"), 0..1);
@@ -172,7 +172,7 @@ fn a_first_retry_does_not_wait_behind_forty_senders_whose_requests_hang() {
 fn a_200_whose_body_breaks_off_acknowledges_nothing() {
     let app = Application::down();
     let listener = TcpListener::bind(app.addr).unwrap();
-    let broker = Broker::start(options(&app));
+    let broker = Broker::start(app.options());
     send(&mut phone(&broker, "ann"), 0..1);
     let (mut socket, _) = listener.accept().unwrap();
     drop(listener);
@@ -190,14 +190,14 @@ fn a_message_whose_requests_time_out_is_parked_and_keeps_its_id_for_the_retry() 
     let app = Application::start();
     app.respond(|request| (request.json["payload"] != "0").then_some(200));
     let broker =
-        Broker::start(options(&app).set("http_groups.app.timeout_secs", 1).set("http_groups.app.park_after_secs", 1));
+        Broker::start(app.options().set("http_groups.app.timeout_secs", 1).set("http_groups.app.park_after_secs", 1));
     send(&mut phone(&broker, "ann"), 0..2);
     assert_eq!(app.accepted(1)[0].json["payload"], "1");
     expect_status(&broker, "parked_messages", GROUP, &["without a response", "timeout_secs"]);
 
     let attempts = app.held(2);
     app.respond(|_| Some(200));
-    run(&broker, &format!("groups parked {GROUP} --retry"), 0);
+    broker.cli(&format!("groups parked {GROUP} --retry"), 0);
     app.wait_for(attempts.len() + 1, |request| request.id() == attempts[0].id());
     wait_for_no_problem(&broker);
 }
@@ -209,7 +209,7 @@ fn send_bad_texts(node: &Broker, senders: usize) {
         send(&mut phone(node, &format!("u{number}")), 0..1);
     }
     eventually("all first attempts have failed", || {
-        (listed(node, SHARE_NAME)["work"]["failing"] == senders).then_some(())
+        (node.rest.group(SHARE_NAME)["work"]["failing"] == senders).then_some(())
     });
     send(&mut phone(node, "bob"), 0..1);
 }

@@ -6,7 +6,6 @@ use ciqadamq_tests::vault::{Hyperion, OpenBao};
 
 use super::security::NEXT_SECRET;
 use super::*;
-use crate::process::reload::reload;
 
 const HEADERS: &str = "http_groups.app.headers";
 const IN_VAULT: &str = "ciqada/webhook-headers-app";
@@ -20,10 +19,10 @@ fn messages_wait_for_a_valid_file_and_follow_its_changes() {
     let mut ann = phone(&broker, "ann");
     send(&mut ann, 0..1);
     expect_status(&broker, "bridge", TITLE, &["has no headers", "webhook-headers-app", "WEBHOOK_HEADERS_APP"]);
-    assert!(run(&broker, "secrets check", 1).contains("the messages of its HTTP group wait"));
+    assert!(broker.cli("secrets check", 1).contains("the messages of its HTTP group wait"));
     store("Authorization: Bearer first\nHost: app\n");
     wait_for_text_in_problems(&broker, "only the broker may set Host");
-    assert!(run(&broker, "secrets check", 1).contains("store one line `Name: value` for each header"));
+    assert!(broker.cli("secrets check", 1).contains("store one line `Name: value` for each header"));
     assert!(app.requests().is_empty());
 
     store("\u{feff}# the gateway\r\nCF-Access-Client-Id: app.access \r\n\r\n CF-Access-Client-Secret:first\r\n");
@@ -44,9 +43,9 @@ fn messages_wait_for_a_valid_file_and_follow_its_changes() {
     send(&mut ann, 2..3);
     assert_eq!(texts_of("ann", &app.accepted(3)), numbers(0..3));
 
-    reload(&broker, &[("headers = true", "headers = false")], RELOADED);
+    broker.reload(&[("headers = true", "headers = false")], RELOADED);
     wait_for_no_problem(&broker);
-    assert!(run(&broker, "check-config", 0).contains("has no effect without `headers = true`"));
+    assert!(broker.cli("check-config", 0).contains("has no effect without `headers = true`"));
 }
 
 #[test]
@@ -86,20 +85,20 @@ fn a_reload_adds_changes_and_removes_the_headers_of_the_section() {
     const TABLE: &str = "[http_groups.app.headers]\nAuthorization = 'Bearer first'\n";
     let app = Application::start();
     app.respond(only_with("Bearer first"));
-    let broker = Broker::start(options(&app));
+    let broker = Broker::start(app.options());
     let mut ann = phone(&broker, "ann");
     send(&mut ann, 0..1);
     app.wait_for(1, |request| request.status == Some(401));
-    reload(&broker, &[("[http_groups.app]\n", &format!("{TABLE}[http_groups.app]\n"))], RELOADED);
+    broker.reload(&[("[http_groups.app]\n", &format!("{TABLE}[http_groups.app]\n"))], RELOADED);
     app.accepted(1);
 
     app.respond(only_with("Bearer second"));
-    reload(&broker, &[("Bearer first", "Bearer second")], RELOADED);
+    broker.reload(&[("Bearer first", "Bearer second")], RELOADED);
     send(&mut ann, 1..2);
     app.accepted(2);
 
     app.respond(|request| Some(if request.headers.contains_key("authorization") { 400 } else { 200 }));
-    reload(&broker, &[(&TABLE.replace("first", "second"), "")], RELOADED);
+    broker.reload(&[(&TABLE.replace("first", "second"), "")], RELOADED);
     send(&mut ann, 2..3);
     assert_eq!(texts_of("ann", &app.accepted(3)), numbers(0..3));
     assert!(!broker.log().contains("need a restart"));
@@ -108,7 +107,7 @@ fn a_reload_adds_changes_and_removes_the_headers_of_the_section() {
 #[test]
 fn a_variable_overrides_the_section_and_holds_two_headers_in_one_line() {
     let app = Application::start();
-    let options = options(&app).set("http_groups.app.headers.X-Old", "1");
+    let options = app.options().set("http_groups.app.headers.X-Old", "1");
     let broker = Broker::start(options.env("WEBHOOK_HEADERS_APP", r"Authorization: Basic YTpi\nX-Tenant: a b"));
     send(&mut phone(&broker, "ann"), 0..1);
     let headers = &app.accepted(1)[0].headers;
@@ -120,13 +119,13 @@ fn a_variable_overrides_the_section_and_holds_two_headers_in_one_line() {
 fn a_vault_is_asked_for_headers_only_with_the_key_and_again_after_a_refusal() {
     let app = Application::start();
     let vault = Hyperion::start(&[(IN_VAULT, "Authorization: Bearer first")]);
-    let broker = Broker::start(options(&app).set(HEADERS, false).env("VAULT_ADDR", &vault.url()));
+    let broker = Broker::start(app.options().set(HEADERS, false).env("VAULT_ADDR", &vault.url()));
     let mut ann = phone(&broker, "ann");
     send(&mut ann, 0..1);
     assert!(!app.accepted(1)[0].headers.contains_key("authorization"));
     assert_eq!(vault.asked(IN_VAULT), 0);
 
-    reload(&broker, &[("headers = false", "headers = { Authorization = 'Bearer fallback' }")], RELOADED);
+    broker.reload(&[("headers = false", "headers = { Authorization = 'Bearer fallback' }")], RELOADED);
     // The first read belongs to the new key, and the second to every reload.
     eventually("the reload has read the vault", || (vault.asked(IN_VAULT) == 2).then_some(()));
     vault.put(IN_VAULT, "Authorization: Bearer second");
@@ -144,7 +143,7 @@ fn openbao_holds_two_headers_and_two_signing_values() {
     let bao = OpenBao::start();
     bao.put("webhook-secret-app", &format!("{SECRET}\n{NEXT_SECRET}\n"));
     bao.call("POST", "secret/data/ciqada/webhook-headers-app", &json!({"data": {"Authorization": "Bearer first"}}));
-    let options = options(&app).set(HEADERS, true).set("secrets.provider", "vault").set("secrets.refresh_secs", 1);
+    let options = app.options().set(HEADERS, true).set("secrets.provider", "vault").set("secrets.refresh_secs", 1);
     let broker = Broker::start(options.env("VAULT_ADDR", &bao.url()).env("VAULT_TOKEN", &bao.root));
     send(&mut phone(&broker, "ann"), 0..1);
     wait_for_text_in_problems(&broker, "the value field is missing");
@@ -157,7 +156,7 @@ fn openbao_holds_two_headers_and_two_signing_values() {
 }
 
 fn with_files(app: &Application) -> BrokerOptions {
-    options(app).set(HEADERS, true).set("secrets.provider", "files").set("secrets.dir", ".")
+    app.options().set(HEADERS, true).set("secrets.provider", "files").set("secrets.dir", ".")
 }
 
 /// The rule of a gateway.

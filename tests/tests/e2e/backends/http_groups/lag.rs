@@ -14,7 +14,7 @@ fn another_node_takes_the_queue_from_one_with_a_slow_disk_and_keeps_it() {
     let app = Application::start();
     let hosts = [(); 3].map(|()| Host::build());
     let host = |node: u8| &hosts[usize::from(node) - 1];
-    let mut cluster = Cluster::start_lean(3, |node| host(node).run(options(&app)));
+    let mut cluster = Cluster::start_lean(3, |node| host(node).run(app.options()));
     cluster.wait_session_voters(&[1, 2, 3]);
     // A leader with a slow disk steps down, so the reader's role does not matter.
     let slow = reader(&cluster[1]);

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;
 
 use ciqadamq_tests::mqtt::{self, id};
+use ciqadamq_tests::rooms::to_users;
 
 use super::*;
-use crate::backends::rooms::{to_users, with_property};
 
 #[test]
 fn a_signed_request_has_the_whole_payload_the_properties_and_the_sender() {
     let app = Application::start();
     app.respond(|_| Some(202));
-    let broker = Broker::start(options(&app));
+    let broker = Broker::start(app.options());
     let mut ann = phone(&broker, "ann");
     let binary = with_all_properties(Publish::new(TOPIC, [0xFF, 0, 1], 2));
-    ann.publish(&with_property(with_property(binary, "x-userids", "bob"), "x-idempotency-key", "k"));
+    ann.publish(&binary.with_user_property("x-userids", "bob").with_user_property("x-idempotency-key", "k"));
     let large = "é\"\n".repeat(50_000);
     ann.publish_ok(TOPIC, &large, 0);
     app.accepted(2);
@@ -42,17 +42,17 @@ fn a_signed_request_has_the_whole_payload_the_properties_and_the_sender() {
     assert!(requests.iter().all(|request| request.is_signed_with(SECRET)));
     check_schemas(&broker, &requests);
     eventually("the metric counts them", || (count_requests(&broker, "ok") == 3).then_some(()));
-    let shown = run(&broker, &format!("queues show --group {GROUP}"), 0);
+    let shown = broker.cli(&format!("queues show --group {GROUP}"), 0);
     assert!(shown.contains(&format!("$bridge/{GROUP}, on node 0")), "{shown}");
 }
 
 #[test]
 fn all_four_events_arrive_as_the_openapi_document_describes_them() {
     let app = Application::start();
-    let broker = Broker::start(options(&app).set(FILTERS, ["$events/#"]).set("mqtt.max_mqueue_len", 1));
+    let broker = Broker::start(app.options().set(FILTERS, ["$events/#"]).set("mqtt.max_mqueue_len", 1));
     let bob = broker.user("bob");
-    leave_session(&broker, &bob, "phone", &["chat/bob"]);
-    let mut backend = clean_client(&broker, &broker.superuser("backend"), "backend");
+    broker.leave_session(&bob, "phone", &["chat/bob"]);
+    let mut backend = broker.clean_client(&broker.superuser("backend"), "backend");
     let event = |kind: &str| {
         let topic = format!("$events/{kind}/bob");
         let found = app.wait_for(1, |request| request.json["type"] == kind && request.json["topic"] == topic);
@@ -62,7 +62,7 @@ fn all_four_events_arrive_as_the_openapi_document_describes_them() {
     assert_eq!(event("offline")["payload"], "first");
     backend.publish_ok("chat/bob", "second", 1);
     assert_eq!(event("dropped")["reason"], "queue_full");
-    let mut phone = resume(&broker, &bob, "phone");
+    let mut phone = broker.resume_session(&bob, "phone");
     phone.expect("chat/bob", "second");
     assert_eq!(event("delivered")["clientid"], "phone");
     assert_eq!(event("presence")["online"], true);
@@ -72,11 +72,11 @@ fn all_four_events_arrive_as_the_openapi_document_describes_them() {
 #[test]
 fn each_member_of_a_room_gets_its_copy_and_its_push_with_an_id_of_its_own() {
     let app = Application::start();
-    let broker = Broker::start(options(&app).set(FILTERS, ["$events/offline/+", "chat/+/inbox"]));
+    let broker = Broker::start(app.options().set(FILTERS, ["$events/offline/+", "chat/+/inbox"]));
     for userid in ["ann", "bob"] {
-        leave_session(&broker, &broker.user(userid), userid, &[&format!("chat/{userid}/inbox")]);
+        broker.leave_session(&broker.user(userid), userid, &[&format!("chat/{userid}/inbox")]);
     }
-    clean_client(&broker, &broker.superuser("backend"), "backend").publish(&to_users("ann,bob,cy", "hello", 1));
+    broker.clean_client(&broker.superuser("backend"), "backend").publish(&to_users("ann,bob,cy", "hello", 1));
 
     let requests = app.accepted(6);
     assert_eq!(requests.iter().map(Request::id).collect::<BTreeSet<_>>().len(), 6);
@@ -93,11 +93,11 @@ fn requests_run_at_once_up_to_the_limit_and_share_their_connections() {
     const USERS: [&str; 5] = ["ann", "bob", "cy", "dee", "eve"];
     let app = Application::start();
     app.respond(|_| None);
-    let broker = Broker::start(options(&app).set("http_groups.app.max_requests", 3));
+    let broker = Broker::start(app.options().set("http_groups.app.max_requests", 3));
     for userid in USERS {
         send(&mut phone(&broker, userid), 0..10);
     }
-    assert_eq!(listed(&broker, SHARE_NAME)["backlog"], 50);
+    assert_eq!(broker.rest.group(SHARE_NAME)["backlog"], 50);
     assert_eq!(app.held(3).len(), 3);
 
     app.respond(|_| Some(200));
@@ -109,7 +109,9 @@ fn requests_run_at_once_up_to_the_limit_and_share_their_connections() {
 }
 
 fn with_all_properties(message: Publish) -> Publish {
-    with_property(with_property(message, "tag", "a"), "tag", "b")
+    message
+        .with_user_property("tag", "a")
+        .with_user_property("tag", "b")
         .with(id::CONTENT_TYPE, mqtt::Value::Bytes("image/png".into()))
         .with(id::RESPONSE_TOPIC, mqtt::Value::Bytes("chat/ann".into()))
         .with(id::CORRELATION_DATA, mqtt::Value::Bytes(vec![0xFE]))

@@ -88,7 +88,7 @@ fn more_failing_senders_in_the_old_queue_than_the_window_has_places_do_not_stop_
     // Each topic of a superuser is a lane.
     let send_to_all = |node: &Broker, text: &str| {
         let messages = (0..70).map(|lane| Publish::new(format!("chatsync/{lane}"), text, 1));
-        clean_client(node, &root, "backend").publish_burst(messages);
+        node.clean_client(&root, "backend").publish_burst(messages);
     };
     send_to_all(&cluster[1], "fails");
     for node in reader_last(&cluster) {
@@ -109,7 +109,7 @@ fn more_failing_senders_in_the_old_queue_than_the_window_has_places_do_not_stop_
 }
 
 fn old_options(app: &Application) -> BrokerOptions {
-    options(app)
+    app.options()
         .set(FILTERS, [OLD_FILTER])
         .set("http_groups.app.timeout_secs", 300)
         .set("acl.publish_topics", ["chatsync/{userid}", "chatsync/{userid}/new"])
@@ -143,7 +143,7 @@ fn widen(node: &mut Broker) {
 
 #[track_caller]
 fn send_to(node: &Broker, account: &Account, topic: &str, range: Range<usize>) {
-    let mut client = clean_client(node, account, &account.username);
+    let mut client = node.clean_client(account, &account.username);
     client.publish_burst(numbers(range).iter().map(|text| Publish::new(topic, text, 1)));
     client.disconnect();
 }

@@ -14,13 +14,14 @@ mod pushes;
 use std::ops::Range;
 use std::time::Duration;
 
+use ciqadamq_tests::chatsync::{numbers, send};
+use ciqadamq_tests::http_group::{FILTERS, SECRET};
 use ciqadamq_tests::{Broker, BrokerOptions, eventually, eventually_within, happens_within};
 use serde_json::{Value, json};
 
 use self::backend::Backend;
 use self::journal::Texts;
-use super::{FILTERS, SECRET, TITLE, expect_status, phone, wait_for_no_problem};
-use crate::backends::declared::{numbers, send};
+use super::{TITLE, expect_status, phone, wait_for_no_problem};
 
 /// The filter of the texts. A phone's lane is its userid, and the API has a lane for each topic.
 const TEXTS: &str = "chatsync/#";

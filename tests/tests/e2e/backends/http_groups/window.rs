@@ -27,12 +27,12 @@ fn every_node_counts_and_lists_the_held_messages_and_purges_them() {
         app.held(earlier + 16);
 
         assert_eq!(node.rest.get(MESSAGES_PATH).json()["total"], 500);
-        assert_eq!(listed(node, SHARE_NAME)["backlog"], 500);
+        assert_eq!(node.rest.group(SHARE_NAME)["backlog"], 500);
         // The list of problems takes a new sample.
         node.rest.get("/api/v1/problems");
         assert_eq!(node.rest.metric("ciqadamq_backend_queue_messages", &[LANES_GROUP]), 500.0);
         assert_eq!(node.rest.delete(MESSAGES_PATH).json()["purged"], 500);
-        assert_eq!(listed(node, SHARE_NAME)["backlog"], 0);
+        assert_eq!(node.rest.group(SHARE_NAME)["backlog"], 0);
     }
 
     app.respond(|_| Some(200));
@@ -46,7 +46,7 @@ fn a_backup_has_the_held_messages() {
     let app = Application::down();
     let broker = Broker::start(lane_options(&app));
     backend(&broker).publish_burst(one_for_each_lane(500, "text"));
-    let said = run(&broker, "backup saved", 0);
+    let said = broker.cli("backup saved", 0);
     assert!(said.contains(" 500 queued messages"), "{said}");
 }
 
@@ -55,7 +55,7 @@ fn a_short_queue_keeps_little_more_than_its_length() {
     let app = Application::down();
     let broker = Broker::start(lane_options(&app).set("http_groups.app.max_messages", 100));
     backend(&broker).publish_burst(one_for_each_lane(1000, "text"));
-    assert_eq!(listed(&broker, SHARE_NAME)["backlog"], 100 + NARROW);
+    assert_eq!(broker.rest.group(SHARE_NAME)["backlog"], 100 + NARROW);
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn without_order_one_sender_neither_evades_its_quota_nor_fills_a_wide_window() {
     const QUOTA: usize = 300;
     let app = Application::start();
     app.respond(|_| None);
-    let options = options(&app).set("http_groups.app.ordered", false).set("http_groups.app.timeout_secs", 300);
+    let options = app.options().set("http_groups.app.ordered", false).set("http_groups.app.timeout_secs", 300);
     let broker = Broker::start(options.set("limits.input_messages_per_user", QUOTA as i64));
     let mut eve = phone(&broker, "eve");
     send(&mut eve, 0..QUOTA + NARROW);
@@ -93,7 +93,7 @@ fn held_messages_expire_while_the_backend_is_down() {
     let expiring = one_for_each_lane(500, "text").map(|message| message.with(id::MESSAGE_EXPIRY, mqtt::Value::Int(1)));
     backend.publish_burst(expiring);
     backend.publish_ok("lanes/other", "stays", 1);
-    eventually("only one message is left", || (listed(&broker, SHARE_NAME)["backlog"] == 1).then_some(()));
+    eventually("only one message is left", || (broker.rest.group(SHARE_NAME)["backlog"] == 1).then_some(()));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_deleted_message_that_the_reader_holds_is_not_sent_again() {
     let count_bad = || app.requests().iter().filter(|request| request.json["payload"] == "bad").count();
     let attempts = count_bad();
 
-    run(&broker, &format!("groups failing {LANES_GROUP} --delete"), 0);
+    broker.cli(&format!("groups failing {LANES_GROUP} --delete"), 0);
     backend.publish_burst(one_for_each_lane(2, "good"));
     app.respond(|_| Some(200));
     app.wait_for(2, |request| request.json["payload"] == "good");
@@ -137,7 +137,7 @@ fn acknowledgements_share_commits_beside_a_backlog_that_does_not_wait_for_them()
         thread::sleep(Duration::from_millis(3));
         (request.json["payload"] == "text").then_some(200)
     });
-    eventually("the texts are acknowledged", || (listed(&broker, SHARE_NAME)["backlog"] == 2).then_some(()));
+    eventually("the texts are acknowledged", || (broker.rest.group(SHARE_NAME)["backlog"] == 2).then_some(()));
     let used = commits() - commits_before;
     let allowed = began.elapsed().div_duration_f64(BATCH_DELAY) + 20.0;
     assert!(used <= allowed, "{used} commits, where {allowed:.0} are enough");
@@ -161,17 +161,17 @@ fn retries_that_wait_in_the_reader_do_not_use_up_its_packet_identifiers() {
     app.respond(move |request| (!has_bad(request)).then_some(200));
     for _ in 0..55 {
         backend.publish_burst(one_for_each_lane(LANES_OF_TEXTS, "text"));
-        eventually("the texts are done", || (listed(&broker, SHARE_NAME)["backlog"] == HANGING).then_some(()));
+        eventually("the texts are done", || (broker.rest.group(SHARE_NAME)["backlog"] == HANGING).then_some(()));
     }
 }
 
 pub fn lane_options(app: &Application) -> BrokerOptions {
-    options(app).set(FILTERS, [LANES]).set("http_groups.app.timeout_secs", 300)
+    app.options().set(FILTERS, [LANES]).set("http_groups.app.timeout_secs", 300)
 }
 
 /// Each topic of this client is a lane.
 pub fn backend(node: &Broker) -> Client {
-    clean_client(node, &node.superuser("root"), "backend")
+    node.clean_client(&node.superuser("root"), "backend")
 }
 
 pub fn one_for_each_lane(lanes: usize, text: &str) -> impl Iterator<Item = Publish> {

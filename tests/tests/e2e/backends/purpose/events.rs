@@ -6,7 +6,6 @@ use ciqadamq_tests::mqtt::{self, id};
 
 use super::*;
 use crate::backends::work::restored_copy;
-use crate::storage::backup::run;
 
 /// Each message's text, and the events that it may cause.
 const CHOICES: [(&str, &[&str]); 4] =
@@ -24,9 +23,9 @@ fn post_choices(node: &Broker) {
 /// Bob's phone fetches and acknowledges the messages of [`CHOICES`], and leaves again.
 #[track_caller]
 fn fetch_choices(node: &Broker, bob: &Account) {
-    let mut phone = resume(node, bob, "phone");
+    let mut phone = node.resume_session(bob, "phone");
     for (text, _) in CHOICES {
-        assert_eq!(user_properties(&phone.expect(INBOX, text)), []);
+        assert_eq!(phone.expect(INBOX, text).user_properties(), []);
     }
     phone.disconnect();
     node.rest.wait_offline("phone");
@@ -38,8 +37,8 @@ fn each_protocol_restricts_the_events_of_a_message_and_of_a_room() {
     let node = Native::start(options.set("acl.publish_topics", [INBOX]));
     let broker = &node.broker;
     let bob = broker.user("bob");
-    leave_session(broker, &bob, "phone", &[INBOX]);
-    let mut backend = resume(broker, &node.root, "backend");
+    broker.leave_session(&bob, "phone", &[INBOX]);
+    let mut backend = broker.resume_session(&node.root, "backend");
     backend.subscribe(&EVENT_FILTERS);
     let mut expect_events = |pushes: &[&str]| {
         assert_eq!(events_so_far(broker, &mut backend), pushes);
@@ -50,10 +49,10 @@ fn each_protocol_restricts_the_events_of_a_message_and_of_a_room() {
     post_choices(broker);
     expect_events(&PUSHES);
 
-    let mut relay = clean_client(broker, &broker.user("relay"), "relay");
+    let mut relay = broker.clean_client(&broker.user("relay"), "relay");
     for (text, events) in CHOICES {
         let message = Publish::new(INBOX, text, 2).with(id::CORRELATION_DATA, mqtt::Value::Bytes(text.into()));
-        relay.publish_burst([with_property(message, EVENTS, &events.join(", "))]);
+        relay.publish_burst([message.with_user_property(EVENTS, &events.join(", "))]);
     }
     expect_events(&PUSHES);
 
@@ -80,14 +79,14 @@ fn each_protocol_restricts_the_events_of_a_message_and_of_a_room() {
 #[test]
 fn a_restricted_message_for_an_amqp_queue_reaches_no_session() {
     let node = Native::start(BrokerOptions::new());
-    leave_session(&node.broker, &node.root, "watcher", &["jobs"]);
+    node.broker.leave_session(&node.root, "watcher", &["jobs"]);
     let mut channel = node.backend();
     channel.declare(&Queue::durable("jobs")).unwrap();
     let message = amqp::Message::direct("jobs", "job").with(|all| all.headers = table([(EVENTS, "".into())]));
     assert_eq!(channel.publish(&message), Ok(Confirm::Routed));
     assert_eq!(channel.drain("jobs"), ["job"]);
     post(&node.broker, &json!({"topic": "jobs", "payload": "end", "qos": 1}));
-    resume(&node.broker, &node.root, "watcher").expect("jobs", "end");
+    node.broker.resume_session(&node.root, "watcher").expect("jobs", "end");
 }
 
 #[test]
@@ -95,8 +94,8 @@ fn the_restriction_survives_a_crash_and_a_restore() {
     let mut old = Broker::start_default();
     let root = old.superuser("root");
     let bob = old.user("bob");
-    leave_session(&old, &root, "backend", &EVENT_FILTERS);
-    let mut phone = resume(&old, &bob, "phone");
+    old.leave_session(&root, "backend", &EVENT_FILTERS);
+    let mut phone = old.resume_session(&bob, "phone");
     phone.subscribe(&[INBOX]);
     phone.auto_ack = false;
     post_choices(&old);
@@ -105,7 +104,7 @@ fn the_restriction_survives_a_crash_and_a_restore() {
     old.start_again();
 
     for node in [&old, &restored] {
-        let mut backend = resume(node, &root, "backend");
+        let mut backend = node.resume_session(&root, "backend");
         assert_eq!(events_so_far(node, &mut backend), PUSHES);
         fetch_choices(node, &bob);
         assert_eq!(events_so_far(node, &mut backend), RECEIPTS);
@@ -116,12 +115,12 @@ fn the_restriction_survives_a_crash_and_a_restore() {
 fn the_command_line_sets_the_events_and_the_flag() {
     let broker = Broker::start_default();
     let bob = broker.user("bob");
-    leave_session(&broker, &bob, "phone", &[INBOX]);
-    let mut backend = resume(&broker, &broker.superuser("root"), "backend");
+    broker.leave_session(&bob, "phone", &[INBOX]);
+    let mut backend = broker.resume_session(&broker.superuser("root"), "backend");
     backend.subscribe(&EVENT_FILTERS);
-    run(&broker, &format!("publish {INBOX} typing --online-only"), 0);
+    broker.cli(&format!("publish {INBOX} typing --online-only"), 0);
     for (text, events) in CHOICES {
-        run(&broker, &format!("publish {INBOX} {text} --qos 1 --events={}", events.join(",")), 0);
+        broker.cli(&format!("publish {INBOX} {text} --qos 1 --events={}", events.join(",")), 0);
     }
     assert_eq!(events_so_far(&broker, &mut backend), PUSHES);
     fetch_choices(&broker, &bob);

@@ -1,12 +1,11 @@
 //! Only the backend's properties have an effect, and no recipient gets anybody's.
 
 use ciqadamq_tests::amqp::{self, Confirm, Queue, table};
+use ciqadamq_tests::http_group::Application;
+use ciqadamq_tests::rabbitmq::{Management, import_admin};
 use ciqadamq_tests::{Version, free_addresses};
 
 use super::*;
-use crate::backends::chat::event;
-use crate::backends::http_groups::{self, application::Application};
-use crate::migrations::rabbitmq::support::{Management, import_admin};
 
 #[test]
 fn the_properties_of_an_ordinary_user_and_of_a_will_have_no_effect() {
@@ -14,24 +13,24 @@ fn the_properties_of_an_ordinary_user_and_of_a_will_have_no_effect() {
     let broker = &node.broker;
     let bob = broker.user("bob");
     let eve = broker.user("eve");
-    leave_session(broker, &bob, "phone", &[INBOX]);
-    let mut backend = resume(broker, &node.root, "backend");
+    broker.leave_session(&bob, "phone", &[INBOX]);
+    let mut backend = broker.resume_session(&node.root, "backend");
     backend.subscribe(&EVENT_FILTERS);
     let marked = |text: &str, events: &str| {
-        with_property(with_property(Publish::new(INBOX, text, 1), EVENTS, events), ONLINE_ONLY, "true")
+        Publish::new(INBOX, text, 1).with_user_property(EVENTS, events).with_user_property(ONLINE_ONLY, "true")
     };
 
-    clean_client(broker, &eve, "eve").publish_burst([marked("valid", ""), marked("invalid", "unknown")]);
+    broker.clean_client(&eve, "eve").publish_burst([marked("valid", ""), marked("invalid", "unknown")]);
     let headers = table([(EVENTS, "".into()), (ONLINE_ONLY, amqp::Value::Bool(true))]);
     let message = amqp::Message::new(INBOX_KEY, "amqp").with(|all| all.headers = headers);
     assert_eq!(node.log_in(&eve).unwrap().publish(&message), Ok(Confirm::Routed));
     assert_eq!(events_so_far(broker, &mut backend), ["push bob valid", "push bob invalid", "push bob amqp"]);
     broker.connect(&node.root.connect(Version::V5, "leaving").will(marked("will", ""))).accepted().0.cut();
-    assert_eq!(event("offline", &backend.message())["payload"], "will");
+    assert_eq!(backend.message().event("offline")["payload"], "will");
 
-    let mut phone = resume(broker, &bob, "phone");
+    let mut phone = broker.resume_session(&bob, "phone");
     for text in ["valid", "invalid", "amqp", "will"] {
-        assert_eq!(user_properties(&phone.expect(INBOX, text)), []);
+        assert_eq!(phone.expect(INBOX, text).user_properties(), []);
     }
 }
 
@@ -40,13 +39,13 @@ fn the_properties_of_an_ordinary_user_and_of_a_will_have_no_effect() {
 fn no_recipient_gets_the_properties_of_a_stored_message() {
     let app = Application::start();
     let [management] = free_addresses();
-    let options = http_groups::options(&app).set("http_groups.app.filters", [INBOX]);
+    let options = app.options().set("http_groups.app.filters", [INBOX]);
     let node = Native::start(options.set("rabbitmq.management_addr", management.to_string()));
     let broker = &node.broker;
     import_admin(broker);
     let bob = broker.user("bob");
-    leave_session(broker, &bob, "phone", &[INBOX]);
-    let mut backend = resume(broker, &node.root, "backend");
+    broker.leave_session(&bob, "phone", &[INBOX]);
+    let mut backend = broker.resume_session(&node.root, "backend");
     backend.subscribe(&EVENT_FILTERS);
     let mut worker = node.backend();
     worker.declare(&Queue::durable("dead")).unwrap();
@@ -60,10 +59,10 @@ fn no_recipient_gets_the_properties_of_a_stored_message() {
     Management(management).ok("POST", "exchanges/%2F/amq.topic/publish", &message);
 
     let pairs = json!([["id", "7"]]);
-    assert_eq!(event("offline", &backend.message())["user_properties"], pairs);
-    let mut phone = resume(broker, &bob, "phone");
-    assert_eq!(user_properties(&phone.expect(INBOX, "x")), [("id", "7")]);
-    assert_eq!(event("delivered", &backend.message())["user_properties"], pairs);
+    assert_eq!(backend.message().event("offline")["user_properties"], pairs);
+    let mut phone = broker.resume_session(&bob, "phone");
+    assert_eq!(phone.expect(INBOX, "x").user_properties(), [("id", "7")]);
+    assert_eq!(backend.message().event("delivered")["user_properties"], pairs);
     assert_eq!(app.accepted(1)[0].json["properties"]["user_properties"], pairs);
     let delivery = worker.get("input", false).unwrap().unwrap();
     assert_eq!(delivery.message.properties.headers, table([("id", "7".into())]));

@@ -4,10 +4,7 @@ use ciqadamq_tests::amqp::{self, Confirm, Queue, table};
 use ciqadamq_tests::{Cluster, Version};
 
 use super::*;
-use crate::backends::chat::fill_store;
-use crate::backends::declared::put;
 use crate::backends::rooms::online;
-use crate::storage::store::texts_until;
 
 const ROOM_SIZE: usize = 500;
 /// The members that have a session. Each costs the test a password hash.
@@ -25,12 +22,12 @@ fn typing_in_a_room_of_500_stores_nothing_for_the_offline_members() {
     let users: Vec<_> = userids[..WITH_SESSION].iter().map(|userid| broker.user(userid)).collect();
     let inbox = |userid: &str| ROOM.replace("{userid}", userid);
     for user in &users {
-        let mut phone = resume(&broker, user, &user.userid);
+        let mut phone = broker.resume_session(user, &user.userid);
         phone.subscribe(&[&inbox(&user.userid)]);
         phone.disconnect();
         broker.rest.wait_offline(&user.userid);
     }
-    let mut reader = resume(&broker, &users[0], &userids[0]);
+    let mut reader = broker.resume_session(&users[0], &userids[0]);
     let committed = broker.rest.metric(COMMITTED, &[]);
 
     let mut message = typing(ROOM, "typing");
@@ -42,21 +39,21 @@ fn typing_in_a_room_of_500_stores_nothing_for_the_offline_members() {
 
     post(&broker, &json!({"topic": ROOM, "payload": "ordinary", "userids": userids}));
     assert_eq!(stored_messages(&broker), 1);
-    resume(&broker, &users[1], &userids[1]).expect(&inbox(&userids[1]), "ordinary");
+    broker.resume_session(&users[1], &userids[1]).expect(&inbox(&userids[1]), "ordinary");
 }
 
 #[test]
 fn clean_and_persistent_devices_on_every_node_get_it_after_the_earlier_text() {
     let cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
-    cluster.nodes().iter().for_each(|node| wait_for_version(node, 9));
+    cluster.nodes().iter().for_each(|node| node.rest.wait_for_cluster_version(9));
     let users = ["ann", "bob"].map(|userid| cluster[1].user(userid));
     let mut devices = Vec::new();
     for user in &users {
         let inbox = ROOM.replace("{userid}", &user.userid);
-        leave_session(&cluster[2], user, &format!("{}-asleep", user.userid), &[&inbox]);
+        cluster[2].leave_session(user, &format!("{}-asleep", user.userid), &[&inbox]);
         for node in cluster.ids() {
-            let phone = resume(&cluster[node], user, &format!("{}-phone{node}", user.userid));
-            let tab = clean_client(&cluster[node], user, &format!("{}-tab{node}", user.userid));
+            let phone = cluster[node].resume_session(user, &format!("{}-phone{node}", user.userid));
+            let tab = cluster[node].clean_client(user, &format!("{}-tab{node}", user.userid));
             for mut device in [phone, tab] {
                 device.subscribe(&[&inbox]);
                 devices.push((inbox.clone(), device));
@@ -64,13 +61,13 @@ fn clean_and_persistent_devices_on_every_node_get_it_after_the_earlier_text() {
         }
     }
 
-    let mut backend = clean_client(&cluster[1], &cluster[1].superuser("root"), "backend");
+    let mut backend = cluster[1].clean_client(&cluster[1].superuser("root"), "backend");
     backend.send_publish(&to_users("ann,bob", "text", 1));
-    backend.send_publish(&with_property(to_users("ann,bob,cy", "room", 0), ONLINE_ONLY, "true"));
-    backend.send_publish(&with_property(Publish::new(INBOX, "alone", 0), ONLINE_ONLY, "true"));
+    backend.send_publish(&to_users("ann,bob,cy", "room", 0).with_user_property(ONLINE_ONLY, "true"));
+    backend.send_publish(&Publish::new(INBOX, "alone", 0).with_user_property(ONLINE_ONLY, "true"));
     for (inbox, device) in &mut devices {
         device.expect(inbox, "text");
-        assert_eq!(user_properties(&device.expect(inbox, "room")), []);
+        assert_eq!(device.expect(inbox, "room").user_properties(), []);
         if inbox == INBOX {
             device.expect(inbox, "alone");
         }
@@ -79,7 +76,7 @@ fn clean_and_persistent_devices_on_every_node_get_it_after_the_earlier_text() {
     for (inbox, device) in &mut devices {
         device.expect(inbox, "end");
     }
-    assert_eq!(texts_until(&mut resume(&cluster[3], &users[1], "bob-asleep"), INBOX, "end"), ["text"]);
+    assert_eq!(cluster[3].resume_session(&users[1], "bob-asleep").texts_until(INBOX, "end"), ["text"]);
 }
 
 #[test]
@@ -87,13 +84,13 @@ fn no_stream_group_or_queue_keeps_it() {
     let node = Native::start(BrokerOptions::new().set("mqtt.stream_subscribers", 2));
     let broker = &node.broker;
     let bob = broker.user("bob");
-    leave_session(broker, &bob, "asleep", &[INBOX]);
-    let mut phone = resume(broker, &bob, "phone");
+    broker.leave_session(&bob, "asleep", &[INBOX]);
+    let mut phone = broker.resume_session(&bob, "phone");
     phone.subscribe(&[INBOX]);
-    leave_session(broker, &node.root, "absent", &[&format!("$share/absent/{INBOX}")]);
-    let mut member = resume(broker, &node.root, "member");
+    broker.leave_session(&node.root, "absent", &[&format!("$share/absent/{INBOX}")]);
+    let mut member = broker.resume_session(&node.root, "member");
     member.subscribe(&[&format!("$share/plain/{INBOX}")]);
-    assert_eq!(put(broker, "/api/v1/groups/work%2Fchat%2F%23", &json!({"work": {}})).status, 201);
+    assert_eq!(broker.rest.put("/api/v1/groups/work%2Fchat%2F%23", &json!({"work": {}})).status, 201);
     let mut channel = node.backend();
     channel.declare_bound(&Queue::durable("archive"), &[INBOX_KEY]);
 
@@ -105,7 +102,7 @@ fn no_stream_group_or_queue_keeps_it() {
     assert_eq!(channel.publish(&message), Ok(Confirm::Routed));
     for subscriber in [&mut phone, &mut member] {
         subscriber.expect(INBOX, "http");
-        assert_eq!(user_properties(&subscriber.expect(INBOX, "amqp")), []);
+        assert_eq!(subscriber.expect(INBOX, "amqp").user_properties(), []);
     }
     assert_eq!(stored_messages(broker), 0);
 
@@ -115,7 +112,7 @@ fn no_stream_group_or_queue_keeps_it() {
     phone.expect(INBOX, "text");
     phone.expect(INBOX, "typing");
     post(broker, &json!({"topic": INBOX, "payload": "end", "qos": 1}));
-    assert_eq!(texts_until(&mut resume(broker, &bob, "asleep"), INBOX, "end"), ["text"]);
+    assert_eq!(broker.resume_session(&bob, "asleep").texts_until(INBOX, "end"), ["text"]);
     assert_eq!(channel.drain("archive"), ["text", "end"]);
 }
 
@@ -123,10 +120,10 @@ fn no_stream_group_or_queue_keeps_it() {
 fn a_full_store_does_not_stop_it() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 4));
     let bob = broker.user("bob");
-    leave_session(&broker, &bob, "asleep", &[INBOX]);
+    broker.leave_session(&bob, "asleep", &[INBOX]);
     let mut tab = online(&broker, &bob);
     let mut backend = broker.client(&broker.superuser("root"), Version::V5, "backend");
-    fill_store(&broker, &mut backend, 4);
+    broker.fill_store(&mut backend, 4);
     let mut message = typing(ROOM, "typing");
     message["userids"] = json!(["bob", "cy"]);
     assert_eq!(post(&broker, &message)["no_session"], json!([{"message": 0, "userid": "cy"}]));

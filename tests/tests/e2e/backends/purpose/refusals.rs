@@ -3,7 +3,6 @@
 use ciqadamq_tests::amqp::{self, table};
 
 use super::*;
-use crate::backends::amqp::site::closes_channel;
 use crate::backends::rooms::mqtt::refusal;
 use crate::backends::rooms::online;
 
@@ -40,7 +39,7 @@ fn mqtt_gives_a_reason_string_or_disconnects_at_qos_0() {
     let broker = Broker::start(options);
     let root = broker.superuser("root");
     let mut tab = online(&broker, &broker.user("bob"));
-    let mut backend = clean_client(&broker, &root, "backend");
+    let mut backend = broker.clean_client(&root, "backend");
     let delayed = format!("$delayed/1/{INBOX}");
     for (topic, name, value, words) in [
         (INBOX, EVENTS, "offline,read", "offline and delivered"),
@@ -48,28 +47,29 @@ fn mqtt_gives_a_reason_string_or_disconnects_at_qos_0() {
         (INBOX, ONLINE_ONLY, "true", "QoS 0"),
         (delayed.as_str(), EVENTS, "", "delayed"),
     ] {
-        let (code, reason) = refusal(&mut backend, &with_property(Publish::new(topic, "refused", 1), name, value));
+        let (code, reason) = refusal(&mut backend, &Publish::new(topic, "refused", 1).with_user_property(name, value));
         assert!(code == IMPLEMENTATION_SPECIFIC_ERROR && reason.contains(words), "{code:#x}: {reason}");
     }
     let plain = || Publish::new(INBOX, "refused", 0);
-    for message in [plain().retained(), with_property(plain(), KEY, "k"), Publish::new(delayed, "refused", 0)] {
-        let mut backend = clean_client(&broker, &root, "unacknowledged");
-        backend.send_publish(&with_property(message, ONLINE_ONLY, "true"));
+    for message in [plain().retained(), plain().with_user_property(KEY, "k"), Publish::new(delayed, "refused", 0)] {
+        let mut backend = broker.clean_client(&root, "unacknowledged");
+        backend.send_publish(&message.with_user_property(ONLINE_ONLY, "true"));
         assert_eq!(backend.expect_closed(), Some(IMPLEMENTATION_SPECIFIC_ERROR));
     }
 
     // The backend's own properties leave room for 128 forwarded ones.
     let with_forwarded = |count: usize, text: &str| {
         let own = [(KEY, text), (EVENTS, ""), (ONLINE_ONLY, "false")];
-        let message = own.iter().fold(to_users("bob", text, 1), |all, (name, value)| with_property(all, name, value));
-        (0..count).fold(message, |all, number| with_property(all, &format!("p{number}"), "v"))
+        let message =
+            own.iter().fold(to_users("bob", text, 1), |all, (name, value)| all.with_user_property(name, value));
+        (0..count).fold(message, |all, number| all.with_user_property(&format!("p{number}"), "v"))
     };
     for count in [129, 200] {
-        let outcome = clean_client(&broker, &root, "careless").publish(&with_forwarded(count, "refused"));
+        let outcome = broker.clean_client(&root, "careless").publish(&with_forwarded(count, "refused"));
         assert!(matches!(outcome, Outcome::Closed(_)), "{count}: {outcome:?}");
     }
     assert_eq!(backend.publish(&with_forwarded(128, "accepted")), Outcome::Acked(0));
-    assert_eq!(user_properties(&tab.expect(INBOX, "accepted")).len(), 128);
+    assert_eq!(tab.expect(INBOX, "accepted").user_properties().len(), 128);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn amqp_closes_the_channel_with_the_reason() {
         (for_queue, ONLINE_ONLY, "true".into(), "enters no queue"),
     ] {
         let message = message.with(|all| all.headers = table([(name, value)]));
-        closes_channel(&mut channel, PRECONDITION_FAILED, |channel| channel.publish(&message));
+        channel.expect_channel_close(PRECONDITION_FAILED, |channel| channel.publish(&message));
         assert!(channel.close_text.contains(words), "{}", channel.close_text);
     }
 }

@@ -1,11 +1,9 @@
 //! Lists in AMQP.
 
 use ciqadamq_tests::BrokerOptions;
-use ciqadamq_tests::amqp::{self, Closed, Confirm, Queue, table};
+use ciqadamq_tests::amqp::{self, Closed, Confirm, Native, Queue, table};
 
 use super::*;
-use crate::backends::amqp::native::Native;
-use crate::backends::amqp::site::closes_channel;
 
 const KEY: &str = "chat.{userid}.inbox";
 
@@ -25,7 +23,7 @@ fn consumers_and_dead_letters_get_each_users_key_and_no_list() {
 
     for userids in ["ann, 42".into(), amqp::Value::Array(vec!["ann".into(), 42.into()])] {
         assert_eq!(backend.publish(&listed(amqp::Message::new(KEY, "room"), userids)), Ok(Confirm::Routed));
-        assert_eq!(user_properties(&tab.expect(&inbox("ann"), "room")), [("id", "7")]);
+        assert_eq!(tab.expect(&inbox("ann"), "room").user_properties(), [("id", "7")]);
         for key in ["chat.ann.inbox", "chat.42.inbox"] {
             let copy = backend.get("archive", false).unwrap().unwrap();
             assert_eq!((&*copy.message.key, &copy.message.properties.headers), (key, &table([("id", "7".into())])));
@@ -59,7 +57,7 @@ fn an_invalid_list_closes_the_channel_with_its_reason() {
         ("chat/{userid}", "ann", "a topic with dots"),
         (&long_key, &"u".repeat(20), "too long"),
     ] {
-        closes_channel(&mut backend, 406, |client| client.publish(&listed(amqp::Message::new(key, "x"), userids)));
+        backend.expect_channel_close(406, |client| client.publish(&listed(amqp::Message::new(key, "x"), userids)));
         assert!(backend.close_text.contains(words), "{}", backend.close_text);
     }
     let mut device = node.log_in(&node.broker.user("eve")).unwrap();

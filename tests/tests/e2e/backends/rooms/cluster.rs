@@ -4,15 +4,14 @@ use ciqadamq_tests::{BrokerOptions, Cluster, eventually};
 use serde_json::json;
 
 use super::*;
-use crate::backends::chat::{leave_session, resume};
 
 #[test]
 fn only_a_subscription_of_the_users_own_session_on_any_node_prevents_its_push_event() {
     let mut cluster = Cluster::start_lean(3, |_| BrokerOptions::new());
     let [ann, bob, cy, dee] = ["ann", "bob", "cy", "dee"].map(|userid| cluster[1].user(userid));
     let root = cluster[1].superuser("root");
-    leave_session(&cluster[2], &root, "pusher", &[PUSH_EVENTS]);
-    leave_session(&cluster[2], &dee, "phone", &["chat/dee/#"]);
+    cluster[2].leave_session(&root, "pusher", &[PUSH_EVENTS]);
+    cluster[2].leave_session(&dee, "phone", &["chat/dee/#"]);
     let mut tabs = [online(&cluster[2], &ann), online(&cluster[3], &bob)];
     // Cy is connected beside a subscriber of its topic, and has not subscribed itself.
     let _idle = cluster[3].connect_when_available(&cy.connect(Version::V5, "idle"));
@@ -34,7 +33,7 @@ fn only_a_subscription_of_the_users_own_session_on_any_node_prevents_its_push_ev
     assert!(tabs[1].pending().is_empty());
 
     cluster.kill(1);
-    let mut pusher = resume(&cluster[3], &root, "pusher");
+    let mut pusher = cluster[3].resume_session(&root, "pusher");
     assert_eq!([(); 2].map(|()| next_push(&mut pusher)), [push("cy", "no_session"), push("dee", "offline")]);
-    resume(&cluster[3], &dee, "phone").expect(&inbox("dee"), "room");
+    cluster[3].resume_session(&dee, "phone").expect(&inbox("dee"), "room");
 }

@@ -1,19 +1,17 @@
 //! A backend forwards all properties of a user's message to a room, as tracing libraries do.
 
-use ciqadamq_tests::amqp::{self, Confirm, Queue, table};
+use ciqadamq_tests::amqp::{self, Confirm, Native, Queue, table};
 use ciqadamq_tests::{BrokerOptions, Outcome, eventually};
 use serde_json::json;
 
 use super::*;
-use crate::backends::amqp::native::Native;
-use crate::backends::chat::{event, leave_session};
 
 /// Messages whose properties could get a forwarded copy refused, or delivered to `bob`.
 fn awkward_messages() -> Vec<Publish> {
-    let traced = || with_property(Publish::new("chatsync", "text", 1), "trace", "7");
+    let traced = || Publish::new("chatsync", "text", 1).with_user_property("trace", "7");
     let pairs = [("x-userids", "bob"), ("x-userids", "not a userid"), ("CC", "bob"), ("BCC", "bob")];
-    let mut all: Vec<_> = pairs.iter().map(|(name, value)| with_property(traced(), name, value)).collect();
-    all.push((1..128).fold(traced(), |message, number| with_property(message, &format!("p{number}"), "v")));
+    let mut all: Vec<_> = pairs.iter().map(|(name, value)| traced().with_user_property(name, value)).collect();
+    all.push((1..128).fold(traced(), |message, number| message.with_user_property(&format!("p{number}"), "v")));
     all
 }
 
@@ -25,7 +23,7 @@ fn only_the_room_gets_them(broker: &Broker, mut forward: impl FnMut()) {
         assert_eq!(device.publish(&message), Outcome::Acked(0));
         forward();
         let copy = member.expect(&inbox("ann"), "text");
-        let properties = user_properties(&copy);
+        let properties = copy.user_properties();
         assert!(properties.contains(&("trace", "7")) && properties.iter().all(|(name, _)| *name != "x-userids"));
     }
     broker.client(&broker.superuser("marker"), Version::V5, "marker").publish_ok(&inbox("bob"), "end", 1);
@@ -39,8 +37,8 @@ fn an_mqtt_worker_reaches_only_its_own_list() {
     worker.subscribe(&["$share/workers/chatsync"]);
     only_the_room_gets_them(&broker, || {
         let message = worker.message();
-        let add = |copy, (name, value)| with_property(copy, name, value);
-        let copy = user_properties(&message).into_iter().fold(to_users("ann", "text", 1), add);
+        let add = |copy: Publish, (name, value)| copy.with_user_property(name, value);
+        let copy = message.user_properties().into_iter().fold(to_users("ann", "text", 1), add);
         assert_eq!(worker.publish(&copy), Outcome::Acked(0));
     });
 }
@@ -51,7 +49,7 @@ fn a_worker_that_publishes_over_http_reaches_only_its_own_list() {
     let mut worker = broker.client(&broker.superuser("root"), Version::V5, "worker");
     worker.subscribe(&["$share/workers/chatsync"]);
     only_the_room_gets_them(&broker, || {
-        let properties = json!({"user_properties": user_properties(&worker.message())});
+        let properties = json!({"user_properties": worker.message().user_properties()});
         let body = json!({"topic": TOPIC, "payload": "text", "qos": 1, "userids": ["ann"], "properties": properties});
         let response = broker.rest.post("/api/v1/publish", &body);
         assert_eq!(response.status, 200, "{}", response.text());
@@ -81,23 +79,24 @@ fn no_will_retained_message_event_or_dead_letter_has_a_users_list() {
     let node = Native::start(options);
     let broker = &node.broker;
     let eve = broker.user("eve");
-    let listed = |topic: &str| with_property(with_property(Publish::new(topic, "x", 1), "x-userids", "bob"), "id", "7");
+    let listed =
+        |topic: &str| Publish::new(topic, "x", 1).with_user_property("x-userids", "bob").with_user_property("id", "7");
     let mut backend = broker.client(&node.root, Version::V5, "backend");
     backend.subscribe(&["chatsync"]);
     broker.connect(&eve.connect(Version::V5, "leaving").will(listed("chatsync"))).accepted().0.cut();
-    assert_eq!(user_properties(&backend.expect("chatsync", "x")), [("id", "7")]);
+    assert_eq!(backend.expect("chatsync", "x").user_properties(), [("id", "7")]);
 
     let mut device = broker.client(&eve, Version::V5, "phone");
     backend.unsubscribe(&["chatsync"]);
     assert_eq!(device.publish(&listed("chatsync").retained()), Outcome::Acked(0));
     backend.subscribe(&["chatsync"]);
-    assert_eq!(user_properties(&backend.expect("chatsync", "x")), [("id", "7")]);
+    assert_eq!(backend.expect("chatsync", "x").user_properties(), [("id", "7")]);
 
     backend.unsubscribe(&["chatsync"]);
     backend.subscribe(&[PUSH_EVENTS]);
-    leave_session(broker, &broker.user("ann"), "asleep", &[&inbox("ann")]);
+    broker.leave_session(&broker.user("ann"), "asleep", &[&inbox("ann")]);
     assert_eq!(device.publish(&listed(&inbox("ann"))), Outcome::Acked(0));
-    assert_eq!(event("offline", &backend.message())["user_properties"], json!([["id", "7"]]));
+    assert_eq!(backend.message().event("offline")["user_properties"], json!([["id", "7"]]));
 
     let mut worker = node.backend();
     worker.declare(&Queue::durable("dead")).unwrap();

@@ -5,7 +5,6 @@ use std::fs;
 use serde_json::json;
 
 use super::*;
-use crate::backends::chat::{event, leave_session, resume};
 
 #[track_caller]
 fn run(broker: &Broker, args: &[&str]) -> String {
@@ -20,7 +19,7 @@ fn run(broker: &Broker, args: &[&str]) -> String {
 fn the_response_names_the_users_without_a_session_and_a_receipt_names_its_message() {
     let broker = Broker::start_default();
     let ann = broker.user("ann");
-    leave_session(&broker, &ann, "phone", &["chat/ann/#"]);
+    broker.leave_session(&ann, "phone", &["chat/ann/#"]);
     let mut receipts = broker.client(&broker.superuser("root"), Version::V5, "receipts");
     receipts.subscribe(&["$events/delivered/+"]);
     let properties = json!({"content_type": "text/plain", "response_topic": "replies", "correlation_data": "/wA=",
@@ -49,11 +48,11 @@ fn the_response_names_the_users_without_a_session_and_a_receipt_names_its_messag
         assert!(refusal.status == 400 && refusal.text().contains("is null"), "{}", refusal.text());
     }
 
-    let mut phone = resume(&broker, &ann, "phone");
+    let mut phone = broker.resume_session(&ann, "phone");
     let message = phone.expect(&inbox("ann"), "room");
     assert_eq!(message.properties.number(id::PAYLOAD_FORMAT), Some(1));
     assert!(message.properties.number(id::MESSAGE_EXPIRY).is_some_and(|secs| (500..=600).contains(&secs)));
-    let receipt = event("delivered", &receipts.message());
+    let receipt = receipts.message().event("delivered");
     for (name, value) in properties.as_object().unwrap() {
         assert_eq!(&receipt[name], value, "{name}");
     }
@@ -89,7 +88,7 @@ fn an_invalid_list_or_property_refuses_the_batch_and_names_its_field() {
 fn a_room_is_stored_and_backed_up_once_and_restored_for_each_member() {
     let broker = Broker::start_default();
     let members: Vec<_> = (0..20).map(|number| broker.user(&format!("u{number}"))).collect();
-    members.iter().for_each(|user| leave_session(&broker, user, &user.userid, &[&inbox(&user.userid)]));
+    members.iter().for_each(|user| broker.leave_session(user, &user.userid, &[&inbox(&user.userid)]));
     let userids: Vec<_> = members.iter().map(|user| user.userid.as_str()).chain(["nobody"]).collect();
     let payload = "x".repeat(100_000);
     let said = run(&broker, &["publish", TOPIC, &payload, "--qos", "1", "--to", &userids.join(", ")]);
@@ -102,6 +101,6 @@ fn a_room_is_stored_and_backed_up_once_and_restored_for_each_member() {
     let restored = Broker::start_default();
     run(&restored, &["restore", backup.to_str().unwrap()]);
     for user in [&members[0], &members[19]] {
-        resume(&restored, user, &user.userid).expect(&inbox(&user.userid), &payload);
+        restored.resume_session(user, &user.userid).expect(&inbox(&user.userid), &payload);
     }
 }

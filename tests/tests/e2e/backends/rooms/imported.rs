@@ -1,12 +1,11 @@
 //! Lists on a site whose backend and users come from RabbitMQ.
 
 use ciqadamq_tests::amqp::{self, Confirm, table};
+use ciqadamq_tests::rabbitmq::{Site, login};
 use ciqadamq_tests::{BrokerOptions, Outcome};
 use serde_json::json;
 
 use super::*;
-use crate::backends::amqp::site::{Site, closes_channel};
-use crate::migrations::rabbitmq::support::login;
 
 const KEY: &str = "chat.{userid}.inbox";
 
@@ -29,14 +28,14 @@ fn a_trusted_amqp_backend_sends_a_list_only_if_it_may_write_to_each_topic() {
     watcher.subscribe(&["chat/#", "audit"]);
     let mut backend = site.log_in("app").unwrap();
 
-    closes_channel(&mut backend, 403, |client| client.publish(&listed(KEY, "partly denied", "ann,cy")));
-    closes_channel(&mut backend, 406, |client| client.publish(&listed(KEY, "invalid", "ann,a.b")));
-    closes_channel(&mut backend, 406, |client| client.publish(&listed("chat.{userid}.a/b", "slash", "ann")));
-    closes_channel(&mut site.log_in("untrusted").unwrap(), 403, |client| client.publish(&listed(KEY, "forged", "ann")));
+    backend.expect_channel_close(403, |client| client.publish(&listed(KEY, "partly denied", "ann,cy")));
+    backend.expect_channel_close(406, |client| client.publish(&listed(KEY, "invalid", "ann,a.b")));
+    backend.expect_channel_close(406, |client| client.publish(&listed("chat.{userid}.a/b", "slash", "ann")));
+    site.log_in("untrusted").unwrap().expect_channel_close(403, |client| client.publish(&listed(KEY, "forged", "ann")));
     assert_eq!(backend.publish(&listed(KEY, "room", "ann,bob")), Ok(Confirm::Routed));
     assert_eq!(backend.publish(&listed("audit", "no list", "not a userid")), Ok(Confirm::Routed));
     for (topic, text) in [(&*inbox("ann"), "room"), (&inbox("bob"), "room"), ("audit", "no list")] {
-        assert_eq!(user_properties(&watcher.expect(topic, text)), []);
+        assert_eq!(watcher.expect(topic, text).user_properties(), []);
     }
 }
 
@@ -52,10 +51,10 @@ fn a_trusted_mqtt_backend_sends_a_list_only_if_it_may_write_to_each_topic() {
     assert_ne!(publish("app", to_users("ann,cy", "partly denied", 1)), Outcome::Acked(0));
     assert_ne!(publish("untrusted", to_users("ann", "forged", 1)), Outcome::Acked(0));
     assert_eq!(publish("app", to_users("ann,bob", "room", 1)), Outcome::Acked(0));
-    let plain = with_property(Publish::new("audit", "no list", 1), "x-userids", "not a userid");
+    let plain = Publish::new("audit", "no list", 1).with_user_property("x-userids", "not a userid");
     assert_eq!(publish("app", plain), Outcome::Acked(0));
     for (topic, text) in [(&*inbox("ann"), "room"), (&inbox("bob"), "room"), ("audit", "no list")] {
-        assert_eq!(user_properties(&watcher.expect(topic, text)), []);
+        assert_eq!(watcher.expect(topic, text).user_properties(), []);
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
+use ciqadamq_tests::amqp::Native;
 use ciqadamq_tests::{BrokerOptions, programs};
 
 use super::*;
-use crate::backends::amqp::native::Native;
 
 fn sends_a_list(mut interpreter: Command, script: &str) {
     let node = Native::start(BrokerOptions::new());
@@ -17,7 +17,7 @@ fn sends_a_list(mut interpreter: Command, script: &str) {
     interpreter.env("API_TOKEN", &node.broker.rest.token).env("no_proxy", "127.0.0.1");
     assert!(interpreter.status().unwrap().success());
     for (userid, tab) in &mut tabs {
-        assert_eq!(user_properties(&tab.expect(&inbox(userid), "hello, room")), [("id", "7")]);
+        assert_eq!(tab.expect(&inbox(userid), "hello, room").user_properties(), [("id", "7")]);
     }
 }
 

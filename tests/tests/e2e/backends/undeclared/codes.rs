@@ -5,8 +5,6 @@ use ciqadamq_tests::mqtt::{Value, id, kind};
 use ciqadamq_tests::{BrokerOptions, Cluster};
 
 use super::*;
-use crate::backends::chat::{leave_session, resume};
-use crate::process::official_plugins::start;
 
 const OWN_TOPIC: &str = "chatsync/ann";
 
@@ -18,7 +16,7 @@ fn with_own_topics() -> BrokerOptions {
 fn a_text_before_the_backends_first_subscription_gets_no_success() {
     let broker = Broker::start_default();
     let (root, ann) = (broker.superuser("root"), broker.user("ann"));
-    let mut phone = resume(&broker, &ann, "phone");
+    let mut phone = broker.resume_session(&ann, "phone");
     for (qos, kind) in [(1, kind::PUBACK), (2, kind::PUBREC)] {
         let packet_id = phone.send_publish(&Publish::new(TOPIC, "early", qos));
         assert_eq!(phone.expect_ack(kind, packet_id), NO_MATCHING_SUBSCRIBERS, "QoS {qos}");
@@ -26,7 +24,7 @@ fn a_text_before_the_backends_first_subscription_gets_no_success() {
     let old = broker.client(&ann, Version::V311, "old").publish(&Publish::new(TOPIC, "early", 1));
     assert_eq!(old, Outcome::Acked(0));
 
-    let mut worker = clean_client(&broker, &root, "worker");
+    let mut worker = broker.clean_client(&root, "worker");
     worker.subscribe(&[TOPIC]);
     assert_eq!(code_for(&mut phone, TOPIC), 0);
     assert_eq!(code_for(&mut worker, "chat/nobody/inbox"), NO_MATCHING_SUBSCRIBERS);
@@ -39,9 +37,9 @@ fn the_senders_own_devices_do_not_count_on_any_node() {
     let cluster = Cluster::start_lean(2, |_| with_own_topics());
     cluster.wait_session_voters(&[1, 2]);
     let (root, ann) = (cluster[1].superuser("root"), cluster[1].user("ann"));
-    leave_session(&cluster[1], &ann, "tablet", &["+/ann/#", "$share/own/+/ann/#"]);
+    cluster[1].leave_session(&ann, "tablet", &["+/ann/#", "$share/own/+/ann/#"]);
     let [mut phone, _laptop] = [(1, "phone"), (2, "laptop")].map(|(node, client_id)| {
-        let mut device = clean_client(&cluster[node], &ann, client_id);
+        let mut device = cluster[node].clean_client(&ann, client_id);
         assert_eq!(device.try_subscribe(&[("+/ann/#", 0)]), [0]);
         device
     });
@@ -49,7 +47,7 @@ fn the_senders_own_devices_do_not_count_on_any_node() {
 
     let filters = [(1, "chatsync/+"), (1, OWN_TOPIC), (2, "chatsync/+"), (2, "$share/workers/chatsync/ann")];
     for (node, filter) in filters {
-        let mut worker = clean_client(&cluster[node], &root, "worker");
+        let mut worker = cluster[node].clean_client(&root, "worker");
         worker.subscribe(&[filter]);
         assert_eq!(code_for(&mut phone, OWN_TOPIC), 0, "{filter} on node {node}");
         worker.expect(OWN_TOPIC, "text");
@@ -60,8 +58,8 @@ fn the_senders_own_devices_do_not_count_on_any_node() {
 
 #[test]
 fn a_delayed_or_repeated_message_gets_success() {
-    let broker = start(BrokerOptions::new(), "rmqtt-delayed", "");
-    let mut worker = clean_client(&broker, &broker.superuser("root"), "worker");
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-delayed", "");
+    let mut worker = broker.clean_client(&broker.superuser("root"), "worker");
     assert_eq!(code_for(&mut worker, "$delayed/3600/chat/nobody/inbox"), 0);
     let mut keyed = Publish::new("chat/nobody/inbox", "text", 1);
     keyed.properties.0.push((id::USER_PROPERTY, Value::Pair("x-idempotency-key".into(), "1".into())));
@@ -71,6 +69,6 @@ fn a_delayed_or_repeated_message_gets_success() {
 
 #[test]
 fn a_message_that_a_plugin_passes_on_gets_success() {
-    let broker = start(BrokerOptions::new(), "rmqtt-web-hook", "urls = ['file://hook.log']");
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-web-hook", "urls = ['file://hook.log']");
     assert_eq!(code_for(&mut phone(&broker, "ann"), TOPIC), 0);
 }

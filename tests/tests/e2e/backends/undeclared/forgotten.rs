@@ -4,10 +4,6 @@ use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
 use ciqadamq_tests::{Account, BrokerOptions, Cluster, eventually};
 
 use super::*;
-use crate::backends::chat::{leave_session, resume};
-use crate::backends::purpose::wait_for_version;
-use crate::storage::backup::run;
-use crate::storage::store::wait_for_problem;
 
 const STORE_MESSAGES: usize = 100;
 
@@ -17,8 +13,8 @@ fn small_store() -> BrokerOptions {
 
 /// Leaves what `mosquitto_sub -c -q 1 -t '#'` leaves, and a group whose only member had a clean session.
 fn forget_watchers(node: &Broker, root: &Account, sender: &mut Client) {
-    leave_session(node, root, "forgotten", &["#"]);
-    let mut member = clean_client(node, root, "member");
+    node.leave_session(root, "forgotten", &["#"]);
+    let mut member = node.clean_client(root, "member");
     member.subscribe(&["$share/forgotten/#"]);
     assert_eq!(code_for(sender, TOPIC), 0);
     member.disconnect();
@@ -38,7 +34,7 @@ fn chat(sender: &mut Client, worker: &mut Client, reader: &mut Client) {
 }
 
 fn reader(node: &Broker) -> Client {
-    let mut reader = resume(node, &node.user("bob"), "bob");
+    let mut reader = node.resume_session(&node.user("bob"), "bob");
     reader.subscribe(&["chat/bob/#"]);
     reader
 }
@@ -49,14 +45,14 @@ fn they_stop_nobody_beside_any_kind_of_working_backend() {
         let broker = Broker::start(small_store());
         let (root, mut ann) = (broker.superuser("root"), phone(&broker, "ann"));
         forget_watchers(&broker, &root, &mut ann);
-        let connect = if is_persistent { resume } else { clean_client };
+        let connect = if is_persistent { Broker::resume_session } else { Broker::clean_client };
         let mut worker = connect(&broker, &root, "worker");
         worker.subscribe(&[filter]);
         chat(&mut ann, &mut worker, &mut reader(&broker));
 
-        let problem = wait_for_problem(&broker, "discarded", "forgotten").to_string();
+        let problem = broker.rest.wait_for_problem("discarded", "forgotten").to_string();
         assert!(problem.contains("while it has no consumer"), "{problem}");
-        run(&broker, "sessions kick forgotten", 0);
+        broker.cli("sessions kick forgotten", 0);
         assert_eq!(code_for(&mut ann, TOPIC), 0);
     }
 }
@@ -65,10 +61,10 @@ fn they_stop_nobody_beside_any_kind_of_working_backend() {
 fn they_stop_nobody_beside_a_clean_backend_on_another_node() {
     let cluster = Cluster::start_lean(2, |_| small_store());
     cluster.wait_session_voters(&[1, 2]);
-    wait_for_version(&cluster[1], 10);
+    cluster[1].rest.wait_for_cluster_version(10);
     let (root, mut ann) = (cluster[1].superuser("root"), phone(&cluster[1], "ann"));
     forget_watchers(&cluster[1], &root, &mut ann);
-    let mut worker = clean_client(&cluster[2], &root, "worker");
+    let mut worker = cluster[2].clean_client(&root, "worker");
     worker.subscribe(&[TOPIC]);
     chat(&mut ann, &mut worker, &mut reader(&cluster[1]));
 }
@@ -77,11 +73,11 @@ fn they_stop_nobody_beside_a_clean_backend_on_another_node() {
 fn an_absent_backend_refuses_the_texts_that_only_it_takes_and_loses_none() {
     let broker = Broker::start(small_store());
     let (root, mut ann) = (broker.superuser("root"), phone(&broker, "ann"));
-    leave_session(&broker, &root, "worker", &["#"]);
+    broker.leave_session(&root, "worker", &["#"]);
     let accepted = (0..=STORE_MESSAGES).take_while(|_| code_for(&mut ann, TOPIC) == 0).count();
     assert!((STORE_MESSAGES / 2..STORE_MESSAGES).contains(&accepted), "{accepted}");
     assert_eq!(code_for(&mut ann, TOPIC), QUOTA_EXCEEDED);
-    let mut worker = resume(&broker, &root, "worker");
+    let mut worker = broker.resume_session(&root, "worker");
     (0..accepted).for_each(|_| _ = worker.expect(TOPIC, "text"));
 }
 
@@ -89,8 +85,8 @@ fn an_absent_backend_refuses_the_texts_that_only_it_takes_and_loses_none() {
 fn status_blames_a_refusal_on_the_absent_backend_and_not_on_a_watcher() {
     let broker = Broker::start(BrokerOptions::new().set("limits.input_messages_per_user", 5));
     let (root, mut ann) = (broker.superuser("root"), phone(&broker, "ann"));
-    leave_session(&broker, &root, "worker", &[TOPIC]);
-    leave_session(&broker, &root, "forgotten", &["#"]);
+    broker.leave_session(&root, "worker", &[TOPIC]);
+    broker.leave_session(&root, "forgotten", &["#"]);
     assert_eq!((0..10).take_while(|_| code_for(&mut ann, TOPIC) == 0).count(), 5);
     let refusal = eventually("the refusal is listed", || {
         let problems = broker.rest.get("/api/v1/problems").json().to_string();

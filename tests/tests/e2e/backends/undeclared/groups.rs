@@ -1,17 +1,15 @@
 //! Workers with clean sessions share the users' topic.
 
+use ciqadamq_tests::chatsync::{SHARED, numbers, send};
 use ciqadamq_tests::mqtt::reason::NO_MATCHING_SUBSCRIBERS;
 use ciqadamq_tests::{Account, BrokerOptions, eventually};
 use serde_json::json;
 
 use super::*;
-use crate::backends::declared::{SHARED, listed, numbers, send};
-use crate::storage::backup::run;
-use crate::storage::store::wait_for_problem;
 
 /// A worker that has 20 texts and has acknowledged none. A second group, which gets no text, ends with it.
 fn busy_worker(broker: &Broker, backend: &Account, sender: &mut Client, qos: u8) -> Client {
-    let mut worker = clean_client(broker, backend, "worker");
+    let mut worker = broker.clean_client(backend, "worker");
     worker.auto_ack = false;
     assert_eq!(worker.try_subscribe(&[(SHARED, qos), ("$share/witness/unused", 1)]), [qos, 1]);
     sender.publish_burst(numbers(0..20).iter().map(|text| Publish::new(TOPIC, text, qos)));
@@ -20,12 +18,12 @@ fn busy_worker(broker: &Broker, backend: &Account, sender: &mut Client, qos: u8)
 }
 
 fn wait_until_plain_groups_end(broker: &Broker) {
-    eventually("the group without texts ends", || listed(broker, "witness").is_null().then_some(()));
+    eventually("the group without texts ends", || broker.rest.group("witness").is_null().then_some(()));
 }
 
 #[track_caller]
 fn work_off(broker: &Broker, backend: &Account) -> Vec<String> {
-    let mut worker = clean_client(broker, backend, "new-worker");
+    let mut worker = broker.clean_client(backend, "new-worker");
     worker.subscribe(&[SHARED]);
     texts(&mut worker)
 }
@@ -47,14 +45,14 @@ fn a_crash_of_the_broker_and_a_restore_lose_nothing() {
     let mut broker = Broker::start_default();
     let backend = broker.superuser("backend");
     let _worker = busy_worker(&broker, &backend, &mut phone(&broker, "ann"), 1);
-    run(&broker, "backup site.backup", 0);
+    broker.cli("backup site.backup", 0);
     broker.kill9();
     broker.start_again();
     wait_until_plain_groups_end(&broker);
     assert_eq!(work_off(&broker, &backend), numbers(0..20));
 
     let restored = Broker::start_default();
-    run(&restored, &format!("restore {}", broker.dir().join("site.backup").display()), 0);
+    restored.cli(&format!("restore {}", broker.dir().join("site.backup").display()), 0);
     send(&mut phone(&restored, "bob"), 20..30);
     assert_eq!(work_off(&restored, &backend), numbers(0..30));
 }
@@ -71,9 +69,9 @@ fn a_new_password_of_the_backend_loses_nothing_and_status_names_the_absence() {
     worker.expect_closed();
     send(&mut ann, 20..30);
 
-    let problem = wait_for_problem(&broker, "no_consumer", "workers/chatsync").to_string();
+    let problem = broker.rest.wait_for_problem("no_consumer", "workers/chatsync").to_string();
     assert!(problem.contains("30 messages") && problem.contains("lose messages in 19 min"), "{problem}");
-    assert!(run(&broker, "queues show --group workers/chatsync", 0).contains("1200 s without a worker"));
+    assert!(broker.cli("queues show --group workers/chatsync", 0).contains("1200 s without a worker"));
     assert_eq!(work_off(&broker, &backend), numbers(0..30));
 }
 
@@ -82,8 +80,8 @@ fn the_group_ends_when_it_is_abandoned() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.abandoned_after_secs", 3));
     let mut ann = phone(&broker, "ann");
     busy_worker(&broker, &broker.superuser("backend"), &mut ann, 1).disconnect();
-    eventually("the group ends", || listed(&broker, "workers").is_null().then_some(()));
+    eventually("the group ends", || broker.rest.group("workers").is_null().then_some(()));
     assert_eq!(code_for(&mut ann, TOPIC), NO_MATCHING_SUBSCRIBERS);
-    let problem = wait_for_problem(&broker, "discarded", "workers/chatsync").to_string();
+    let problem = broker.rest.wait_for_problem("discarded", "workers/chatsync").to_string();
     assert!(problem.contains("discarded 20 messages"), "{problem}");
 }

@@ -1,42 +1,39 @@
 //! The backend reads the users' topic with a persistent session.
 
+use ciqadamq_tests::chatsync::{numbers, send};
 use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
 use ciqadamq_tests::{BrokerOptions, eventually};
 use serde_json::json;
 
 use super::*;
-use crate::backends::chat::{leave_session, resume};
-use crate::backends::declared::{numbers, send};
-use crate::storage::backup::run;
-use crate::storage::store::wait_for_problem;
 
 #[test]
 fn one_users_flood_displaces_nobodys_texts_also_through_a_crash_and_a_restore() {
     let mut broker = Broker::start_default();
     let backend = broker.superuser("backend");
-    leave_session(&broker, &backend, "worker", &[TOPIC]);
+    broker.leave_session(&backend, "worker", &[TOPIC]);
     send(&mut phone(&broker, "ann"), 0..5);
     send(&mut phone(&broker, "bob"), 5..1105);
     broker.kill9();
     broker.start_again();
-    run(&broker, "backup site.backup", 0);
-    assert_eq!(texts(&mut resume(&broker, &backend, "worker")), numbers(0..1105));
+    broker.cli("backup site.backup", 0);
+    assert_eq!(texts(&mut broker.resume_session(&backend, "worker")), numbers(0..1105));
 
     let restored = Broker::start_default();
-    run(&restored, &format!("restore {}", broker.dir().join("site.backup").display()), 0);
-    send(&mut clean_client(&restored, &backend, "sender"), 1105..1110);
-    assert_eq!(texts(&mut resume(&restored, &backend, "worker")), numbers(0..1110));
+    restored.cli(&format!("restore {}", broker.dir().join("site.backup").display()), 0);
+    send(&mut restored.clean_client(&backend, "sender"), 1105..1110);
+    assert_eq!(texts(&mut restored.resume_session(&backend, "worker")), numbers(0..1110));
 }
 
 #[test]
 fn a_new_password_keeps_the_texts_unless_the_operator_says_otherwise() {
     let broker = Broker::start_default();
     let (mut backend, mut ann) = (broker.superuser("backend"), phone(&broker, "ann"));
-    leave_session(&broker, &backend, "worker", &[TOPIC]);
+    broker.leave_session(&backend, "worker", &[TOPIC]);
     send(&mut ann, 0..3);
     backend.password = "another password".into();
     broker.rest.change_user(&backend.username, &json!({"password": backend.password}));
-    assert_eq!(texts(&mut resume(&broker, &backend, "worker")), numbers(0..3));
+    assert_eq!(texts(&mut broker.resume_session(&backend, "worker")), numbers(0..3));
 
     broker.rest.change_user(&backend.username, &json!({"password": "a third password", "keep_sessions": false}));
     broker.rest.wait_gone("worker");
@@ -46,19 +43,19 @@ fn a_new_password_keeps_the_texts_unless_the_operator_says_otherwise() {
 fn a_user_is_refused_at_its_quota_and_status_names_the_absence_before_anything_expires() {
     let broker = Broker::start(BrokerOptions::new().set("limits.input_messages_per_user", 10));
     let backend = broker.superuser("backend");
-    leave_session(&broker, &backend, "worker", &[TOPIC]);
+    broker.leave_session(&backend, "worker", &[TOPIC]);
     let mut flooder = phone(&broker, "bob");
     send(&mut flooder, 0..10);
     assert_eq!(code_for(&mut flooder, TOPIC), QUOTA_EXCEEDED);
     send(&mut phone(&broker, "ann"), 10..15);
 
-    let problem = wait_for_problem(&broker, "no_consumer", "worker").to_string();
+    let problem = broker.rest.wait_for_problem("no_consumer", "worker").to_string();
     let parts = ["The session worker has no connection", "15 messages", "lose messages in 19 min", "The user bob"];
     assert!(parts.iter().all(|part| problem.contains(part)), "{problem}");
     assert_eq!(broker.rest.metric("ciqadamq_backend_queue_messages", &["session", "worker"]), 15.0);
-    assert!(run(&broker, "store status", 0).contains("(backend)"));
+    assert!(broker.cli("store status", 0).contains("(backend)"));
 
-    assert_eq!(texts(&mut resume(&broker, &backend, "worker")), numbers(0..15));
+    assert_eq!(texts(&mut broker.resume_session(&backend, "worker")), numbers(0..15));
     assert_eq!(code_for(&mut flooder, TOPIC), 0);
 }
 
@@ -73,7 +70,7 @@ fn the_default_expiry_spares_a_connected_worker_that_is_behind() {
         worker.subscribe(&[filter]);
         worker
     });
-    leave_session(&broker, &backend, "absent", &[TOPIC]);
+    broker.leave_session(&backend, "absent", &[TOPIC]);
     let mut ann = phone(&broker, "ann");
     send(&mut ann, 0..200);
     ann.publish_burst([Publish::new(TOPIC, "brief", 1).expiring(1)]);
@@ -90,7 +87,7 @@ fn the_default_expiry_spares_a_connected_worker_that_is_behind() {
 fn a_site_whose_logins_are_all_trusted_has_plain_queues() {
     let broker = Broker::start_default();
     let backend = broker.superuser("backend");
-    leave_session(&broker, &backend, "worker", &[TOPIC]);
-    send(&mut clean_client(&broker, &backend, "sender"), 0..1100);
+    broker.leave_session(&backend, "worker", &[TOPIC]);
+    send(&mut broker.clean_client(&backend, "sender"), 0..1100);
     assert_eq!(broker.rest.session("worker").unwrap()["queued"], 1000);
 }

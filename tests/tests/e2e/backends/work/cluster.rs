@@ -1,9 +1,9 @@
 //! Work queues, keys and epochs on three nodes.
 
+use ciqadamq_tests::rooms::to_users;
 use ciqadamq_tests::{Cluster, Role};
 
 use super::*;
-use crate::backends::rooms::to_users;
 
 #[test]
 fn a_stopped_or_killed_node_causes_no_failure_and_changes_no_key_or_epoch() {
@@ -12,13 +12,13 @@ fn a_stopped_or_killed_node_causes_no_failure_and_changes_no_key_or_epoch() {
     let backend = cluster[1].superuser("backend");
     let bob = cluster[1].user("bob");
     let [stopped, other, _] = cluster.by_role(Role::Leader);
-    let mut phone = resume(&cluster[stopped], &bob, "phone");
-    let epoch = epochs::subscribe(&mut phone);
+    let mut phone = cluster[stopped].resume_session(&bob, "phone");
+    let epoch = phone.subscribe_to_epoch();
     send(&mut phone, 0..2);
     let hold = |node: &Broker, client_id: &str| {
-        let mut worker = join(clean_client(node, &backend, client_id));
+        let mut worker = join(node.clean_client(&backend, client_id));
         let message = worker.expect(TOPIC, "0");
-        assert_eq!(listed(node, "workers")["work"]["failing"], 0);
+        assert_eq!(node.rest.group("workers")["work"]["failing"], 0);
         (worker, message.packet_id.unwrap())
     };
 
@@ -31,7 +31,7 @@ fn a_stopped_or_killed_node_causes_no_failure_and_changes_no_key_or_epoch() {
     assert!(is_duplicate(&cluster[stopped], &keyed_json("k", "hello")));
     third.ack(kind::PUBACK, packet_id);
     third.expect(TOPIC, "1");
-    resume(&cluster[stopped], &bob, "phone").expect(EPOCH, &epoch);
+    cluster[stopped].resume_session(&bob, "phone").expect(EPOCH, &epoch);
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn clean_sessions_on_every_node_get_keyed_and_other_messages_once_and_in_order()
     let cluster = ready(Cluster::start(3, |_| BrokerOptions::new()));
     let root = cluster[1].superuser("backend");
     let subscriber = |node: u8, filter: &str| {
-        let mut client = clean_client(&cluster[node], &root, "");
+        let mut client = cluster[node].clean_client(&root, "");
         client.subscribe(&[filter]);
         client
     };
@@ -52,18 +52,18 @@ fn clean_sessions_on_every_node_get_keyed_and_other_messages_once_and_in_order()
         let text = number.to_string();
         match number % 4 {
             0 => keyed(&text, &text, 1),
-            2 => with_property(to_users("ann,bob", &text, 1), KEY, &text),
+            2 => to_users("ann,bob", &text, 1).with_user_property(KEY, &text),
             _ => Publish::new(INBOX, text, 1),
         }
     };
-    clean_client(&cluster[second], &root, "first").publish_burst((0..MESSAGES).map(message));
+    cluster[second].clean_client(&root, "first").publish_burst((0..MESSAGES).map(message));
     for tab in &mut tabs {
         assert_eq!(Vec::from_iter((0..MESSAGES).map(|_| tab.message().text())), numbers(0..MESSAGES));
     }
     let repeats = (0..MESSAGES).step_by(2).map(message);
-    clean_client(&cluster[leader], &root, "second").publish_burst(repeats.chain([keyed("end", "end", 1)]));
+    cluster[leader].clean_client(&root, "second").publish_burst(repeats.chain([keyed("end", "end", 1)]));
     for tab in &mut tabs {
-        assert_eq!(user_properties(&tab.expect(INBOX, "end")), []);
+        assert_eq!(tab.expect(INBOX, "end").user_properties(), []);
     }
 }
 

@@ -1,11 +1,9 @@
 //! The broker refuses a bad idempotency key, and does not remember the key of a refused message.
 
-use ciqadamq_tests::amqp::{self, Confirm, Queue};
+use ciqadamq_tests::amqp::{self, Confirm, Native, Queue};
 
 use super::keys::with_header;
 use super::*;
-use crate::backends::amqp::native::Native;
-use crate::backends::amqp::site::closes_channel;
 use crate::backends::rooms::mqtt::refusal;
 use crate::backends::rooms::online;
 
@@ -17,7 +15,7 @@ fn each_protocol_says_why_it_refuses_a_key() {
     const LENGTH: &str = "1 to 256 bytes";
     let node = Native::start(BrokerOptions::new().set("plugins.enable", ["rmqtt-delayed"]));
     let mut tab = online(&node.broker, &node.broker.user("bob"));
-    let mut backend = clean_client(&node.broker, &node.root, "backend");
+    let mut backend = node.broker.clean_client(&node.root, "backend");
     let mut channel = node.backend();
     let longest = "é".repeat(128);
     for key in ["", &format!("{longest}k")] {
@@ -26,12 +24,12 @@ fn each_protocol_says_why_it_refuses_a_key() {
         assert!(response.text().contains(LENGTH), "{}", response.text());
         expect_refusal(&mut backend, &keyed(key, "refused", 1), LENGTH);
         let message = with_header(amqp::Message::new("chat.bob.inbox", "refused"), key);
-        closes_channel(&mut channel, PRECONDITION_FAILED, |channel| channel.publish(&message));
+        channel.expect_channel_close(PRECONDITION_FAILED, |channel| channel.publish(&message));
         assert!(channel.close_text.contains(LENGTH), "{}", channel.close_text);
     }
-    expect_refusal(&mut backend, &with_property(keyed("a", "refused", 2), KEY, "b"), "only one");
+    expect_refusal(&mut backend, &keyed("a", "refused", 2).with_user_property(KEY, "b"), "only one");
     let delayed = Publish::new(format!("$delayed/1/{INBOX}"), "refused", 1);
-    expect_refusal(&mut backend, &with_property(delayed, KEY, "a"), "delayed");
+    expect_refusal(&mut backend, &delayed.with_user_property(KEY, "a"), "delayed");
 
     let batch = [keyed_json(&longest, "refused"), keyed_json("", "refused")];
     assert_eq!(post(&node.broker, &json!({"messages": batch})).status, 400);
@@ -43,7 +41,7 @@ fn each_protocol_says_why_it_refuses_a_key() {
 fn a_message_that_a_full_store_refuses_can_be_repeated() {
     let node = Native::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 20));
     let mut tab = online(&node.broker, &node.broker.user("bob"));
-    let mut backend = clean_client(&node.broker, &node.root, "backend");
+    let mut backend = node.broker.clean_client(&node.root, "backend");
     let mut channel = node.backend();
     channel.declare_bound(&Queue::durable("archive"), &["chat.bob.inbox"]);
     let is_refused = |key: &String| backend.publish(&keyed(key, key, 1)) == Outcome::Acked(QUOTA_EXCEEDED);
@@ -53,7 +51,7 @@ fn a_message_that_a_full_store_refuses_can_be_repeated() {
     assert_eq!(channel.drain("archive"), numbers(0..accepted));
     let repeat = with_header(amqp::Message::new("chat.bob.inbox", "repeat"), &accepted.to_string());
     assert_eq!(channel.publish(&repeat), Ok(Confirm::Routed));
-    assert_eq!(texts_until(&mut tab, INBOX, "repeat"), numbers(0..accepted));
+    assert_eq!(tab.texts_until(INBOX, "repeat"), numbers(0..accepted));
 }
 
 #[track_caller]

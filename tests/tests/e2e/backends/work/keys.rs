@@ -1,10 +1,10 @@
 //! A message with the idempotency key of an accepted one does nothing.
 
-use ciqadamq_tests::amqp::{self, Confirm, Queue, table};
+use ciqadamq_tests::amqp::{self, Confirm, Native, Queue, table};
+use ciqadamq_tests::rooms::to_users;
 
 use super::*;
-use crate::backends::amqp::native::Native;
-use crate::backends::rooms::{online, to_users};
+use crate::backends::rooms::online;
 
 pub fn with_header(message: amqp::Message, key: &str) -> amqp::Message {
     message.with(|properties| properties.headers = table([(KEY, key.into())]))
@@ -14,9 +14,9 @@ pub fn with_header(message: amqp::Message, key: &str) -> amqp::Message {
 fn a_repeated_publish_reaches_a_device_once_on_a_node_without_settings() {
     let broker = Broker::start_default();
     let mut tab = online(&broker, &broker.user("bob"));
-    let mut worker = clean_client(&broker, &broker.superuser("backend"), "worker");
+    let mut worker = broker.clean_client(&broker.superuser("backend"), "worker");
     worker.publish_burst([keyed("k", "hello", 1), keyed("k", "hello", 1), keyed("next", "end", 1)]);
-    assert_eq!(texts_until(&mut tab, INBOX, "end"), ["hello"]);
+    assert_eq!(tab.texts_until(INBOX, "end"), ["hello"]);
 }
 
 #[test]
@@ -44,9 +44,9 @@ fn all_protocols_share_the_keys_and_no_recipient_sees_one() {
     let node = Native::start(BrokerOptions::new());
     let broker = &node.broker;
     let bob = broker.user("bob");
-    leave_session(broker, &bob, "phone", &[INBOX]);
+    broker.leave_session(&bob, "phone", &[INBOX]);
     let tab = online(broker, &bob);
-    let mut mqtt = clean_client(broker, &node.root, "backend");
+    let mut mqtt = broker.clean_client(&node.root, "backend");
     let mut channel = node.backend();
     channel.declare_bound(&Queue::durable("archive"), &["chat.bob.inbox"]);
     let over_amqp = |key, text| with_header(amqp::Message::new("chat.bob.inbox", text), key);
@@ -62,9 +62,9 @@ fn all_protocols_share_the_keys_and_no_recipient_sees_one() {
         assert_eq!(channel.publish(&over_amqp(key, "repeat")), Ok(Confirm::Routed));
     }
     mqtt.publish_ok(INBOX, "end", 1);
-    for mut device in [tab, resume(broker, &bob, "phone")] {
+    for mut device in [tab, broker.resume_session(&bob, "phone")] {
         for text in keys.into_iter().chain(["end"]) {
-            assert_eq!(user_properties(&device.expect(INBOX, text)), []);
+            assert_eq!(device.expect(INBOX, text).user_properties(), []);
         }
     }
     for text in keys {
@@ -85,7 +85,7 @@ fn a_key_belongs_to_its_topic_and_its_set_of_userids() {
     let node = Native::start(BrokerOptions::new());
     let broker = &node.broker;
     let bob = broker.user("bob");
-    leave_session(broker, &bob, "phone", &[INBOX]);
+    broker.leave_session(&bob, "phone", &[INBOX]);
     let tab = online(broker, &bob);
     let room = |text: &str, userids: &[&str]| json!({"topic": "chat/{userid}/inbox", "payload": text, "qos": 1, "userids": userids, "idempotency_key": "k"});
     let batch = [
@@ -101,10 +101,10 @@ fn a_key_belongs_to_its_topic_and_its_set_of_userids() {
     let mut repeat = amqp::Message::new("chat.{userid}.inbox", "repeat");
     repeat.properties.headers = table([(KEY, "k".into()), ("x-userids", "cy,bob,ann".into())]);
     assert_eq!(node.backend().publish(&repeat), Ok(Confirm::Routed));
-    let repeat = with_property(to_users("bob,ann,bob", "repeat", 1), KEY, "k");
-    clean_client(broker, &node.root, "backend").publish_burst([repeat, Publish::new(INBOX, "end", 1)]);
-    for mut device in [tab, resume(broker, &bob, "phone")] {
-        assert_eq!(texts_until(&mut device, INBOX, "end"), ["two", "three", "alone"]);
+    let repeat = to_users("bob,ann,bob", "repeat", 1).with_user_property(KEY, "k");
+    broker.clean_client(&node.root, "backend").publish_burst([repeat, Publish::new(INBOX, "end", 1)]);
+    for mut device in [tab, broker.resume_session(&bob, "phone")] {
+        assert_eq!(device.texts_until(INBOX, "end"), ["two", "three", "alone"]);
     }
 }
 
@@ -112,24 +112,24 @@ fn a_key_belongs_to_its_topic_and_its_set_of_userids() {
 fn a_repeat_does_not_replace_a_newer_retained_message() {
     let broker = Broker::start_default();
     let mut tab = online(&broker, &broker.user("bob"));
-    let mut backend = clean_client(&broker, &broker.superuser("backend"), "backend");
+    let mut backend = broker.clean_client(&broker.superuser("backend"), "backend");
     backend.publish_burst(["old", "new", "old"].map(|text| keyed(text, text, 1).retained()));
     backend.publish_burst([keyed("old", "", 1).retained(), Publish::new(INBOX, "end", 1)]);
-    assert_eq!(texts_until(&mut tab, INBOX, "end"), ["old", "new"]);
+    assert_eq!(tab.texts_until(INBOX, "end"), ["old", "new"]);
     backend.subscribe(&[INBOX]);
     let retained = backend.expect(INBOX, "new");
-    assert!(retained.retain && user_properties(&retained).is_empty(), "{retained:?}");
+    assert!(retained.retain && retained.user_properties().is_empty(), "{retained:?}");
 }
 
 #[test]
 fn the_key_of_an_ordinary_user_suppresses_nothing_and_reaches_no_backend() {
     let mut node = Native::start(BrokerOptions::new().set("mqtt.idempotency_keys", 0));
     let eve = node.broker.user("eve");
-    let to_backend = |key, text| with_property(Publish::new(TOPIC, text, 1), KEY, key);
-    leave_session(&node.broker, &node.root, "worker", &[SHARED]);
+    let to_backend = |key, text| Publish::new(TOPIC, text, 1).with_user_property(KEY, key);
+    node.broker.leave_session(&node.root, "worker", &[SHARED]);
     node.backend().declare_bound(&Queue::durable("archive"), &[TOPIC]);
     let send_with_both_protocols = |node: &Native, key, text| {
-        clean_client(&node.broker, &eve, "phone").publish_burst([to_backend(key, text)]);
+        node.broker.clean_client(&eve, "phone").publish_burst([to_backend(key, text)]);
         let message = with_header(amqp::Message::new(TOPIC, text), key);
         assert_eq!(node.log_in(&eve).unwrap().publish(&message), Ok(Confirm::Routed));
     };
@@ -139,12 +139,12 @@ fn the_key_of_an_ordinary_user_suppresses_nothing_and_reaches_no_backend() {
     send_with_both_protocols(&node, "k", "valid");
     send_with_both_protocols(&node, "", "empty");
     let of_backend = [to_backend("k", "backend"), to_backend("other", "backend")];
-    clean_client(&node.broker, &node.root, "backend").publish_burst(of_backend);
+    node.broker.clean_client(&node.root, "backend").publish_burst(of_backend);
 
-    let mut worker = resume(&node.broker, &node.root, "worker");
+    let mut worker = node.broker.resume_session(&node.root, "worker");
     let mut channel = node.backend();
     for text in ["before keys were on", "valid", "empty", "backend"].into_iter().flat_map(|text| [text; 2]) {
-        assert_eq!(user_properties(&worker.expect(TOPIC, text)), [], "{text}");
+        assert_eq!(worker.expect(TOPIC, text).user_properties(), [], "{text}");
         let copy = channel.get("archive", true).unwrap().unwrap().message;
         assert!(copy.text() == text && !format!("{copy:?}").contains(KEY), "{copy:?}");
     }
@@ -159,7 +159,7 @@ fn keys_survive_a_crash_and_a_restore_and_status_warns_if_they_are_displaced_ear
     old.kill9();
     old.start_again();
     assert!(is_duplicate(&old, &message));
-    assert_eq!(run(&old, "status", 0).trim(), "no problems");
+    assert_eq!(old.cli("status", 0).trim(), "no problems");
 
     let new = restored_copy(&old, options());
     assert!(is_duplicate(&new, &message));
@@ -167,7 +167,7 @@ fn keys_survive_a_crash_and_a_restore_and_status_warns_if_they_are_displaced_ear
     assert!(!is_duplicate(&new, &message));
     eventually("the gauge has the keys", || (new.rest.metric("ciqadamq_idempotency_keys", &[]) == 3.0).then_some(()));
     assert!(new.rest.metric("ciqadamq_idempotency_key_seconds", &[]) < 600.0);
-    let status = run(&new, "status", 1);
+    let status = new.cli("status", 1);
     assert!(
         status.contains("The 3 idempotency keys last only") && status.contains("mqtt.idempotency_keys"),
         "{status}"

@@ -6,10 +6,9 @@ mod workers;
 use std::ops::Range;
 use std::process::Command;
 
-use ciqadamq_tests::programs;
+use ciqadamq_tests::{Script, programs};
 
 use super::*;
-use crate::logins::oidc::script::Script;
 
 #[derive(Clone, Copy)]
 enum Library {
@@ -58,7 +57,7 @@ impl Site {
     /// Creates a user, and publishes its letters.
     #[track_caller]
     fn send(&self, userid: &str, count: usize) -> Client {
-        let mut phone = clean_client(&self.broker, &self.broker.user(userid), userid);
+        let mut phone = self.broker.clean_client(&self.broker.user(userid), userid);
         phone.publish_burst(letters(userid, 0..count).iter().map(|text| Publish::new(TOPIC, text, 1)));
         phone
     }

@@ -18,15 +18,15 @@ fn respond_to_all(worker: &mut Client, code: u8) -> usize {
 
 /// Messages of the backend have a lane for each topic.
 fn send_in_own_lanes(broker: &Broker, count: usize) {
-    let mut backend = clean_client(broker, &broker.superuser("sender"), "sender");
+    let mut backend = broker.clean_client(&broker.superuser("sender"), "sender");
     backend.publish_burst((0..count).map(|number| Publish::new(format!("jobs/{number}"), "", 1)));
 }
 
 fn workers_of_jobs<const N: usize>(broker: &Broker, names: [&str; N]) -> [Client; N] {
-    assert_eq!(put(broker, "/api/v1/groups/workers%2Fjobs%2F%2B", &json!({"work": {}})).status, 201);
+    assert_eq!(broker.rest.put("/api/v1/groups/workers%2Fjobs%2F%2B", &json!({"work": {}})).status, 201);
     let backend = broker.superuser("backend");
     names.map(|name| {
-        let mut worker = clean_client(broker, &backend, name);
+        let mut worker = broker.clean_client(&backend, name);
         worker.auto_ack = false;
         worker.subscribe(&["$share/workers/jobs/+"]);
         worker
@@ -48,7 +48,7 @@ fn a_broken_worker_gets_few_messages_and_is_named_until_it_restarts() {
         assert!(began.elapsed() < 4 * WAIT, "only {done} messages are done");
     }
     assert!(refused * 50 < MESSAGES, "the broken worker got {refused} messages");
-    wait_for_problem(&broker, "broken_consumer", "workers/jobs/+");
+    broker.rest.wait_for_problem("broken_consumer", "workers/jobs/+");
     expect_output(&broker, "status", 1, &["The worker broken of the group workers/jobs/+", "0x80"]);
 
     respond_to_all(&mut broken, 0);
@@ -86,13 +86,13 @@ fn a_worker_that_reconnects_after_each_timeout_is_named() {
     declare(&broker, &json!({"ack_wait_secs": 1}));
     let backend = broker.superuser("backend");
     for user in ["ann", "cy"] {
-        send(&mut clean_client(&broker, &broker.user(user), user), 0..1);
-        let mut hung = join(clean_client(&broker, &backend, "hung"));
+        send(&mut broker.clean_client(&broker.user(user), user), 0..1);
+        let mut hung = join(broker.clean_client(&backend, "hung"));
         hung.expect(TOPIC, "0");
         hung.expect_closed();
     }
-    let mut worker = join(clean_client(&broker, &backend, "hung"));
-    let problem = wait_for_problem(&broker, "hung_consumer", GROUP);
+    let mut worker = join(broker.clean_client(&backend, "hung"));
+    let problem = broker.rest.wait_for_problem("hung_consumer", GROUP);
     assert!(problem["cause"].as_str().unwrap().contains("The worker hung of the group"), "{problem}");
     respond(&mut worker, "0", 0);
     respond(&mut worker, "0", 0);

@@ -1,10 +1,10 @@
 //! The checks, a renewal and the other nodes judge a certificate alike.
 
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::{BrokerOptions, Cluster, Signal, Site, SiteOptions, TlsFiles};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
-use super::{text, wait_for_delivery, wait_for_status};
-use crate::process::reload::logged;
+use super::{wait_for_delivery, wait_for_status};
 
 struct Authority {
     root: String,
@@ -93,7 +93,7 @@ fn listeners_that_share_the_apis_certificate_since_a_reload_keep_it_together() {
     for file in ["own.pem", TlsFiles::CHAIN] {
         node.set("mqtt.tls_cert", node.dir().join(file).display().to_string());
         node.set("api.tls_cert", node.dir().join(TlsFiles::CHAIN).display().to_string());
-        logged(node, "configuration reloaded", || node.signal(Signal::Hangup));
+        node.expect_log("configuration reloaded", || node.signal(Signal::Hangup));
     }
     authority.leaf(&Site::HOSTS).install(node.dir());
     wait_for_status(node, "the new mqtt.tls_cert has no valid chain");

@@ -4,10 +4,10 @@ use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::openssl::site_certificate;
 use ciqadamq_tests::{Broker, BrokerOptions, Cgroup, Cluster, SiteOptions};
 
 use super::{CUT, opened_connections, wait_for_delivery};
-use crate::process::tls_files::site_certificate;
 
 #[test]
 #[ignore = "needs cgroup v1 and an idle machine"]

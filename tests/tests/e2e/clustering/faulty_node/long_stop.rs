@@ -11,8 +11,6 @@ use ciqadamq_tests::{Broker, BrokerOptions, Host, Signal, eventually_within};
 
 use super::site::{PATIENCE, Site};
 use super::store::{self, Queue};
-use crate::storage::backup::run;
-use crate::storage::store::wait_for_problem;
 
 const KEY: &str = "mqtt.long_stop_secs";
 /// These lie on both sides of the default, and leave time for a slow start. The queue's session outlasts both.
@@ -34,8 +32,8 @@ fn a_single_node_on_an_old_snapshot_renews_the_epochs_and_reports_that_for_an_ho
     assert_eq!(node.queue.read(&node.broker), [0; 0]);
 
     node.broker.restart();
-    wait_for_problem(&node.broker, "long_stop", "");
-    let status = Vec::from_iter(run(&node.broker, "status", 1).split_whitespace()).join(" ");
+    node.broker.rest.wait_for_problem("long_stop", "");
+    let status = Vec::from_iter(node.broker.cli("status", 1).split_whitespace()).join(" ");
     for part in ["no node had run for 5 min", "new epoch", "bans", "deletions"] {
         assert!(status.contains(part), "{status}");
     }

@@ -11,7 +11,6 @@ use ciqadamq_tests::{
 };
 
 use super::site::PATIENCE;
-use crate::backends::work::epochs;
 
 const TOPIC: &str = "queue";
 const CHECKPOINT_BYTES: i64 = 1 << 20;
@@ -84,7 +83,7 @@ impl Queue {
     #[track_caller]
     pub fn watch_epoch(&self, node: &Broker) -> String {
         let (mut device, _) = node.connect_when_available(&self.session);
-        let value = epochs::subscribe(&mut device);
+        let value = device.subscribe_to_epoch();
         device.disconnect();
         node.rest.wait_offline("queue");
         value
@@ -92,7 +91,7 @@ impl Queue {
 
     #[track_caller]
     pub fn expect_new_epoch(&self, node: &Broker, old: &str) {
-        epochs::wait_for_other_value(node, &self.session, old);
+        node.wait_for_new_epoch(&self.session, old);
     }
 
     #[track_caller]

@@ -3,12 +3,11 @@
 use std::fs;
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Outcome, Role, Version, WAIT, eventually_within};
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Outcome, Role, SmallDisk, Version, WAIT, eventually_within};
 
 use super::devices::{Devices, PAYLOAD};
 use super::files;
 use super::node_loss::survives;
-use crate::storage::disk::{SIZE_FOR_PURGE, SmallDisk};
 
 #[test]
 fn a_full_disk_is_reported_and_the_node_recovers() {
@@ -43,7 +42,7 @@ fn a_full_disk_is_reported_and_the_node_recovers() {
 #[test]
 fn a_purge_frees_a_cluster_whose_disks_are_all_below_their_reserve() {
     let mut cluster = Cluster::prepare(3, |_| BrokerOptions::new().set("mqtt.checkpoint_bytes", 1 << 20));
-    let disks = [1, 2, 3].map(|node| SmallDisk::mount_with(&cluster[node], "sessions", SIZE_FOR_PURGE));
+    let disks = [1, 2, 3].map(|node| SmallDisk::mount_with(&cluster[node], "sessions", SmallDisk::SIZE_FOR_PURGE));
     cluster.ids().for_each(|node| cluster[node].spawn());
     cluster.wait_ready();
     let root = cluster[1].superuser("root");

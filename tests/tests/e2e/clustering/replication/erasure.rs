@@ -2,12 +2,11 @@
 
 use std::path::PathBuf;
 
-use ciqadamq_tests::amqp::{self, Confirm, Queue};
+use ciqadamq_tests::amqp::{self, Confirm, Native, Queue};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Role, Version, WAIT, eventually, eventually_within};
 
 use super::files;
-use crate::backends::amqp::native::Native;
 
 const TEXT: &str = "a text for the person who leaves";
 const CLIENT_ID: &str = "phone-of-the-person-who-leaves";

@@ -73,7 +73,7 @@ fn states(haproxy: &Haproxy) -> Vec<String> {
 fn documented_commands() -> Vec<&'static str> {
     let manual = include_str!("../../../../../docs/operating/upgrade.md");
     let (_, rest) = manual.split_once("\n## Compose\n").unwrap();
-    let (section, _) = rest.split_once("\n## ").unwrap();
+    let (section, _) = rest.split_once("\n##").unwrap();
     section.split("```sh\n").skip(1).map(|block| block.split_once("```").unwrap().0).collect()
 }
 

@@ -7,13 +7,12 @@ use std::process::{Child, Command};
 use std::time::Duration;
 use std::{panic, thread};
 
-use ciqadamq_tests::{Broker, Version, eventually_within, happens_within, request};
+use ciqadamq_tests::programs::{run, text};
+use ciqadamq_tests::{Broker, Version, eventually_within, happens_within, in_namespace, request};
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::{configuration, render};
-use crate::clustering::middleboxes::{in_namespace, run};
-use crate::vaults::secrets::text;
 
 const TOKEN: &str = "a-token-that-all-pods-of-this-test-have";
 const START: Duration = Duration::from_secs(90);

@@ -1,9 +1,9 @@
 //! What the chart renders with a preset. `platforms` runs the result.
 
+use ciqadamq_tests::programs::text;
 use serde_json::{Value, json};
 
 use super::{check_config, configuration, helm, render};
-use crate::vaults::secrets::text;
 
 fn notes(values: &Value) -> String {
     let said = text(&helm(&["install", "--dry-run=client", "ciqadamq"], values));

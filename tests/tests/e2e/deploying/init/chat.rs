@@ -1,5 +1,6 @@
 //! `init` and the commands that it prints give a chat in a browser, with the example backend in Python.
 
+mod deployed_example;
 mod growth;
 mod python;
 mod trial;
@@ -11,13 +12,12 @@ use std::thread;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ciqadamq_tests::programs::{chat_python, find, output};
+use ciqadamq_tests::programs::{chat_python, find, install_examples, output, with_browser};
 use ciqadamq_tests::{WAIT, free_addresses, happens_within};
 use rcgen::{KeyPair, PublicKeyData as _};
 use sha2::{Digest as _, Sha256};
 
 use super::{Operator, TLS, commands};
-use crate::backends::chat::example::{install_examples, with_browser};
 
 #[test]
 fn chromium_chats_on_one_new_node() {
@@ -49,6 +49,8 @@ fn follow_the_printed_commands(count: usize) {
     link_python(&operator);
     browse(&operator, example, &status.replace(" status ", " sessions purge u2-laptop "));
 
+    // The browser's story has stopped the backend, and the devices' last events may still wait for it.
+    let _backend = Node::start(&operator, count, example);
     let status = || operator.shell(status).output().unwrap();
     assert!(happens_within(WAIT, || status().status.success()), "{:?}", status());
     let sockets = output(find("ss").args(["-Hltn", "src", &loopback_host(backend, 1).to_string()]));

@@ -8,11 +8,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use std::{env, thread};
 
-use ciqadamq_tests::{eventually_within, free_addresses, programs, random_token};
+use ciqadamq_tests::programs::{self, text};
+use ciqadamq_tests::{eventually_within, free_addresses, random_token};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::vaults::secrets::text;
 
 /// The controllers are slow on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(120);

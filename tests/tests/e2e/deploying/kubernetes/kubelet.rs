@@ -18,6 +18,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{env, iter};
 
+use ciqadamq_tests::programs::run;
 use ciqadamq_tests::request;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -25,7 +26,6 @@ use tempfile::TempDir;
 use self::containers::Containers;
 use super::control_plane::ControlPlane;
 use super::{is_serving, is_terminating};
-use crate::clustering::middleboxes::run;
 
 /// A name in the API server's certificate. Some providers give the pods a name instead of an address.
 const API_SERVER_NAME: &str = "kubernetes.default.svc";

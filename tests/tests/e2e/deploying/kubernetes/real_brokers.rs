@@ -1,19 +1,19 @@
 //! The chart and the manifests with real brokers in their pods, under restricted Pod Security.
 
 mod preset;
+mod restore;
 mod site;
 
 use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
-use ciqadamq_tests::{Random, Traffic, Version, eventually, random_token};
+use ciqadamq_tests::{Random, Traffic, Version, eventually, in_namespace, random_token};
 use serde_json::{Value, json};
 
 use self::site::Site;
 use super::kubelet::fixed_address;
 use super::{MANIFESTS, apply_edited, pods};
-use crate::clustering::middleboxes::in_namespace;
 
 /// With this, no queue of [`Traffic`] overflows.
 const CONFIG: &str = "[mqtt]\nmax_mqueue_len = 32000\n";

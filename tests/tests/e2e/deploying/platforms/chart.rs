@@ -3,12 +3,12 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, chown};
 
+use ciqadamq_tests::programs::text;
 use serde_json::Value;
 
 use super::SECRETS;
 use super::machine::{Container, Machine, USER};
 use crate::deploying::helm::{CHART, configuration, helm_with, parse};
-use crate::vaults::secrets::text;
 
 #[track_caller]
 pub fn pods(machine: &Machine, values: &Value) -> Vec<Container> {

@@ -6,16 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ciqadamq_tests::mqtt::Answer;
-use ciqadamq_tests::programs::{chat_python, output};
-use ciqadamq_tests::{Account, Broker, Client, Haproxy, Server, Version, eventually_within, request};
+use ciqadamq_tests::programs::{chat_python, output, text};
+use ciqadamq_tests::{Account, Broker, Client, Haproxy, Server, Version, eventually_within, in_namespace, request};
 use serde_json::{Value, json};
 
 use super::compose::{DEPLOY, Project};
-use super::machine::{Container, HAPROXY, HOST, Machine, Node, address};
+use super::engine::with_addresses;
+use super::machine::{Container, HOST, Machine, Node, address};
 use super::{BACKEND_URL, SECRETS, chart};
-use crate::backends::chat::resume;
-use crate::clustering::middleboxes::in_namespace;
-use crate::vaults::secrets::text;
 
 const START: Duration = Duration::from_secs(120);
 
@@ -94,9 +92,9 @@ fn chat_through_a_restore(
         nodes.insert(index, machine.start(container, id, &volumes[index]));
         wait_until_ready(&nodes);
     }
-    let mut recipient = resume(&front, &users[1], "u2");
+    let mut recipient = front.resume_session(&users[1], "u2");
     expect(&mut recipient, "chat/u2/inbox", "queued");
-    let mut sender = resume(&front, &users[0], "u1");
+    let mut sender = front.resume_session(&users[0], "u1");
     sender.publish_ok("chatsync/u1", &text_with_id("last"), 1);
     expect(&mut recipient, "chat/u2/inbox", "last");
 }
@@ -127,14 +125,8 @@ fn wait_until_awaiting(node: &Node) {
     }
 }
 
-/// The shipped configuration, with addresses in place of Docker's DNS.
 fn start_haproxy() -> Haproxy {
-    let mut config = fs::read_to_string(format!("{DEPLOY}/haproxy/haproxy.cfg")).unwrap();
-    for id in 1..=3 {
-        config = config.replace(&format!("node{id}:"), &format!("{}:", address(id)));
-    }
-    config = config.replace("send-proxy-v2", &format!("send-proxy-v2 source {HAPROXY}"));
-    Haproxy::start(&config.replace("fd-hard-limit 250000", "maxconn 100"), &[])
+    Haproxy::start(&with_addresses(&fs::read_to_string(format!("{DEPLOY}/haproxy/haproxy.cfg")).unwrap()), &[])
 }
 
 fn start_backend(dir: &Path, settings: &str) -> Server {
@@ -142,12 +134,12 @@ fn start_backend(dir: &Path, settings: &str) -> Server {
     fs::write(dir.join("backend.env"), settings).unwrap();
     let mut python = chat_python();
     python.arg(format!("{DEPLOY}/../examples/chat-http/app.py")).arg(dir.join("backend.env"));
-    python.args(["--listen", &addr.to_string()]);
+    python.args(["--demo", "--listen", &addr.to_string()]);
     Server::start(python, addr, dir.join("backend.log"))
 }
 
 fn device(front: &Broker, user: &Account) -> Client {
-    let mut client = resume(front, user, &user.userid);
+    let mut client = front.resume_session(user, &user.userid);
     client.subscribe(&[&format!("chat/{}/#", user.userid)]);
     client
 }

@@ -1,14 +1,14 @@
 //! An operator's copy of `deploy`, and the containers that Compose makes of it.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use ciqadamq_tests::programs;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::machine::Container;
+use super::machine::{Container, USER};
 use super::{BACKEND_URL, SECRETS};
 
 pub const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
@@ -16,13 +16,30 @@ pub const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
 pub struct Project(TempDir);
 
 impl Project {
-    /// Copies the files of `deploy`, and appends the secrets and these lines to its sample of `.env`.
-    pub fn new(deploy: &Path, lines: &str) -> Self {
+    /// Copies the files of `deploy`.
+    pub fn checked_out(deploy: &Path) -> Self {
         let project = Self(TempDir::new().unwrap());
         fs::set_permissions(project.path(""), Permissions::from_mode(0o755)).unwrap();
         project.check_out(deploy, &[]);
-        let secrets = SECRETS.map(|(name, _, value)| format!("{name}={value}\n")).concat();
-        project.write(".env", &format!("{}{secrets}{lines}\n", project.read(".env.example")));
+        // The fixtures of earlier releases lack this directory.
+        fs::create_dir_all(project.path("haproxy/certs")).unwrap();
+        copy_files(&Path::new(DEPLOY).join("haproxy"), &project.path("haproxy"), &[]);
+        project
+    }
+
+    /// Also appends these lines to the sample of `.env`, and puts the secrets where that sample expects them.
+    pub fn new(deploy: &Path, lines: &str) -> Self {
+        let project = Self::checked_out(deploy);
+        let mut variables = project.read(".env.example");
+        if variables.contains("\nSECRETS_PROVIDER=files\n") {
+            fs::create_dir(project.path("secrets")).unwrap();
+            SECRETS.iter().for_each(|(_, file, value)| project.write(&format!("secrets/{file}"), value));
+            chown(project.path("secrets"), None, Some(USER)).unwrap();
+            fs::set_permissions(project.path("secrets"), Permissions::from_mode(0o750)).unwrap();
+        } else {
+            variables.extend(SECRETS.map(|(name, _, value)| format!("{name}={value}\n")));
+        }
+        project.write(".env", &format!("{variables}{lines}\n"));
         project
     }
 
@@ -35,12 +52,7 @@ impl Project {
 
     /// Replaces the files, apart from those that the operator has edited.
     pub fn check_out(&self, deploy: &Path, edited: &[&str]) {
-        for entry in fs::read_dir(deploy).unwrap().map(Result::unwrap) {
-            let name = entry.file_name().into_string().unwrap();
-            if entry.path().is_file() && !edited.contains(&name.as_str()) {
-                fs::copy(entry.path(), self.path(&name)).unwrap();
-            }
-        }
+        copy_files(deploy, &self.path(""), edited);
     }
 
     pub fn write(&self, name: &str, text: &str) {
@@ -57,10 +69,16 @@ impl Project {
 
     #[track_caller]
     pub fn services(&self) -> Value {
+        self.model()["services"].take()
+    }
+
+    /// The output of `docker compose config`.
+    #[track_caller]
+    pub fn model(&self) -> Value {
         let mut compose = programs::compose();
         compose.env_clear().env("HOME", self.path("")).current_dir(self.path(""));
         let json = programs::output(compose.args(["--project-name=site", "config", "--format=json"]));
-        serde_json::from_str::<Value>(&json).unwrap()["services"].take()
+        serde_json::from_str(&json).unwrap()
     }
 
     /// The published ports that are not on the loopback interface, sorted.
@@ -79,16 +97,26 @@ impl Project {
         ["node1", "node2", "node3"].iter().map(|name| container(&services[name])).collect()
     }
 
-    fn read(&self, name: &str) -> String {
+    pub fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap()
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 }
 
-fn container(service: &Value) -> Container {
+/// Leaves out directories, and a developer's own `.env`.
+fn copy_files(source: &Path, target: &Path, kept: &[&str]) {
+    for entry in fs::read_dir(source).unwrap().map(Result::unwrap) {
+        let name = entry.file_name().into_string().unwrap();
+        if entry.path().is_file() && name != ".env" && !kept.contains(&name.as_str()) {
+            fs::copy(entry.path(), target.join(name)).unwrap();
+        }
+    }
+}
+
+pub fn container(service: &Value) -> Container {
     let binds = service["volumes"].as_array().unwrap().iter().filter(|volume| volume["type"] == "bind");
     let variables = service["environment"].as_object().unwrap();
     Container {

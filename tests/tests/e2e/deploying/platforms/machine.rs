@@ -8,12 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 
-use ciqadamq_tests::{Broker, command, programs};
+use ciqadamq_tests::programs::{self, run, text};
+use ciqadamq_tests::{Broker, Signal, command, eventually};
 use tempfile::TempDir;
 
 use super::SECRETS;
-use crate::clustering::middleboxes::run;
-use crate::vaults::secrets::text;
 
 /// The address of the test and of the backend. The network is that of `docker-compose.yml`.
 pub const HOST: Ipv4Addr = Ipv4Addr::new(10, 83, 0, 254);
@@ -51,7 +50,8 @@ impl Machine {
         let dir = TempDir::new().unwrap();
         let names = (1..=3).map(|id| format!("{} node{id} ciqadamq-{id}.ciqadamq-nodes\n", address(id)));
         fs::create_dir(dir.path().join("names")).unwrap();
-        fs::write(dir.path().join("names/hosts"), format!("{HOST} backend\n{}", String::from_iter(names))).unwrap();
+        let hosts = format!("{HOST} backend host.docker.internal\n{}", String::from_iter(names));
+        fs::write(dir.path().join("names/hosts"), hosts).unwrap();
         let binary = RefCell::new(command(dir.path()).get_program().into());
         Self { dir, count: Cell::new(0), binary }
     }
@@ -80,15 +80,26 @@ impl Machine {
         if output.status.success() { Ok(String::from_utf8(output.stdout).unwrap()) } else { Err(text(&output)) }
     }
 
-    /// Starts a node on this volume, and does not wait for it.
+    /// A command that runs a program in a new container, as `docker compose run --entrypoint` does.
+    pub fn one_off(&self, container: &Container, volume: &Path, program: &str, args: &[&str]) -> Command {
+        let mut command = self.command(container, 100, volume);
+        command.env("ENTRYPOINT", program).args(args);
+        command
+    }
+
+    /// Starts a node on this volume, and does not wait until it is ready.
     pub fn start(&self, container: &Container, id: u8, volume: &Path) -> Node {
         let log = self.dir.path().join(format!("log{}", self.next_number()));
         let file = File::create(&log).unwrap();
         let process = self.command(container, id, volume).stdout(file.try_clone().unwrap()).stderr(file).spawn();
-        let addresses = [1883, 8083, 8090].map(|port| SocketAddr::from((address(id), port)));
         let link = format!("link{}", self.count.get());
-        let broker = Broker::external(addresses, SECRETS[0].2);
-        Node { broker, process: process.unwrap(), variables: container.variables.clone(), log, link }
+        let broker = Broker::external(listeners(id), SECRETS[0].2);
+        let mut node = Node { broker, process: process.unwrap(), variables: container.variables.clone(), log, link };
+        let name = format!("/proc/{}/comm", node.process.id());
+        eventually("the container runs the broker", || {
+            (node.has_failed() || fs::read_to_string(&name).unwrap() == "ciqadamq\n").then_some(())
+        });
+        node
     }
 
     fn command(&self, container: &Container, id: u8, volume: &Path) -> Command {
@@ -131,13 +142,32 @@ pub struct Node {
 impl Node {
     /// Runs the binary as `kubectl exec` and `docker compose exec` do.
     pub fn exec(&self, words: &str) -> Command {
+        let mut command = self.enter(&["ciqadamq"]);
+        command.args(words.split(' '));
+        command
+    }
+
+    /// Runs any program in the container.
+    pub fn enter(&self, words: &[&str]) -> Command {
         let mut nsenter = programs::find("nsenter");
         nsenter.arg(format!("--target={}", self.process.id())).args(["--net", "--mount", "--root", "--wd"]);
         nsenter.args([format!("--setuid={USER}"), format!("--setgid={USER}")]);
         // The directories of `PATH` are outside the container.
-        nsenter.args(["/usr/bin/env", "-i", "CIQADAMQ_CONFIG=/etc/ciqadamq/ciqadamq.toml"]).args(&self.variables);
-        nsenter.arg("/image/ciqadamq").args(words.split(' '));
+        nsenter.args(["/usr/bin/env", "-i", "PATH=/image:/bin", "CIQADAMQ_CONFIG=/etc/ciqadamq/ciqadamq.toml"]);
+        nsenter.args(&self.variables).args(words);
         nsenter
+    }
+
+    pub fn has_failed(&mut self) -> bool {
+        self.process.try_wait().unwrap().is_some_and(|status| !status.success())
+    }
+
+    /// Ends the node as its platform does.
+    pub fn stop(mut self) {
+        if !self.has_failed() {
+            Signal::Term.send(self.process.id());
+        }
+        self.process.wait().unwrap();
     }
 }
 
@@ -152,6 +182,11 @@ impl Drop for Node {
             eprintln!("{}", fs::read_to_string(&self.log).unwrap_or_default());
         }
     }
+}
+
+/// A node's addresses for MQTT, WebSocket and the API.
+pub fn listeners(id: u8) -> [SocketAddr; 3] {
+    [1883, 8083, 8090].map(|port| SocketAddr::from((address(id), port)))
 }
 
 pub fn address(id: u8) -> Ipv4Addr {

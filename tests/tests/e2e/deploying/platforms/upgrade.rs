@@ -5,14 +5,13 @@ use std::fs;
 use std::path::Path;
 
 use ciqadamq_tests::fixtures::Release;
-use ciqadamq_tests::interface;
+use ciqadamq_tests::{in_namespace, interface};
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::compose::{DEPLOY, Project};
 use super::machine::{Container, Machine};
 use super::{BACKEND_URL, chart, differences, settings};
-use crate::clustering::middleboxes::in_namespace;
 
 const GROUP: &str = "[http_groups.app]\nurl = 'https://app.example/events'\nfilters = ['chatsync']\nbatches = false\n";
 const FROM_THE_FORMULA: [&str; 7] = [

@@ -2,11 +2,10 @@
 
 use std::fs::File;
 
-use ciqadamq_tests::programs::output;
+use ciqadamq_tests::programs::{output, text};
 use ciqadamq_tests::{Signal, eventually};
 
 use super::*;
-use crate::vaults::secrets::text;
 
 /// A ready broker on free ports, with the directory `site`.
 struct Running {

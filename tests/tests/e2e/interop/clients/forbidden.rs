@@ -7,7 +7,7 @@ use super::*;
 
 #[test]
 fn mqtt_js_keeps_its_connection_after_a_forbidden_publish() {
-    let broker = Broker::start(sample_options());
+    let broker = Broker::start(BrokerOptions::chat());
     let (user, mut watcher) = (broker.user("u1"), broker.watch());
     for (version, code) in [("4", 0), ("5", 0x87)] {
         let mut node = programs::mqtt_js();

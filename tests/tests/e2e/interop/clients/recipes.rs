@@ -1,15 +1,15 @@
 //! The backend, the client and the recipes of the manual, as they are printed. `clients/manual/recipes.js` has the checks.
 
-use ciqadamq_tests::{Broker, free_addresses, programs, random_token};
+use ciqadamq_tests::{Broker, BrokerOptions, free_addresses, programs, random_token};
 
-use super::{example, printed, sample_options};
+use super::{example, printed};
 
 #[test]
 fn documented_recipes_work_as_printed() {
     let [backend] = free_addresses();
     let url = format!("http://{backend}/events");
     let secret = format!("whsec_{}", random_token());
-    let options = sample_options()
+    let options = BrokerOptions::chat()
         .set("mqtt.max_mqueue_len", 10)
         .set("http_groups.backend.url", url.as_str())
         .set("http_groups.backend.secret", secret.as_str())

@@ -24,7 +24,7 @@ fn wait_for_all(fleet: &Running) {
 #[test]
 fn mqtt_js_fleet_returns_after_a_restart_without_a_pepper() {
     // With so short a queue, fifty cheap hashes overload the node as a real fleet's do.
-    let options = sample_options().set("auth.argon2.m_cost", 8192).set("auth.hash_concurrency", 1);
+    let options = BrokerOptions::chat().set("auth.argon2.m_cost", 8192).set("auth.hash_concurrency", 1);
     let mut broker = Broker::start(options.set("auth.hash_queue", 16));
     let accounts: Vec<_> = (0..50).map(|number| broker.user(&format!("u{number}"))).collect();
     let fleet = start_fleet(&broker, 1500, &accounts);
@@ -36,7 +36,7 @@ fn mqtt_js_fleet_returns_after_a_restart_without_a_pepper() {
 
 #[test]
 fn mqtt_js_fleet_returns_with_the_quorum() {
-    let mut cluster = Cluster::start(3, |_| sample_options());
+    let mut cluster = Cluster::start(3, |_| BrokerOptions::chat());
     let user = cluster[1].user("ua");
     for node in [2, 3] {
         cluster.kill(node);
@@ -74,7 +74,7 @@ fn only_a_temporary_refusal_loses_its_connack_unless_the_key_is_off() {
 
 #[test]
 fn documented_examples_return_after_a_refusal() {
-    let broker = Broker::start(sample_options().with_unavailable_code().set("mqtt.max_connections", 2));
+    let broker = Broker::start(BrokerOptions::chat().with_unavailable_code().set("mqtt.max_connections", 2));
     let backend = broker.superuser("backend");
     let others = ["first", "second"].map(|client_id| broker.client(&backend, Version::V5, client_id));
     let wait_refused = |client_id: &str| {

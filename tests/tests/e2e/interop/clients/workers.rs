@@ -11,7 +11,6 @@ use ciqadamq_tests::{Client, Message, Outcome, eventually, eventually_within, fr
 use serde_json::{Value, json};
 
 use super::*;
-use crate::backends::chat::resume;
 
 /// Beside a full archive, another queue of the backend can take a sixteenth of these.
 const STORE_MESSAGES: usize = 1600;
@@ -56,7 +55,7 @@ fn mqtt_js_example_backend_runs_twice_and_routes_every_message_after_a_refusal()
 
 #[test]
 fn mqtt_js_example_backend_postpones_only_the_pushes_that_fail() {
-    let broker = Broker::start(sample_options());
+    let broker = Broker::start(BrokerOptions::chat());
     let no_response = r#"require("node:timers/promises").setTimeout(1e9, OK, { signal: _signal })"#;
     let backend = start_with_failing_token(&broker, no_response);
     backend.expect_line("the backend is ready");
@@ -108,7 +107,7 @@ fn start_with_failing_token(broker: &Broker, response: &str) -> Running {
 #[test]
 fn paho_example_worker_forwards_its_backlog_across_crashes() {
     const BACKLOG: usize = 300;
-    let broker = Broker::start(sample_options());
+    let broker = Broker::start(BrokerOptions::chat());
     let backend = broker.superuser("backend");
     let (mut phone, mut inbox) = open_room(&broker);
     phone.publish_burst(room_letters("u2", 0..BACKLOG));
@@ -184,7 +183,7 @@ fn start_example_backend(broker: &Broker, dir: &Path) -> Running {
 }
 
 fn small_store() -> BrokerOptions {
-    sample_options().set("mqtt.msg_max_msgs", STORE_MESSAGES as i64)
+    BrokerOptions::chat().set("mqtt.msg_max_msgs", STORE_MESSAGES as i64)
 }
 
 /// Declares the Python worker's group. Returns a phone that writes to its room, and the inbox of the last member.
@@ -226,7 +225,7 @@ struct Inbox {
 
 impl Inbox {
     fn open(broker: &Broker, account: &Account, filter: &str, id_of: fn(&Message) -> String) -> Self {
-        let mut device = resume(broker, account, "reader");
+        let mut device = broker.resume_session(account, "reader");
         device.subscribe(&[filter]);
         Self { device, id_of, ids: BTreeSet::new(), arrivals: Vec::new() }
     }

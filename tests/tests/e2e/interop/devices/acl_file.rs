@@ -9,7 +9,6 @@ use ciqadamq_tests::mqtt::{Publish, kind, publish};
 use ciqadamq_tests::{Broker, Client, Connect, Link, Version};
 
 use super::like_mosquitto;
-use crate::process::official_plugins::start;
 
 const PHONES: usize = 200;
 const RULES: &str = r#"rules = [
@@ -22,7 +21,7 @@ const ACL_FILE: &str = "pattern readwrite owntracks/%u/#\npattern read owntracks
 type Logins<'a> = &'a (dyn Fn(&str) -> Connect + Sync);
 
 fn start_ours(rules: &str) -> Broker {
-    start(like_mosquitto(), "rmqtt-acl", rules)
+    Broker::start_with_plugin(like_mosquitto(), "rmqtt-acl", rules)
 }
 
 fn create(broker: &Broker, name: &str) -> Connect {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use ciqadamq_tests::mosquitto::Server;
 use ciqadamq_tests::mqtt::{Publish, id};
-use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Version, command};
+use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Version, command, programs};
 
 use super::{accepting_everybody, like_mosquitto};
 
@@ -120,7 +120,7 @@ fn unknown_names_need_an_anonymous_user_and_no_other_plugin() {
     for (more, problem) in [("", "needs auth.anonymous_user"), (with_plugin, "users of rmqtt-auth-jwt")] {
         std::fs::write(dir.path().join("config.toml"), format!("[auth]\naccept_unknown_names = true\n{more}")).unwrap();
         let output = command(dir.path()).arg("check-config").output().unwrap();
-        assert!(!output.status.success() && crate::vaults::secrets::text(&output).contains(problem), "{output:?}");
+        assert!(!output.status.success() && programs::text(&output).contains(problem), "{output:?}");
     }
 }
 

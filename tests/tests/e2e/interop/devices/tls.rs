@@ -9,13 +9,11 @@ use std::thread;
 
 use ciqadamq_tests::mosquitto::Server;
 use ciqadamq_tests::mqtt::{Publish, publish, subscribe};
+use ciqadamq_tests::openssl::{P256, issue, openssl};
 use ciqadamq_tests::{
     Broker, BrokerOptions, Client, Connect, Link, Version, WAIT, eventually, free_addresses, programs,
 };
 use tempfile::TempDir;
-
-use crate::process::reload::logged;
-use crate::process::tls_files::{P256, issue, openssl};
 
 const CONNACK: [u8; 4] = [0x20, 2, 0, 0];
 const SUBACK_BYTES: usize = 5;
@@ -229,7 +227,7 @@ fn a_v1_or_a_listed_client_certificate_is_accepted_and_a_refusal_is_explained() 
     let dir = issue_for_clients();
     let options = BrokerOptions::new().set("mqtt.tls_client_ca", dir.path().join("clients").display().to_string());
     let (broker, site, _) = start_ours(dir.path(), options);
-    logged(&broker, "no certificates", || drop(site.exchange(site.tls, "", &[], 1)));
+    broker.expect_log("no certificates", || drop(site.exchange(site.tls, "", &[], 1)));
     check_certificates(&site);
     for cause in ["certificate has expired", "unable to get local issuer certificate", "list it in the CA file"] {
         let is_explained = |line: &str| line.contains("handshake refused") && line.contains(cause);
@@ -290,17 +288,17 @@ fn a_v1_certificate_of_either_authority_with_one_name_is_accepted() {
     let options = BrokerOptions::new().set("mqtt.tls_client_ca", dir.path().join("clients").display().to_string());
     let (broker, site, _) = start_ours(dir.path(), options);
     assert_eq!(["first", "second", "foreign"].map(|name| site.accepts(name, "")), [true, true, false]);
-    logged(&broker, "certificate has expired", || assert!(!site.accepts("old", "")));
+    broker.expect_log("certificate has expired", || assert!(!site.accepts("old", "")));
 }
 
 #[test]
 fn the_log_says_what_an_outdated_or_a_plain_client_needs() {
     let dir = issue(P256);
     let (broker, site, _) = start_ours(dir.path(), BrokerOptions::new());
-    logged(&broker, "it needs ECDHE", || drop(site.exchange(site.tls, "-tls1_2 -cipher AES128-SHA", &[], 1)));
+    broker.expect_log("it needs ECDHE", || drop(site.exchange(site.tls, "-tls1_2 -cipher AES128-SHA", &[], 1)));
     let old_version = "-tls1_1 -cipher DEFAULT@SECLEVEL=0";
-    logged(&broker, "it needs TLS 1.2", || drop(site.exchange(site.tls, old_version, &[], 1)));
-    logged(&broker, "does not speak TLS", || {
+    broker.expect_log("it needs TLS 1.2", || drop(site.exchange(site.tls, old_version, &[], 1)));
+    broker.expect_log("does not speak TLS", || {
         let mut plain = TcpStream::connect(site.tls).unwrap();
         plain.write_all(&site.login.encode()).unwrap();
         plain.read_to_end(&mut Vec::new()).ok();

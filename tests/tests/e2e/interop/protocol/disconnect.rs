@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::mqtt::{Event, Packet, Properties, Publish, Value, id, kind, packet, publish, reason};
+use ciqadamq_tests::mqtt::{Event, Packet, Properties, Publish, Value, id, kind, packet, publish, reason, subscribe};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Signal, Version, WAIT, eventually};
 
 use super::Case;
@@ -124,4 +124,39 @@ fn all_of_1500_clients_get_a_disconnect() {
         broker.signal(Signal::Continue);
     });
     check("uc", reason::SHUTTING_DOWN, &|_, _| broker.signal(Signal::Term));
+}
+
+#[test]
+fn a_connection_left_open_after_disconnect_is_closed() {
+    // The DISCONNECT must close it, not the timeout.
+    let broker = Broker::start(BrokerOptions::new().set("mqtt.connect_timeout_secs", 3600));
+    let ua = broker.user("ua");
+    for version in Version::COMMON {
+        let mut phone = broker.client(&ua, version, "phone");
+        // Send DISCONNECT, and leave the client's socket open.
+        phone.send(&[0xE0, 0]);
+        phone.expect_closed();
+    }
+}
+
+#[test]
+fn packets_after_a_disconnect_have_no_effect() {
+    let broker = Broker::start(BrokerOptions::new().set("acl.on_deny", "drop"));
+    let mut watcher = broker.watch();
+    let ua = broker.user("ua");
+    for version in Version::COMMON {
+        let mut phone = broker.client(&ua, version, "phone");
+        let mut bytes = vec![0xE0, 0];
+        bytes.extend(subscribe(version, 7, &[("chat/ua/#", 1)]));
+        bytes.extend(publish(version, &Publish::new("chatsync", "too late", 1), 8));
+        phone.send(&bytes);
+        // Ignore any responses, and wait until the broker closes the connection.
+        while phone.next(WAIT) != Event::Closed {}
+        let seen = watcher.seen();
+        assert!(!seen.iter().any(|(_, text)| text == "too late"), "{version:?}: {seen:?}");
+        broker.rest.wait_gone("phone");
+        // The client's next connection is unaffected.
+        broker.client(&ua, version, "phone").publish_ok("chatsync", "in time", 1);
+        broker.rest.wait_gone("phone");
+    }
 }

@@ -2,10 +2,9 @@
 
 use ciqadamq_tests::BrokerOptions;
 use ciqadamq_tests::amqp::{Closed, Confirm, Exchange, Login, Message, Queue, TOPIC};
+use ciqadamq_tests::programs::text;
 
 use super::Site;
-use crate::backends::amqp::site::closes_channel;
-use crate::vaults::secrets::text;
 
 #[test]
 fn the_service_decides_on_logins_queues_and_keys() {
@@ -19,26 +18,26 @@ fn the_service_decides_on_logins_queues_and_keys() {
     root.declare_bound(&Queue::durable("private"), &["#"]);
     let ann = &mut site.connect_amqp("ann").unwrap();
     ann.declare_bound(&Queue::durable("inbox"), &["ann.#"]);
-    closes_channel(ann, 403, |ann| ann.bind("inbox", "bob.#"));
+    ann.expect_channel_close(403, |ann| ann.bind("inbox", "bob.#"));
     for key in ["bob.x", "chatsync", "ann/x", "ann/x.y", ""] {
-        closes_channel(ann, 403, |ann| ann.publish(&Message::new(key, "forged")));
+        ann.expect_channel_close(403, |ann| ann.publish(&Message::new(key, "forged")));
     }
     assert_eq!(ann.publish(&Message::new("ann.x", "allowed")), Ok(Confirm::Routed));
     assert_eq!(ann.drain("inbox"), ["allowed"]);
 
     site.service.deny("name", "private");
-    closes_channel(ann, 403, |ann| ann.declare(&Queue::durable("private")));
-    closes_channel(ann, 403, |ann| ann.bind("private", "ann.#"));
-    closes_channel(ann, 403, |ann| ann.consume("private"));
-    closes_channel(ann, 403, |ann| ann.get("private", true));
-    closes_channel(ann, 403, |ann| ann.purge("private"));
-    closes_channel(ann, 403, |ann| ann.delete("private"));
+    ann.expect_channel_close(403, |ann| ann.declare(&Queue::durable("private")));
+    ann.expect_channel_close(403, |ann| ann.bind("private", "ann.#"));
+    ann.expect_channel_close(403, |ann| ann.consume("private"));
+    ann.expect_channel_close(403, |ann| ann.get("private", true));
+    ann.expect_channel_close(403, |ann| ann.purge("private"));
+    ann.expect_channel_close(403, |ann| ann.delete("private"));
     site.service.deny("resource", "exchange");
-    closes_channel(ann, 403, |ann| ann.declare_exchange(TOPIC, "topic", false));
-    closes_channel(ann, 403, |ann| ann.bind("inbox", "ann.y"));
-    closes_channel(ann, 403, |ann| ann.publish(&Message::direct("private", "forged")));
+    ann.expect_channel_close(403, |ann| ann.declare_exchange(TOPIC, "topic", false));
+    ann.expect_channel_close(403, |ann| ann.bind("inbox", "ann.y"));
+    ann.expect_channel_close(403, |ann| ann.publish(&Message::direct("private", "forged")));
     site.service.allow_all();
-    closes_channel(ann, 403, |ann| ann.bind("inbox", "$events.#"));
+    ann.expect_channel_close(403, |ann| ann.bind("inbox", "$events.#"));
     assert_eq!(root.drain("private"), ["allowed"]);
 }
 
@@ -55,20 +54,20 @@ fn no_chain_of_exchanges_takes_a_service_user_beyond_its_keys() {
     for key in ["ann.x", "bob.x"] {
         ann.bind_to("amq.direct", "relayed", key).unwrap();
     }
-    closes_channel(ann, 403, |ann| ann.link("own", TOPIC, "ann.#"));
-    closes_channel(ann, 403, |ann| ann.link(TOPIC, "own", "bob.#"));
-    closes_channel(ann, 403, |ann| ann.publish(&Message::to("own", "bob.x", "forged")));
-    closes_channel(ann, 403, |ann| ann.publish(&Message::direct("mqtt-subscription-phoneqos1", "forged")));
+    ann.expect_channel_close(403, |ann| ann.link("own", TOPIC, "ann.#"));
+    ann.expect_channel_close(403, |ann| ann.link(TOPIC, "own", "bob.#"));
+    ann.expect_channel_close(403, |ann| ann.publish(&Message::to("own", "bob.x", "forged")));
+    ann.expect_channel_close(403, |ann| ann.publish(&Message::direct("mqtt-subscription-phoneqos1", "forged")));
     assert_eq!(ann.publish(&Message::to("own", "ann.x", "own")), Ok(Confirm::Routed));
     assert_eq!(root.publish(&Message::new("bob.x", "foreign")), Ok(Confirm::Routed));
     assert_eq!(ann.get("relayed", true).unwrap().unwrap().message.text(), "own");
-    closes_channel(ann, 403, |ann| ann.get("relayed", true));
+    ann.expect_channel_close(403, |ann| ann.get("relayed", true));
 
     site.service.deny("name", "own");
-    closes_channel(ann, 403, |ann| ann.delete_exchange("own", false));
-    closes_channel(ann, 403, |ann| ann.bind_to("own", "relayed", ""));
-    closes_channel(ann, 403, |ann| ann.publish(&Message::to("own", "ann.x", "revoked")));
-    closes_channel(ann, 403, |ann| ann.declare(&Queue::durable("other").with("x-dead-letter-exchange", "own")));
+    ann.expect_channel_close(403, |ann| ann.delete_exchange("own", false));
+    ann.expect_channel_close(403, |ann| ann.bind_to("own", "relayed", ""));
+    ann.expect_channel_close(403, |ann| ann.publish(&Message::to("own", "ann.x", "revoked")));
+    ann.expect_channel_close(403, |ann| ann.declare(&Queue::durable("other").with("x-dead-letter-exchange", "own")));
 }
 
 #[test]
@@ -110,7 +109,7 @@ fn a_service_users_durable_queue_is_the_backends_unless_amqp_logins_are_not_trus
         let mut ann = site.connect_amqp("ann").unwrap();
         let own = ann.declare_bound(&Queue::exclusive(""), &[]);
         ann.declare(&Queue::durable("inbox")).unwrap();
-        let details = crate::storage::store::queue_details(&site.broker, "inbox");
+        let details = site.broker.rest.queue_details("inbox");
         assert!(details["backend"] == is_trusted && details["creator"] == "ann", "{details}");
         assert!(ann.inspect(&own).is_ok());
     }

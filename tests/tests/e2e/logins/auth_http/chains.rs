@@ -1,14 +1,13 @@
 //! Imported users beside the service. `cargo xtask rabbitmq` runs the `check_` functions on RabbitMQ too.
 
 use ciqadamq_tests::amqp::{Closed, Login, Queue};
+use ciqadamq_tests::auth_http::{self, Response, Service};
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::{self, Site, allows, definitions, import};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect};
 use serde_json::{Value, json};
 
-use super::service::{self, Response, Service};
-use super::{asking, login};
-use crate::backends::amqp::site::{Site, closes_channel};
-use crate::migrations::rabbitmq::support::{self, allows, definitions, import};
+use super::login;
 
 const SERVICE_PERMISSIONS: &str = "authn=internal,authz=http";
 
@@ -24,14 +23,14 @@ pub fn users() -> Value {
 
 fn start(backends: &str) -> (Broker, Site, Service) {
     let service = Service::start();
-    let (broker, site) = Site::start(asking(&service, BrokerOptions::new().set("auth_http.backends", backends)));
+    let (broker, site) = Site::start(BrokerOptions::new().set("auth_http.backends", backends).asking(&service));
     let notes = import(&broker, &users(), &[])["notes"].to_string();
     assert_eq!(notes.contains("bypass the HTTP authentication service"), backends == "internal,http", "{notes}");
     (broker, site, service)
 }
 
 fn with_stored_password(name: &str) -> Connect {
-    support::login(name, name)
+    rabbitmq::login(name, name)
 }
 
 fn with_service_password(name: &str) -> Connect {
@@ -60,7 +59,7 @@ fn service_guards_queue(site: &Site, service: &Service, password: &str) {
     let ann = &mut Login::new("ann", password).connect(site.amqp).unwrap();
     ann.declare(&Queue::durable("private")).unwrap();
     service.deny("username", "ann");
-    closes_channel(ann, 403, |ann| ann.get("private", true));
+    ann.expect_channel_close(403, |ann| ann.get("private", true));
     assert_eq!(Login::new("ann", password).connect(site.amqp).err(), Some(Closed::Connection(403)));
 }
 
@@ -75,7 +74,7 @@ pub fn check_only_http(site: &Site, service: &Service) {
     for name in ["ann", "bob", "cem"] {
         has_only_topic(site, &with_service_password(name), &format!("{name}/t"));
     }
-    service_guards_queue(site, service, service::PASSWORD);
+    service_guards_queue(site, service, auth_http::PASSWORD);
 }
 
 pub fn check_service_permissions(site: &Site, service: &Service) {
@@ -86,10 +85,10 @@ pub fn check_service_permissions(site: &Site, service: &Service) {
     assert!(service.take_requests().is_empty());
     has_only_topic(site, &with_stored_password("ann"), "ann/t");
     let requests = service.take_requests();
-    assert_eq!(requests[0].field("password"), support::PASSWORD);
+    assert_eq!(requests[0].field("password"), rabbitmq::PASSWORD);
     assert_eq!(requests[1].field("tags"), "management");
     has_only_topic(site, &with_stored_password("bob"), "bob/t");
-    service_guards_queue(site, service, support::PASSWORD);
+    service_guards_queue(site, service, rabbitmq::PASSWORD);
 }
 
 pub fn check_service_passwords(site: &Site, service: &Service) {
@@ -121,7 +120,7 @@ fn the_service_can_check_all_but_native_users_and_superusers() {
 fn the_service_can_check_only_permissions() {
     let (_broker, site, service) = start(SERVICE_PERMISSIONS);
     check_service_permissions(&site, &service);
-    let call = |method, path, body| site.api.send(Some(("ann", support::PASSWORD)), method, path, body).text();
+    let call = |method, path, body| site.api.send(Some(("ann", rabbitmq::PASSWORD)), method, path, body).text();
     let message = r#"{"properties": {}, "routing_key": "stored.t", "payload": "", "payload_encoding": "string"}"#;
     assert!(call("POST", "/api/exchanges/%2F/amq.topic/publish", message).contains("HTTP service decides"));
     assert!(call("DELETE", "/api/queues/%2F/private", "").contains("HTTP service decides"));
@@ -165,7 +164,7 @@ fn an_imported_users_session_follows_both_the_service_and_its_record() {
 #[test]
 fn a_delayed_message_that_the_service_has_allowed_needs_no_imported_permission() {
     let service = Service::start();
-    let options = asking(&service, BrokerOptions::new().set("auth_http.backends", "http"));
+    let options = BrokerOptions::new().set("auth_http.backends", "http").asking(&service);
     let broker = Broker::start(options.set("plugins.enable", ["ciqadamq-auth-http", "rmqtt-delayed"]));
     import(&broker, &users(), &[]);
     let mut watcher = broker.watch();

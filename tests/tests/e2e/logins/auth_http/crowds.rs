@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::auth_http::Service;
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::compatible;
 use ciqadamq_tests::{BrokerOptions, Client};
 
-use super::service::Service;
-use super::{Site, compatible, login, persistent};
+use super::{Site, login, persistent};
 
 /// Resumes a session with 150 subscriptions. Checking them one after another would take 15 s.
 pub fn check_resumption(service: &Service, addr: SocketAddr) {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 use std::{fs, thread};
 
+use ciqadamq_tests::auth_http::{PASSWORD, Response};
 use ciqadamq_tests::mqtt::{Publish, subscribe};
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::{BrokerOptions, Client, Connect, Link, Outcome, Version, eventually, free_addresses};
 
-use super::service::{PASSWORD, Response};
 use super::{Site, login};
-use crate::vaults::secrets::text;
 
 /// The Reason Code "implementation specific error".
 const NO_VERDICT: u8 = 0x83;

@@ -1,11 +1,12 @@
 //! Who may connect, and how service users and built-in users are kept apart.
 
+use ciqadamq_tests::auth_http::Response;
+use ciqadamq_tests::rabbitmq::compatible;
 use ciqadamq_tests::{BrokerOptions, Connect, Version};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use super::service::Response;
-use super::{Site, compatible, login, persistent};
+use super::{Site, login, persistent};
 
 #[test]
 fn the_service_decides_on_the_password_and_the_virtual_host() {

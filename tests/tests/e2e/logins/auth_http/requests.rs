@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 
 use ciqadamq_tests::amqp::{Login, Message, Queue, TOPIC};
+use ciqadamq_tests::auth_http::{PASSWORD, Request, Service};
+use ciqadamq_tests::rabbitmq::compatible;
 use ciqadamq_tests::{Broker, BrokerOptions, Client};
 
-use super::service::{PASSWORD, Request, Service};
-use super::{Site, compatible, login};
+use super::{Site, login};
 
 #[test]
 fn the_requests_are_those_of_rabbitmq() {

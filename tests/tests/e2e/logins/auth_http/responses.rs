@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
+use ciqadamq_tests::auth_http::{PASSWORD, Response, Service};
+use ciqadamq_tests::rabbitmq::allows;
 use ciqadamq_tests::{BrokerOptions, Client, eventually};
 
-use super::service::{PASSWORD, Response, Service};
 use super::{Site, login};
-use crate::migrations::rabbitmq::support::allows;
 
 /// The broker must use POST.
 pub fn check_unusual_responses(service: &Service, addr: SocketAddr) {

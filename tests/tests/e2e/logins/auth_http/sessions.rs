@@ -1,9 +1,10 @@
 //! The persistent sessions of service users.
 
+use ciqadamq_tests::auth_http::Service;
+use ciqadamq_tests::rabbitmq::compatible;
 use ciqadamq_tests::{BrokerOptions, Cluster, Version};
 
-use super::service::Service;
-use super::{Site, asking, compatible, login, persistent};
+use super::{Site, login, persistent};
 
 /// Leaves an offline session of `ann` with these subscriptions.
 fn leave_session(site: &Site, filters: &[&str]) {
@@ -65,7 +66,7 @@ fn a_reloaded_acl_leaves_the_subscriptions_of_service_users_alone() {
     let mut tablet = site.connect(&login("ann", "tablet"));
     tablet.subscribe(&["ann/in"]);
     site.service.take_requests();
-    crate::process::reload::reload(&site.broker, &[("before", "after")], "configuration reloaded");
+    site.broker.reload(&[("before", "after")], "configuration reloaded");
     assert!(site.service.take_requests().is_empty());
     site.broker.watch().publish("ann/in", "hello");
     tablet.expect("ann/in", "hello");
@@ -77,7 +78,7 @@ fn a_session_moves_between_nodes_and_a_node_without_the_plugin_respects_it() {
     let service = Service::start();
     let cluster = Cluster::start_lean(3, |n| match n {
         3 => BrokerOptions::new(),
-        _ => asking(&service, BrokerOptions::new()),
+        _ => BrokerOptions::new().asking(&service),
     });
     let (mut phone, _) = cluster[1].connect_when_available(&persistent("ann", "phone"));
     phone.subscribe(&["ann/in"]);

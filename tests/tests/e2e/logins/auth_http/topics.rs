@@ -1,11 +1,11 @@
 //! Subscriptions, messages and Wills of service users.
 
+use ciqadamq_tests::auth_http::{Response, Service};
 use ciqadamq_tests::mqtt::{Properties, Publish, id};
-use ciqadamq_tests::{BrokerOptions, Outcome, eventually};
+use ciqadamq_tests::rabbitmq::compatible;
+use ciqadamq_tests::{Broker, BrokerOptions, Outcome, eventually};
 
-use super::service::{Response, Service};
-use super::{Site, asking, compatible, login, persistent};
-use crate::process::official_plugins;
+use super::{Site, login, persistent};
 
 const REFUSED: Outcome = Outcome::Acked(0x87);
 
@@ -43,7 +43,7 @@ fn a_webhook_gets_no_message_that_the_service_denies() {
     let rule = |name: &str| format!("{{ action = 'seen', topics = ['{name}/#'], urls = ['{}'] }}", webhook.url(name));
     let settings =
         format!("urls = []\nconcurrency_limit = 1\nrule.message_publish = [{}, {}]", rule("ann"), rule("bob"));
-    let broker = official_plugins::start(asking(&service, dropping()), "rmqtt-web-hook", &settings);
+    let broker = Broker::start_with_plugin(dropping().asking(&service), "rmqtt-web-hook", &settings);
     let (mut phone, _) = broker.connect(&login("ann", "phone")).accepted();
     assert_eq!(phone.publish(&Publish::new("bob/x", "forged", 1)), REFUSED);
     phone.publish_ok("ann/x", "allowed", 1);

@@ -4,13 +4,13 @@ use std::fs;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ciqadamq_tests::amqp::Login;
-use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, command, eventually, free_addresses, request};
+use ciqadamq_tests::{
+    Broker, BrokerOptions, Connect, Link, Script, Version, command, eventually, free_addresses, request,
+};
 use serde_json::json;
 
-use super::script::Script;
 use super::signing::Key;
 use super::{Site, claims};
-use crate::storage::backup::run;
 
 const HIDDEN: &str = "(a token)";
 
@@ -41,7 +41,7 @@ fn a_refused_login_shows_none() {
     assert_eq!(site.broker.connect(&Connect::new(Version::V5, Link::Tcp, "phone").login(&token, "x")).refused(), 0x86);
     assert_hidden(&token, &tracer.line());
     assert_hidden(&token, &tracer.line());
-    let shown = run(&site.broker, "sessions show phone", 0);
+    let shown = site.broker.cli("sessions show phone", 0);
     assert!(shown.contains("send it as the password"), "{shown}");
     assert_hidden(&token, &shown);
 

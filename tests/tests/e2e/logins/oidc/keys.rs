@@ -3,10 +3,10 @@
 use std::thread;
 use std::time::Instant;
 
+use ciqadamq_tests::oidc::{DISCOVERY, KEYS, Provider, Response};
 use ciqadamq_tests::{Broker, BrokerOptions, Version, eventually};
 use serde_json::json;
 
-use super::mock::{DISCOVERY, KEYS, Provider, Response};
 use super::signing::{Key, encode};
 use super::{Site, changed, claims, lists_oidc_problem, login, trusting, wait_for_problem};
 

@@ -1,13 +1,13 @@
 //! The guide's settings for each provider, with a token in that provider's form.
 
 use ciqadamq_tests::amqp::Login;
-use ciqadamq_tests::{Broker, BrokerOptions, free_addresses};
+use ciqadamq_tests::oidc::{DISCOVERY, KEYS, Provider};
+use ciqadamq_tests::{Broker, BrokerOptions, free_addresses, unix_secs};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::mock::{DISCOVERY, KEYS, Provider};
 use super::signing::Key;
-use super::{Site, changed, claims, login, now};
+use super::{Site, changed, claims, login};
 
 const GUIDE: &str = include_str!("../../../../../docs/oidc.md");
 const UUID: &str = "7f3a9c1e-52b4-4d08-8e61-0c9d2b7a4f15";
@@ -82,7 +82,7 @@ fn cases() -> [Case; 6] {
             sub: "q8Zr-5_kT1mWc3YbN7dHx2LpA9sE4vJ6uGf0oRiKtBw".into(),
             username: Some("user@example.com"),
             forms: vec![
-                json!({"aud": "API_CLIENT_ID", "oid": UUID, "scp": "chat", "iat": now() - 300, "groups": vec![UUID; 200]}),
+                json!({"aud": "API_CLIENT_ID", "oid": UUID, "scp": "chat", "iat": unix_secs() - 300, "groups": vec![UUID; 200]}),
             ],
             userid: UUID.into(),
             // The token of an application without a user has no scopes.

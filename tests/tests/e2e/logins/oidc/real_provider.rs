@@ -7,13 +7,13 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use std::{fs, thread};
 
-use ciqadamq_tests::{Broker, BrokerOptions, Client, Cluster, Version, WAIT, eventually, free_addresses, programs};
+use ciqadamq_tests::{
+    Broker, BrokerOptions, Client, Cluster, Script, Version, WAIT, eventually, free_addresses, programs, unix_secs,
+};
 use serde_json::{Value, json};
 
-use super::script::Script;
 use super::signing::Key;
-use super::{claims, lists_oidc_problem, login, now, trusting, wait_for_problem};
-use crate::logins::userids::log_out;
+use super::{claims, lists_oidc_problem, login, trusting, wait_for_problem};
 
 const BATCH: usize = 5;
 const PAUSE: Duration = Duration::from_millis(20);
@@ -131,8 +131,8 @@ fn mqtt_js_keeps_its_messages_and_presence_through_renewal_rotation_and_outage_o
     let events = events.map(|event| json!([event["userid"], event["online"]]));
     assert_eq!(events, [json!(["alice", true]), json!(["marker", true])]);
 
-    let logout = log_out(&cluster[1], "alice");
-    eventually("the next second", || (now() > logout).then_some(()));
+    let logout = cluster[1].rest.log_out("alice");
+    eventually("the next second", || (unix_secs() > logout).then_some(()));
     phone.ask("refresh");
     assert_eq!(connect(&mut phone, &cluster[1]), "new");
     let conversation = Conversation::start(cluster[1].client(&root, Version::V5, "after"));

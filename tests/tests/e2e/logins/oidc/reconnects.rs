@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ciqadamq_tests::{BrokerOptions, Version, programs};
+use ciqadamq_tests::{BrokerOptions, Script, Version, programs, unix_secs};
 use serde_json::json;
 
-use super::script::Script;
-use super::{Site, now};
+use super::Site;
 
 #[test]
 fn client_js_replaces_a_cached_token_that_has_expired_and_loses_nothing() {
@@ -22,11 +21,11 @@ fn client_js_replaces_a_cached_token_that_has_expired_and_loses_nothing() {
     assert_eq!(phone.ask("refusal"), "135");
 
     // This token expires during the connection, and the provider has no later one yet.
-    phone.ask(&format!("token {}", token(now() + 6)));
+    phone.ask(&format!("token {}", token(unix_secs() + 6)));
     assert_eq!(phone.ask("refusal"), "135");
     phone.ask("send 100");
 
-    phone.ask(&format!("token {}", token(now() + 3600)));
+    phone.ask(&format!("token {}", token(unix_secs() + 3600)));
     assert_eq!(phone.ask("finish"), "200 sent, 0 refused");
 
     backend.publish_ok("chatsync", "end", 1);

@@ -2,12 +2,12 @@
 
 use std::thread;
 
-use ciqadamq_tests::{BrokerOptions, Connect, Link, Toml, Version, eventually};
+use ciqadamq_tests::{BrokerOptions, Connect, Link, Toml, Version, eventually, unix_secs};
 use hmac::{Hmac, Mac as _};
 use serde_json::json;
 
 use super::signing::{Key, encode};
-use super::{Site, changed, lists_oidc_problem, login, now, wait_for_problem};
+use super::{Site, changed, lists_oidc_problem, login, wait_for_problem};
 
 const TOKENS: &str = "ciqadamq_oidc_tokens_total";
 
@@ -51,11 +51,11 @@ fn each_refusal_has_its_own_text_and_none_shows_the_token() {
         (with(json!({"aud": ["account"]})), "wrong_audience", "account"),
         (with(json!({"aud": null})), "wrong_audience", "aud is missing"),
         (with(json!({"exp": null})), "malformed", "exp is not a number"),
-        (with(json!({"exp": (now() + 3600).to_string()})), "malformed", "exp is not a number"),
+        (with(json!({"exp": (unix_secs() + 3600).to_string()})), "malformed", "exp is not a number"),
         (with(json!({"exp": 86_400.5})), "expired", "expired at 1970-01-02T00:00:00Z"),
-        (with(json!({"exp": now() - 1})), "expired", "expired at 2"),
+        (with(json!({"exp": unix_secs() - 1})), "expired", "expired at 2"),
         (with(json!({"iat": "today"})), "malformed", "iat is not a number"),
-        (with(json!({"iat": now() + 600})), "not_yet_valid", "iat is over 60 s ahead"),
+        (with(json!({"iat": unix_secs() + 600})), "not_yet_valid", "iat is over 60 s ahead"),
         (with(json!({"nbf": 1e300})), "not_yet_valid", "nbf is over 60 s ahead"),
         (with(json!({"scope": "chatter"})), "missing_claim", "claim scope"),
         (with(json!({"team": "not red"})), "missing_claim", "claim team"),
@@ -80,7 +80,7 @@ fn each_refusal_has_its_own_text_and_none_shows_the_token() {
     let mut parts = cases.iter().flat_map(|(token, ..)| token.split('.')).filter(|part| part.len() > 20);
     assert_eq!(parts.find(|part| shown.contains(&part[..20])), None);
     assert_eq!(site.provider.requests("/own"), 0);
-    let ahead = with(json!({"iat": now() + 50, "nbf": now() + 50, "exp": 1e300}));
+    let ahead = with(json!({"iat": unix_secs() + 50, "nbf": unix_secs() + 50, "exp": 1e300}));
     assert!(site.broker.connect(&login("ann", &ahead)).is_accepted(), "the provider's clock may be ahead");
     for events in [json!(["urn:concert"]), json!({"concert": "guest", "read:calendar": {}, "urn:concert:2027": true})] {
         assert!(site.broker.connect(&login("ann", &with(json!({"events": events})))).is_accepted(), "{events}");
@@ -115,7 +115,7 @@ fn phones_behind_one_address_wake_up_with_expired_tokens_and_renew_them() {
             let (site, retired, sub) = (&site, &retired, format!("u{number}"));
             scope.spawn(move || {
                 for key in [&site.key, retired] {
-                    let expired = key.sign(&site.claims(&sub, &json!({"exp": now() - 60})));
+                    let expired = key.sign(&site.claims(&sub, &json!({"exp": unix_secs() - 60})));
                     assert_eq!(site.broker.connect(&login(&sub, &expired)).refused(), 0x87);
                 }
                 site.broker.connect(&site.login(&sub, &json!({}))).accepted();

@@ -1,11 +1,11 @@
 //! An AMQP client replaces its token on the open connection.
 
 use ciqadamq_tests::amqp::{Client, Closed, Fields, Login, Queue, Reply, method};
-use ciqadamq_tests::{BrokerOptions, free_addresses};
+use ciqadamq_tests::{BrokerOptions, free_addresses, unix_secs};
 use serde_json::json;
 
+use super::Site;
 use super::signing::Key;
-use super::{Site, now};
 
 pub fn update_secret(client: &mut Client, token: &str) -> Reply<()> {
     client.channel = 0;
@@ -17,7 +17,7 @@ pub fn update_secret(client: &mut Client, token: &str) -> Reply<()> {
 fn an_amqp_connection_lasts_as_long_as_the_latest_valid_token_of_its_user() {
     let [amqp] = free_addresses();
     let site = Site::start(BrokerOptions::new().set("rabbitmq.amqp_addr", amqp.to_string()));
-    let token = |sub, secs: u64| site.key.sign(&site.claims(sub, &json!({"exp": now() + secs})));
+    let token = |sub, secs: u64| site.key.sign(&site.claims(sub, &json!({"exp": unix_secs() + secs})));
     let connect = |token: &str| Login::new("ann", token).connect(amqp).unwrap();
     // Long enough for the logins on a busy machine.
     let first = token("ann", 5);

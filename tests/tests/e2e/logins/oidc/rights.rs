@@ -3,12 +3,11 @@
 use std::time::UNIX_EPOCH;
 
 use ciqadamq_tests::mqtt::{Packet, Value, id};
-use ciqadamq_tests::{BrokerOptions, Cluster, Connect, Host, Version, eventually};
+use ciqadamq_tests::oidc::Provider;
+use ciqadamq_tests::{BrokerOptions, Cluster, Connect, Host, Version, eventually, unix_secs};
 use serde_json::json;
 
-use super::{Key, Provider, Site, changed, claims, login, now, trusting};
-use crate::backends::chat::{leave_session, resume};
-use crate::storage::backup::run;
+use super::{Key, Site, changed, claims, login, trusting};
 
 fn with_client_id(connect: Connect, client_id: &str) -> Connect {
     Connect { client_id: client_id.into(), ..connect }.persistent(600)
@@ -19,7 +18,7 @@ fn a_connection_ends_with_its_token_and_the_session_waits_for_the_next() {
     let site = Site::start(BrokerOptions::new());
     let mut backend = site.broker.watch();
     // Long enough for the login on a busy machine.
-    let expiry = now() as f64 + 5.5;
+    let expiry = unix_secs() as f64 + 5.5;
     let short = with_client_id(site.login("ann", &json!({"exp": expiry})), "phone").keep_alive(0);
     let mut phone = site.broker.connect(&short).accepted().0;
     phone.subscribe(&["chat/ann/#"]);
@@ -85,12 +84,12 @@ fn a_token_resumes_an_ordinary_users_session_and_leaves_those_of_privileged_user
     let (admin, mia) = (broker.create("moderator", "a1", false, true), broker.create("old-name", "mia", false, false));
     for (user, userid) in [(&worker, "w1"), (&admin, "a1"), (&mia, "mia")] {
         let topic = format!("chat/{userid}/m");
-        leave_session(broker, user, userid, &[&topic]);
+        broker.leave_session(user, userid, &[&topic]);
         backend.publish(&topic, "queued");
     }
     for (user, userid) in [(&worker, "w1"), (&admin, "a1")] {
         assert_eq!(broker.connect(&with_token(userid)).refused(), 0x87);
-        resume(broker, user, userid).expect(&format!("chat/{userid}/m"), "queued");
+        broker.resume_session(user, userid).expect(&format!("chat/{userid}/m"), "queued");
     }
     broker.connect(&site.login("a1", &json!({}))).accepted();
 
@@ -106,9 +105,9 @@ fn an_erasure_keeps_the_ban_of_a_disabled_user() {
     let site = Site::start(BrokerOptions::new());
     site.broker.create("placeholder", "ann", false, false);
     site.broker.rest.change_user("placeholder", &json!({"disabled": true}));
-    assert_eq!(run(&site.broker, "userids erase ann", 0), "erased ann, which stays banned\n");
+    assert_eq!(site.broker.cli("userids erase ann", 0), "erased ann, which stays banned\n");
     assert_eq!(site.broker.rest.get("/api/v1/users/placeholder").status, 404);
-    assert_eq!(site.broker.connect(&site.login("ann", &json!({"iat": now() + 50}))).refused(), 0x87);
+    assert_eq!(site.broker.connect(&site.login("ann", &json!({"iat": unix_secs() + 50}))).refused(), 0x87);
 }
 
 #[test]
@@ -121,10 +120,10 @@ fn the_commands_warn_of_a_login_name_and_of_an_unknown_userid() {
         ("userids erase bob", "bob is a login name with the user id u2"),
         ("userids logout cy", "no user and no session has the user id cy"),
     ] {
-        let said = run(&site.broker, line, 0);
+        let said = site.broker.cli(line, 0);
         assert!(said.contains(warning), "{said}");
     }
-    assert_eq!(run(&site.broker, "userids ban u1", 0), "banned u1\n");
+    assert_eq!(site.broker.cli("userids ban u1", 0), "banned u1\n");
 }
 
 #[test]
@@ -132,21 +131,21 @@ fn a_logout_refuses_earlier_tokens_and_a_ban_refuses_all() {
     let site = Site::start(BrokerOptions::new().set("auth.oidc.userid_claim", "uid"));
     let (rest, path) = (&site.broker.rest, "/api/v1/userids/ann");
     let issued = |iat: Option<u64>| site.login("auth0|123", &json!({"uid": "ann", "iat": iat}));
-    let earlier = issued(Some(now() - 10));
+    let earlier = issued(Some(unix_secs() - 10));
     let mut phone = site.broker.connect(&earlier).accepted().0;
     assert!(rest.call("POST", &format!("{path}/logout"), None).status < 300);
     assert_eq!(phone.expect_closed(), Some(0x98));
     assert_eq!([&earlier, &issued(None)].map(|login| site.broker.connect(login).refused()), [0x87; 2]);
 
-    let later = issued(Some(now() + 5));
+    let later = issued(Some(unix_secs() + 5));
     let mut phone = site.broker.connect(&later).accepted().0;
     assert!(rest.patch(path, &json!({"disabled": true})).status < 300);
     assert_eq!(phone.expect_closed(), Some(0x98));
-    assert_eq!(site.broker.connect(&issued(Some(now() + 50))).refused(), 0x87);
+    assert_eq!(site.broker.connect(&issued(Some(unix_secs() + 50))).refused(), 0x87);
 
     assert!(rest.patch(path, &json!({"disabled": false})).status < 300);
     assert_eq!(site.broker.connect(&earlier).refused(), 0x87);
-    site.broker.connect(&issued(Some(now() + 50))).accepted();
+    site.broker.connect(&issued(Some(unix_secs() + 50))).accepted();
 }
 
 #[cfg(unix)]
@@ -155,7 +154,7 @@ fn a_reload_keeps_the_connections_and_says_that_the_section_needs_a_restart() {
     let site = Site::start(BrokerOptions::new().set("limits.trusted_users", ["worker"]));
     let mut phone = site.broker.connect(&site.login("ann", &json!({}))).accepted().0;
     let edits = [("\"worker\"", "\"ann\""), ("audience = \"chat\"", "audience = \"shop\"")];
-    crate::process::reload::reload(&site.broker, &edits, "configuration reloaded");
+    site.broker.reload(&edits, "configuration reloaded");
     assert!(site.broker.log().lines().any(|line| line.contains("restart") && line.contains("auth.oidc.audience")));
     assert!(phone.ping());
     site.broker.connect(&site.login("ann", &json!({}))).accepted();
@@ -175,11 +174,11 @@ fn a_node_with_a_wrong_clock_accepts_exactly_the_valid_tokens() {
             let skew = cluster[3].rest.metric("ciqadamq_clock_skew_seconds", &[]);
             ((skew - f64::from(offset_secs)).abs() < 60.0).then_some(())
         });
-        let expired = with(json!({"iat": now() - 90_000, "exp": now() - 3600}));
+        let expired = with(json!({"iat": unix_secs() - 90_000, "exp": unix_secs() - 3600}));
         assert_eq!(cluster[3].connect(&expired).refused(), 0x87);
-        let expiry = now() + 5;
+        let expiry = unix_secs() + 5;
         let (mut client, _) = cluster[3].connect_when_available(&with(json!({"exp": expiry})));
         assert_eq!(client.expect_closed(), Some(0x87));
-        assert!(now() + 1 >= expiry, "closed before the expiry");
+        assert!(unix_secs() + 1 >= expiry, "closed before the expiry");
     }
 }

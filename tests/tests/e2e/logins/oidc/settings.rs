@@ -1,10 +1,10 @@
 //! The settings for providers and clients that differ from the usual ones.
 
 use ciqadamq_tests::amqp::{Closed, Login, Message};
+use ciqadamq_tests::oidc::{KEYS, Provider};
 use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, free_addresses};
 use serde_json::json;
 
-use super::mock::{KEYS, Provider};
 use super::signing::Key;
 use super::{Site, changed, claims, login};
 

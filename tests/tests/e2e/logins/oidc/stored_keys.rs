@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::PathBuf;
 
+use ciqadamq_tests::oidc::{DISCOVERY, KEYS, Provider, Response};
 use ciqadamq_tests::{Broker, BrokerOptions, eventually};
 use serde_json::json;
 
-use super::mock::{DISCOVERY, KEYS, Provider, Response};
 use super::signing::Key;
 use super::{Site, changed, claims, lists_oidc_problem, login, trusting, wait_for_problem};
 

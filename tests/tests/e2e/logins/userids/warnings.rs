@@ -2,11 +2,9 @@
 
 use std::fs;
 
+use ciqadamq_tests::mqtt::reason::NOT_AUTHORIZED;
 use ciqadamq_tests::{Broker, BrokerOptions, Response, Version};
 use serde_json::json;
-
-use super::{NOT_AUTHORIZED, listed, set_banned};
-use crate::storage::backup::run;
 
 const NO_STORE: &str = "earlier bans and logouts have ended";
 
@@ -31,7 +29,7 @@ fn a_login_name_in_place_of_a_userid_does_not_look_like_a_success() {
         assert!(response.text().contains("ann is a login name with the user id u1"), "{}", response.text());
     }
     for command in ["logout", "ban", "erase", "show", "unban", "clear-logout"] {
-        assert!(run(&broker, &format!("userids {command} ann"), 0).contains("warning: ann is a login name"));
+        assert!(broker.cli(&format!("userids {command} ann"), 0).contains("warning: ann is a login name"));
     }
     // Scripts read the standard output and the status, which no warning changes.
     for (command, said) in
@@ -46,7 +44,7 @@ fn a_login_name_in_place_of_a_userid_does_not_look_like_a_success() {
     // One person's userid may be another's login name.
     broker.create("bob", "ann", false, false);
     assert_eq!(broker.rest.delete("/api/v1/userids/ann").status, 204);
-    assert_eq!(listed(&broker, "users", "username"), ["ann"]);
+    assert_eq!(broker.rest.listed("users", "username"), ["ann"]);
     assert!(log_out_and_ban(&broker, "u1").iter().all(|response| kinds(response).is_empty()));
 }
 
@@ -62,7 +60,7 @@ fn a_session_store_in_memory_warns_that_a_restart_ends_the_bans() {
         assert!(broker.log().lines().any(|line| line.contains("WARN") && line.contains(WARNING)), "{}", broker.log());
         assert!(log_out_and_ban(&broker, "u1").iter().all(|response| kinds(response) == ["in_memory"]));
         for command in ["check-config", "userids ban u1", "userids logout u1", "userids erase u1"] {
-            let said = run(&broker, command, 0);
+            let said = broker.cli(command, 0);
             assert!(said.lines().any(|line| line.starts_with("warning") && line.contains(WARNING)), "{said}");
         }
     }
@@ -73,19 +71,19 @@ fn a_discarded_store_and_a_restore_warn_of_the_bans_that_they_end() {
     let mut broker = Broker::start_default();
     let ann = broker.user("ann");
     let login = ann.connect(Version::V5, "phone");
-    run(&broker, "backup saved", 0);
-    set_banned(&broker, "ann", true);
+    broker.cli("backup saved", 0);
+    broker.rest.set_banned("ann", true);
     broker.restart();
     assert_eq!(broker.connect(&login).refused(), NOT_AUTHORIZED);
     assert!(!broker.log().contains(NO_STORE), "{}", broker.log());
 
     broker.sigterm();
-    assert!(run(&broker, "store discard", 0).contains("All bans and logouts end"));
+    assert!(broker.cli("store discard", 0).contains("All bans and logouts end"));
     broker.start_again();
     assert!(broker.log().lines().any(|line| line.contains("WARN") && line.contains(NO_STORE)), "{}", broker.log());
     assert!(broker.connect(&login).is_accepted());
 
     let restored = Broker::start_default();
     fs::copy(broker.dir().join("saved"), restored.dir().join("saved")).unwrap();
-    assert!(run(&restored, "restore saved", 0).contains("warning: the bans, logouts and erasures"));
+    assert!(restored.cli("restore saved", 0).contains("warning: the bans, logouts and erasures"));
 }

@@ -8,19 +8,18 @@ use ciqadamq_tests::{Broker, Version};
 use serde_json::{Value, json};
 
 use super::data::{assert_properties, backend, resume};
-use crate::backends::chat::event;
 
 pub(super) fn check(broker: &Broker, amqp: SocketAddr) {
     backend(broker).publish_ok("chat/notified/4", "new", 1);
     // The push event of message 3 has expired with its message.
     let mut worker = resume(broker, "root", Version::V5, "push-worker");
-    let push = event("offline", &worker.message());
+    let push = worker.message().event("offline");
     assert_eq!((&push["topic"], &push["reason"]), (&json!("chat/notified/2"), &json!("offline")));
     assert_eq!(push["payload"], "pushed");
     assert_describes_properties(&push);
-    assert_eq!(event("offline", &worker.message())["payload"], "new");
+    assert_eq!(worker.message().event("offline")["payload"], "new");
 
-    let loss = event("dropped", &resume(broker, "root", Version::V5, "loss-worker").message());
+    let loss = resume(broker, "root", Version::V5, "loss-worker").message().event("dropped");
     assert_eq!((&loss["clientid"], &loss["reason"]), (&json!("notified"), &json!("expired")));
 
     let mut device = resume(broker, "notified", Version::V5, "notified");
@@ -44,7 +43,7 @@ pub(super) fn check(broker: &Broker, amqp: SocketAddr) {
 
 /// The device was connected until the broker ended, and had not acknowledged its message.
 pub(super) fn check_unacknowledged(broker: &Broker) {
-    let push = event("offline", &resume(broker, "root", Version::V5, "late-push-worker").message());
+    let push = resume(broker, "root", Version::V5, "late-push-worker").message().event("offline");
     assert_eq!((&push["payload"], &push["reason"]), (&json!("unacknowledged"), &json!("disconnected")));
 }
 

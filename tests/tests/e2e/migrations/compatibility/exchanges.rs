@@ -7,7 +7,6 @@ use ciqadamq_tests::amqp::{Client, Confirm, Login, Message, TOPIC, Table, Value,
 use ciqadamq_tests::fixtures::{account, amqp_exchanges, amqp_job, amqp_work_queue};
 
 use super::data;
-use crate::backends::amqp::site::closes_channel;
 
 pub(super) fn check(broker: &Broker, amqp: SocketAddr) {
     let backend = &mut Login::from(&account("root")).connect(amqp).unwrap();
@@ -16,7 +15,7 @@ pub(super) fn check(broker: &Broker, amqp: SocketAddr) {
         // Other settings than the stored ones would close the channel.
         backend.create_exchange(&exchange).unwrap();
     }
-    closes_channel(backend, 404, |backend| backend.declare_exchange("deleted", "", true));
+    backend.expect_channel_close(404, |backend| backend.declare_exchange("deleted", "", true));
     check_bindings(broker, backend);
     check_dead_letters(backend);
 }

@@ -7,7 +7,6 @@ use ciqadamq_tests::kafka::{Kafka, Record};
 use ciqadamq_tests::{Broker, eventually};
 
 use super::data::backend;
-use crate::storage::backup::run;
 
 const RELEASED_KEYS: &str = "durable = false\nlocal.topic_filter = 'records/#'";
 
@@ -65,7 +64,7 @@ fn entry_with_a_narrower_filter_leaves_the_messages_for_the_restored_entry() {
 #[test]
 fn backup_is_restored() {
     for (broker, kafka) in open("kafka-backup") {
-        run(&broker, &format!("restore {BACKUP}"), 0);
+        broker.cli(&format!("restore {BACKUP}"), 0);
         check(&broker, &kafka);
     }
 }

@@ -3,10 +3,10 @@
 use std::fs;
 
 use ciqadamq_tests::fixtures::{OIDC_KEYS, Release, notes, oidc_options};
+use ciqadamq_tests::oidc::{KEYS, Provider, Response};
 use ciqadamq_tests::{Broker, Connect, Link, Version};
 
 use super::interface::wait_for_noted_metrics;
-use crate::logins::oidc::mock::{KEYS, Provider, Response};
 
 #[test]
 fn stored_key_verifies_a_token_while_the_provider_is_down() {

@@ -4,7 +4,6 @@ use ciqadamq_tests::fixtures::RESTRICTED_MESSAGES;
 use ciqadamq_tests::{Broker, Version};
 
 use super::data::{backend, resume};
-use crate::backends::chat::event;
 
 /// The new message may cause both events. A forbidden event of a stored message would come before those.
 pub(super) fn check(broker: &Broker) {
@@ -15,6 +14,6 @@ pub(super) fn check(broker: &Broker) {
     }
     let mut worker = resume(broker, "root", Version::V5, "event-worker");
     for (kind, text) in [("offline", "push"), ("offline", "new"), ("delivered", "receipt"), ("delivered", "new")] {
-        assert_eq!(event(kind, &worker.message())["topic"], format!("chat/uc/{text}"));
+        assert_eq!(worker.message().event(kind)["topic"], format!("chat/uc/{text}"));
     }
 }

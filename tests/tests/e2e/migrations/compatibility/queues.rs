@@ -14,7 +14,6 @@ use serde_json::json;
 
 use super::data::{self, assert_properties, backend, resume};
 use super::{accounts, declarations, events, exchanges, policies, rooms};
-use crate::storage::backup::run;
 
 struct Node {
     release: Release,
@@ -66,7 +65,7 @@ fn backup_is_restored() {
             Release::V2_6 => assert_eq!(format, 6),
             _ => {}
         }
-        run(&node.broker, &format!("restore {BACKUP}"), 0);
+        node.broker.cli(&format!("restore {BACKUP}"), 0);
         // A backup of 2.3.0 does not record which messages wait in a socket.
         if node.release >= Release::V2_4 {
             events::check_unacknowledged(&node.broker);

@@ -8,7 +8,6 @@ use ciqadamq_tests::{Broker, Version};
 use serde_json::Value;
 
 use super::data::{assert_properties, backend, resume};
-use crate::backends::chat::event;
 
 pub(super) fn check(broker: &Broker, amqp: SocketAddr) {
     let client = &mut Login::from(&account("root")).connect(amqp).unwrap();
@@ -36,12 +35,12 @@ fn check_push_events(broker: &Broker) {
     let mut worker = resume(broker, "root", Version::V5, "room-push-worker");
     for payload in ROOM_MESSAGES {
         for (userid, reason) in [("member", "offline"), ("sessionless", "no_session")] {
-            let push = event("offline", &worker.message());
+            let push = worker.message().event("offline");
             let found = ["topic", "reason", "payload"].map(|field| push[field].as_str().unwrap());
             assert_eq!(found, [&*format!("chat/{userid}/room"), reason, payload]);
         }
     }
-    assert_eq!(event("offline", &worker.message())["payload"], "end");
+    assert_eq!(worker.message().event("offline")["payload"], "end");
 }
 
 fn check_devices(broker: &Broker) {

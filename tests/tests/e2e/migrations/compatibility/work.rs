@@ -4,10 +4,12 @@
 use std::fs;
 use std::time::UNIX_EPOCH;
 
+use ciqadamq_tests::chatsync::{SHARED, TOPIC};
 use ciqadamq_tests::fixtures::{
     BACKUP, EPOCH_TOPIC, HTTP_GROUP, Release, WORK_QUEUE, current_epoch, keyed_messages, notes, wait_for_failed,
     work_options, work_settings, workers_of,
 };
+use ciqadamq_tests::http_group::Application;
 use ciqadamq_tests::mqtt::kind;
 use ciqadamq_tests::{Broker, Host, Message, Version};
 use serde_json::{Value, json};
@@ -15,9 +17,6 @@ use serde_json::{Value, json};
 use super::data::{assert_properties, backend, resume};
 use super::interface::wait_for_noted_metrics;
 use super::{judgements, purposes};
-use crate::backends::declared::{SHARED, TOPIC};
-use crate::backends::http_groups::application::Application;
-use crate::storage::backup::run;
 
 struct Node {
     release: Release,
@@ -59,7 +58,7 @@ fn node_with_a_checkpoint() {
 fn backup_is_restored() {
     for node in open("work-backup") {
         assert!(fs::read(node.broker.dir().join(BACKUP)).unwrap().starts_with(b"ciqadamq backup\n\x07"));
-        run(&node.broker, &format!("restore {BACKUP}"), 0);
+        node.broker.cli(&format!("restore {BACKUP}"), 0);
         check(&node);
         assert!(!has_kept_epoch(&node, "intact"));
     }

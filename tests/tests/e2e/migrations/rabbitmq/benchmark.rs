@@ -1,4 +1,4 @@
-//! `cargo xtask perf-rabbitmq`: the import rate, and the cost of an imported user compared with a native one.
+//! `cargo xtask perf rabbitmq`: the import rate, and the cost of an imported user compared with a native one.
 
 mod amqp;
 mod auth_http;
@@ -7,18 +7,17 @@ use std::time::Instant;
 use std::{env, fs, thread};
 
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::{PASSWORD, compatible, definitions, import, login};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, eventually};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
-
-use super::support::{PASSWORD, compatible, definitions, import, login};
 
 /// The brokers take turns, so that a change in the machine's speed affects both.
 const ROUNDS: usize = 15;
 const RECEIVERS: usize = 100;
 
 #[test]
-#[ignore = "a measurement; run `cargo xtask perf-rabbitmq`"]
+#[ignore = "a measurement; run `cargo xtask perf rabbitmq`"]
 fn import_rate_and_cost_per_user() {
     let users: usize = env::var("CIQADAMQ_RABBITMQ_USERS").map_or(100_000, |users| users.parse().unwrap());
     let files = getrlimit(Resource::Nofile);

@@ -1,9 +1,8 @@
 //! `rabbitmq.compatible`: what devices notice.
 
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::{ADMIN, definitions, import, login, start};
 use ciqadamq_tests::{Broker, Version, command};
-
-use super::support::{ADMIN, definitions, import, login, start};
 
 #[test]
 fn the_session_of_a_vhost_login_survives_a_restart() {

@@ -1,9 +1,8 @@
 //! Exchanges in the import, the management API and the REST API.
 
+use ciqadamq_tests::rabbitmq::{PASSWORD, definitions, import, start};
 use ciqadamq_tests::{Broker, eventually};
 use serde_json::{Value, json};
-
-use super::support::{PASSWORD, definitions, import, start};
 
 fn exchange(name: &str, kind: &str, arguments: &Value) -> Value {
     json!({

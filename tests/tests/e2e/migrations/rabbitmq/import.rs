@@ -2,18 +2,15 @@
 
 use std::thread;
 
+use ciqadamq_tests::rabbitmq::{allows, compatible, definitions, import, login, try_import};
 use ciqadamq_tests::{Broker, Connect, Version, eventually};
 use serde_json::{Value, json};
 
+use super::narrowed;
 use super::recordings::DEFINITIONS;
-use super::support::{allows, compatible, definitions, import, login, narrowed, try_import};
 
 fn device() -> Value {
     definitions([("device", "^status$", r"^chat\.u1\.")])
-}
-
-fn stored(broker: &Broker) -> Value {
-    broker.rest.get("/internal/users-full").json()["users"].take()
 }
 
 /// The native ACL would give the opposite of the last three verdicts.
@@ -34,9 +31,9 @@ fn a_second_import_keeps_the_upgraded_hash_and_the_session() {
     assert_eq!(broker.connect(&login("device", "phone").login("device", "wrong")).refused(), 0x86);
     let mut phone = broker.connect(&login("device", "phone")).accepted().0;
     let is_upgraded = |users: &Value| users[0]["password_hash"].as_str().unwrap().starts_with("$argon2id$");
-    let upgraded = eventually("the hash is upgraded", || Some(stored(&broker)).filter(is_upgraded));
+    let upgraded = eventually("the hash is upgraded", || Some(broker.rest.stored_users()).filter(is_upgraded));
     assert_eq!(import(&broker, &device(), &[])["unchanged"], 1);
-    assert_eq!(stored(&broker), upgraded);
+    assert_eq!(broker.rest.stored_users(), upgraded);
     phone.publish_ok("status", "still here", 1);
     assert_device_rights(&broker, &login("device", "other"));
 
@@ -48,7 +45,7 @@ fn a_second_import_keeps_the_upgraded_hash_and_the_session() {
 fn permissions_survive_a_backup_a_new_password_and_a_crash() {
     let (source, mut broker) = (Broker::start_default(), Broker::start_default());
     import(&source, &device(), &[]);
-    let restore = json!({"op": "upsert", "user": stored(&source)[0]});
+    let restore = json!({"op": "upsert", "user": source.rest.stored_users()[0]});
     assert_eq!(broker.rest.post("/internal/replicate", &restore).status, 204);
     assert_device_rights(&broker, &login("device", "phone"));
     broker.rest.change_user("device", &json!({"password": "new"}));
@@ -78,7 +75,7 @@ fn a_dry_run_reports_what_is_left_behind_and_changes_nothing() {
     for part in ["half-made", "--unrestricted", "  - archive", "staging", "secs = 1200", "19 created"] {
         assert!(report.contains(part), "{part}: {report}");
     }
-    assert_eq!(stored(&broker), json!([]));
+    assert_eq!(broker.rest.stored_users(), json!([]));
 }
 
 #[test]
@@ -129,7 +126,7 @@ fn a_bad_file_is_named_by_place_and_changes_nothing() {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(2) && error.contains(place) && !error.contains("SECRET"), "{error}");
     }
-    assert_eq!(stored(&broker), json!([]));
+    assert_eq!(broker.rest.stored_users(), json!([]));
 }
 
 #[test]

@@ -7,10 +7,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ciqadamq_tests::rabbitmq::{ADMIN, PASSWORD, compatible, definitions, import, import_admin};
 use ciqadamq_tests::{Broker, WAIT, eventually, free_addresses, programs, request};
 use serde_json::Value;
-
-use super::support::{ADMIN, PASSWORD, compatible, definitions, import, import_admin};
 
 /// Writes the files `cert` and `key`. The certificate is self-signed, so a client can trust that file.
 fn issue(dir: &Path) {

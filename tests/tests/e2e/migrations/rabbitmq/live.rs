@@ -1,10 +1,9 @@
 //! Tests with a real RabbitMQ and real management tools. `cargo xtask rabbitmq` runs them.
+//!
+//! It also runs the modules `on_rabbitmq` of `backends::amqp` and `logins::auth_http`.
 
-mod amqp;
-pub mod auth_http;
 mod frameworks;
 mod rabbitmqadmin;
-pub mod server;
 mod settings;
 mod tools;
 mod verdicts;

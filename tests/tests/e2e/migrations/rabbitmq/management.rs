@@ -3,10 +3,9 @@
 use std::thread;
 
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::{ADMIN, Management, PASSWORD, login, start, start_cluster};
 use ciqadamq_tests::{Outcome, Version};
 use serde_json::{Value, json};
-
-use super::support::{ADMIN, Management, PASSWORD, login, start, start_cluster};
 
 const OWN: &str = r"^chat\.u1\.";
 

@@ -2,10 +2,9 @@
 
 use std::fs;
 
+use ciqadamq_tests::rabbitmq::{Management, PASSWORD, compatible, definitions, import, start, try_import};
 use ciqadamq_tests::{Broker, eventually, free_addresses};
 use serde_json::{Value, json};
-
-use super::support::{Management, PASSWORD, compatible, definitions, import, start, try_import};
 
 fn file() -> Value {
     let mut file = definitions([("device", "^status$", "^chat")]);
@@ -60,11 +59,11 @@ fn policies_are_imported_exported_and_backed_up_and_the_rest_is_reported() {
     api.ok("POST", "definitions/%2F", &export);
     check_orders(api);
 
-    crate::storage::backup::run(&broker, "backup saved", 0);
+    broker.cli("backup saved", 0);
     let [addr] = free_addresses();
     let restored = Broker::start(compatible().set("rabbitmq.management_addr", addr.to_string()));
     fs::copy(broker.dir().join("saved"), restored.dir().join("saved")).unwrap();
-    crate::storage::backup::run(&restored, "restore saved", 0);
+    restored.cli("restore saved", 0);
     check_orders(Management(addr));
 }
 

@@ -6,15 +6,12 @@ use std::thread;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ciqadamq_tests::mqtt::reason;
+use ciqadamq_tests::rabbitmq::{
+    self, Management, PASSWORD, compatible, definitions, import, import_admin, login, start, start_cluster,
+};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, eventually, free_addresses};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256, Sha512};
-
-use super::support::{
-    Management, PASSWORD, compatible, definitions, import, import_admin, login, start, start_cluster,
-};
-use crate::logins::kept_sessions::wait_past_version_1;
-use crate::storage::backup::run;
 
 const OWN: &str = r"^(chat|news)\.u1\.";
 const TOPIC_ROW: &str = "topic-permissions/%2F/device";
@@ -30,7 +27,7 @@ fn phone() -> Connect {
 /// A broker with an offline device that has one message on each of its two subscriptions.
 fn start_with_queue() -> (Broker, Management) {
     let (broker, api) = start();
-    wait_past_version_1(&broker);
+    broker.rest.wait_for_cluster_version(2);
     api.create("device", OWN);
     let mut client = broker.connect(&phone()).accepted().0;
     client.subscribe(&["chat/u1/#", "news/u1/#"]);
@@ -124,10 +121,10 @@ fn narrower_permissions_deliver_only_what_they_allow_even_after_a_restore() {
     old_api.set_topics("device", "", r"^chat\.u1\.");
     old_api.publish("news.u1.m", "queued after the change");
     old_api.publish("chat.u1.m", "last");
-    run(&old, "backup file", 0);
+    old.cli("backup file", 0);
     let new = Broker::start(compatible());
     fs::copy(old.dir().join("file"), new.dir().join("file")).unwrap();
-    run(&new, "restore file", 0);
+    new.cli("restore file", 0);
     for broker in [&old, &new] {
         let mut client = broker.connect_when_available(&phone()).0;
         client.expect("chat/u1/m", "chat");
@@ -236,7 +233,7 @@ fn probes_fail_for_an_expiring_certificate_and_at_the_connection_limit() {
     assert!(status == 503 && body["expired"][0]["expires_at"] == 7_258_118_400_u64, "{body}");
     assert_eq!(check(api, "certificate-expiration/1/hours").0, 400);
 
-    let _client = broker.connect(&login(super::support::ADMIN, "only")).accepted().0;
+    let _client = broker.connect(&login(rabbitmq::ADMIN, "only")).accepted().0;
     eventually("the limit is reached", || (check(api, "below-node-connection-limit").0 == 503).then_some(()));
 }
 

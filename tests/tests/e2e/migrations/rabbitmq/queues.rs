@@ -3,12 +3,11 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
-use ciqadamq_tests::{Broker, Version, WAIT, eventually, free_addresses};
-use serde_json::{Value, json};
-
-use super::support::{
+use ciqadamq_tests::rabbitmq::{
     ADMIN, Management, PASSWORD, compatible, definitions, import, import_admin, start, start_cluster, try_import,
 };
+use ciqadamq_tests::{Broker, Version, WAIT, eventually, free_addresses};
+use serde_json::{Value, json};
 
 fn queue(name: &str, arguments: Value) -> Value {
     json!({"name": name, "vhost": "/", "durable": true, "auto_delete": false, "arguments": arguments})

@@ -1,10 +1,11 @@
 //! Replays what RabbitMQ 4.2.5 answered. The recordings are in `tests/fixtures/rabbitmq`.
 
 use ciqadamq_tests::mqtt::id;
+use ciqadamq_tests::rabbitmq::{ADMIN, PASSWORD, allows, compatible, import, start};
 use ciqadamq_tests::{Broker, Client, Connect, Link, Version};
 use serde_json::Value;
 
-use super::support::{ADMIN, PASSWORD, allows, compatible, import, narrowed, start};
+use super::narrowed;
 
 pub const DEFINITIONS: &str = include_str!("../../../../fixtures/rabbitmq/definitions.json");
 const PASSWORDS: &str = include_str!("../../../../fixtures/rabbitmq/passwords.json");

@@ -1,8 +1,7 @@
 //! `rabbitmq.compatible`: overlapping filters, and a second person on one device.
 
+use ciqadamq_tests::rabbitmq::{login, start};
 use ciqadamq_tests::{Connect, Version};
-
-use super::support::{login, start};
 
 #[test]
 fn overlapping_filters_deliver_one_copy() {

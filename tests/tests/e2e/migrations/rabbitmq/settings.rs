@@ -2,10 +2,8 @@
 
 use ciqadamq_tests::amqp::{self, Closed, Login, Message, Queue};
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::{PASSWORD, Site, login};
 use ciqadamq_tests::{BrokerOptions, Client, Version};
-
-use super::support::{PASSWORD, login};
-use crate::backends::amqp::site::Site;
 
 fn proxy_header(source: &str) -> String {
     format!("PROXY TCP4 {source} 127.0.0.1 4000 1883\r\n")

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ciqadamq_tests::amqp::{Message, Queue, method};
+use ciqadamq_tests::amqp::{Message, Native, Queue, method};
 use ciqadamq_tests::mqtt::{Event, Packet, Publish};
 use ciqadamq_tests::{BrokerOptions, Cgroup, Client, eventually};
 use serde_json::json;
@@ -10,7 +10,6 @@ use serde_json::json;
 use super::{
     LIMIT_BYTES, assert_peak_within_limit, clean, connect, limited, number_of, options, payload, persistent, subscriber,
 };
-use crate::backends::amqp::native::Native;
 
 /// The sockets take a whole message of this size, so the test can write one that the broker does not read.
 const BYTES: usize = 100_000;

@@ -1,11 +1,11 @@
 //! A backend that fills the node's memory with large messages.
 
+use ciqadamq_tests::amqp::Native;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::mqtt::reason::QUOTA_EXCEEDED;
 use ciqadamq_tests::{Client, Outcome, WAIT, eventually_within};
 
 use super::{clean, connect};
-use crate::backends::amqp::native::Native;
 
 /// If the backend outruns the shedding, the memory alarm pauses it with a message in its buffers, and the node may
 /// disconnect it for that upload. Like a real backend, it then reconnects and sends what is not acknowledged.

@@ -3,12 +3,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::amqp::Native;
 use ciqadamq_tests::fixtures::with_userids;
 use ciqadamq_tests::mqtt::{Event, Packet, Publish};
 use ciqadamq_tests::{Cgroup, Client};
 
 use super::{clean, connect, options, persistent, subscriber};
-use crate::backends::amqp::native::Native;
 
 /// A copy of all their sessions takes more than the memory above the alarm.
 const USERS: usize = 25_000;

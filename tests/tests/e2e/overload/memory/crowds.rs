@@ -4,13 +4,13 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::amqp::Native;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Cgroup, Client, Host, WAIT, eventually, eventually_within};
 
 use super::backend::Backend;
 use super::phones::{CLEAN, PERSISTENT, Phone, Session, TICK, with_own_topics};
 use super::{assert_peak_within_limit, clean, connect, limited, options, picture, shed_connections, subscriber};
-use crate::backends::amqp::native::Native;
 
 const PICTURE_BYTES: usize = 500_000;
 /// 256 kbit/s.

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::thread;
 
-use ciqadamq_tests::amqp::{self, Queue, method};
+use ciqadamq_tests::amqp::{self, Native, Queue, method};
 use ciqadamq_tests::mqtt::{Event, Publish};
 use ciqadamq_tests::{
     Broker, BrokerOptions, Client, Cluster, Connect, DiskError, Host, Link, Role, Version, WAIT, eventually,
@@ -13,7 +13,6 @@ use ciqadamq_tests::{
 };
 
 use super::{clean, connect, options, persistent, picture, subscriber};
-use crate::backends::amqp::native::Native;
 
 const BYTES: usize = 1_000_000;
 const END_OF_VIDEO: &str = "the end of the video";

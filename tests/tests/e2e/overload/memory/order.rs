@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use ciqadamq_tests::amqp::Native;
 use ciqadamq_tests::mqtt::{Event, Message, Publish, kind};
 use ciqadamq_tests::{Client, Version};
 
 use super::phones::{CLEAN, PERSISTENT, Session};
 use super::{clean, connect, options, payload};
-use crate::backends::amqp::native::Native;
 
 const PICTURE_BYTES: usize = 300_000;
 const ACK_DELAY: Duration = Duration::from_millis(300);

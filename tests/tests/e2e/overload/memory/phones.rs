@@ -5,11 +5,11 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::amqp::Native;
 use ciqadamq_tests::mqtt::{Publish, Value, id, kind};
 use ciqadamq_tests::{Account, Client, Connect, Version};
 
 use super::{clean, connect, payload, subscriber};
-use crate::backends::amqp::native::Native;
 
 /// 1 Mbit/s.
 pub const BYTES_PER_SEC: usize = 125_000;

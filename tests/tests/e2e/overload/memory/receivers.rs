@@ -3,12 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use ciqadamq_tests::amqp::{Message, Queue, method};
+use ciqadamq_tests::amqp::{Message, Native, Queue, method};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{WAIT, eventually_within, happens_within};
 
 use super::{assert_peak_within_limit, clean, connect, limited, number_of, options, payload, persistent, subscriber};
-use crate::backends::amqp::native::Native;
 
 #[test]
 fn eight_sessions_that_do_not_acknowledge_50_mb_each_cost_no_memory() {

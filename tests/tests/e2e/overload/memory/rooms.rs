@@ -3,12 +3,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::amqp::Native;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Cgroup, Version, WAIT, eventually};
 
 use super::phones::{BYTES_PER_SEC, CLEAN, PERSISTENT, Phone, Room, Session, TICK, read_all, with_own_messages};
 use super::{clean, connect, limited, options, payload, persistent, shed_connections, subscriber};
-use crate::backends::amqp::native::Native;
 
 const PICTURE_BYTES: usize = 500_000;
 

@@ -5,13 +5,12 @@ use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
 use std::process::{Child, Stdio};
 
-use ciqadamq_tests::amqp::Queue;
+use ciqadamq_tests::amqp::{Native, Queue};
 use ciqadamq_tests::mqtt::{self, Publish};
+use ciqadamq_tests::openssl::{P256, issue};
 use ciqadamq_tests::{BrokerOptions, Client, Connect, Link, Version, eventually, free_addresses, programs};
 
 use super::{clean, connect, options, persistent, picture, subscriber};
-use crate::backends::amqp::native::Native;
-use crate::process::tls_files::{P256, issue};
 
 const RECEIVERS: usize = 24;
 const BYTES: usize = 4_000_000;

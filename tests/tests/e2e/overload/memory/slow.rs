@@ -2,14 +2,13 @@
 
 use std::thread;
 
-use ciqadamq_tests::amqp::{self, Login, Queue};
+use ciqadamq_tests::amqp::{self, Login, Native, Queue};
 use ciqadamq_tests::mqtt::{self, Publish, Value, id, kind};
 use ciqadamq_tests::slow_link::{self, Bottleneck};
 use ciqadamq_tests::{Client, Version, WAIT, eventually};
 
 use super::phones::TICK;
 use super::{assert_peak_within_limit, clean, connect, limited, payload, persistent, shed_connections, subscriber};
-use crate::backends::amqp::native::Native;
 
 #[test]
 fn stalled_receivers_are_disconnected_but_no_slow_reader_or_sender_beside_them() {

@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::amqp::{self, Queue};
+use ciqadamq_tests::amqp::{self, Native, Queue};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{BrokerOptions, Cgroup, Client, Connect, eventually_within};
 
@@ -15,7 +15,6 @@ use super::{
     LIMIT_BYTES, assert_peak_within_limit, clean, connect, limited, number_of, options, payload, persistent,
     shed_connections, subscriber,
 };
-use crate::backends::amqp::native::Native;
 
 /// Near the default limit of a packet, so that each stalled connection has as much in its buffers as it can.
 const BYTES: usize = 1_000_000;

@@ -3,12 +3,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::amqp::Native;
 use ciqadamq_tests::mqtt::{self, Event, Packet, Publish, kind};
 use ciqadamq_tests::{Version, WAIT, eventually};
 
 use super::phones::TICK;
 use super::{clean, connect, options, payload, persistent, subscriber};
-use crate::backends::amqp::native::Native;
 
 /// The upload takes over 6 s, and the Keep Alive would end after 4.5 s.
 #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ciqadamq_tests::amqp::{Login, Message, method};
 use ciqadamq_tests::mqtt::reason::NO_MATCHING_SUBSCRIBERS;
 use ciqadamq_tests::mqtt::{Publish, kind};
+use ciqadamq_tests::rabbitmq::{Management, import_admin};
 use ciqadamq_tests::{Host, Outcome, Rest, Version, eventually};
 use serde_json::json;
 
@@ -13,7 +14,6 @@ use super::archive::payload;
 use super::chat::OnDrop;
 use super::requests::{Connection, Framing, batch};
 use super::site::{Limit, Site};
-use crate::migrations::rabbitmq::support::{Management, import_admin};
 
 /// Six such bodies fill the room for large uploads on a node of 256 MiB.
 const LARGE_BYTES: usize = 4_000_000;

@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
+use ciqadamq_tests::http_group::Application;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cgroup, Client, Cluster, Connect, Version, free_addresses};
 
 use super::MIB;
-use crate::backends::http_groups::{self, application::Application};
 
 /// How the nodes' memory is limited.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -98,7 +98,7 @@ impl Nodes {
 
 /// The store and the queues are large enough for a whole job, so a missing message is a loss.
 fn preset(app: &Application, memory_bytes: u64) -> BrokerOptions {
-    http_groups::options(app)
+    app.options()
         .set("http_groups.app.filters", ["chatsync/+"])
         .set("preset.name", "chat")
         .set("preset.memory", memory_bytes as i64)

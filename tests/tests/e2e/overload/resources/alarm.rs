@@ -4,30 +4,14 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::memory_alarm::{LIMIT_BYTES, options, raise};
 use ciqadamq_tests::mqtt::reason::NO_MATCHING_SUBSCRIBERS;
 use ciqadamq_tests::mqtt::{Answer, Event, Packet, Publish};
+use ciqadamq_tests::programs::text;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cgroup, Client, Host, Version, eventually, eventually_within};
 
-use crate::vaults::secrets::text;
-
-const LIMIT_BYTES: i64 = 300 << 20;
 const QUEUED_KB: u64 = 30_000;
 const PATIENCE: Duration = Duration::from_secs(120);
-
-/// The options for [`raise`].
-pub(crate) fn options(host: &Host) -> BrokerOptions {
-    host.run(BrokerOptions::new().set("limits.memory_bytes", LIMIT_BYTES))
-}
-
-/// Holds the node's memory reading at 93 % of its limit. `memory::alarm` fills the real memory instead.
-pub(crate) fn raise(host: &Host, node: &Broker) {
-    host.set_resident_bytes(Some(LIMIT_BYTES / 100 * 93));
-    eventually("the alarm starts", || has_alarm(node).then_some(()));
-}
-
-pub(super) fn has_alarm(node: &Broker) -> bool {
-    node.rest.metric("ciqadamq_memory_alarm", &[]) == 1.0
-}
 
 /// The output of a command, whether or not it succeeds.
 pub(super) fn run(node: &Broker, args: &[&str]) -> String {
@@ -178,14 +162,14 @@ fn in_a_cgroup_another_process_is_named_as_the_cause() {
     let program = "import sys; open(sys.argv[1], 'w').write('0'); held = b'x' * (1850 << 20); sys.stdin.read()";
     let mut neighbour =
         Command::new("python3").args(["-c", program]).arg(cgroup.members_file()).stdin(Stdio::piped()).spawn().unwrap();
-    eventually_within(PATIENCE, "the alarm starts", || has_alarm(&node).then_some(()));
+    eventually_within(PATIENCE, "the alarm starts", || node.rest.has_memory_alarm().then_some(()));
     let problem = status(&node);
     assert!(problem.contains("other processes") && problem.contains("limits.memory_bytes"), "{problem}");
     assert!(!problem.contains("purge"), "{problem}");
 
     node.set("limits.memory_bytes", "512MB");
     node.restart();
-    assert!(!has_alarm(&node));
+    assert!(!node.rest.has_memory_alarm());
     assert!(neighbour.wait().unwrap().success());
     assert_eq!(cgroup.kills(), 0);
 }
@@ -203,7 +187,7 @@ fn other_processes_on_the_machine_raise_the_alarm_and_texts_go_on() {
     backend.expect("chat/ua/m", "text");
 
     host.set_machine_bytes(4000 << 20, 2000 << 20);
-    eventually("the alarm ends", || (!has_alarm(node)).then_some(()));
+    eventually("the alarm ends", || (!node.rest.has_memory_alarm()).then_some(()));
 }
 
 #[test]

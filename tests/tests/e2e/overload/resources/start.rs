@@ -5,7 +5,7 @@ use std::time::Duration;
 use ciqadamq_tests::mqtt::{self, Event, Packet, Publish};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cgroup, Cluster, Version, eventually_within};
 
-use super::alarm::{has_alarm, run, status};
+use super::alarm::{run, status};
 
 /// Longer than the allocator keeps freed memory, whose release can end an alarm.
 const STANDSTILL: Duration = Duration::from_secs(2);
@@ -109,7 +109,7 @@ fn fill(node: &Broker, root: &Account, pause: Duration) -> usize {
         while acknowledged < sent {
             match backend.next(pause) {
                 Event::Packet(Packet::Ack { code: 0, .. }) => acknowledged += 1,
-                Event::Timeout if has_alarm(node) => return acknowledged,
+                Event::Timeout if node.rest.has_memory_alarm() => return acknowledged,
                 Event::Timeout => {}
                 other => panic!("after {acknowledged} messages: {other:?}"),
             }

@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
+use ciqadamq_tests::rabbitmq::{definitions, import, login};
 use serde_json::{Value, json};
 
 use super::{MB, Node, array, in_cgroups};
-use crate::migrations::rabbitmq::support::{definitions, import, login};
 
 #[test]
 fn the_users_of_definitions_are_read_in_batches() {

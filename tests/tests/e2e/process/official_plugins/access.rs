@@ -1,16 +1,12 @@
 //! rmqtt-auth-jwt, rmqtt-auth-http and rmqtt-acl.
 
-use std::time::UNIX_EPOCH;
-
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ciqadamq_tests::jwt::{self, SECRET, sign};
 use ciqadamq_tests::mqtt::{Answer, Publish, Value as Property, id};
-use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Outcome, Version, eventually, random_token};
-use hmac::{Hmac, Mac as _};
-use serde_json::{Value, json};
+use ciqadamq_tests::{
+    Broker, BrokerOptions, Client, Connect, Link, Outcome, Version, eventually, random_token, unix_secs,
+};
+use serde_json::json;
 
-use super::external::SECRET;
-use super::start;
 use super::web_service::WebService;
 
 /// Leaves the topic rules to the plugin.
@@ -20,17 +16,6 @@ fn without_acl() -> BrokerOptions {
 
 fn is_granted(client: &mut Client, filter: &str) -> bool {
     client.try_subscribe(&[(filter, 1)]) == [1]
-}
-
-pub(super) fn now() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap().as_secs()
-}
-
-pub(super) fn jwt(secret: &str, claims: &Value) -> String {
-    let header = json!({"alg": "HS256", "typ": "JWT"});
-    let signed = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-    let mac = Hmac::<sha2::Sha256>::new_from_slice(secret.as_bytes()).unwrap().chain_update(&signed);
-    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes()))
 }
 
 fn login(broker: &Broker, version: Version, password: &str) -> Answer {
@@ -52,7 +37,7 @@ fn assert_topic_rules(mut client: Client) {
 fn assert_closed_at(mut client: Client, expiry: u64) {
     eventually("the expired login is disconnected", || (!client.ping()).then_some(()));
     assert_eq!(client.expect_closed(), Some(0x87));
-    assert!(now() >= expiry, "disconnected before the login expired");
+    assert!(unix_secs() >= expiry, "disconnected before the login expired");
 }
 
 #[test]
@@ -66,20 +51,20 @@ fn auth_jwt_checks_tokens_and_disconnects_at_expiry() {
         disconnect_if_expiry = true
         validate_claims.exp = true"#
     );
-    let broker = start(without_acl(), "rmqtt-auth-jwt", &settings);
-    let claims = json!({"exp": now() + 3600, "acl": [
+    let broker = Broker::start_with_plugin(without_acl(), "rmqtt-auth-jwt", &settings);
+    let claims = json!({"exp": unix_secs() + 3600, "acl": [
         {"permission": "allow", "action": "all", "topic": "allowed"},
         {"permission": "deny", "action": "all", "topic": "denied"},
     ]});
     for version in Version::COMMON {
-        assert_topic_rules(login(&broker, version, &jwt(&secret, &claims)).accepted().0);
-        for token in [jwt("another secret", &claims), jwt(&secret, &json!({"exp": now() - 3600}))] {
+        assert_topic_rules(login(&broker, version, &sign(&secret, &claims)).accepted().0);
+        for token in [sign("another secret", &claims), sign(&secret, &json!({"exp": unix_secs() - 3600}))] {
             assert_eq!(login(&broker, version, &token).refused(), version.pick(0x87, 5));
         }
     }
     let mut own = broker.client(&broker.user("ua"), Version::V5, "own");
-    let expiry = now() + 4;
-    assert_closed_at(login(&broker, Version::V5, &jwt(&secret, &json!({"exp": expiry}))).accepted().0, expiry);
+    let expiry = unix_secs() + 4;
+    assert_closed_at(login(&broker, Version::V5, &sign(&secret, &json!({"exp": expiry}))).accepted().0, expiry);
     assert!(own.ping());
 }
 
@@ -87,7 +72,7 @@ fn auth_jwt_checks_tokens_and_disconnects_at_expiry() {
 fn auth_http_asks_the_service_and_disconnects_at_expiry() {
     let service = WebService::start(|request| match (request["password"].as_str(), request["topic"].as_str()) {
         (Some("right"), _) | (_, Some("allowed")) => json!({"result": "allow"}),
-        (Some("expiring"), _) => json!({"result": "allow", "expire_at": now() + 2, "acl": []}),
+        (Some("expiring"), _) => json!({"result": "allow", "expire_at": unix_secs() + 2, "acl": []}),
         _ => json!({"result": "deny"}),
     });
     let endpoint =
@@ -101,26 +86,30 @@ fn auth_http_asks_the_service_and_disconnects_at_expiry() {
         {endpoint}
         params = {{ access = "%A", topic = "%t" }}"#
     );
-    let broker = start(without_acl(), "rmqtt-auth-http", &settings);
+    let broker = Broker::start_with_plugin(without_acl(), "rmqtt-auth-http", &settings);
     for version in Version::COMMON {
         assert_topic_rules(login(&broker, version, "right").accepted().0);
         assert_eq!(login(&broker, version, "wrong").refused(), version.pick(0x86, 4));
     }
     service.expect(&json!({"username": "external", "ipaddr": "127.0.0.1"}));
     service.expect(&json!({"access": "2", "topic": "denied"}));
-    let expiry = now() + 2;
+    let expiry = unix_secs() + 2;
     assert_closed_at(login(&broker, Version::V5, "expiring").accepted().0, expiry);
 }
 
 fn start_jwt() -> Broker {
-    start(without_acl(), "rmqtt-auth-jwt", &format!("hmac_secret = '{SECRET}'\nhmac_base64 = false"))
+    Broker::start_with_plugin(
+        without_acl(),
+        "rmqtt-auth-jwt",
+        &format!("hmac_secret = '{SECRET}'\nhmac_base64 = false"),
+    )
 }
 
 /// A login whose token allows only these filters.
 fn listed(client_id: &str, filters: &[&str]) -> Connect {
     let rule = |permission, topic| json!({"permission": permission, "action": "all", "topic": topic});
     let rules: Vec<_> = filters.iter().map(|filter| rule("allow", *filter)).chain([rule("deny", "#")]).collect();
-    let token = jwt(SECRET, &json!({"acl": rules}));
+    let token = sign(SECRET, &json!({"acl": rules}));
     Connect::new(Version::V5, Link::Tcp, client_id).login("external", token)
 }
 
@@ -162,8 +151,11 @@ fn the_service_of_auth_http_decides_on_a_will() {
         let is_denied = request["username"] == "external" && request["topic"] == "other";
         json!({"result": if is_denied { "deny" } else { "allow" }})
     });
-    let broker =
-        super::start_sample(without_acl(), "rmqtt-auth-http", &[("127.0.0.1:9090", &service.addr.to_string())]);
+    let broker = Broker::start_with_plugin_sample(
+        without_acl(),
+        "rmqtt-auth-http",
+        &[("127.0.0.1:9090", &service.addr.to_string())],
+    );
     let mut backend = super::backend(&broker);
     backend.subscribe(&["other", "own"]);
     for delay_secs in [0, 1] {
@@ -179,11 +171,11 @@ fn the_service_of_auth_http_decides_on_a_will() {
 
 #[test]
 fn a_plugins_user_cannot_take_the_userid_of_a_built_in_backend() {
-    let broker = super::start_sample(super::external::with_secret(BrokerOptions::new()), "rmqtt-auth-jwt", &[]);
+    let broker = Broker::start_with_plugin_sample(jwt::with_secret(BrokerOptions::new()), "rmqtt-auth-jwt", &[]);
     let service = broker.create("svc-1", "backend", true, false);
     let mut backend = broker.connect(&service.connect(Version::V5, "worker").persistent(600)).accepted().0;
     let login = |client_id, claims| {
-        Connect::new(Version::V5, Link::Tcp, client_id).login("backend", super::external::token(SECRET, &claims))
+        Connect::new(Version::V5, Link::Tcp, client_id).login("backend", jwt::token(SECRET, &claims))
     };
     for client_id in ["worker", "phone"] {
         assert_eq!(broker.connect(&login(client_id, json!({"sub": "backend"}))).refused(), 0x87);
@@ -222,7 +214,7 @@ fn acl_narrows_the_built_in_acl() {
             ["deny", { clientid = "phone" }, "publish", ["updates"]],
             ["allow", "all", "pubsub", ["+/#"]],
         ]"#;
-    let broker = start(BrokerOptions::new(), "rmqtt-acl", settings);
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-acl", settings);
     let (ua, mut watcher) = (broker.user("ua"), broker.watch());
     for version in Version::COMMON {
         let mut phone = broker.client(&ua, version, "phone");

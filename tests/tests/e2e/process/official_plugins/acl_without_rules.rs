@@ -4,8 +4,6 @@ use std::fs;
 
 use ciqadamq_tests::{Broker, BrokerOptions, Response, Rest, Version, eventually};
 
-use super::start;
-
 const OWN_TOPICS: &str = r#"rules = [["allow", "all", "pubsub", ["home/%u/#"]]]"#;
 const HOMES: [(&str, u8); 2] = [("home/ann/#", 1), ("home/bob/#", 1)];
 const WITHOUT_RULES: [&str; 6] = [
@@ -41,7 +39,7 @@ fn order(api: &Rest, action: &str) -> Response {
 
 #[test]
 fn without_the_built_in_acl_a_file_without_rules_stops_the_start() {
-    let mut broker = start(without_acl(), "rmqtt-acl", OWN_TOPICS);
+    let mut broker = Broker::start_with_plugin(without_acl(), "rmqtt-acl", OWN_TOPICS);
     broker.kill9();
     let enable = ["--enable", "rmqtt-acl"];
     for text in WITHOUT_RULES {
@@ -70,7 +68,7 @@ fn without_the_built_in_acl_a_file_without_rules_stops_the_start() {
 
 #[test]
 fn the_built_in_acl_counts_only_while_its_plugin_runs() {
-    let broker = start(BrokerOptions::new(), "rmqtt-acl", "# no rules yet");
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-acl", "# no rules yet");
     assert!(broker.log().contains("the file has no `rules`"));
     assert!(!broker.client(&broker.user("ann"), Version::V5, "phone").may_subscribe("chat/bob/#"));
     let (is_ok, printed) = check_config(&broker, &["--enable", "rmqtt-acl", "--disable", "ciqadamq-topic-acl"]);
@@ -80,7 +78,7 @@ fn the_built_in_acl_counts_only_while_its_plugin_runs() {
 #[test]
 fn a_reload_refuses_what_the_start_refuses_and_keeps_the_rules() {
     let (options, api) = Rest::http_api(without_acl());
-    let broker = start(options, "rmqtt-acl", OWN_TOPICS);
+    let broker = Broker::start_with_plugin(options, "rmqtt-acl", OWN_TOPICS);
     let mut phone = broker.client(&broker.create("ann", "ann", false, false), Version::V5, "phone");
     for text in WITHOUT_RULES.into_iter().chain(["rules = [['allow', { usr = 'bob' }, 'pubsub']]"]) {
         write_rules(&broker, text);

@@ -3,7 +3,7 @@
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version, eventually};
 
-use super::{backend, start};
+use super::backend;
 
 /// Sends a message through a bridge of each protocol version. `entry` must map `source/x` to `bridged/source/x`.
 fn check(direction: &str, entry: &str) {
@@ -25,7 +25,8 @@ fn check(direction: &str, entry: &str) {
             {entry}"#,
             remote.tcp, account.username, account.password
         );
-        let local = start(BrokerOptions::new(), &format!("rmqtt-bridge-{direction}-mqtt"), &settings);
+        let local =
+            Broker::start_with_plugin(BrokerOptions::new(), &format!("rmqtt-bridge-{direction}-mqtt"), &settings);
         eventually("the bridge is connected", || {
             let session = &remote.rest.get("/api/v1/sessions?username=bridge").json()["sessions"][0];
             (session["online"] == true && session["subscriptions"] == u8::from(is_ingress)).then_some(())

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Version, WAIT, eventually};
 use serde_json::Value;
 
-use super::{start, start_cluster};
+use super::start_cluster;
 
 const PLUGIN: &str = "rmqtt-sys-topic";
 const SETTINGS: &str = "publish_qos = 1";
@@ -74,7 +74,7 @@ fn reconnect_and_check(nodes: &[&Broker], follower: &Broker) {
 
 #[test]
 fn the_last_event_is_true_after_a_reconnect_to_the_same_node() {
-    let broker = start(BrokerOptions::new(), PLUGIN, SETTINGS);
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), PLUGIN, SETTINGS);
     reconnect_and_check(&[&broker, &broker, &broker], &broker);
 }
 

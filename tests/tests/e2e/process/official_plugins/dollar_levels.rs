@@ -1,11 +1,11 @@
 //! The official plugins and topics with `$` in a later level.
 
+use ciqadamq_tests::jwt::sign;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Outcome, Version, eventually};
 use serde_json::json;
 
-use super::access::jwt;
-use super::{backend, start};
+use super::backend;
 
 /// Checks both actions on each topic, and that a superuser gets only the allowed messages.
 #[track_caller]
@@ -43,7 +43,7 @@ fn the_rules_of_rmqtt_acl_apply() {
                 ["allow", "all", "pubsub", ["homie/#", "flat/+"]],
             ]"#
         );
-        let broker = start(BrokerOptions::new().set("acl.enabled", false), "rmqtt-acl", &settings);
+        let broker = Broker::start_with_plugin(BrokerOptions::new().set("acl.enabled", false), "rmqtt-acl", &settings);
         assert_rules(&broker, broker.client(&broker.user("ua"), Version::V5, "lamp"), &VERDICTS);
     }
 }
@@ -51,7 +51,7 @@ fn the_rules_of_rmqtt_acl_apply() {
 #[test]
 fn a_deny_rule_of_rmqtt_acl_narrows_the_built_in_acl() {
     let settings = r#"rules = [["deny", "all", "subscribe", ["homie/ua/private/#"]], ["allow", "all", "pubsub"]]"#;
-    let broker = start(BrokerOptions::new(), "rmqtt-acl", settings);
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-acl", settings);
     let mut phone = broker.client(&broker.user("ua"), Version::V5, "phone");
     let granted =
         ["homie/ua/$state", "homie/ua/private/$state", "homie/ub/$state"].map(|filter| phone.may_subscribe(filter));
@@ -67,7 +67,7 @@ fn the_rules_in_a_token_apply() {
         hmac_base64 = false
         disconnect_if_pub_rejected = false
         validate_claims.exp = true"#;
-    let broker = start(BrokerOptions::new().set("acl.enabled", false), "rmqtt-auth-jwt", settings);
+    let broker = Broker::start_with_plugin(BrokerOptions::new().set("acl.enabled", false), "rmqtt-auth-jwt", settings);
     let rule = |permission: &str, topic: &str| json!({"permission": permission, "action": "all", "topic": topic});
     let rules = [
         rule("deny", "homie/vault/#"),
@@ -77,13 +77,13 @@ fn the_rules_in_a_token_apply() {
         rule("deny", "#"),
     ];
     let connect = Connect::new(Version::V5, Link::Tcp, "lamp")
-        .login("external", jwt("the key of these tests", &json!({"acl": rules})));
+        .login("external", sign("the key of these tests", &json!({"acl": rules})));
     assert_rules(&broker, broker.connect(&connect).accepted().0, &VERDICTS);
 }
 
 #[test]
 fn rmqtt_retainer_keeps_topics_with_dollar_levels() {
-    let mut broker = start(BrokerOptions::new(), "rmqtt-retainer", "");
+    let mut broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-retainer", "");
     let root = broker.superuser("root");
     broker.client(&root, Version::V5, "lamp").publish_burst([Publish::new("homie/lamp/$state", "ready", 1).retained()]);
     broker.restart();
@@ -96,7 +96,7 @@ fn rmqtt_retainer_keeps_topics_with_dollar_levels() {
 
 #[test]
 fn rmqtt_message_storage_replays_topics_with_dollar_levels() {
-    let broker = start(BrokerOptions::new(), "rmqtt-message-storage", "");
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-message-storage", "");
     backend(&broker).publish_ok("homie/ua/$state", "ready", 1);
     let ua = broker.user("ua");
     // The plugin stores in the background.

@@ -7,9 +7,8 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Outcome, Rest, Version, eventually, free_addresses};
 use serde_json::{Value, json};
 
+use super::backend;
 use super::web_service::WebService;
-use super::{backend, start};
-use crate::backends::chat::leave_session;
 
 const TOPIC: &str = "chat/ua/x";
 
@@ -33,7 +32,7 @@ fn web_hook_posts_every_event() {
     let rules: Vec<_> = events.iter().map(|event| format!("rule.{event} = [{{ action = '{event}' }}]")).collect();
     let service = WebService::start(|_| json!({}));
     let settings = format!("urls = ['http://{}/']\n{}", service.addr, rules.join("\n"));
-    let broker = start(BrokerOptions::new(), "rmqtt-web-hook", &settings);
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-web-hook", &settings);
     visit(&broker, &mut backend(&broker));
     for event in connection.iter().chain(&session) {
         service.expect(&json!({"action": event, "clientid": "phone", "username": "ua-token"}));
@@ -71,7 +70,8 @@ fn web_hook_posts_every_event() {
 
 #[test]
 fn sys_topic_publishes_events_and_statistics() {
-    let broker = start(BrokerOptions::new(), "rmqtt-sys-topic", "publish_qos = 1\npublish_interval = '1s'");
+    let broker =
+        Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-sys-topic", "publish_qos = 1\npublish_interval = '1s'");
     let mut backend = backend(&broker);
     backend.subscribe(&["$SYS/brokers/+/+/phone/+"]);
     visit(&broker, &mut backend);
@@ -89,7 +89,7 @@ fn sys_topic_publishes_events_and_statistics() {
 #[test]
 fn counter_counts_each_event_once() {
     let (options, api) = Rest::http_api(BrokerOptions::new());
-    let broker = start(options, "rmqtt-counter", "");
+    let broker = Broker::start_with_plugin(options, "rmqtt-counter", "");
     api.wait_listening();
     let mut backend = backend(&broker);
     visit(&broker, &mut backend);
@@ -121,9 +121,9 @@ fn a_full_store_fires_message_dropped_for_every_kind_of_sender() {
     let settings = format!("urls = ['http://{}/']\nrule.message_dropped = [{{ action = 'dropped' }}]", service.addr);
     let [amqp] = free_addresses();
     let options = BrokerOptions::new().set("mqtt.msg_max_msgs", 1).set("rabbitmq.amqp_addr", amqp.to_string());
-    let broker = start(options, "rmqtt-web-hook", &settings);
+    let broker = Broker::start_with_plugin(options, "rmqtt-web-hook", &settings);
     let root = broker.superuser("root");
-    leave_session(&broker, &broker.user("ua"), "phone", &["chat/ua/#"]);
+    broker.leave_session(&broker.user("ua"), "phone", &["chat/ua/#"]);
     let mut backend = broker.client(&root, Version::V5, "backend");
     backend.publish_ok("chat/ua/first", "stored", 1);
 

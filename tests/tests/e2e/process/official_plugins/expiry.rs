@@ -1,12 +1,12 @@
 //! Access ends when its credential does, without a packet from the client.
 
+use ciqadamq_tests::jwt::sign;
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Version, eventually};
+use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Version, eventually, unix_secs};
 use serde_json::json;
 
-use super::access::{jwt, now};
 use super::web_service::WebService;
-use super::{backend, start, start_cluster};
+use super::{backend, start_cluster};
 
 const SECRET: &str = "the key of these tests";
 /// Long enough for a login on a busy machine.
@@ -29,29 +29,29 @@ fn phone(password: &str) -> Connect {
 }
 
 fn token(expiry: u64) -> String {
-    jwt(SECRET, &json!({"sub": "ua", "exp": expiry}))
+    sign(SECRET, &json!({"sub": "ua", "exp": expiry}))
 }
 
 /// A client that only listens is closed at the expiry. Its Will is published, and its queue waits for a valid login.
 fn access_ends(first: &Broker, second: &Broker, mut backend: Client, password: impl Fn(u64) -> String) {
     backend.subscribe(&["updates"]);
-    let expiry = now() + LIFETIME;
+    let expiry = unix_secs() + LIFETIME;
     let (mut listener, _) =
         first.connect(&phone(&password(expiry)).will(Publish::new("updates", "gone", 1))).accepted();
     listener.subscribe(&["chat/ua/#"]);
     assert_eq!(listener.expect_closed(), Some(0x87));
-    assert!(now() >= expiry, "closed before the expiry");
+    assert!(unix_secs() >= expiry, "closed before the expiry");
     backend.expect("updates", "gone");
 
     backend.publish_ok("chat/ua/x", "queued", 1);
     assert_eq!(second.connect(&phone(&password(expiry))).refused(), 0x87);
-    second.connect(&phone(&password(now() + 3600))).accepted().0.expect("chat/ua/x", "queued");
+    second.connect(&phone(&password(unix_secs() + 3600))).accepted().0.expect("chat/ua/x", "queued");
 }
 
 #[test]
 fn a_token_ends_a_silent_connection_and_is_refused_afterwards() {
     let without_the_key = jwt_settings(true).replace("disconnect_if_expiry = true", "");
-    let broker = start(BrokerOptions::new(), "rmqtt-auth-jwt", &without_the_key);
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-auth-jwt", &without_the_key);
     access_ends(&broker, &broker, backend(&broker), token);
     assert_eq!(broker.rest.metric("ciqadamq_connect_refused_total", &["expired"]), 1.0);
 }
@@ -76,23 +76,23 @@ fn the_expiry_of_a_web_service_ends_a_silent_connection() {
         params = {{ username = "%u", password = "%P" }}"#,
         service.addr
     );
-    let broker = start(BrokerOptions::new(), "rmqtt-auth-http", &settings);
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-auth-http", &settings);
     access_ends(&broker, &broker, backend(&broker), |expiry| expiry.to_string());
 }
 
 #[test]
 fn with_the_setting_off_a_connection_outlives_its_token() {
-    let broker = start(BrokerOptions::new(), "rmqtt-auth-jwt", &jwt_settings(false));
-    let expiry = now() + 1;
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-auth-jwt", &jwt_settings(false));
+    let expiry = unix_secs() + 1;
     let (mut listener, _) = broker.connect(&phone(&token(expiry))).accepted();
     listener.subscribe(&["chat/ua/#"]);
-    eventually("the token has expired", || (now() > expiry).then_some(()));
+    eventually("the token has expired", || (unix_secs() > expiry).then_some(()));
     backend(&broker).publish_ok("chat/ua/x", "late", 1);
     listener.expect("chat/ua/x", "late");
 }
 
 #[test]
 fn a_token_may_expire_in_the_far_future() {
-    let broker = start(BrokerOptions::new(), "rmqtt-auth-jwt", &jwt_settings(true));
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-auth-jwt", &jwt_settings(true));
     assert!(broker.connect(&phone(&token(u64::MAX / 2))).accepted().0.ping());
 }

@@ -3,34 +3,22 @@
 use std::fs;
 
 use ciqadamq_tests::amqp::{Login, Queue};
+use ciqadamq_tests::jwt::{SECRET, token, with_secret};
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Connect, Link, Outcome, Rest, Version, free_addresses};
+use ciqadamq_tests::{
+    Broker, BrokerOptions, Cluster, Connect, Link, Outcome, Rest, Version, free_addresses, shipped_config, unix_secs,
+};
 use serde_json::{Value, json};
 
-use super::access::{jwt, now};
+use super::backend;
 use super::web_service::WebService;
-use super::{backend, shipped, start_sample};
-
-pub const SECRET: &str = "the key of these tests";
-
-pub fn with_secret(options: BrokerOptions) -> BrokerOptions {
-    options.env("RMQTT_PLUGIN_RMQTT_AUTH_JWT_HMAC_SECRET", SECRET)
-}
 
 fn start(options: BrokerOptions) -> Broker {
-    start_sample(with_secret(options), "rmqtt-auth-jwt", &[])
+    Broker::start_with_plugin_sample(with_secret(options), "rmqtt-auth-jwt", &[])
 }
 
 fn device(client_id: &str) -> Connect {
     Connect::new(Version::V5, Link::Tcp, client_id).persistent(600)
-}
-
-/// A token with these claims, and with the issuer and the audience of the sample.
-pub fn token(secret: &str, claims: &Value) -> String {
-    let mut claims = claims.clone();
-    claims["iss"] = "https://id.example.com".into();
-    claims["aud"] = "ciqadamq".into();
-    jwt(secret, &claims)
 }
 
 fn with_claims(client_id: &str, claims: &Value) -> Connect {
@@ -47,7 +35,10 @@ fn start_http(options: BrokerOptions) -> (Broker, WebService) {
         let is_wrong = request["password"].as_str().is_some_and(|password| password.starts_with("wrong"));
         json!({"result": if is_wrong { "deny" } else { "allow" }})
     });
-    (start_sample(options, "rmqtt-auth-http", &[("127.0.0.1:9090", &service.addr.to_string())]), service)
+    (
+        Broker::start_with_plugin_sample(options, "rmqtt-auth-http", &[("127.0.0.1:9090", &service.addr.to_string())]),
+        service,
+    )
 }
 
 #[test]
@@ -106,7 +97,11 @@ fn a_claim_can_supply_the_userid() {
 fn a_token_gives_no_access_under_another_name() {
     let connect = device("phone").login("ub", token(SECRET, &json!({"sub": "ua"})));
     assert_eq!(start(BrokerOptions::new()).connect(&connect).refused(), 0x87);
-    let unverified = start_sample(with_secret(BrokerOptions::new()), "rmqtt-auth-jwt", &[("\nsub =", "\n#sub =")]);
+    let unverified = Broker::start_with_plugin_sample(
+        with_secret(BrokerOptions::new()),
+        "rmqtt-auth-jwt",
+        &[("\nsub =", "\n#sub =")],
+    );
     assert!(!unverified.connect(&connect).accepted().0.may_subscribe("chat/ub/#"));
     assert!(unverified.log().contains("does not verify the user name"));
 }
@@ -165,11 +160,11 @@ fn retained_messages_of_external_users_are_limited_and_kept() {
 fn the_sample_ends_a_login_with_its_token_and_the_log_gives_the_cause() {
     let broker = start(BrokerOptions::new());
     let expiring = |at: u64| with_claims("phone", &json!({"sub": "ua", "exp": at}));
-    assert_eq!(broker.connect(&expiring(now() + 3)).accepted().0.expect_closed(), Some(0x87));
+    assert_eq!(broker.connect(&expiring(unix_secs() + 3)).accepted().0.expect_closed(), Some(0x87));
     let forged = token("another key", &json!({"sub": "ua"}));
     for (connect, cause) in [
-        (expiring(now() - 30), "reason=\"expired\""),
-        (expiring(now() - 3600), "token refused: it has expired"),
+        (expiring(unix_secs() - 30), "reason=\"expired\""),
+        (expiring(unix_secs() - 3600), "token refused: it has expired"),
         (device("phone").login("ua", &forged), "token refused: its signature is wrong"),
     ] {
         assert!(!broker.log().contains(cause));
@@ -179,8 +174,8 @@ fn the_sample_ends_a_login_with_its_token_and_the_log_gives_the_cause() {
     assert!(!broker.log().contains(&forged));
 
     let lasting = [("disconnect_if_expiry = true", "disconnect_if_expiry = false")];
-    let broker = start_sample(with_secret(BrokerOptions::new()), "rmqtt-auth-jwt", &lasting);
-    assert_eq!(broker.connect(&expiring(now() - 30)).refused(), 0x87);
+    let broker = Broker::start_with_plugin_sample(with_secret(BrokerOptions::new()), "rmqtt-auth-jwt", &lasting);
+    assert_eq!(broker.connect(&expiring(unix_secs() - 30)).refused(), 0x87);
 }
 
 #[test]
@@ -227,7 +222,7 @@ fn an_external_session_moves_between_nodes_and_is_revoked_while_offline() {
     let options = with_secret(BrokerOptions::new()).set("plugins.dir", ".").set("plugins.enable", ["rmqtt-auth-jwt"]);
     let mut cluster = Cluster::prepare(3, |_| options.clone());
     for n in cluster.ids() {
-        fs::write(cluster[n].dir().join("rmqtt-auth-jwt.toml"), shipped("plugins/rmqtt-auth-jwt.toml")).unwrap();
+        fs::write(cluster[n].dir().join("rmqtt-auth-jwt.toml"), shipped_config("plugins/rmqtt-auth-jwt.toml")).unwrap();
         cluster[n].spawn();
     }
     cluster.wait_ready();

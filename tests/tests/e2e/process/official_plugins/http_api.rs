@@ -1,10 +1,12 @@
 //! rmqtt-http-api shows and controls client connections.
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Rest, Toml, Version, eventually, free_addresses, random_token};
+use ciqadamq_tests::{
+    Broker, BrokerOptions, Cluster, Rest, Toml, Version, eventually, free_addresses, random_token, shipped_config,
+};
 use serde_json::{Value, json};
 
-use super::{backend, shipped};
+use super::backend;
 
 const TOPIC: &str = "chat/ua/x";
 
@@ -123,7 +125,7 @@ fn every_node_shows_all_nodes_clients_and_messages_without_the_routing_plugin() 
 fn check_sample_cluster(options: &BrokerOptions) {
     let apis = free_addresses::<3>().map(|addr| Rest::new(addr, random_token()));
     let cluster = Cluster::start(3, |n| {
-        let (sample, api) = (shipped(&format!("cluster/node{n}.toml")), &apis[usize::from(n) - 1]);
+        let (sample, api) = (shipped_config(&format!("cluster/node{n}.toml")), &apis[usize::from(n) - 1]);
         let plugins = sample.lines().find_map(|line| line.strip_prefix("enable = ")).unwrap();
         options
             .clone()

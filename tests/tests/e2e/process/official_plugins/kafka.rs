@@ -14,9 +14,7 @@ mod topics;
 use std::fs;
 
 use ciqadamq_tests::kafka::{Kafka, WAIT};
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster};
-
-use super::shipped;
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, shipped_config};
 
 const EGRESS: &str = "rmqtt-bridge-egress-kafka";
 const INGRESS: &str = "rmqtt-bridge-ingress-kafka";
@@ -31,7 +29,7 @@ fn sample(plugin: &str, kafka: &Kafka, changes: &[(&str, &str)]) -> String {
     let (topic, group) = (format!("\"{}\"", kafka.topic), format!("group_id = \"{}\"", kafka.topic));
     let mut all = vec![("enable = false", "enable = true"), ("127.0.0.1:9092", &kafka.addr)];
     all.extend_from_slice(changes);
-    let mut text = shipped(&format!("plugins/{plugin}.toml"));
+    let mut text = shipped_config(&format!("plugins/{plugin}.toml"));
     for (old, new) in all {
         assert!(text.contains(old), "the sample of {plugin} has no `{old}`");
         text = text.replace(old, new);
@@ -43,7 +41,7 @@ fn sample(plugin: &str, kafka: &Kafka, changes: &[(&str, &str)]) -> String {
 
 #[track_caller]
 fn start(options: BrokerOptions, plugin: &str, kafka: &Kafka, changes: &[(&str, &str)]) -> Broker {
-    super::start(options, plugin, &sample(plugin, kafka, changes))
+    Broker::start_with_plugin(options, plugin, &sample(plugin, kafka, changes))
 }
 
 /// Starts three nodes with these plugins and their files.

@@ -2,15 +2,11 @@
 
 use std::fs;
 
+use ciqadamq_tests::jwt::{SECRET, token, with_secret};
+use ciqadamq_tests::mqtt::reason::{ADMINISTRATIVE, NOT_AUTHORIZED};
 use ciqadamq_tests::mqtt::{Answer, Publish};
-use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Connect, Link, Version, eventually};
+use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Connect, Link, Version, eventually, shipped_config, unix_secs};
 use serde_json::{Value, json};
-
-use super::access::now;
-use super::external::{SECRET, token, with_secret};
-use super::{shipped, start_sample};
-use crate::logins::userids::{ADMINISTRATIVE_ACTION, NOT_AUTHORIZED, check_acl, listed, log_out, set_banned};
-use crate::storage::backup::run;
 
 const PLUGIN: &str = "rmqtt-auth-jwt";
 
@@ -38,10 +34,10 @@ fn refusal(node: &Broker, connect: &Connect) -> u8 {
 
 #[test]
 fn a_logout_refuses_every_token_that_is_not_provably_later_and_disturbs_no_new_login() {
-    let broker = start_sample(options(), PLUGIN, &[]);
+    let broker = Broker::start_with_plugin_sample(options(), PLUGIN, &[]);
     let (mut phone, _) = broker.connect(&login("ann", "phone", Value::Null)).accepted();
-    let second = log_out(&broker, "ann");
-    assert_eq!(phone.expect_closed(), Some(ADMINISTRATIVE_ACTION));
+    let second = broker.rest.log_out("ann");
+    assert_eq!(phone.expect_closed(), Some(ADMINISTRATIVE));
 
     let (mut phone, connack) = broker.connect(&login("ann", "phone", second + 1)).accepted();
     assert!(!connack.session_present);
@@ -56,61 +52,61 @@ fn a_logout_refuses_every_token_that_is_not_provably_later_and_disturbs_no_new_l
 
 #[test]
 fn a_cleared_logout_admits_tokens_without_iat_until_the_next_one() {
-    let mut broker = start_sample(options(), PLUGIN, &[]);
-    let (undated, old) = (login("ann", "phone", Value::Null), login("ann", "tablet", now() - 60));
-    set_banned(&broker, "ann", true);
+    let mut broker = Broker::start_with_plugin_sample(options(), PLUGIN, &[]);
+    let (undated, old) = (login("ann", "phone", Value::Null), login("ann", "tablet", unix_secs() - 60));
+    broker.rest.set_banned("ann", true);
     let unbanned = broker.rest.patch("/api/v1/userids/ann", &json!({"disabled": false})).json();
     assert_eq!(unbanned["warnings"][0]["kind"], "logged_out");
-    assert!(run(&broker, "userids unban ann", 0).contains("ciqadamq userids clear-logout ann"));
+    assert!(broker.cli("userids unban ann", 0).contains("ciqadamq userids clear-logout ann"));
     assert_eq!(broker.connect(&undated).refused(), NOT_AUTHORIZED);
 
-    log_out(&broker, "bob");
-    run(&broker, "userids clear-logout ann", 0);
+    broker.rest.log_out("bob");
+    broker.cli("userids clear-logout ann", 0);
     assert_eq!(broker.rest.get("/api/v1/userids/ann").json()["logged_out_at"], Value::Null);
     assert!(broker.connect(&undated).is_accepted() && broker.connect(&old).is_accepted());
     assert_eq!(broker.connect(&login("bob", "laptop", Value::Null)).refused(), NOT_AUTHORIZED);
 
-    log_out(&broker, "ann");
+    broker.rest.log_out("ann");
     assert_eq!([&undated, &old].map(|login| broker.connect(login).refused()), [NOT_AUTHORIZED; 2]);
-    set_banned(&broker, "ann", true);
-    assert!(run(&broker, "userids clear-logout ann", 0).contains("stays banned"));
+    broker.rest.set_banned("ann", true);
+    assert!(broker.cli("userids clear-logout ann", 0).contains("stays banned"));
     assert_eq!(broker.connect(&undated).refused(), NOT_AUTHORIZED);
-    assert_eq!(run(&broker, "userids unban ann", 0), "ann is not banned now\n");
-    assert_eq!(run(&broker, "userids bans", 0), "no bans\n");
+    assert_eq!(broker.cli("userids unban ann", 0), "ann is not banned now\n");
+    assert_eq!(broker.cli("userids bans", 0), "no bans\n");
 
     broker.kill9();
     broker.start_again();
     assert!(broker.connect(&undated).is_accepted());
-    run(&broker, "backup saved", 0);
-    let restored = start_sample(options(), PLUGIN, &[]);
+    broker.cli("backup saved", 0);
+    let restored = Broker::start_with_plugin_sample(options(), PLUGIN, &[]);
     fs::copy(broker.dir().join("saved"), restored.dir().join("saved")).unwrap();
-    run(&restored, "restore saved", 0);
+    restored.cli("restore saved", 0);
     assert!(restored.connect(&undated).is_accepted());
 }
 
 #[test]
 fn the_acl_check_and_the_diagnosis_know_an_external_user_with_a_session() {
-    let broker = start_sample(options(), PLUGIN, &[]);
-    assert_eq!(check_acl(&broker, "ann@example.com", "chat/ann/#")["error"], "no such user");
-    let _phone = broker.connect(&login("ann", "phone", now())).accepted();
-    assert_eq!(check_acl(&broker, "ann@example.com", "chat/ann/#")["rule"], "own_topics");
-    let refused = check_acl(&broker, "ann@example.com", "chat/bob/#");
+    let broker = Broker::start_with_plugin_sample(options(), PLUGIN, &[]);
+    assert_eq!(broker.rest.check_acl("ann@example.com", "chat/ann/#")["error"], "no such user");
+    let _phone = broker.connect(&login("ann", "phone", unix_secs())).accepted();
+    assert_eq!(broker.rest.check_acl("ann@example.com", "chat/ann/#")["rule"], "own_topics");
+    let refused = broker.rest.check_acl("ann@example.com", "chat/bob/#");
     assert_eq!((&refused["allowed"], &refused["permitted"]["subscribe"][0]), (&json!(false), &json!("+/ann/#")));
     assert_eq!(broker.rest.get("/api/v1/sessions/phone").json()["permitted"], refused["permitted"]);
 }
 
 #[test]
 fn an_erasure_removes_an_external_users_messages_and_spares_the_backends() {
-    let broker = start_sample(options().set("plugins.enable", ["rmqtt-delayed"]), PLUGIN, &[]);
-    run(&broker, "groups declare workers/chatsync", 0);
-    let old = login("ann", "phone", now());
+    let broker = Broker::start_with_plugin_sample(options().set("plugins.enable", ["rmqtt-delayed"]), PLUGIN, &[]);
+    broker.cli("groups declare workers/chatsync", 0);
+    let old = login("ann", "phone", unix_secs());
     let (mut phone, _) = broker.connect(&old).accepted();
     phone.publish_burst([Publish::new("chatsync", "sent", 1).retained()]);
     phone.publish_ok("$delayed/3600/chatsync", "later", 1);
     phone.disconnect();
     // Without a session, nothing else connects the user name with the userid.
     assert_eq!(broker.rest.delete("/api/v1/sessions/phone").status, 204);
-    let stored = || (listed(&broker, "retained", "topic").len(), listed(&broker, "delayed", "id").len());
+    let stored = || (broker.rest.listed("retained", "topic").len(), broker.rest.listed("delayed", "id").len());
     let last_seen = || broker.rest.post("/api/v1/presence", &json!({"userids": ["ann"]})).json();
     assert_eq!((stored(), last_seen()["presence"]["ann"]["last_seen"].is_i64()), ((1, 1), true));
 
@@ -128,18 +124,18 @@ fn a_ban_waits_for_cluster_version_7_holds_on_every_node_and_survives_a_crash_an
     });
     for node in cluster.ids() {
         let file = format!("{PLUGIN}.toml");
-        fs::write(cluster[node].dir().join(&file), shipped(&format!("plugins/{file}"))).unwrap();
+        fs::write(cluster[node].dir().join(&file), shipped_config(&format!("plugins/{file}"))).unwrap();
         cluster[node].spawn();
     }
     cluster.wait_ready();
-    let (bob, old) = (cluster[1].user("bob"), login("ann", "phone", now()));
+    let (bob, old) = (cluster[1].user("bob"), login("ann", "phone", unix_secs()));
     let (mut phone, _) = cluster[2].connect_when_available(&old);
     for (method, path) in [("POST", "ann/logout"), ("PATCH", "ann"), ("DELETE", "bob")] {
         let response =
             cluster[1].rest.call(method, &format!("/api/v1/userids/{path}"), Some(&json!({"disabled": true})));
         assert!(response.status == 503 && response.text().contains("cluster version 7"), "{}", response.text());
     }
-    assert_eq!(listed(&cluster[1], "users", "username"), [bob.username]);
+    assert_eq!(cluster[1].rest.listed("users", "username"), [bob.username]);
     assert!(phone.ping());
 
     cluster[3].set("cluster.version_max", 7);
@@ -148,19 +144,19 @@ fn a_ban_waits_for_cluster_version_7_holds_on_every_node_and_survives_a_crash_an
     eventually("a userid can be logged out", || is_upgraded().then_some(()));
     cluster.wait_session_voters(&[1, 2, 3]);
     let (mut phone, _) = cluster[2].connect_when_available(&old);
-    let new = login("ann", "phone", set_banned(&cluster[1], "ann", true) + 1);
-    assert_eq!(phone.expect_closed(), Some(ADMINISTRATIVE_ACTION));
+    let new = login("ann", "phone", cluster[1].rest.set_banned("ann", true) + 1);
+    assert_eq!(phone.expect_closed(), Some(ADMINISTRATIVE));
     assert!(cluster.nodes().iter().all(|node| refusal(node, &new) == NOT_AUTHORIZED));
-    run(&cluster[2], "backup saved", 0);
+    cluster[2].cli("backup saved", 0);
 
-    let mut restored = start_sample(options(), PLUGIN, &[]);
+    let mut restored = Broker::start_with_plugin_sample(options(), PLUGIN, &[]);
     fs::copy(cluster[2].dir().join("saved"), restored.dir().join("saved")).unwrap();
     drop(cluster);
-    run(&restored, "restore saved", 0);
+    restored.cli("restore saved", 0);
     restored.kill9();
     restored.start_again();
     assert_eq!(refusal(&restored, &new), NOT_AUTHORIZED);
-    set_banned(&restored, "ann", false);
+    restored.rest.set_banned("ann", false);
     assert_eq!(refusal(&restored, &old), NOT_AUTHORIZED);
     assert!(restored.connect(&new).is_accepted());
 }

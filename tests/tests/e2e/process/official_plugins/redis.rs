@@ -7,9 +7,9 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::programs::output;
 use ciqadamq_tests::{Broker, BrokerOptions, Version, WAIT, eventually, programs};
 
+use super::backend;
 use super::server::Server;
 use super::storage::replayed;
-use super::{backend, start_sample};
 
 const TOPIC: &str = "chat/ua/x";
 
@@ -19,7 +19,10 @@ fn start(plugin: &str, default_type: &str) -> (Server, Broker) {
     });
     let (default_type, addr) = (format!("type = \"{default_type}\""), redis.addr.to_string());
     let changes = [(&*default_type, "type = \"redis\""), ("127.0.0.1:6379", &addr)];
-    (redis, start_sample(BrokerOptions::new().set("mqtt.persist_messages", false), plugin, &changes))
+    (
+        redis,
+        Broker::start_with_plugin_sample(BrokerOptions::new().set("mqtt.persist_messages", false), plugin, &changes),
+    )
 }
 
 /// The plugins write after the PUBACK.

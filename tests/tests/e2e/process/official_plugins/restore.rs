@@ -2,19 +2,18 @@
 
 use std::{fs, thread};
 
+use ciqadamq_tests::jwt::{SECRET, token, with_secret};
 use ciqadamq_tests::mqtt::Answer;
-use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, eventually};
+use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, eventually, shipped_config};
 use serde_json::json;
 
-use super::external::{SECRET, token, with_secret};
-use super::{shipped, start_cluster, start_sample};
-use crate::storage::backup::run;
+use super::start_cluster;
 
 const PLUGIN: &str = "rmqtt-auth-jwt";
 const USERIDS: [&str; 6] = ["u1", "u2", "u3", "u4", "u5", "u6"];
 
 fn start() -> Broker {
-    start_sample(with_secret(BrokerOptions::new()), PLUGIN, &[])
+    Broker::start_with_plugin_sample(with_secret(BrokerOptions::new()), PLUGIN, &[])
 }
 
 fn phone(userid: &str) -> Connect {
@@ -44,8 +43,9 @@ fn phones_that_keep_reconnecting_to_the_nodes_get_their_restored_sessions() {
         leave_session(&old, userid);
         publish(&old, userid, false);
     }
-    run(&old, "backup saved", 0);
-    let new = start_cluster(&with_secret(BrokerOptions::new()), PLUGIN, &shipped(&format!("plugins/{PLUGIN}.toml")));
+    old.cli("backup saved", 0);
+    let new =
+        start_cluster(&with_secret(BrokerOptions::new()), PLUGIN, &shipped_config(&format!("plugins/{PLUGIN}.toml")));
     copy_backup(&old, &new[1]);
 
     thread::scope(|scope| {
@@ -62,22 +62,22 @@ fn phones_that_keep_reconnecting_to_the_nodes_get_their_restored_sessions() {
                 client.expect(&format!("chat/{userid}/m"), "hello");
             });
         }
-        assert!(run(&new[1], "restore saved", 1).contains("run it with --end-sessions"));
-        assert!(run(&new[1], "restore saved --end-sessions", 0).starts_with("restored: 0 users, 6 sessions"));
+        assert!(new[1].cli("restore saved", 1).contains("run it with --end-sessions"));
+        assert!(new[1].cli("restore saved --end-sessions", 0).starts_with("restored: 0 users, 6 sessions"));
     });
 }
 
 #[test]
 fn a_restore_ends_no_session_of_a_broker_with_data() {
     let refuses = |broker: &Broker, reason: &str| {
-        let said = run(broker, "restore saved --end-sessions", 1);
+        let said = broker.cli("restore saved --end-sessions", 1);
         assert!(said.contains(reason) && said.contains("--end-sessions does not apply"), "{said}");
         assert!(broker.connect(&phone("u1")).accepted().1.session_present);
         broker.rest.wait_offline("u1");
     };
     let old = start();
     leave_session(&old, "u1");
-    run(&old, "backup saved", 0);
+    old.cli("backup saved", 0);
     refuses(&old, "a session that is older than the backup");
 
     let new = start();

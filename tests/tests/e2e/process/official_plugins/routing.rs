@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use ciqadamq_tests::{BrokerOptions, Version, eventually};
+use ciqadamq_tests::{Broker, BrokerOptions, Version, eventually};
 
-use super::{backend, start};
+use super::backend;
 
 #[test]
 fn auto_subscription_subscribes_each_client() {
     let settings = "[[subscribes]]\ntopic_filter = 'fanout/${clientid}'\nqos = 1\nno_local = false\n\
         retain_as_published = false\nretain_handling = 0";
-    let broker = start(BrokerOptions::new(), "rmqtt-auto-subscription", settings);
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-auto-subscription", settings);
     let (ua, mut backend) = (broker.user("ua"), backend(&broker));
     for (version, client_id) in [(Version::V311, "phone"), (Version::V5, "tablet")] {
         let mut client = broker.client(&ua, version, client_id);
@@ -23,7 +23,7 @@ fn auto_subscription_subscribes_each_client() {
 
 #[test]
 fn delayed_publishes_after_the_delay() {
-    let broker = start(BrokerOptions::new(), "rmqtt-delayed", "");
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-delayed", "");
     let (ua, mut backend) = (broker.user("ua"), backend(&broker));
     let connects = [ua.connect(Version::V311, "clean"), ua.connect(Version::V5, "persistent").persistent(600)];
     let mut clients = connects.map(|connect| broker.connect(&connect).accepted().0);
@@ -40,7 +40,7 @@ fn delayed_publishes_after_the_delay() {
 
 #[test]
 fn p2p_reaches_only_the_named_client() {
-    let broker = start(BrokerOptions::new(), "rmqtt-p2p-messaging", "");
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-p2p-messaging", "");
     let (ua, mut watcher) = (broker.user("ua"), broker.watch());
     let persistent = ua.connect(Version::V5, "phone").persistent(600);
     for connect in [&ua.connect(Version::V311, "phone"), &persistent] {
@@ -59,7 +59,7 @@ fn p2p_reaches_only_the_named_client() {
 fn topic_rewrite_applies_before_the_acl() {
     let settings =
         "rules = [{ action = 'all', source_topic_filter = 'old/#', dest_topic = '$1', regex = '^old/(.+)$' }]";
-    let broker = start(BrokerOptions::new(), "rmqtt-topic-rewrite", settings);
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-topic-rewrite", settings);
     let (ua, mut backend) = (broker.user("ua"), backend(&broker));
     backend.subscribe(&["chatsync"]);
     for version in Version::COMMON {

@@ -3,11 +3,11 @@
 use std::fs;
 
 use ciqadamq_tests::mqtt::Publish;
-use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Rest, Version, eventually};
+use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Rest, Version, eventually, shipped_config};
 use serde_json::json;
 
+use super::backend;
 use super::web_service::WebService;
-use super::{backend, shipped, start_sample};
 
 #[test]
 fn the_samples_without_an_outside_service_work_together() {
@@ -31,7 +31,7 @@ fn the_samples_without_an_outside_service_work_together() {
     let options = plugins.iter().fold(options, |options, name| options.args(&["--enable", name]));
     let broker = Broker::start_with_files(options, |dir| {
         for name in &plugins {
-            fs::write(dir.join(format!("{name}.toml")), shipped(&format!("plugins/{name}.toml"))).unwrap();
+            fs::write(dir.join(format!("{name}.toml")), shipped_config(&format!("plugins/{name}.toml"))).unwrap();
         }
     });
     let (mut phone, mut backend) = (broker.client(&broker.user("ua"), Version::V5, "phone"), backend(&broker));
@@ -53,7 +53,7 @@ fn the_samples_without_an_outside_service_work_together() {
 
 #[test]
 fn acl_check_names_the_plugin_that_also_decides() {
-    let broker = start_sample(BrokerOptions::new(), "rmqtt-acl", &[]);
+    let broker = Broker::start_with_plugin_sample(BrokerOptions::new(), "rmqtt-acl", &[]);
     let (dashboard, root) = (broker.create("dashboard", "ud", false, false), broker.superuser("root"));
     let outcome = broker.client(&dashboard, Version::V5, "screen").publish(&Publish::new("updates", "x", 1));
     assert!(matches!(outcome, Outcome::Closed(_)), "{outcome:?}");
@@ -74,7 +74,11 @@ fn acl_check_names_the_plugin_that_also_decides() {
 #[test]
 fn the_web_hook_sample_reports_publishes() {
     let service = WebService::start(|_| json!({}));
-    let broker = start_sample(BrokerOptions::new(), "rmqtt-web-hook", &[("127.0.0.1:5656", &service.addr.to_string())]);
+    let broker = Broker::start_with_plugin_sample(
+        BrokerOptions::new(),
+        "rmqtt-web-hook",
+        &[("127.0.0.1:5656", &service.addr.to_string())],
+    );
     backend(&broker).publish_ok("updates", "hello", 1);
     service.expect(&json!({"action": "message_publish", "topic": "updates"}));
 }
@@ -89,7 +93,7 @@ fn the_mqtt_bridge_samples_log_in_with_credentials_from_the_environment() {
         let options =
             BrokerOptions::new().env("BRIDGE_USERNAME", &account.username).env("BRIDGE_PASSWORD", &account.password);
         let changes = [("enable = false", "enable = true"), ("127.0.0.1:2883", &remote.tcp.to_string())];
-        let local = start_sample(options, &format!("rmqtt-bridge-{direction}-mqtt"), &changes);
+        let local = Broker::start_with_plugin_sample(options, &format!("rmqtt-bridge-{direction}-mqtt"), &changes);
         eventually("the bridge is connected", || {
             let session = &remote.rest.get("/api/v1/sessions?username=bridge").json()["sessions"][0];
             (session["online"] == true && session["subscriptions"] == u8::from(is_ingress)).then_some(())
@@ -103,7 +107,7 @@ fn the_mqtt_bridge_samples_log_in_with_credentials_from_the_environment() {
 
 #[test]
 fn check_config_reads_plugin_files_beside_a_running_broker() {
-    let broker = start_sample(BrokerOptions::new(), "rmqtt-sys-topic", &[]);
+    let broker = Broker::start_with_plugin_sample(BrokerOptions::new(), "rmqtt-sys-topic", &[]);
     for (text, code, expected) in
         [("publish_qos = 'high'", 1, "publish_qos must be"), ("publish_qso = 1", 0, "did you mean")]
     {

@@ -6,7 +6,7 @@ use std::path::Path;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Message, Version, eventually, random_token};
 
-use super::{backend, start};
+use super::backend;
 
 const TOPIC: &str = "chat/ua/x";
 
@@ -34,7 +34,8 @@ fn wait_stored(broker: &Broker, dir: &str, text: &str) {
 #[test]
 fn retainer_keeps_messages_across_a_restart() {
     for persist in [true, false] {
-        let mut broker = start(BrokerOptions::new().set("mqtt.persist_messages", persist), "rmqtt-retainer", "");
+        let mut broker =
+            Broker::start_with_plugin(BrokerOptions::new().set("mqtt.persist_messages", persist), "rmqtt-retainer", "");
         let root = broker.superuser("root");
         broker.client(&root, Version::V5, "backend").publish_burst([Publish::new(TOPIC, "switched on", 1).retained()]);
         wait_stored(&broker, "data/retain", "switched on");
@@ -48,7 +49,7 @@ fn retainer_keeps_messages_across_a_restart() {
 
 #[test]
 fn message_storage_replays_earlier_messages_to_a_new_subscriber() {
-    let broker = start(BrokerOptions::new(), "rmqtt-message-storage", "");
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-message-storage", "");
     let root = broker.superuser("root");
     broker.client(&root, Version::V5, "backend").publish_ok(TOPIC, "earlier", 1);
     let message = eventually("the message is stored", || replayed(&broker, &root));
@@ -57,7 +58,11 @@ fn message_storage_replays_earlier_messages_to_a_new_subscriber() {
 
 #[test]
 fn session_storage_keeps_sessions_subscriptions_and_offline_messages_across_a_restart() {
-    let mut broker = start(BrokerOptions::new().set("mqtt.persist_messages", false), "rmqtt-session-storage", "");
+    let mut broker = Broker::start_with_plugin(
+        BrokerOptions::new().set("mqtt.persist_messages", false),
+        "rmqtt-session-storage",
+        "",
+    );
     let (ua, mut backend) = (broker.user("ua"), backend(&broker));
     let sessions = [(Version::V311, "phone"), (Version::V5, "tablet")].map(|(version, client_id)| {
         let (topic, payload) = (format!("chat/ua/{client_id}"), format!("queued for {client_id}"));

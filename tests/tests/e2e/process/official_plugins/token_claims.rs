@@ -2,18 +2,19 @@
 
 use std::time::UNIX_EPOCH;
 
-use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, random_token};
+use ciqadamq_tests::jwt::{SECRET, sign, token, with_secret};
+use ciqadamq_tests::{Broker, BrokerOptions, Connect, Link, Version, random_token, unix_secs};
 use serde_json::{Value, json};
-
-use super::access::{jwt, now};
-use super::external::{SECRET, token, with_secret};
-use super::start_sample;
 
 const WARNING: &str = "validate_claims does not check iss and aud";
 
 fn start(changes: &[(&str, &str)]) -> Broker {
     let options = BrokerOptions::new().set("auth.brake_failures_per_user", 100);
-    start_sample(with_secret(options.set("auth.brake_failures_per_address", 100)), "rmqtt-auth-jwt", changes)
+    Broker::start_with_plugin_sample(
+        with_secret(options.set("auth.brake_failures_per_address", 100)),
+        "rmqtt-auth-jwt",
+        changes,
+    )
 }
 
 fn login(username: &str, password: &str) -> Connect {
@@ -48,7 +49,7 @@ fn the_sample_refuses_other_applications_and_a_file_without_its_claims_gets_a_wa
     ] {
         claims["sub"] = "ua".into();
         claims["superuser"] = true.into();
-        let connect = login("ua", &jwt(SECRET, &claims));
+        let connect = login("ua", &sign(SECRET, &claims));
         assert_eq!(sample.connect(&connect).is_accepted(), is_ours, "{claims}");
         assert!(lax.connect(&connect).is_accepted(), "{claims}");
     }
@@ -61,13 +62,16 @@ fn the_guides_token_logs_in_and_has_iat_and_a_logout_token_is_refused() {
     let (_, sample) = include_str!("../../../../../docs/external-authentication.md").split_once("```json\n").unwrap();
     let mut claims: Value = serde_json::from_str(sample.split_once("```").unwrap().0).unwrap();
     assert!(claims["iat"].is_u64(), "{claims}");
-    claims["exp"] = (now() + 3600).into();
-    let broker =
-        start_sample(with_secret(BrokerOptions::new().set("auth.jwt_userid_claim", "uid")), "rmqtt-auth-jwt", &[]);
-    broker.connect(&login("user@example.com", &jwt(SECRET, &claims))).accepted();
+    claims["exp"] = (unix_secs() + 3600).into();
+    let broker = Broker::start_with_plugin_sample(
+        with_secret(BrokerOptions::new().set("auth.jwt_userid_claim", "uid")),
+        "rmqtt-auth-jwt",
+        &[],
+    );
+    broker.connect(&login("user@example.com", &sign(SECRET, &claims))).accepted();
 
     claims["events"] = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
-    assert_eq!(broker.connect(&login("user@example.com", &jwt(SECRET, &claims))).refused(), 0x87);
+    assert_eq!(broker.connect(&login("user@example.com", &sign(SECRET, &claims))).refused(), 0x87);
 }
 
 #[test]
@@ -75,7 +79,7 @@ fn an_expiry_with_a_fraction_or_as_text_ends_the_connection() {
     let broker = start(&[]);
     let in_name = start(&[("from = \"password\"", "from = \"username\""), ("\nsub =", "\n#sub =")]);
     // Long enough for the logins on a busy machine.
-    let expiry = now() as f64 + 5.5;
+    let expiry = unix_secs() as f64 + 5.5;
     let clients = [
         broker.connect(&with_time("exp", &json!(expiry))),
         broker.connect(&with_time("exp", &json!(expiry.to_string()))),
@@ -90,7 +94,7 @@ fn an_expiry_with_a_fraction_or_as_text_ends_the_connection() {
 #[test]
 fn a_time_in_any_form_is_checked_and_an_unreadable_one_is_refused() {
     let broker = start(&[]);
-    let (past, future) = (now() - 3600, now() + 3600);
+    let (past, future) = (unix_secs() - 3600, unix_secs() + 3600);
     let unreadable =
         [json!(""), json!("NaN"), json!("inf"), json!("2001-01-01T00:00:00Z"), json!(false), json!([past]), json!({})];
     let early = [json!(past.to_string()), json!(past as f64 + 0.5), json!(-1), json!(-0.5), json!("-1e30")];
@@ -102,8 +106,8 @@ fn a_time_in_any_form_is_checked_and_an_unreadable_one_is_refused() {
         }
     }
     assert!(!is_accepted("exp", &Value::Null) && is_accepted("nbf", &Value::Null));
-    assert!(!is_accepted("exp", &json!(now() as f64 - 1.5)), "an expiry has no leeway");
-    assert!(is_accepted("nbf", &json!((now() + 30).to_string())), "the issuer's clock may be ahead");
+    assert!(!is_accepted("exp", &json!(unix_secs() as f64 - 1.5)), "an expiry has no leeway");
+    assert!(is_accepted("nbf", &json!((unix_secs() + 30).to_string())), "the issuer's clock may be ahead");
     assert!(broker.rest.metric("ciqadamq_connect_refused_total", &["invalid_token"]) > 0.0);
 }
 
@@ -130,15 +134,16 @@ fn an_unreadable_expiry_refuses_nobody_if_the_file_only_disconnects_at_it() {
 #[test]
 fn expired_tokens_are_no_guesses_but_forged_ones_are() {
     let options = with_secret(BrokerOptions::new().with_unavailable_code().set("auth.brake_failures_per_user", 2));
-    let broker = start_sample(options.set("auth.brake_failures_per_address", 10), "rmqtt-auth-jwt", &[]);
+    let broker =
+        Broker::start_with_plugin_sample(options.set("auth.brake_failures_per_address", 10), "rmqtt-auth-jwt", &[]);
     let attempt =
         |sub: &str, secret, exp: u64| broker.connect(&login(sub, &token(secret, &json!({"sub": sub, "exp": exp}))));
     for number in 0..100 {
         let sub = format!("u{}", number / 4);
-        assert_eq!(attempt(&sub, SECRET, now() - 3600 - number).refused(), 0x87);
+        assert_eq!(attempt(&sub, SECRET, unix_secs() - 3600 - number).refused(), 0x87);
     }
-    assert!(attempt("u0", SECRET, now() + 3600).is_accepted());
-    let guesses = ["one", "two", "three"].map(|secret| attempt("u0", secret, now() + 3600).refused());
+    assert!(attempt("u0", SECRET, unix_secs() + 3600).is_accepted());
+    let guesses = ["one", "two", "three"].map(|secret| attempt("u0", secret, unix_secs() + 3600).refused());
     assert_eq!(guesses, [0x87, 0x87, 0x88]);
 }
 

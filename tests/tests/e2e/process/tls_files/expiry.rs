@@ -7,8 +7,6 @@ use ciqadamq_tests::{Broker, BrokerOptions, Host, Signal, eventually, free_addre
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
 use super::serving::install;
-use crate::process::reload::logged;
-use crate::storage::backup::run;
 
 const DAY: i64 = 86_400;
 const EXPIRY: &str = "ciqadamq_certificate_expiry_timestamp_seconds";
@@ -53,12 +51,12 @@ fn the_check_and_the_start_warn_about_dates() {
         let certificate = issue(from, until);
         let (broker, addr) = start(BrokerOptions::new(), &certificate);
         let warning = format!("mqtt.tls_cert: `cert` has a certificate {expected}");
-        assert!(run(&broker, "check-config", 0).contains(&format!("warning: {warning}")));
+        assert!(broker.cli("check-config", 0).contains(&format!("warning: {warning}")));
         assert!(broker.log().lines().any(|line| line.contains("WARN") && line.contains(&warning)), "{}", broker.log());
         assert_in_use(&broker, addr, &certificate);
     }
     let (broker, _) = start(BrokerOptions::new(), &issue(-60, 30));
-    assert!(!run(&broker, "check-config", 0).contains("certificate"));
+    assert!(!broker.cli("check-config", 0).contains("certificate"));
 }
 
 #[test]
@@ -68,14 +66,30 @@ fn a_failed_renewal_keeps_the_valid_certificate_and_sets_the_metric() {
     assert!(broker.rest.get("/metrics").text().contains(&format!("{FAILED}{{key=\"mqtt.tls_cert\"}} 0")));
     let other_key = [valid.files[0].clone(), issue(-1, 90).files[1].clone()];
     for (files, reason) in [(issue(-90, -1).files, "that expired at"), (other_key, "does not belong")] {
-        logged(&broker, reason, || install(broker.dir(), &files));
+        broker.expect_log(reason, || install(broker.dir(), &files));
         assert_in_use(&broker, addr, &valid);
         assert_eq!(broker.rest.metric(FAILED, &["mqtt.tls_cert"]), 1.0);
     }
     let renewed = issue(-1, 120);
-    logged(&broker, "certificates reloaded", || install(broker.dir(), &renewed.files));
+    broker.expect_log("certificates reloaded", || install(broker.dir(), &renewed.files));
     assert_in_use(&broker, addr, &renewed);
     assert_eq!(broker.rest.metric(FAILED, &["mqtt.tls_cert"]), 0.0);
+}
+
+#[test]
+fn status_and_the_metric_report_a_certificate_near_its_end_and_after_it_until_its_renewal() {
+    for (until, reason, severity) in [(10, "certificate-expiring", "warning"), (-1, "certificate-expired", "critical")]
+    {
+        let (broker, _) = start(BrokerOptions::new(), &issue(-80, until));
+        let status = broker.cli("status", 1);
+        let cause = format!("{reason}: mqtt.tls_cert has a certificate that expire");
+        assert!(status.contains(&cause) && status.contains(&format!("[{severity}]\n  Renew")), "{status}");
+        broker.rest.wait_for_problem_series(&["node", reason, severity], 1.0);
+        assert!(broker.is_ready());
+
+        broker.expect_log("certificates reloaded", || install(broker.dir(), &issue(-1, 90).files));
+        eventually("the report ends", || (!broker.rest.get("/api/v1/problems").text().contains(reason)).then_some(()));
+    }
 }
 
 #[test]
@@ -84,17 +98,17 @@ fn an_early_renewal_waits_for_its_date_and_the_end_is_logged() {
     let current = issue(-1, 60);
     let (broker, addr) = start(host.run(BrokerOptions::new()), &current);
     let next = issue(10, 100);
-    logged(&broker, "that is not valid before", || install(broker.dir(), &next.files));
-    logged(&broker, "configuration reloaded", || broker.signal(Signal::Hangup));
+    broker.expect_log("that is not valid before", || install(broker.dir(), &next.files));
+    broker.expect_log("configuration reloaded", || broker.signal(Signal::Hangup));
     let has_failed_reload = || broker.rest.metric("ciqadamq_config_reload_failed", &[]) == 1.0;
     assert!(has_failed_reload());
     assert_in_use(&broker, addr, &current);
 
     let go_to_day = |day: i64| host.set_clock_offset((day * DAY) as i32);
-    logged(&broker, "certificates reloaded", || go_to_day(11));
+    broker.expect_log("certificates reloaded", || go_to_day(11));
     assert_in_use(&broker, addr, &next);
     eventually("the report of the reload ends", || (!has_failed_reload()).then_some(()));
-    logged(&broker, "a certificate in use expires soon", || go_to_day(90));
-    logged(&broker, "a certificate in use is not valid", || go_to_day(101));
+    broker.expect_log("a certificate in use expires soon", || go_to_day(90));
+    broker.expect_log("a certificate in use is not valid", || go_to_day(101));
     assert_eq!(broker.log().matches("a certificate in use").count(), 2);
 }

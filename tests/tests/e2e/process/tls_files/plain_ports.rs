@@ -8,7 +8,6 @@ use std::process::{Child, Stdio};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Cluster, Connect, Link, Version, eventually, programs};
 
 use super::serving::{install, issue, wait_ready};
-use crate::storage::backup::run;
 
 const USERID: &str = "5f0c1f3e-7a52-4b0e-9d41-c2a6e8b7d913";
 
@@ -24,7 +23,7 @@ fn the_routing_plugin_is_turned_off_and_on_one_node_at_a_time_and_no_userid_is_p
     wait_ready(&cluster);
     let users = format!("username,userid,password,superuser\nroot,root,secret,true\nann,{USERID},secret,false");
     fs::write(cluster[1].dir().join("users"), users).unwrap();
-    run(&cluster[1], "users import users", 0);
+    cluster[1].cli("users import users", 0);
 
     expect_plain_userid(&cluster, &Capture::start(&cluster[1]));
 

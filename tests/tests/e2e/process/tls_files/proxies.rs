@@ -2,10 +2,10 @@
 
 use std::fs;
 
+use ciqadamq_tests::openssl::{P256, openssl};
 use ciqadamq_tests::{BrokerOptions, Cluster, Haproxy, eventually, free_addresses};
 
 use super::serving::install;
-use super::{P256, openssl};
 
 #[test]
 fn haproxy_before_the_nodes_may_have_old_kinds_of_certificate_or_a_root_of_the_system() {

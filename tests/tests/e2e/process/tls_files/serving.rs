@@ -7,25 +7,16 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 use std::process::Stdio;
 
+use ciqadamq_tests::openssl::{self, openssl};
 use ciqadamq_tests::{
-    Broker, BrokerOptions, Cluster, Connect, Link, Signal, Version, WAIT, eventually, eventually_within,
+    Broker, BrokerOptions, Cluster, Connect, Link, Signal, TlsFiles, Version, WAIT, eventually, eventually_within,
     free_addresses, programs,
 };
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-
-use super::openssl;
-use crate::process::reload::logged;
-use crate::storage::backup::run;
 
 /// The files `ca`, `cert` and `key` of a new authority.
 pub fn issue() -> [(&'static str, String); 3] {
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    authority.distinguished_name.push(DnType::CommonName, "test authority");
-    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
-    let (key, names) = (KeyPair::generate().unwrap(), [1, 2, 3].map(|n| format!("127.0.0.{n}")));
-    let cert = CertificateParams::new(names).unwrap().signed_by(&key, &authority).unwrap();
-    [("ca", authority.pem()), ("cert", cert.pem()), ("key", key.serialize_pem())]
+    let files = TlsFiles::issue(&["127.0.0.1", "127.0.0.2", "127.0.0.3"]);
+    [("ca", files.ca.unwrap()), ("cert", files.chain), ("key", files.key)]
 }
 
 pub fn install(dir: &Path, files: &[(&str, String)]) {
@@ -62,21 +53,21 @@ fn renewed_files_are_picked_up_and_bad_ones_are_not() {
     exchange(&broker.user("ann").connect(Version::V311, "phone").keep_alive(120).encode(), &[0x20, 2, 0, 0]);
 
     let renewed = issue();
-    logged(&broker, "does not belong to the first certificate", || install(broker.dir(), &renewed[1..2]));
+    broker.expect_log("does not belong to the first certificate", || install(broker.dir(), &renewed[1..2]));
     assert!(is_trusted(&broker, addr));
     install(broker.dir(), &renewed[..1]);
     assert!(!is_trusted(&broker, addr));
-    logged(&broker, "configuration not reloaded", || broker.signal(Signal::Hangup));
-    logged(&broker, "certificates reloaded", || install(broker.dir(), &renewed));
+    broker.expect_log("configuration not reloaded", || broker.signal(Signal::Hangup));
+    broker.expect_log("certificates reloaded", || install(broker.dir(), &renewed));
     assert!(is_trusted(&broker, addr));
-    assert!(run(&broker, "status", 1).contains("Then reload"), "the failed reload has applied no other edit");
+    assert!(broker.cli("status", 1).contains("Then reload"), "the failed reload has applied no other edit");
 
     let [ca, (_, cert), key] = issue();
     install(broker.dir(), &[ca, ("moved", cert), key]);
     fs::write(broker.config(), fs::read_to_string(broker.config()).unwrap().replace("\"cert\"", "\"moved\"")).unwrap();
-    logged(&broker, "configuration reloaded", || broker.signal(Signal::Hangup));
+    broker.expect_log("configuration reloaded", || broker.signal(Signal::Hangup));
     assert!(is_trusted(&broker, addr) && !broker.log().contains("need a restart"));
-    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+    assert_eq!(broker.cli("status", 0).trim(), "no problems");
     exchange(&[0xc0, 0], &[0xd0, 0]);
     client.kill().unwrap();
     client.wait().unwrap();
@@ -89,7 +80,7 @@ fn tls_1_2_needs_an_ecdhe_suite_with_gcm_or_chacha20() {
         .set("mqtt.tls_addr", addr.to_string())
         .set("mqtt.tls_cert", "cert")
         .set("mqtt.tls_key", "key");
-    let issued = super::issue("rsa:2048");
+    let issued = openssl::issue("rsa:2048");
     let files = ["cert", "key"].map(|name| (name, fs::read_to_string(issued.path().join(name)).unwrap()));
     let broker = Broker::start_with_files(options, |dir| install(dir, &files));
     let accepts = |suites: &str| openssl(broker.dir(), &format!("s_client -connect {addr} -tls1_2 -cipher {suites}"));
@@ -111,14 +102,14 @@ fn a_cluster_uses_tls_and_survives_a_change_of_authority() {
     }
     wait_ready(&cluster);
     fs::write(cluster[1].dir().join("users"), "username,userid,password,superuser\nroot,root,secret,true").unwrap();
-    run(&cluster[1], "users import users", 0);
+    cluster[1].cli("users import users", 0);
     check_forwarding(&cluster);
 
     assert!(!cluster[1].is_ready(), "the API serves plain HTTP");
-    assert!(run(&cluster[1], &format!("users list --api https://{}", cluster[1].rest.addr), 3).contains("certificate"));
+    assert!(cluster[1].cli(&format!("users list --api https://{}", cluster[1].rest.addr), 3).contains("certificate"));
     let config = fs::read_to_string(cluster[1].config()).unwrap();
     let port = config.lines().find_map(|line| line.strip_prefix("grpc_laddr = ")).unwrap().trim_matches('"');
-    logged(&cluster[1], "only one side uses TLS", || {
+    cluster[1].expect_log("only one side uses TLS", || {
         TcpStream::connect(port).unwrap().write_all(b"CIQADAMQ-LINK-2\n").unwrap()
     });
 

@@ -7,7 +7,6 @@ use ciqadamq_tests::{Account, Broker, Cgroup, Client, Cluster, Role, Version, da
 
 use super::kinds::Kind;
 use super::site::{MIB, Phones, Site, preset};
-use crate::storage::backup::run;
 
 const PATIENCE: Duration = Duration::from_secs(300);
 /// The phones' users come after those of the absent devices.
@@ -109,7 +108,7 @@ fn check(kind: Kind, mebibytes: u64, users: usize) {
 }
 
 fn max_connections(node: &Broker) -> usize {
-    let said = run(node, "check-config", 0);
+    let said = node.cli("check-config", 0);
     said.split_once("connections: up to ").unwrap().1.split_once(',').unwrap().0.parse().unwrap()
 }
 

@@ -14,8 +14,6 @@ use ciqadamq_tests::{
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 
-use crate::storage::backup::run;
-
 pub const MIB: u64 = 1 << 20;
 const THREADS: usize = 32;
 const BACKENDS: usize = 4;
@@ -97,7 +95,7 @@ impl Site {
     }
 
     pub fn back_up(&self, node: &Broker) {
-        run(node, "backup site.backup", 0);
+        node.cli("backup site.backup", 0);
         fs::remove_file(node.dir().join("site.backup")).unwrap();
     }
 

@@ -6,13 +6,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::amqp::{Confirm, Login, Message, Queue};
+use ciqadamq_tests::chatsync::{PATH, SHARED, send};
+use ciqadamq_tests::http_group::Application;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Account, Broker, Client, Outcome, Version, WAIT};
 use serde_json::json;
 
 use super::total;
-use crate::backends::declared::{PATH, SHARED, clean_client, put, send};
-use crate::backends::http_groups::application::Application;
 
 pub const HTTP_GROUP_TOPIC: &str = "hooks";
 const OFFLINE_TOPIC: &str = "chat/offline/m";
@@ -45,7 +45,7 @@ impl Site<'_> {
         self.subscriber("offline", OFFLINE_TOPIC).disconnect();
         match protocol {
             Protocol::Mqtt => {
-                let mut client = clean_client(self.node, self.root, "backend");
+                let mut client = self.node.clean_client(self.root, "backend");
                 Box::new(move || client.publish_ok(OFFLINE_TOPIC, "text", 1))
             }
             Protocol::Amqp => {
@@ -66,7 +66,7 @@ impl Site<'_> {
         let id = self.node.pid();
         let topic = &format!("chat/{id}/m");
         let mut phone = self.subscriber(&format!("phone-{id}"), topic);
-        let mut publisher = clean_client(self.node, self.root, &format!("steady-{id}"));
+        let mut publisher = self.node.clean_client(self.root, &format!("steady-{id}"));
         thread::scope(|scope| {
             // Dropping this ends the flow, also after a panic.
             let (_running, ended) = mpsc::channel::<()>();
@@ -109,8 +109,8 @@ impl Site<'_> {
 
     /// The messages a second that a worker gets from one lane of a work queue.
     pub fn work_queue_rate(&self, messages: usize) -> f64 {
-        assert!(put(self.node, PATH, &json!({"work": {}})).status < 300);
-        let mut worker = clean_client(self.node, self.root, "worker");
+        assert!(self.node.rest.put(PATH, &json!({"work": {}})).status < 300);
+        let mut worker = self.node.clean_client(self.root, "worker");
         send(&mut worker, 0..messages);
         worker.subscribe(&[SHARED]);
         let rate = rate_of(messages, || drop(worker.message()));
@@ -120,7 +120,7 @@ impl Site<'_> {
 
     /// The same for an HTTP group.
     pub fn http_group_rate(&self, app: &Application, messages: usize) -> f64 {
-        let mut publisher = clean_client(self.node, self.root, "hooks");
+        let mut publisher = self.node.clean_client(self.root, "hooks");
         app.respond(|_| None);
         publisher.publish_burst((0..messages).map(|_| Publish::new(HTTP_GROUP_TOPIC, "text", 1)));
         app.held(1);

@@ -2,14 +2,11 @@
 
 use ciqadamq_tests::amqp::{Exchange, Queue};
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::Site;
 use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version, eventually};
 use serde_json::{Value, json};
 
-use super::{QUOTA_EXCEEDED, backend, numbers, store, wait_for_line, wait_for_problem};
-use crate::backends::amqp::site::{Site, closes_channel};
-use crate::backends::chat::retention::sample_options;
-use crate::backends::chat::{event, leave_session, resume};
-use crate::storage::backup::run;
+use super::{QUOTA_EXCEEDED, backend, numbers, store, wait_for_line};
 
 #[track_caller]
 fn account(broker: &Broker, userid: &str) -> Value {
@@ -20,10 +17,10 @@ fn account(broker: &Broker, userid: &str) -> Value {
 fn a_flood_is_refused_at_its_sender_and_the_backend_gets_all_that_was_acknowledged() {
     const QUOTA: usize = 10_000;
     // The flood is larger than a device's queue may be, and need not take its ten seconds.
-    let options = sample_options().set("mqtt.max_mqueue_bytes", 1024).set("limits.publish_messages_per_sec", 0);
+    let options = BrokerOptions::chat().set("mqtt.max_mqueue_bytes", 1024).set("limits.publish_messages_per_sec", 0);
     let broker = Broker::start(options);
     let root = broker.superuser("root");
-    leave_session(&broker, &root, "worker", &["$share/workers/chatsync/+"]);
+    broker.leave_session(&root, "worker", &["$share/workers/chatsync/+"]);
     let [mut ann, mut eve] = ["ann", "eve"].map(|name| broker.client(&broker.user(name), Version::V5, name));
     ann.publish_ok("chatsync/ann", "first", 1);
     eve.publish_burst((0..QUOTA).map(|_| Publish::new("chatsync/eve", "flood", 1)));
@@ -39,9 +36,9 @@ fn a_flood_is_refused_at_its_sender_and_the_backend_gets_all_that_was_acknowledg
         (&store(&broker)["accounts"][0]["userid"], &account(&broker, "ann")["input_messages"]),
         (&json!("eve"), &json!(2))
     );
-    assert!(run(&broker, "store status --userid eve", 0).contains("10000 of 10000"));
+    assert!(broker.cli("store status --userid eve", 0).contains("10000 of 10000"));
 
-    let got = resume(&broker, &root, "worker").until("chatsync/ann", "last");
+    let got = broker.resume_session(&root, "worker").until("chatsync/ann", "last");
     assert_eq!((got.len(), got[0].text()), (QUOTA + 1, "first".to_owned()));
     eve.publish_ok("chatsync/eve", "again", 1);
 }
@@ -50,7 +47,7 @@ fn a_flood_is_refused_at_its_sender_and_the_backend_gets_all_that_was_acknowledg
 fn the_subscriptions_of_all_a_users_sessions_share_one_account() {
     let broker = Broker::start(BrokerOptions::new().set("limits.account_bytes", 4000));
     let eve = broker.user("eve");
-    let mut stored = resume(&broker, &eve, "stored");
+    let mut stored = broker.resume_session(&eve, "stored");
     let mut clean = broker.client(&eve, Version::V5, "clean");
     stored.subscribe(&["$share/a/chat/eve/#"]);
     let filters: Vec<_> = (0..20).map(|number| format!("chat/eve/{number}")).collect();
@@ -74,7 +71,7 @@ fn the_copies_of_a_message_count_against_the_publish_rate() {
     let broker = Broker::start(options.set("limits.publish_messages_per_sec", 10));
     let eve = broker.user("eve");
     let filters: Vec<_> = (0..900).map(|number| format!("$share/g{number}/chat/eve/#")).collect();
-    leave_session(&broker, &eve, "groups", &filters.iter().map(String::as_str).collect::<Vec<_>>());
+    broker.leave_session(&eve, "groups", &filters.iter().map(String::as_str).collect::<Vec<_>>());
     let pauses = || broker.rest.metric("ciqadamq_auth_throttled_total", &[]);
     broker.client(&broker.user("ann"), Version::V5, "ann").publish_ok("chat/ann/m", "narrow", 1);
     let before = pauses();
@@ -84,16 +81,16 @@ fn the_copies_of_a_message_count_against_the_publish_rate() {
 
 #[test]
 fn a_waiting_receipt_keeps_no_photo() {
-    let broker = Broker::start(sample_options());
+    let broker = Broker::start(BrokerOptions::chat());
     let root = broker.superuser("root");
-    leave_session(&broker, &root, "worker", &["$share/receipts/$events/delivered/+"]);
-    let mut phone = resume(&broker, &broker.user("ua"), "phone");
+    broker.leave_session(&root, "worker", &["$share/receipts/$events/delivered/+"]);
+    let mut phone = broker.resume_session(&broker.user("ua"), "phone");
     phone.subscribe(&["chat/ua/m"]);
     let photo = "x".repeat(200_000);
     backend(&broker).publish_ok("chat/ua/m", &photo, 1);
     phone.expect("chat/ua/m", &photo);
     eventually("the store has only the receipt", || (store(&broker)["bytes"].as_u64() < Some(1000)).then_some(()));
-    assert_eq!(event("delivered", &resume(&broker, &root, "worker").message())["topic"], "chat/ua/m");
+    assert_eq!(broker.resume_session(&root, "worker").message().event("delivered")["topic"], "chat/ua/m");
 }
 
 #[test]
@@ -114,7 +111,7 @@ fn only_the_queues_of_trusted_logins_are_the_backends() {
     assert_eq!(broker.rest.metric("ciqadamq_session_store_discarded_total", &["length_limit"]), 3.0);
 
     let long_key = "a.".repeat(20);
-    closes_channel(&mut site.log_in("own").unwrap(), 406, |user| user.bind("own", &long_key));
+    site.log_in("own").unwrap().expect_channel_close(406, |user| user.bind("own", &long_key));
     assert_eq!(site.log_in("named").unwrap().bind("named", &long_key), Ok(()));
 }
 
@@ -135,7 +132,7 @@ fn the_operator_is_warned_before_the_limits_on_amqp_objects_refuse_one() {
         let policy = json!({"pattern": format!("^{number}$"), "definition": {"max-length": 1}});
         site.api.ok("PUT", &format!("policies/%2F/{number}"), &policy);
     }
-    let problem = wait_for_problem(&broker, "near_limit", "");
+    let problem = broker.rest.wait_for_problem("near_limit", "");
     assert_eq!(problem["cause"], "The cluster has 700 AMQP policies, and allows 1000.");
     assert_eq!(broker.rest.metric("ciqadamq_amqp_objects_ratio", &["policies"]), 0.7);
 }

@@ -6,8 +6,7 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version, eventually};
 use serde_json::{Value, json};
 
-use super::{backend, wait_for_problem};
-use crate::storage::backup::run;
+use super::backend;
 
 const QUOTA_EXCEEDED: Outcome = Outcome::Acked(0x97);
 
@@ -38,9 +37,9 @@ fn a_users_delayed_messages_have_limits_and_end_with_it() {
     assert_eq!((own.len(), &own[0]["topic"], &own[0]["owner"]), (2, &json!("chatsync"), &json!(ua.username)));
     let first = own[0]["id"].as_str().unwrap();
     assert_eq!(list(&broker, &format!("?after={first}&limit=1")), own[1..]);
-    let text = run(&broker, "delayed list", 0);
+    let text = broker.cli("delayed list", 0);
     assert!(text.contains(first) && !text.contains("private"), "{text}");
-    run(&broker, &format!("delayed cancel {first}"), 0);
+    broker.cli(&format!("delayed cancel {first}"), 0);
     assert!(broker.log().contains("delayed_cancelled"));
     assert_eq!(broker.rest.delete(&format!("/api/v1/delayed/{first}")).status, 404);
     assert_eq!(broker.rest.get("/api/v1/delayed?after=soon").status, 400);
@@ -59,7 +58,7 @@ fn the_operator_is_warned_before_a_user_has_too_many_delayed_messages() {
         broker.rest.metric("ciqadamq_session_store_users_near_limit", &["delayed"])
     });
     assert_eq!(warned_users, [0.0, 1.0]);
-    let problem = wait_for_problem(&broker, "near_limit", "ua");
+    let problem = broker.rest.wait_for_problem("near_limit", "ua");
     assert!(problem["remedy"].as_str().unwrap().contains("limits.delayed_per_user"), "{problem}");
 }
 

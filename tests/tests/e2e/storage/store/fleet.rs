@@ -6,8 +6,6 @@ use std::time::Instant;
 use ciqadamq_tests::mqtt::{Publish, kind};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Version};
 
-use crate::backends::chat::resume;
-
 const LOGINS_AT_ONCE: usize = 20;
 const BROADCAST: &str = "chat/fleet/all";
 
@@ -20,7 +18,7 @@ fn options() -> BrokerOptions {
 fn leave_sessions(broker: &Broker, fleet: &Account, count: usize, filters_of: impl Fn(usize) -> Vec<String> + Sync) {
     let leave = |device: usize| {
         let filters = filters_of(device);
-        let mut client = resume(broker, fleet, &format!("d{device}"));
+        let mut client = broker.resume_session(fleet, &format!("d{device}"));
         client.subscribe(&filters.iter().map(String::as_str).collect::<Vec<_>>());
         client.disconnect();
     };
@@ -61,6 +59,6 @@ fn each_gateways_broadcast_to_the_offline_devices_is_accepted_without_a_pause() 
     assert!(gateways.iter_mut().all(|gateway| gateway.expect_ack(kind::PUBACK, 1) == 0));
     assert_eq!(broker.rest.metric("ciqadamq_auth_throttled_total", &[]), 0.0);
 
-    let mut device = resume(&broker, &fleet, "d4999");
+    let mut device = broker.resume_session(&fleet, "d4999");
     (0..200).for_each(|_| drop(device.expect(BROADCAST, "update")));
 }

@@ -7,17 +7,14 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Version, eventually};
 use serde_json::json;
 
-use super::{backend, numbers, texts_until};
-use crate::backends::chat::{leave_session, resume};
-use crate::process::official_plugins::start;
-use crate::storage::backup::run;
+use super::{backend, numbers};
 
 #[test]
 fn a_backlog_is_listed_and_purged() {
     const PATH: &str = "/api/v1/groups/workers%2Fchatsync%2F%2B/messages";
     let broker = Broker::start_default();
     let root = broker.superuser("root");
-    leave_session(&broker, &root, "worker", &["$share/workers/chatsync/+"]);
+    broker.leave_session(&root, "worker", &["$share/workers/chatsync/+"]);
     let mut backend = backend(&broker);
     backend.publish_burst(["first", "second"].map(|text| Publish::new("chatsync/ua", text, 1)));
 
@@ -25,21 +22,22 @@ fn a_backlog_is_listed_and_purged() {
     assert_eq!((&page["total"], &page["messages"][0]["payload"]), (&json!(2), &json!("second")));
     assert_eq!(broker.rest.get("/api/v1/groups/workers%2Fother/messages").status, 404);
     assert_eq!(broker.rest.delete("/api/v1/groups/workers/messages").status, 404);
-    let text = run(&broker, "sessions messages --group workers/chatsync/+", 0);
+    let text = broker.cli("sessions messages --group workers/chatsync/+", 0);
     assert!(text.contains("chatsync/ua") && !text.contains("first"), "{text}");
-    assert!(run(&broker, "sessions purge --group $share/workers/chatsync/+", 0).starts_with("discarded 2 messages"));
+    assert!(broker.cli("sessions purge --group $share/workers/chatsync/+", 0).starts_with("discarded 2 messages"));
 
     backend.publish_ok("chatsync/ua", "third", 1);
-    assert_eq!(resume(&broker, &root, "worker").message().text(), "third");
+    assert_eq!(broker.resume_session(&root, "worker").message().text(), "third");
 }
 
 #[test]
 fn a_topics_messages_go_to_one_worker_in_order_across_a_backlog() {
-    let broker = start(BrokerOptions::new(), "rmqtt-shared-subscription", "strategy = 'hash_topic'");
+    let broker =
+        Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-shared-subscription", "strategy = 'hash_topic'");
     let root = broker.superuser("root");
     let names = ["worker1", "worker2"];
     for name in names {
-        leave_session(&broker, &root, name, &["$share/workers/chatsync/+"]);
+        broker.leave_session(&root, name, &["$share/workers/chatsync/+"]);
     }
     let mut backend = backend(&broker);
     let sent = numbers(25);
@@ -81,7 +79,7 @@ fn the_queue_prefix_of_emqx_is_a_shared_subscription_under_the_acl() {
     let mut round = |workers: &mut [Client; 2]| {
         phone.publish_burst(numbers(10).iter().map(|text| Publish::new("chatsync", text, 1)));
         backend.publish_ok("end", "end", 1);
-        workers.each_mut().map(|worker| texts_until(worker, "end", "end"))
+        workers.each_mut().map(|worker| worker.texts_until("end", "end"))
     };
     let mut all = round(&mut workers).concat();
     all.sort();

@@ -4,9 +4,7 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Version, eventually};
 use serde_json::json;
 
-use super::{backend, numbers, store, texts_until};
-use crate::backends::chat::{event, leave_session, resume};
-use crate::storage::backup::run;
+use super::{backend, numbers, store};
 
 #[test]
 fn abandoned_devices_give_way_to_the_backend_and_an_operator_sees_it() {
@@ -14,11 +12,11 @@ fn abandoned_devices_give_way_to_the_backend_and_an_operator_sees_it() {
     let broker = Broker::start(options);
     let root = broker.superuser("root");
     let ua = broker.user("ua");
-    leave_session(&broker, &root, "worker", &["$share/workers/chatsync"]);
+    broker.leave_session(&root, "worker", &["$share/workers/chatsync"]);
     let mut backend = backend(&broker);
     for device in 0..40 {
         let topic = format!("chat/ua/{device}");
-        leave_session(&broker, &ua, &format!("device{device}"), &[&topic]);
+        broker.leave_session(&ua, &format!("device{device}"), &[&topic]);
         backend.publish_burst((0..20).map(|_| Publish::new(&topic, "old", 1)));
     }
     let metric = |name: &str| broker.rest.metric(&format!("ciqadamq_session_store_{name}"), &[]);
@@ -34,13 +32,13 @@ fn abandoned_devices_give_way_to_the_backend_and_an_operator_sees_it() {
         [&json!("workers/chatsync"), &json!(300), &json!(true)]
     );
     assert_eq!(status["oldest"][0]["name"], "device15", "{status}");
-    let text = run(&broker, "store status --limit 1", 0);
+    let text = broker.cli("store status --limit 1", 0);
     assert!(["800 of 800 (100 %)", "workers/chatsync", "device15"].iter().all(|part| text.contains(part)), "{text}");
     assert_eq!(metric("evicted_total"), 300.0);
 
-    let mut worker = resume(&broker, &root, "worker");
+    let mut worker = broker.resume_session(&root, "worker");
     backend.publish_ok("chatsync", "end", 1);
-    assert_eq!(texts_until(&mut worker, "chatsync", "end"), sent);
+    assert_eq!(worker.texts_until("chatsync", "end"), sent);
 }
 
 #[test]
@@ -48,16 +46,16 @@ fn a_full_queue_drops_typing_indicators_first_and_reports_its_first_lost_text() 
     let broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 3));
     let ua = broker.user("ua");
     // Only a persistent session gets an event with the log entry that causes it, and therefore before "end".
-    let mut watcher = resume(&broker, &broker.superuser("root"), "watcher");
+    let mut watcher = broker.resume_session(&broker.superuser("root"), "watcher");
     watcher.subscribe(&["$events/dropped/+", "end"]);
     let mut backend = backend(&broker);
     let mut send = |messages: &[(&str, u8)]| {
-        leave_session(&broker, &ua, "phone", &["chat/ua/#"]);
+        broker.leave_session(&ua, "phone", &["chat/ua/#"]);
         for (text, qos) in messages {
             backend.publish_ok("chat/ua/m", text, *qos);
         }
         backend.publish_ok("end", "end", 1);
-        let mut phone = resume(&broker, &ua, "phone");
+        let mut phone = broker.resume_session(&ua, "phone");
         let texts = [(); 3].map(|()| phone.message().text());
         phone.disconnect();
         (texts, watcher.until("end", "end"))
@@ -69,7 +67,7 @@ fn a_full_queue_drops_typing_indicators_first_and_reports_its_first_lost_text() 
         let (texts, events) = send(&[("A", 1), ("B", 1), ("C", 1), ("D", 1), ("E", 1)]);
         assert_eq!(texts, ["C", "D", "E"]);
         let [report] = &events[..] else { panic!("{events:?}") };
-        let report = event("dropped", report);
+        let report = report.event("dropped");
         assert_eq!(report, json!({"userid": "ua", "clientid": "phone", "reason": "queue_full", "at": report["at"]}));
     }
 }
@@ -78,19 +76,19 @@ fn a_full_queue_drops_typing_indicators_first_and_reports_its_first_lost_text() 
 fn an_expired_message_is_reported_to_superusers_alone() {
     let broker = Broker::start_default();
     let ua = broker.user("ua");
-    leave_session(&broker, &ua, "phone", &["chat/ua/#"]);
+    broker.leave_session(&ua, "phone", &["chat/ua/#"]);
     assert!(!broker.client(&ua, Version::V5, "tablet").may_subscribe("$events/dropped/ua"));
     let mut backend = backend(&broker);
     backend.subscribe(&["$events/dropped/+"]);
     backend.publish_burst([Publish::new("chat/ua/m", "brief", 1).expiring(1)]);
-    assert_eq!(event("dropped", &backend.message())["reason"], "expired");
+    assert_eq!(backend.message().event("dropped")["reason"], "expired");
 }
 
 #[test]
 fn messages_in_a_dead_socket_are_listed_and_purged() {
     const PATH: &str = "/api/v1/sessions/phone/messages";
     let broker = Broker::start_default();
-    let mut phone = resume(&broker, &broker.user("ua"), "phone");
+    let mut phone = broker.resume_session(&broker.user("ua"), "phone");
     phone.subscribe(&["chat/ua/#"]);
     phone.auto_ack = false;
     let mut backend = backend(&broker);

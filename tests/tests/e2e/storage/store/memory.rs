@@ -3,9 +3,7 @@
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Outcome, Version, eventually};
 
-use super::{QUOTA_EXCEEDED, backend, numbers, store, wait_for_problem};
-use crate::backends::chat::{leave_session, resume};
-use crate::storage::backup::run;
+use super::{QUOTA_EXCEEDED, backend, numbers, store};
 
 const KEY: &str = "mqtt.msg_max_memory_bytes";
 const DEVICES: usize = 20;
@@ -14,7 +12,7 @@ const DEVICES: usize = 20;
 fn absent_devices(broker: &Broker) -> Vec<Account> {
     let users: Vec<_> = numbers(DEVICES).iter().map(|number| broker.user(&format!("user{number}"))).collect();
     for user in &users {
-        leave_session(broker, user, &user.userid, &[&format!("chat/{}/#", user.userid)]);
+        broker.leave_session(user, &user.userid, &[&format!("chat/{}/#", user.userid)]);
     }
     users
 }
@@ -39,10 +37,10 @@ fn a_store_refuses_at_its_limit_of_memory_and_shows_all_three_limits() {
     assert!((149_950.0..=150_000.0).contains(&used), "{used}");
     let limits = ["messages", "memory_bytes"].map(|unit| broker.rest.metric("ciqadamq_session_store_limit", &[unit]));
     assert_eq!(limits, [2e6, 150e3]);
-    let page = run(&broker, "store status", 0);
+    let page = broker.cli("store status", 0);
     assert!(page.contains(" of 150000 (99 %)") && page.contains("oldest message") && page.contains("MEMORY"), "{page}");
 
-    let problem = wait_for_problem(&broker, "refused", "").to_string();
+    let problem = broker.rest.wait_for_problem("refused", "").to_string();
     assert!(problem.contains("146.5 KiB of memory") && problem.contains(KEY), "{problem}");
     let oldest_secs = || broker.rest.metric("ciqadamq_session_store_oldest_seconds", &[]);
     eventually("the metric has the age of the first text", || (oldest_secs() >= 1.0).then_some(()));
@@ -59,10 +57,10 @@ fn a_lower_limit_drops_nothing_and_is_named_until_the_store_has_shrunk() {
         broker.restart();
 
         broker.client(&sender, Version::V5, "backend").publish_burst((3000..3020).map(text));
-        let problem = wait_for_problem(&broker, "limit_waits", "").to_string();
+        let problem = broker.rest.wait_for_problem("limit_waits", "").to_string();
         assert!(problem.contains(key) && problem.contains("ciqadamq sessions purge"), "{problem}");
         for (first, user) in users.iter().enumerate() {
-            let mut device = resume(&broker, user, &user.userid);
+            let mut device = broker.resume_session(user, &user.userid);
             for number in (first..3020).step_by(DEVICES) {
                 assert_eq!(device.message().text(), number.to_string());
             }
@@ -78,19 +76,19 @@ fn an_app_that_takes_a_new_client_id_at_each_start_stops_no_chat() {
     let options = BrokerOptions::new().set(KEY, 200_000).set("mqtt.store_overflow", "drop_oldest");
     let broker = Broker::start(options.set("limits.sessions_per_user", 0));
     let (ann, bob) = (broker.user("ann"), broker.user("bob"));
-    leave_session(&broker, &bob, "phone", &["chat/bob/#"]);
+    broker.leave_session(&bob, "phone", &["chat/bob/#"]);
     let mut backend = backend(&broker);
     backend.publish_ok("chat/bob/texts", "before", 1);
     for page in 0..150 {
-        leave_session(&broker, &ann, &format!("page-{page}"), &["chat/ann/#"]);
+        broker.leave_session(&ann, &format!("page-{page}"), &["chat/ann/#"]);
     }
     backend.publish_ok("chat/bob/texts", "after", 1);
 
-    let mut phone = resume(&broker, &bob, "phone");
+    let mut phone = broker.resume_session(&bob, "phone");
     assert_eq!([phone.message().text(), phone.message().text()], ["before", "after"]);
     let sessions = broker.rest.metric("ciqadamq_session_store_sessions", &[]);
     assert!((30.0..70.0).contains(&sessions), "{sessions}");
-    let problem = wait_for_problem(&broker, "many_sessions", "").to_string();
+    let problem = broker.rest.wait_for_problem("many_sessions", "").to_string();
     assert!(problem.contains("reuse its client id") && problem.contains(KEY), "{problem}");
 }
 
@@ -102,11 +100,11 @@ fn a_store_that_may_not_drop_refuses_a_new_session_but_not_the_backends() {
     let refused = (0..30).find(|page| connect(*page).into_client().is_none()).unwrap();
     assert_eq!(connect(refused).refused(), QUOTA_EXCEEDED);
     assert_eq!(broker.rest.metric("ciqadamq_connect_refused_total", &["sessions_full"]), 2.0);
-    leave_session(&broker, &broker.superuser("root"), "worker", &["chatsync/#"]);
-    let problem = wait_for_problem(&broker, "refused", "").to_string();
+    broker.leave_session(&broker.superuser("root"), "worker", &["chatsync/#"]);
+    let problem = broker.rest.wait_for_problem("refused", "").to_string();
     assert!(problem.contains("a new session or subscription 2 times") && problem.contains(KEY), "{problem}");
 
-    let mut device = resume(&broker, &ann, "page-0");
+    let mut device = broker.resume_session(&ann, "page-0");
     let codes: Vec<_> = (0..80).map(|number| device.try_subscribe(&[(&format!("chat/ann/{number}"), 1)])[0]).collect();
     assert_eq!([codes[0], codes[79]], [1, QUOTA_EXCEEDED]);
     assert!(device.ping());
@@ -116,7 +114,7 @@ fn a_store_that_may_not_drop_refuses_a_new_session_but_not_the_backends() {
 fn many_sessions_are_reported_while_a_rollback_is_still_possible() {
     let broker = Broker::start(BrokerOptions::new().set(KEY, 60_000).set("cluster.version_max", 9));
     absent_devices(&broker);
-    let problem = wait_for_problem(&broker, "many_sessions", "").to_string();
+    let problem = broker.rest.wait_for_problem("many_sessions", "").to_string();
     assert!(problem.contains("The 20 sessions") && problem.contains(KEY), "{problem}");
 }
 
@@ -127,13 +125,13 @@ fn a_restore_stops_at_a_limit_and_goes_on_when_that_is_raised() {
     let old = Broker::start(BrokerOptions::new().set("cluster.version_max", 9));
     absent_devices(&old);
     backend(&old).publish_burst((0..1000).map(text));
-    run(&old, "backup site.backup", 0);
+    old.cli("backup site.backup", 0);
     let restore = format!("restore {}", old.dir().join("site.backup").display());
 
     for (version, key, low, high) in [(10, KEY, 73_000, 200_000), (9, "mqtt.msg_max_msgs", 500, 2000)] {
         let options = BrokerOptions::new().set("mqtt.store_overflow", "drop_oldest").set(key, low);
         let mut broker = Broker::start(options.set("cluster.version_max", version));
-        let refusal = run(&broker, &restore, 1);
+        let refusal = broker.cli(&restore, 1);
         assert!(refusal.contains("does not fit") && refusal.contains(key), "{refusal}");
         broker.set(key, high);
         broker.sigterm();
@@ -143,7 +141,7 @@ fn a_restore_stops_at_a_limit_and_goes_on_when_that_is_raised() {
                 broker.rest.try_call("GET", "/api/v1/store", None).ok().filter(|status| status.status == 200)?;
             ["memory_bytes_max", "messages_max"].iter().any(|field| status.json()[field] == high).then_some(())
         });
-        run(&broker, &restore, 0);
+        broker.cli(&restore, 0);
         assert_eq!(store(&broker)["messages"], 1000);
     }
 }
@@ -152,11 +150,11 @@ fn a_restore_stops_at_a_limit_and_goes_on_when_that_is_raised() {
 fn a_restore_stops_at_sessions_that_would_get_every_new_subscription_refused() {
     let old = Broker::start(BrokerOptions::new());
     absent_devices(&old);
-    run(&old, "backup site.backup", 0);
+    old.cli("backup site.backup", 0);
     let sessions_bytes = old.rest.metric("ciqadamq_session_store_used", &["memory_bytes"]) as i64;
 
     let broker = Broker::start(BrokerOptions::new().set(KEY, sessions_bytes / 4 * 5));
-    let refusal = run(&broker, &format!("restore {}", old.dir().join("site.backup").display()), 1);
+    let refusal = broker.cli(&format!("restore {}", old.dir().join("site.backup").display()), 1);
     assert!(refusal.contains("does not fit") && refusal.contains(KEY), "{refusal}");
 }
 

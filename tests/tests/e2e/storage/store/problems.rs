@@ -10,31 +10,22 @@ mod unread;
 
 use ciqadamq_tests::amqp::{Confirm, Message, Queue};
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::{Site, login};
 use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Outcome, Version, eventually};
 use serde_json::{Value, json};
 
-use super::{QUOTA_EXCEEDED, queue_details, wait_for_line, wait_for_problem};
-use crate::backends::amqp::site::Site;
-use crate::backends::chat::{leave_session, resume};
-use crate::migrations::rabbitmq::support::login;
-use crate::process::official_plugins::start;
-use crate::storage::backup::run;
-
-#[track_caller]
-fn problems(broker: &Broker) -> Vec<Value> {
-    broker.rest.get("/api/v1/problems").json()["problems"].as_array().unwrap().clone()
-}
+use super::{QUOTA_EXCEEDED, wait_for_line};
 
 #[track_caller]
 fn only_problem(broker: &Broker) -> Value {
-    let [problem] = <[Value; 1]>::try_from(problems(broker)).unwrap();
+    let [problem] = <[Value; 1]>::try_from(broker.rest.problems()).unwrap();
     problem
 }
 
 /// Waits for a problem of this kind with the queue, and checks that its cause and remedy have these parts.
 #[track_caller]
 fn expect_problem(broker: &Broker, kind: &str, name: &str, parts: &[&str]) {
-    let problem = wait_for_problem(broker, kind, name);
+    let problem = broker.rest.wait_for_problem(kind, name);
     let text = format!("{} {}", problem["cause"], problem["remedy"]);
     assert!(parts.iter().all(|part| text.contains(part)), "{text}");
 }
@@ -46,9 +37,9 @@ fn every_node_names_a_dead_group_before_and_after_it_causes_a_refusal() {
     cluster.wait_session_voters(&[1, 2]);
     let (entry, other) = (&cluster[1], &cluster[2]);
     let root = entry.superuser("root");
-    leave_session(entry, &root, "worker", &["$share/workers/chatsync"]);
-    eventually("an idle group is no problem", || problems(other).is_empty().then_some(()));
-    assert_eq!(run(other, "status", 0).trim(), "no problems");
+    entry.leave_session(&root, "worker", &["$share/workers/chatsync"]);
+    eventually("an idle group is no problem", || other.rest.problems().is_empty().then_some(()));
+    assert_eq!(other.cli("status", 0).trim(), "no problems");
 
     let mut phone = entry.client(&entry.user("ann"), Version::V5, "phone");
     let message = Publish::new("chatsync", "private", 1);
@@ -63,16 +54,16 @@ fn every_node_names_a_dead_group_before_and_after_it_causes_a_refusal() {
     phone.publish_burst(vec![message.clone(); 2]);
     assert_eq!([(); 2].map(|()| phone.publish(&message)), [(); 2].map(|()| Outcome::Acked(QUOTA_EXCEEDED)));
     expect_problem(other, "refused", GROUP, &["ann", "2 times", "10 messages", "limits.input_messages_per_user"]);
-    assert!(run(other, "status", 1).contains("no_consumer: The group workers/chatsync has no connected worker"));
+    assert!(other.cli("status", 1).contains("no_consumer: The group workers/chatsync has no connected worker"));
     let problem = only_problem(other);
     assert_eq!(problem["other_kinds"], json!(["refused", "near_limit"]));
     assert!(problem["remedy"].as_str().unwrap().starts_with("Start a worker."), "{problem}");
-    let page = run(other, "queues show --group -- workers/chatsync", 0);
+    let page = other.cli("queues show --group -- workers/chatsync", 0);
     assert!(page.contains("worker of root, offline") && page.contains("TOPIC") && !page.contains("private"), "{page}");
 
-    let _worker = resume(entry, &root, "worker");
+    let _worker = entry.resume_session(&root, "worker");
     let is_only_refusal = |all: &[Value]| all.len() == 1 && all[0]["kind"] == "refused";
-    eventually("only the refusal is left", || is_only_refusal(&problems(other)).then_some(()));
+    eventually("only the refusal is left", || is_only_refusal(&other.rest.problems()).then_some(()));
     eventually("the history has the other node's refusals", || {
         let history = other.rest.get("/api/v1/stats/history").json();
         let latest = |node: usize| Some(history["nodes"][node]["samples"].as_array()?.last()?["refused"].clone());
@@ -98,21 +89,21 @@ fn a_user_at_its_quota_is_one_problem_whose_remedy_deletes_nothing() {
         &["ann", "only its own user", "limits.input_messages_per_user"],
     );
     assert_eq!(only_problem(&broker)["severity"], "warning");
-    let status = run(&broker, "status", 1).to_lowercase();
+    let status = broker.cli("status", 1).to_lowercase();
     assert!(!status.contains("purg") && !status.contains("delete"), "{status}");
 }
 
 #[test]
 fn a_dead_worker_that_fills_the_store_is_one_problem() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 100));
-    leave_session(&broker, &broker.superuser("root"), "worker", &["$share/workers/chatsync"]);
+    broker.leave_session(&broker.superuser("root"), "worker", &["$share/workers/chatsync"]);
     let mut backend = super::backend(&broker);
     let outcomes: Vec<_> = (0..100).map(|_| backend.publish(&Publish::new("chatsync", "private", 1))).collect();
     assert!(outcomes.contains(&Outcome::Acked(QUOTA_EXCEEDED)));
 
     let parts = ["no connected worker", "has refused messages", "The store is", "Start a worker", "mqtt.msg_max_msgs"];
     expect_problem(&broker, "no_consumer", "workers/chatsync", &parts);
-    assert_eq!(problems(&broker).len(), 1);
+    assert_eq!(broker.rest.problems().len(), 1);
 }
 
 #[test]
@@ -157,20 +148,20 @@ fn a_queue_shows_the_limits_in_force_and_one_that_delays_is_no_problem() {
 
     let ring = broker.rest.get("/api/v1/queues/ring").json();
     assert_eq!((&ring["queue"]["messages_max"], &ring["queue"]["policy"]), (&json!(7), &json!("capped")));
-    let page = run(&broker, "queues show ring", 0);
+    let page = broker.cli("queues show ring", 0);
     let parts = ["capped", "drops its oldest message beyond 7 messages", "app", "TOPIC"];
     assert!(parts.iter().all(|part| page.contains(part)) && !page.contains("private"), "{page}");
     assert_eq!(
         broker.rest.get("/api/v1/queues/ring/messages?payloads=true").json()["messages"][0]["payload"],
         "private"
     );
-    let plain = queue_details(&broker, "plain");
+    let plain = broker.rest.queue_details("plain");
     assert_eq!((&plain["losses"], &plain["consumers"][0]["username"]), (&json!([]), &json!("app")));
 
     app.declare(&Queue::durable("unread")).unwrap();
     app.fill("unread", &["private"]);
     expect_problem(&broker, "no_consumer", "unread", &["1 message"]);
-    assert_eq!(problems(&broker).len(), 1);
+    assert_eq!(broker.rest.problems().len(), 1);
     assert_eq!(broker.rest.metric("ciqadamq_backend_queue_delaying", &["delay"]), 1.0);
 }
 
@@ -179,7 +170,7 @@ fn the_number_of_series_is_limited_and_a_dead_queue_is_among_them() {
     let broker = Broker::start_default();
     let filters: Vec<_> = (0..600).map(|number| format!("$share/idle/{number}")).collect();
     let root = broker.superuser("root");
-    leave_session(&broker, &root, "worker", &filters.iter().map(String::as_str).collect::<Vec<_>>());
+    broker.leave_session(&root, "worker", &filters.iter().map(String::as_str).collect::<Vec<_>>());
     super::backend(&broker).publish_ok("599", "waiting", 1);
     let is_listed = || broker.rest.metric("ciqadamq_backend_queue_messages", &["idle/599"]) == 1.0;
     eventually("the group has a series", || is_listed().then_some(()));
@@ -190,20 +181,20 @@ fn the_number_of_series_is_limited_and_a_dead_queue_is_among_them() {
 #[test]
 fn messages_that_expire_are_a_problem_only_in_the_backends_group() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.message_expiry_secs", 1));
-    leave_session(&broker, &broker.superuser("root"), "worker", &["$share/workers/chat/#"]);
-    leave_session(&broker, &broker.user("ann"), "phone", &["$share/phones/chat/ann/#"]);
+    broker.leave_session(&broker.superuser("root"), "worker", &["$share/workers/chat/#"]);
+    broker.leave_session(&broker.user("ann"), "phone", &["$share/phones/chat/ann/#"]);
     super::backend(&broker).publish_ok("chat/ann/inbox", "private", 1);
     let parts = ["1 message", "expired", "mqtt.message_expiry_secs", "Message Expiry Interval"];
     expect_problem(&broker, "discarded", "workers/chat/#", &parts);
     wait_for_line(&broker, &["WARN", "messages discarded", "workers/chat/#"]);
     wait_for_line(&broker, &["INFO", "messages discarded", "phones/chat/ann/#"]);
-    assert_eq!(problems(&broker).len(), 1);
+    assert_eq!(broker.rest.problems().len(), 1);
 }
 
 #[test]
 fn a_message_that_expires_in_a_clean_worker_that_has_left_its_group_is_a_loss() {
     const SHARED: &str = "$share/workers/chatsync";
-    let broker = start(BrokerOptions::new(), "rmqtt-shared-subscription", "strategy = 'sticky'");
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-shared-subscription", "strategy = 'sticky'");
     let connect = broker.superuser("root").connect(Version::V5, "worker").receive_maximum(1);
     let mut worker = broker.connect_when_available(&connect).0;
     worker.auto_ack = false;
@@ -222,7 +213,7 @@ fn the_losses_of_devices_in_a_crowded_store_name_the_stores_limit() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 100));
     let mut backend = super::backend(&broker);
     for name in ["ann", "bob"] {
-        leave_session(&broker, &broker.user(name), name, &[&format!("chat/{name}/#")]);
+        broker.leave_session(&broker.user(name), name, &[&format!("chat/{name}/#")]);
         backend.publish_burst(vec![Publish::new(format!("chat/{name}/inbox"), "private", 1); 50]);
     }
     wait_for_line(&broker, &["messages discarded", "bob", "crowded store", "mqtt.msg_max_msgs"]);
@@ -234,10 +225,10 @@ fn the_kick_of_a_groups_last_member_reports_the_groups_messages() {
     let broker = Broker::start(BrokerOptions::new());
     let root = broker.superuser("root");
     for worker in ["first", "last"] {
-        leave_session(&broker, &root, worker, &["$share/workers/chatsync"]);
+        broker.leave_session(&root, worker, &["$share/workers/chatsync"]);
     }
     super::backend(&broker).publish_burst(vec![Publish::new("chatsync", "private", 1); 3]);
-    assert!(!run(&broker, "sessions kick first", 0).contains("group"));
-    let report = run(&broker, "sessions kick last", 0);
+    assert!(!broker.cli("sessions kick first", 0).contains("group"));
+    let report = broker.cli("sessions kick last", 0);
     assert!(report.contains("the group workers/chatsync has ended too, and discarded 3 messages"), "{report}");
 }

@@ -3,13 +3,11 @@
 use std::thread;
 use std::time::Duration;
 
-use ciqadamq_tests::amqp::{Confirm, Message, Queue};
+use ciqadamq_tests::amqp::{Confirm, Message, Native, Queue};
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{BrokerOptions, Version};
 
 use super::store;
-use crate::backends::amqp::native::Native;
-use crate::backends::chat::resume;
 
 #[test]
 fn events_that_nobody_consumes_leave_room_for_messages() {
@@ -19,7 +17,7 @@ fn events_that_nobody_consumes_leave_room_for_messages() {
     for _ in 0..100 {
         node.broker.client(&ua, Version::V5, "phone").disconnect();
     }
-    let mut phone = resume(&node.broker, &ua, "phone");
+    let mut phone = node.broker.resume_session(&ua, "phone");
     let stored = store(&node.broker)["messages"].as_u64().unwrap();
     assert!((50..=100).contains(&stored), "{stored}");
     phone.subscribe(&["chat/ua/m"]);

@@ -1,11 +1,9 @@
 //! A lost right ends its subscriptions in the log.
 
+use ciqadamq_tests::rabbitmq::{definitions, import, login};
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Version};
 
-use super::{backend, numbers, texts_until};
-use crate::backends::chat::{event, leave_session};
-use crate::migrations::rabbitmq::support::{definitions, import, login};
-use crate::process::reload::reload;
+use super::{backend, numbers};
 
 const PUSH_EVENTS: &str = "$events/offline/+";
 
@@ -32,7 +30,7 @@ fn a_topic_that_an_offline_user_has_lost_causes_no_push_event() {
     import(&broker, &definitions([("ua", "", r"^chat\.ua\.")]), &[]);
     backend.publish_ok("staff/m", "secret", 1);
     backend.publish_ok("chat/ua/m", "allowed", 1);
-    assert_eq!(event("offline", &backend.message())["payload"], "allowed");
+    assert_eq!(backend.message().event("offline")["payload"], "allowed");
     assert_eq!(resume_imported(&broker, "ua").message().text(), "allowed");
 }
 
@@ -51,10 +49,10 @@ fn a_worker_that_has_lost_the_groups_filter_takes_none_of_its_messages() {
     import(&broker, &definitions([("first", "", "end$")]), &[]);
     let mut first = resume_imported(&broker, "first");
     backend.publish_ok("end", "end", 1);
-    assert_eq!(texts_until(&mut first, "end", "end"), [""; 0]);
+    assert_eq!(first.texts_until("end", "end"), [""; 0]);
     let mut second = resume_imported(&broker, "second");
     backend.publish_ok("jobs", "last", 1);
-    let mut received = texts_until(&mut second, "jobs", "last");
+    let mut received = second.texts_until("jobs", "last");
     received.retain(|text| text != "end");
     assert_eq!(received, sent);
 }
@@ -63,15 +61,15 @@ fn a_worker_that_has_lost_the_groups_filter_takes_none_of_its_messages() {
 fn a_reload_changes_which_topics_cause_push_events() {
     let broker = Broker::start(BrokerOptions::new().set("acl.fanout_prefixes", ["before"]));
     let ua = broker.user("ua");
-    leave_session(&broker, &ua, "phone", &["before/#", "chat/ua/#"]);
-    reload(&broker, &[("before", "after")], "configuration reloaded");
-    leave_session(&broker, &ua, "tablet", &["after/#"]);
+    broker.leave_session(&ua, "phone", &["before/#", "chat/ua/#"]);
+    broker.reload(&[("before", "after")], "configuration reloaded");
+    broker.leave_session(&ua, "tablet", &["after/#"]);
     let mut backend = backend(&broker);
     backend.subscribe(&[PUSH_EVENTS]);
     backend.publish_ok("before/news", "no longer readable", 1);
     backend.publish_ok("after/news", "a broadcast", 1);
     backend.publish_ok("chat/ua/m", "private", 1);
-    assert_eq!(event("offline", &backend.message())["payload"], "private");
+    assert_eq!(backend.message().event("offline")["payload"], "private");
     assert_eq!(
         broker.connect(&ua.connect(Version::V5, "phone").persistent(600)).accepted().0.message().text(),
         "private"

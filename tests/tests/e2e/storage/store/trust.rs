@@ -2,13 +2,11 @@
 
 use ciqadamq_tests::amqp::{Confirm, Message, Queue};
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::Site;
 use ciqadamq_tests::{BrokerOptions, Outcome, Version, eventually};
 use serde_json::{Value, json};
 
-use super::{QUOTA_EXCEEDED, backend, queue_details, store};
-use crate::backends::amqp::site::Site;
-use crate::backends::chat::leave_session;
-use crate::process::reload::reload;
+use super::{QUOTA_EXCEEDED, backend, store};
 
 const NARROW: [&str; 3] = ["app.*", ".*", ".*"];
 
@@ -48,7 +46,7 @@ fn a_devices_amqp_login_keeps_its_quota_and_any_declared_queue_is_the_backends()
     // This regex does not show which names it allows.
     site.create_user("other", ["^(?!app)other", ".*", ".*"]);
     site.log_in("other").unwrap().declare_bound(&Queue::durable("other.inbox"), &["readings"]);
-    let details = queue_details(&broker, "other.inbox");
+    let details = broker.rest.queue_details("other.inbox");
     assert_eq!((&details["backend"], &details["creator"]), (&json!(true), &json!("other")));
 
     for (name, last) in [("device", Confirm::Refused), ("app", Confirm::Routed)] {
@@ -68,13 +66,12 @@ fn an_import_declares_again_only_the_queues_without_a_trusted_creator() {
         site.log_in(name).unwrap().declare(&Queue::durable(name)).unwrap();
     }
     site.api.ok("DELETE", "users/app.left", &Value::Null);
-    assert_eq!(queue_details(&broker, "app.left")["lacks_trusted_creator"], true);
+    assert_eq!(broker.rest.queue_details("app.left")["lacks_trusted_creator"], true);
 
     let queues = ["app.kept", "app.left"].map(|name| json!({"name": name, "vhost": "/", "durable": true}));
     site.api.ok("POST", "definitions", &json!({"queues": queues}));
     let declared = eventually("a declaration is audited", || {
-        let events =
-            crate::access::audit::events(&broker).into_iter().filter(|event| event["event"] == "queue_changed");
+        let events = broker.audit_events().into_iter().filter(|event| event["event"] == "queue_changed");
         Some(events.map(|event| event["queue"].clone()).collect::<Vec<_>>()).filter(|names| !names.is_empty())
     });
     assert_eq!(declared, ["app.left"]);
@@ -84,23 +81,23 @@ fn an_import_declares_again_only_the_queues_without_a_trusted_creator() {
 fn a_reload_changes_the_quotas_and_the_trusted_users() {
     let options = BrokerOptions::new().set("limits.input_messages_per_user", 1).set("limits.trusted_users", ["nobody"]);
     let broker = ciqadamq_tests::Broker::start(options);
-    leave_session(&broker, &broker.superuser("root"), "worker", &["$share/workers/chatsync"]);
+    broker.leave_session(&broker.superuser("root"), "worker", &["$share/workers/chatsync"]);
     let gateway = broker.user("gateway");
     let mut other = backend(&broker);
     let mut client = broker.client(&gateway, Version::V5, "gateway");
     let message = Publish::new("chatsync", "x", 1);
     assert_eq!([(); 2].map(|()| client.publish(&message)), [Outcome::Acked(0), Outcome::Acked(QUOTA_EXCEEDED)]);
 
-    reload(&broker, &[("input_messages_per_user = 1", "input_messages_per_user = 2")], "configuration reloaded");
+    broker.reload(&[("input_messages_per_user = 1", "input_messages_per_user = 2")], "configuration reloaded");
     eventually("the quota is in force", || (store(&broker)["input_messages_max"] == 2).then_some(()));
     assert_eq!([(); 2].map(|()| client.publish(&message)), [Outcome::Acked(0), Outcome::Acked(QUOTA_EXCEEDED)]);
 
-    reload(&broker, &[("nobody", &gateway.username)], "configuration reloaded");
+    broker.reload(&[("nobody", &gateway.username)], "configuration reloaded");
     client.expect_closed();
     let mut client = broker.client(&gateway, Version::V5, "gateway");
     assert_eq!(client.publish(&message), Outcome::Acked(0));
 
-    reload(&broker, &[(&gateway.username, "nobody")], "configuration reloaded");
+    broker.reload(&[(&gateway.username, "nobody")], "configuration reloaded");
     client.expect_closed();
     assert_eq!(broker.client(&gateway, Version::V5, "gateway").publish(&message), Outcome::Acked(QUOTA_EXCEEDED));
     assert!(other.ping() && !broker.log().contains("need a restart"));

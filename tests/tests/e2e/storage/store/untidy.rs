@@ -1,27 +1,23 @@
 //! A site with queues that nobody reads, and with logins that change. The session state's tests have the variants.
 
-use ciqadamq_tests::amqp::{Confirm, Message, Queue};
+use ciqadamq_tests::amqp::{Confirm, Message, Native, Queue};
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::{PASSWORD, Site};
 use ciqadamq_tests::{BrokerOptions, Outcome, Version, eventually};
 use serde_json::{Value, json};
 
-use super::{QUOTA_EXCEEDED, numbers, queue_details, store, wait_for_problem};
-use crate::backends::amqp::native::Native;
-use crate::backends::amqp::site::Site;
-use crate::backends::chat::retention::sample_options;
-use crate::backends::chat::{leave_session, resume};
-use crate::migrations::rabbitmq::support::PASSWORD;
+use super::{QUOTA_EXCEEDED, numbers, store};
 
 const NARROW: [&str; 3] = ["app.*", ".*", ".*"];
 
 #[test]
 fn forgotten_queues_do_not_stop_a_user_who_sends_photos() {
-    let node = Native::start(sample_options().set("limits.publish_bytes_per_sec", 0));
+    let node = Native::start(BrokerOptions::chat().set("limits.publish_bytes_per_sec", 0));
     let broker = &node.broker;
     let mut admin = node.backend();
     ["a", "b", "c"].iter().for_each(|name| _ = admin.declare_bound(&Queue::durable(name), &["chatsync.*"]));
-    leave_session(broker, &node.root, "mosquitto", &["$share/debug/chatsync/+"]);
-    let mut worker = resume(broker, &node.root, "worker");
+    broker.leave_session(&node.root, "mosquitto", &["$share/debug/chatsync/+"]);
+    let mut worker = broker.resume_session(&node.root, "worker");
     worker.subscribe(&["$share/workers/chatsync/+"]);
     let mut device = broker.client(&broker.user("ann"), Version::V5, "phone");
     let photo = "x".repeat(900_000);
@@ -42,7 +38,7 @@ fn a_refusal_names_the_queue_in_which_the_user_has_reached_its_quota() {
     let mut device = node.broker.client(&node.broker.user("ann"), Version::V5, "phone");
     let outcomes = [(); 4].map(|()| device.publish(&Publish::new("chatsync", "x", 1)));
     assert_eq!(outcomes[2..], [Outcome::Acked(0), Outcome::Acked(QUOTA_EXCEEDED)]);
-    let problem = wait_for_problem(&node.broker, "refused", "input");
+    let problem = node.broker.rest.wait_for_problem("refused", "input");
     assert!(problem["remedy"].as_str().unwrap().contains("limits.input_messages_per_user"), "{problem}");
 }
 
@@ -51,17 +47,17 @@ fn a_full_abandoned_queue_misses_what_the_worker_gets_and_the_operator_is_told()
     let node = Native::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 100).set("mqtt.abandoned_after_secs", 1));
     let broker = &node.broker;
     node.backend().declare_bound(&Queue::durable("forgotten"), &["chatsync"]);
-    let mut worker = resume(broker, &node.root, "worker");
+    let mut worker = broker.resume_session(&node.root, "worker");
     worker.subscribe(&["$share/workers/chatsync"]);
     eventually("the queue is abandoned", || {
-        queue_details(broker, "forgotten")["losses"].to_string().contains("abandoned").then_some(())
+        broker.rest.queue_details("forgotten")["losses"].to_string().contains("abandoned").then_some(())
     });
     let mut device = broker.client(&broker.user("ann"), Version::V5, "phone");
     for text in numbers(200) {
         device.publish_ok("chatsync", &text, 1);
         worker.expect("chatsync", &text);
     }
-    assert!(wait_for_problem(broker, "discarded", "forgotten").to_string().contains("mqtt.abandoned_after_secs"));
+    assert!(broker.rest.wait_for_problem("discarded", "forgotten").to_string().contains("mqtt.abandoned_after_secs"));
     let kept = node.backend().drain("forgotten");
     assert!((50..100).contains(&kept.len()) && kept == numbers(kept.len()), "{kept:?}");
 }
@@ -71,7 +67,7 @@ fn receipts_that_nobody_reads_do_not_stop_the_chat() {
     let node = Native::start(BrokerOptions::new().set("mqtt.msg_max_msgs", 100));
     let broker = &node.broker;
     node.backend().declare_bound(&Queue::durable("receipts"), &["$events.delivered.*"]);
-    let mut phone = resume(broker, &broker.user("ann"), "phone");
+    let mut phone = broker.resume_session(&broker.user("ann"), "phone");
     phone.subscribe(&["chat/ann/#"]);
     let mut backend = broker.client(&node.root, Version::V5, "backend");
     for text in numbers(300) {
@@ -80,7 +76,7 @@ fn receipts_that_nobody_reads_do_not_stop_the_chat() {
     }
     assert!(store(broker)["messages"].as_u64().unwrap() < 60);
     assert!(broker.rest.metric("ciqadamq_session_store_backend_ratio", &[]) > 0.4);
-    wait_for_problem(broker, "discarded", "receipts");
+    broker.rest.wait_for_problem("discarded", "receipts");
 }
 
 #[test]
@@ -96,7 +92,7 @@ fn the_login_that_replaces_the_backends_takes_over_its_delay_queue() {
         app.declare(&delay).unwrap();
         assert_eq!(app.publish(&Message::direct("app.delay", name)), Ok(Confirm::Routed));
         device.expect("reminders", name);
-        assert_eq!(queue_details(&broker, "app.delay")["creator"], name);
+        assert_eq!(broker.rest.queue_details("app.delay")["creator"], name);
         site.api.ok("DELETE", &format!("users/{name}"), &Value::Null);
     }
 }

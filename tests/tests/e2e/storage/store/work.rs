@@ -2,15 +2,13 @@
 
 use std::time::Instant;
 
-use ciqadamq_tests::amqp::{Confirm, Message, Queue};
+use ciqadamq_tests::amqp::{Confirm, Message, Native, Queue};
 use ciqadamq_tests::mqtt::{Publish, kind, reason};
+use ciqadamq_tests::rabbitmq::Site;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Version, eventually};
 use serde_json::Value;
 
 use super::{backend, numbers};
-use crate::backends::amqp::native::Native;
-use crate::backends::amqp::site::Site;
-use crate::backends::chat::leave_session;
 
 const WIDE: &str = "chat/fleet/all";
 
@@ -22,7 +20,7 @@ fn options(messages_per_sec: i64) -> BrokerOptions {
 /// Gives [`WIDE`] so many recipients that a message costs as much as `cost` others.
 fn widen(broker: &Broker, fleet: &Account, cost: usize) {
     let filters: Vec<_> = (0..100 + 50 * cost).map(|number| format!("$share/g{number}/{WIDE}")).collect();
-    leave_session(broker, fleet, "groups", &filters.iter().map(String::as_str).collect::<Vec<_>>());
+    broker.leave_session(fleet, "groups", &filters.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
 fn pauses(broker: &Broker) -> f64 {

@@ -20,7 +20,7 @@ use crate::promise::runs_without;
 pub const OUTBOX_LIMIT: usize = 40;
 
 /// A device, beginning with its userid.
-pub struct Plan(pub &'static str, pub Form, pub Transport, pub Route);
+pub struct Plan(pub &'static str, pub Form, pub Transport, pub Route, pub Storage);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
@@ -38,6 +38,14 @@ pub enum Transport {
 pub enum Route {
     Direct,
     Relayed,
+}
+
+#[derive(PartialEq, Eq)]
+pub enum Storage {
+    /// The app's own `ClientStorage`.
+    File,
+    /// The package's `sqlStorage`.
+    Sqlite,
 }
 
 /// `tests/clients/ledger/app.js` has a method for each.
@@ -72,7 +80,7 @@ struct Process {
 impl App {
     /// The device keeps its files in a directory of its name below `parent`.
     pub fn start(plan: Plan, cluster: &Cluster, parent: &Path, authorities: &Path) -> Self {
-        let Plan(userid, form, transport, route) = plan;
+        let Plan(userid, form, transport, route, storage) = plan;
         let name = format!("{userid}-{form:?}").to_lowercase();
         let nodes = cluster.nodes().iter().map(|node| if transport == Transport::Tls { node.tcp } else { node.ws });
         let relay = (route == Route::Relayed).then(|| Relay::start(nodes.clone()));
@@ -88,6 +96,7 @@ impl App {
             "password": PASSWORD,
             "clientId": (form == Form::Phone).then_some(&name),
             "outboxLimit": OUTBOX_LIMIT,
+            "hasSqlite": storage == Storage::Sqlite,
             "hasPrintedClient": runs_without("client"),
         });
 

@@ -39,13 +39,14 @@ pub enum Fault {
     Freeze,
     FailingHandler,
     Cut(Direction),
+    ChangedNetwork,
     /// A purge has lost letters, and the history has brought them back.
     Gap,
     /// The client has lost its connection to one of its own earlier attempts.
     LateConnect,
 }
 
-const FAULTS: [Fault; 13] = [
+const FAULTS: [Fault; 14] = [
     Fault::Kill,
     Fault::KillInBacklog,
     Fault::KillWithFullOutbox,
@@ -57,6 +58,7 @@ const FAULTS: [Fault; 13] = [
     Fault::FailingHandler,
     Fault::Cut(Direction::ToNode),
     Fault::Cut(Direction::ToDevice),
+    Fault::ChangedNetwork,
     Fault::Gap,
     Fault::LateConnect,
 ];

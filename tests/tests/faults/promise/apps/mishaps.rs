@@ -24,9 +24,10 @@ enum Mishap {
     Freeze,
     FailingHandler,
     Cut(Direction),
+    ChangedNetwork,
 }
 
-const ALL: [Mishap; 10] = [
+const ALL: [Mishap; 11] = [
     Mishap::Kill(Form::Phone),
     Mishap::Kill(Form::Phone),
     Mishap::Kill(Form::Tab),
@@ -37,6 +38,7 @@ const ALL: [Mishap; 10] = [
     Mishap::FailingHandler,
     Mishap::Cut(Direction::ToNode),
     Mishap::Cut(Direction::ToDevice),
+    Mishap::ChangedNetwork,
 ];
 
 pub struct Mishaps {
@@ -93,7 +95,7 @@ impl Mishap {
     fn fits(self, app: &App) -> bool {
         match self {
             Self::Kill(form) | Self::Reload(form) => app.form == form,
-            Self::Cut(_) => app.relay.is_some(),
+            Self::Cut(_) | Self::ChangedNetwork => app.relay.is_some(),
             Self::Pause | Self::Freeze | Self::FailingHandler => true,
         }
     }
@@ -121,6 +123,13 @@ impl Mishap {
             Self::Cut(direction) => {
                 let bytes = 1 + random.below(BYTES_BEFORE_CUT_MAX) as usize;
                 app.relay.as_ref().unwrap().cut_after(direction, bytes);
+            }
+            Self::ChangedNetwork => {
+                app.relay.as_ref().unwrap().change_network();
+                // An app calls `resume` when the system reports the new network. A text may find the dead link first.
+                thread::sleep(random.millis(0, SLEEP_MAX_MS));
+                app.order(Order::Resume);
+                ledger.count(Fault::ChangedNetwork);
             }
         }
     }

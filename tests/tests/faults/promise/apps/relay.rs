@@ -1,4 +1,4 @@
-//! The network of one device: a TCP proxy before each node, which can cut a connection or delay its CONNECT.
+//! The network of one device: a TCP proxy before each node, which can cut or silence a connection, or delay its CONNECT.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -27,6 +27,8 @@ struct State {
     /// The direction of the next cut, and the number of bytes that still pass before it.
     cut: Option<(Direction, usize)>,
     cuts: Vec<Direction>,
+    /// The number of times that the device has changed its network.
+    network: u64,
     holds_next_connect: bool,
     /// The connection to a node, and the bytes that the node has yet to get.
     held: Option<(TcpStream, Vec<u8>)>,
@@ -37,6 +39,8 @@ struct Connection {
     node: TcpStream,
     /// The node does not learn that the device has closed its side.
     is_half_open: AtomicBool,
+    /// The value of [`State::network`] at the start.
+    network: u64,
     state: Arc<Mutex<State>>,
 }
 
@@ -60,6 +64,11 @@ impl Relay {
     /// Ends the connection after this many further bytes. A node does not notice a cut on the way to the device.
     pub fn cut_after(&self, direction: Direction, bytes: usize) {
         self.state.lock().unwrap().cut = Some((direction, bytes));
+    }
+
+    /// The present connections lose all further bytes, and stay open. New connections work.
+    pub fn change_network(&self) {
+        self.state.lock().unwrap().network += 1;
     }
 
     /// The cuts that have happened.
@@ -108,7 +117,12 @@ impl Connection {
         let node = TcpStream::connect(node)?;
         device.set_nodelay(true)?;
         node.set_nodelay(true)?;
-        Ok(Self { device, node, is_half_open: AtomicBool::new(false), state })
+        let network = state.lock().unwrap().network;
+        Ok(Self { device, node, is_half_open: AtomicBool::new(false), network, state })
+    }
+
+    fn is_on_old_network(&self) -> bool {
+        self.network != self.state.lock().unwrap().network
     }
 
     fn run(&self) -> io::Result<()> {
@@ -128,7 +142,7 @@ impl Connection {
 
     fn carry_to_node(&self) -> io::Result<()> {
         let carried = self.carry(Direction::ToNode, &self.device, &self.node);
-        if !self.is_half_open.load(SeqCst) {
+        if !self.is_half_open.load(SeqCst) && !self.is_on_old_network() {
             self.node.shutdown(Shutdown::Both)?;
         }
         carried
@@ -138,6 +152,9 @@ impl Connection {
     fn carry(&self, direction: Direction, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
         let mut buffer = [0; BUFFER_BYTES];
         while let len @ 1.. = from.read(&mut buffer)? {
+            if self.is_on_old_network() {
+                continue;
+            }
             let passing = self.state.lock().unwrap().let_pass(direction, len);
             let is_cut = passing < len;
             self.is_half_open.fetch_or(is_cut && direction == Direction::ToDevice, SeqCst);

@@ -8,7 +8,7 @@ use ciqadamq_tests::mqtt::{Packet, Publish, kind};
 use ciqadamq_tests::{Account, Message, Version, slow_link};
 
 use crate::actor::{Ended, Node, RETRY, Role};
-use crate::link::{Link, property, unexpected, with_property};
+use crate::link::{Link, property, unexpected};
 use crate::violations::Kind;
 use crate::week::ledger::{Cause, Ledger};
 use crate::week::letters::{Backend, LIST, Letter, TRACE};
@@ -94,10 +94,10 @@ impl App {
         let Some(letter) = &self.letter else { return };
         let mut message = Publish::new(format!("chatsync/{}", self.account.userid), letter.request(), 1);
         if let Some(list) = &letter.draft.own_list {
-            message = with_property(message, LIST, list);
+            message = message.with_user_property(LIST, list);
         }
         if letter.is_traced {
-            message = with_property(message, TRACE, &letter.id.to_string());
+            message = message.with_user_property(TRACE, &letter.id.to_string());
         }
         self.sent = Some(Instant::now());
         link.send(&message);

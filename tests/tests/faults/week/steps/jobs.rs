@@ -7,7 +7,7 @@ use std::time::Instant;
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Client, Connect, Message, Outcome, Version};
 
-use crate::link::{SESSION_EXPIRY_SECS, with_property};
+use crate::link::SESSION_EXPIRY_SECS;
 use crate::violations::Kind;
 use crate::week::Week;
 use crate::week::letters::{Address, Backend, Draft, LIST, Letter, TEXT_BYTES, TRACE};
@@ -98,9 +98,9 @@ pub fn watch(week: &mut Week, watcher: &mut Client, group: &str) {
 
 fn message_of(letter: &Letter) -> Publish {
     let to = &letter.draft.to;
-    let message = with_property(Publish::new(to.topic(), letter.payload(), 1), TRACE, &letter.id.to_string());
+    let message = Publish::new(to.topic(), letter.payload(), 1).with_user_property(TRACE, &letter.id.to_string());
     match to.list() {
-        Some(list) => with_property(message, LIST, &list),
+        Some(list) => message.with_user_property(LIST, &list),
         None => message,
     }
 }

@@ -7,7 +7,7 @@ use ciqadamq_tests::{Connect, Message, Version};
 
 use super::{Forwarded, handle};
 use crate::actor::{Ended, Node, Role};
-use crate::link::{Link, with_property};
+use crate::link::Link;
 use crate::week::ledger::Ledger;
 use crate::week::letters::{Backend, LIST, Letter};
 use crate::week::session;
@@ -54,7 +54,7 @@ fn forward(link: &mut Link, received: &Message, letter: &Letter) -> Result<Forwa
     let mut message = Publish::new(letter.draft.to.topic(), &received.payload, 1);
     message.properties = received.properties.clone();
     if let Some(list) = letter.draft.to.list() {
-        message = with_property(message, LIST, &list);
+        message = message.with_user_property(LIST, &list);
     }
     let (code, properties) = link.publish(&message)?;
     if code < 0x80 {

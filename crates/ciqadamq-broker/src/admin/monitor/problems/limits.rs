@@ -9,7 +9,7 @@ use super::words::{ADD_CONSUMERS, CHECK_SENDER, SERVE_LARGEST, label, percent, p
 use crate::base::limits::holder::Holder;
 use crate::base::limits::{Limit, NEAR_LIMIT, is_near_memory_limit, longest_backend_queue, setting_of, size, text_of};
 
-/// The backend's queues are reported once they hold this fraction of the store. The shipped alert uses the same value.
+/// The backend's queues are reported once they hold this fraction of the store.
 const BACKEND_RATIO: f64 = 0.35;
 
 pub(super) fn filling_store(facts: &Facts<'_>) -> Vec<Finding> {

@@ -5,8 +5,7 @@ use ciqadamq_tests::mqtt::{Publish, Value, id};
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Outcome, Version, WAIT, eventually, eventually_within};
 use serde_json::json;
 
-use super::{listed, report, short_timers};
-use crate::storage::backup::run;
+use super::{listed, report};
 
 fn with_aliases(options: BrokerOptions) -> BrokerOptions {
     options.set("mqtt.max_topic_aliases", 32)
@@ -27,13 +26,13 @@ fn the_fifth_equal_protocol_error_lists_a_device_and_an_erasure_removes_it() {
     let broker = Broker::start(with_aliases(BrokerOptions::new()));
     let ann = broker.user("ann");
     (0..4).for_each(|_| send_unknown_alias(&broker, &ann, "paho"));
-    assert_eq!(run(&broker, "sessions stuck", 0).trim(), "no stuck devices");
+    assert_eq!(broker.cli("sessions stuck", 0).trim(), "no stuck devices");
     send_unknown_alias(&broker, &ann, "paho");
     get_stuck(&broker, &broker.user("bob"), "other");
     assert_eq!(listed(&broker), ["paho protocol_error", "other protocol_error"]);
 
     for command in ["sessions stuck --userid ann", "sessions show paho"] {
-        let said = run(&broker, command, 0);
+        let said = broker.cli(command, 0);
         assert!(said.contains("5 times for one protocol error: topic alias is not set"), "{said}");
         assert!(said.contains("mqtt.max_topic_aliases = 0") && !said.contains("bob"), "{said}");
     }
@@ -50,7 +49,7 @@ fn an_app_that_insists_on_an_alias_is_listed_with_the_key_that_allows_it() {
     for _ in 0..5 {
         assert_eq!(broker.client(&ann, Version::V5, "sensor").publish(&message), Outcome::Closed(Some(0x94)));
     }
-    let said = run(&broker, "sessions stuck", 0);
+    let said = broker.cli("sessions stuck", 0);
     assert!(said.contains("sensor") && said.contains("raise mqtt.max_topic_aliases"), "{said}");
 }
 
@@ -63,7 +62,7 @@ fn a_repeated_oversized_packet_of_mqtt_3_lists_its_device() {
         assert_eq!(camera.publish(&Publish::new("chatsync", [0; 3000], 1)), Outcome::Closed(None));
     }
     assert_eq!(listed(&broker), ["camera packet_too_large"]);
-    assert!(run(&broker, "sessions stuck", 0).contains("raise mqtt.max_packet_size"));
+    assert!(broker.cli("sessions stuck", 0).contains("raise mqtt.max_packet_size"));
 }
 
 #[test]
@@ -95,17 +94,17 @@ fn status_warns_of_ten_userids_but_not_of_one_with_many_devices() {
         get_stuck(&broker, &broker.user(&name), &name);
     }
     assert_eq!(listed(&broker).len(), 10 + 8);
-    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+    assert_eq!(broker.cli("status", 0).trim(), "no problems");
 
     get_stuck(&broker, &broker.user("u9"), "u9");
-    let status = run(&broker, "status", 1);
+    let status = broker.cli("status", 1);
     assert!(status.starts_with("stuck_devices: 10 userids have a stuck device: protocol_error for 10."), "{status}");
     assert!(status.contains("[warning]") && status.contains("`ciqadamq sessions stuck`"), "{status}");
 }
 
 #[test]
 fn a_device_that_has_stopped_failing_leaves_the_list() {
-    let broker = Broker::start(with_aliases(short_timers()));
+    let broker = Broker::start(with_aliases(BrokerOptions::short_timers()));
     let ann = broker.user("ann");
     eventually("the device is listed", || {
         send_unknown_alias(&broker, &ann, "paho");

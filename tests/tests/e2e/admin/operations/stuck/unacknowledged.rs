@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use ciqadamq_tests::mqtt::kind;
-use ciqadamq_tests::{Account, Broker, Client, Cluster, Message, Version, eventually, eventually_within};
+use ciqadamq_tests::{
+    Account, Broker, BrokerOptions, Client, Cluster, Message, Version, eventually, eventually_within,
+};
 
-use super::{listed, short_timers};
-use crate::backends::chat::{leave_session, resume};
-use crate::storage::backup::run;
+use super::listed;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 const INBOX: &str = "chat/ann/inbox";
@@ -26,7 +26,7 @@ impl Reader {
     }
 
     fn resume(node: &Broker, user: &Account, client_id: &str) -> Self {
-        Self::new(resume(node, user, client_id))
+        Self::new(node.resume_session(user, client_id))
     }
 
     fn acknowledge(&mut self) {
@@ -39,7 +39,7 @@ impl Reader {
 }
 
 fn start_cluster() -> Cluster {
-    let cluster = Cluster::start_lean(2, |_| short_timers());
+    let cluster = Cluster::start_lean(2, |_| BrokerOptions::short_timers());
     cluster.wait_session_voters(&[1, 2]);
     cluster
 }
@@ -51,9 +51,9 @@ fn only_a_running_app_that_never_acknowledges_is_listed_until_it_recovers() {
     let ann = node.user("ann");
     let root = node.superuser("root");
     for client_id in ["bad-link", "crashing", "deaf", "slow", "suspended"] {
-        leave_session(node, &ann, client_id, &[INBOX]);
+        node.leave_session(&ann, client_id, &[INBOX]);
     }
-    leave_session(node, &root, "worker", &[INBOX]);
+    node.leave_session(&root, "worker", &[INBOX]);
     let mut tab = node.client(&ann, Version::V311, "deaf-tab");
     tab.subscribe(&[INBOX]);
     let mut backend = node.client(&root, Version::V5, "backend");
@@ -88,9 +88,9 @@ fn only_a_running_app_that_never_acknowledges_is_listed_until_it_recovers() {
     repaired.acknowledge();
     tab.acknowledge();
     eventually("two devices have recovered", || (listed(node) == ["deaf unacknowledged"]).then_some(()));
-    assert!(run(node, "sessions show deaf", 0).contains("`ciqadamq sessions kick` frees the device"));
-    run(node, "sessions kick deaf", 0);
-    assert_eq!(run(node, "sessions stuck", 0).trim(), "no stuck devices");
+    assert!(node.cli("sessions show deaf", 0).contains("`ciqadamq sessions kick` frees the device"));
+    node.cli("sessions kick deaf", 0);
+    assert_eq!(node.cli("sessions stuck", 0).trim(), "no stuck devices");
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn an_outage_and_a_restart_list_no_honest_device() {
     let node = &cluster[1];
     let ann = node.user("ann");
     for client_id in ["deaf", "honest"] {
-        leave_session(node, &ann, client_id, &[INBOX]);
+        node.leave_session(&ann, client_id, &[INBOX]);
     }
     node.client(&node.superuser("root"), Version::V5, "backend").publish_ok(INBOX, "hello", 1);
     let mut honest = Reader::resume(node, &ann, "honest");
@@ -114,7 +114,7 @@ fn an_outage_and_a_restart_list_no_honest_device() {
         Some(listed(&cluster[1])).filter(|found| !found.is_empty())
     });
     assert_eq!(found, ["deaf unacknowledged"]);
-    assert!(run(&cluster[1], "sessions stuck", 0).contains("node 2 did not report its devices"));
+    assert!(cluster[1].cli("sessions stuck", 0).contains("node 2 did not report its devices"));
 
     cluster[2].spawn();
     cluster.wait_ready();

@@ -4,8 +4,9 @@ mod lists;
 
 use std::collections::BTreeSet;
 
+use ciqadamq_tests::chatsync::TOPIC;
+
 use super::*;
-use crate::backends::declared::TOPIC;
 
 const OTHERS: [&str; 3] = ["ann", "bob", "cy"];
 

@@ -1,8 +1,9 @@
 //! Error pages with status 200, and the defaults of PHP and Express.
 
+use ciqadamq_tests::chatsync::TOPIC;
+
 use super::journal::TEXT;
 use super::*;
-use crate::backends::declared::TOPIC;
 
 const NOT_DONE: &str = r#"the backend responded with 200, but not with the JSON {\"done\": [...]}"#;
 const SENDERS: [&str; 5] = ["ann", "bob", "cy", "dee", "eve"];

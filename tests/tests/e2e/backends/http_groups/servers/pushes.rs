@@ -1,10 +1,10 @@
 //! Texts beside push events whose provider is slow, fails or hangs. One application serves both queues.
 
 use ciqadamq_tests::Cluster;
+use ciqadamq_tests::chatsync::TOPIC;
 
 use super::journal::{PUSH, TEXT};
 use super::*;
-use crate::backends::declared::TOPIC;
 
 const ABSENT_MEMBERS: usize = 200;
 const WORKERS: usize = 5;

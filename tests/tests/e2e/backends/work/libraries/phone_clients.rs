@@ -1,7 +1,6 @@
 //! A phone gets a repeated publish once, and learns of a loss. paho speaks MQTT 3.1.1 here, and MQTT.js speaks MQTT 5.
 
 use super::*;
-use crate::backends::chat::event;
 
 #[test]
 fn paho_repeated_publish_gives_one_message_and_one_push_event() {
@@ -26,7 +25,7 @@ fn mqtt_js_phone_gets_a_new_epoch_after_a_purge_and_an_overflow() {
 fn repeated_publish_gives_one_message_and_one_push_event(library: Library) {
     let site = Site::start(library);
     visit(&site);
-    let mut pusher = resume(&site.broker, &site.backend, "pusher");
+    let mut pusher = site.broker.resume_session(&site.backend, "pusher");
     pusher.subscribe(&["$share/push/$events/offline/+"]);
     site.send("ann", 2);
     let sent = letters("ann", 0..2);
@@ -36,7 +35,7 @@ fn repeated_publish_gives_one_message_and_one_push_event(library: Library) {
 
     let (mut phone, _) = start_phone(&site);
     for letter in sent {
-        assert_eq!(event("offline", &pusher.message())["payload"], letter);
+        assert_eq!(pusher.message().event("offline")["payload"], letter);
         assert_eq!(phone.line(), format!("{INBOX} {letter}"));
     }
     assert_eq!(site.broker.rest.metric(DUPLICATES, &[]), 1.0);
@@ -44,7 +43,7 @@ fn repeated_publish_gives_one_message_and_one_push_event(library: Library) {
 
 fn phone_gets_a_new_epoch_after_a_purge_and_an_overflow(library: Library) {
     let site = Site::on(Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 5)), library);
-    let mut backend = clean_client(&site.broker, &site.backend, "backend");
+    let mut backend = site.broker.clean_client(&site.backend, "backend");
     let first = visit(&site);
     backend.publish_ok(INBOX, "kept", 1);
     assert_eq!(visit(&site), first);

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use super::*;
-use crate::process::official_plugins;
 
 const SENDERS: [&str; 3] = ["ann", "cy", "dee"];
 
@@ -97,7 +96,7 @@ fn crash_on_broken_json_stops_only_its_sender(library: Library) {
         }
     }
     expect_letters(inbox, &["ann"], LETTERS);
-    let problem = wait_for_problem(&site.broker, "failing_messages", GROUP);
+    let problem = site.broker.rest.wait_for_problem("failing_messages", GROUP);
     assert!(problem["cause"].as_str().unwrap().contains("from eve"), "{problem}");
     assert!(problem["remedy"].as_str().unwrap().starts_with("Read the workers' logs"), "{problem}");
 }
@@ -116,7 +115,7 @@ fn workers_keep_each_senders_order(library: Library) {
 fn added_worker_shares_a_backlog_under_hash_topic(library: Library) {
     let options = BrokerOptions::new().set("limits.input_messages_per_user", 10);
     let site =
-        Site::on(official_plugins::start(options, "rmqtt-shared-subscription", "strategy = 'hash_topic'"), library);
+        Site::on(Broker::start_with_plugin(options, "rmqtt-shared-subscription", "strategy = 'hash_topic'"), library);
     let inbox = open_inbox(&site);
     let mut first = site.worker(&[("HANG_AT", "1")]);
     let [_, _, mut phone] = SENDERS.map(|userid| site.send(userid, 10));
@@ -151,7 +150,7 @@ fn worker_is_refused_at_qos_0_and_loses_nothing_at_qos_2(library: Library) {
     let mut refused = Script::start(site.program("worker", &site.backend).env("QOS", "0"));
     assert_eq!(refused.line(), format!("granted {UNSPECIFIED_ERROR}"));
     let _phones = SENDERS.map(|userid| site.send(userid, 10));
-    let problem = wait_for_problem(&site.broker, "qos_0_member", GROUP);
+    let problem = site.broker.rest.wait_for_problem("qos_0_member", GROUP);
     assert!(problem.to_string().contains("which asked for QoS 0"), "{problem}");
     drop(refused);
 
@@ -163,7 +162,7 @@ fn worker_is_refused_at_qos_0_and_loses_nothing_at_qos_2(library: Library) {
 }
 
 fn open_inbox(site: &Site) -> Client {
-    let mut device = resume(&site.broker, &site.bob, "phone");
+    let mut device = site.broker.resume_session(&site.bob, "phone");
     assert_eq!(device.try_subscribe(&[(INBOX, 2)]), [2]);
     device
 }

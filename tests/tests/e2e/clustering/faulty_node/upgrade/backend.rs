@@ -7,11 +7,9 @@ use std::net::SocketAddr;
 
 use ciqadamq_tests::amqp::{self, Confirm, Exchange, Login, Queue};
 use ciqadamq_tests::fixtures::account;
+use ciqadamq_tests::rabbitmq::{PASSWORD, definitions, import};
 use ciqadamq_tests::{Broker, Version, eventually, free_addresses};
 use serde_json::{Value, json};
-
-use crate::backends::chat::{event, leave_session, resume};
-use crate::migrations::rabbitmq::support::{PASSWORD, definitions, import};
 
 const NARROW: &str = "app";
 
@@ -41,8 +39,8 @@ impl Backend {
                 "superuser": userid == "operator"});
             assert_eq!(node.rest.post("/api/v1/users", &body).status, 201);
         }
-        leave_session(node, &account("recipient"), "recipient", &["chat/recipient/#"]);
-        leave_session(node, &account("operator"), "pusher", &["$share/push/$events/offline/recipient"]);
+        node.leave_session(&account("recipient"), "recipient", &["chat/recipient/#"]);
+        node.leave_session(&account("operator"), "pusher", &["$share/push/$events/offline/recipient"]);
         let mut client = self.connect(node);
         client.declare_bound(&Queue::durable("receipts"), &["$events.delivered.recipient"]);
         client.create_exchange(&Exchange::new("failed", "fanout")).unwrap();
@@ -74,7 +72,7 @@ impl Backend {
         let job = client.get("work", false).unwrap().unwrap();
         client.reject(job.tag, false);
         client.close();
-        let mut device = resume(node, &account("recipient"), "recipient");
+        let mut device = node.resume_session(&account("recipient"), "recipient");
         device.expect(&format!("chat/recipient/{number}"), &number);
         device.disconnect();
         node.rest.wait_offline("recipient");
@@ -88,15 +86,15 @@ impl Backend {
         assert_eq!(client.drain("dead"), numbers);
         // The narrow backend does not declare its queue again.
         let mut narrow = Login::new(NARROW, PASSWORD).connect(self.addr(node)).unwrap();
-        assert_eq!(crate::storage::store::queue_details(node, "app.inbox")["backend"], true);
+        assert_eq!(node.rest.queue_details("app.inbox")["backend"], true);
         assert_eq!(narrow.drain("app.inbox"), numbers);
         let topic_of = |body: &String| serde_json::from_str::<Value>(body).unwrap()["topic"].clone();
         assert_eq!(Vec::from_iter(client.drain("receipts").iter().map(topic_of)), topics);
 
-        let mut pusher = resume(node, &account("operator"), "pusher");
+        let mut pusher = node.resume_session(&account("operator"), "pusher");
         node.client(&account("operator"), Version::V5, "").publish_ok("chat/recipient/end", "", 1);
         for topic in topics.into_iter().chain([json!("chat/recipient/end")]) {
-            assert_eq!(event("offline", &pusher.message())["topic"], topic);
+            assert_eq!(pusher.message().event("offline")["topic"], topic);
         }
     }
 

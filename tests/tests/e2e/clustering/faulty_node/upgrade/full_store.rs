@@ -3,8 +3,6 @@
 use ciqadamq_tests::mqtt::{Publish, Value, id};
 use ciqadamq_tests::{Account, Broker, Version, eventually};
 
-use crate::backends::chat::{event, leave_session, resume};
-
 const MEMBERS: usize = 50;
 const STORE_BYTES: i64 = 4_000_000;
 /// These members' sessions are deleted once the store is full, which leaves about 2 % of it to the traffic.
@@ -31,9 +29,9 @@ impl FullStore {
         let root = node.superuser("room-backend");
         let members: Vec<_> = (0..MEMBERS).map(|n| node.user(&format!("3f2b8c1e-7d4a-4e6b-9c05-{n:012x}"))).collect();
         for member in &members {
-            leave_session(node, member, &member.userid, &[&format!("chat/{}/#", member.userid)]);
+            node.leave_session(member, &member.userid, &[&format!("chat/{}/#", member.userid)]);
         }
-        leave_session(node, &root, "room-pusher", &["$share/push/$events/offline/+"]);
+        node.leave_session(&root, "room-pusher", &["$share/push/$events/offline/+"]);
 
         let mut store = Self { root, members, published: 0, evicted: 0.0, usage: 0.0 };
         store.publish_until_eviction(node);
@@ -55,15 +53,15 @@ impl FullStore {
 
         self.publish_until_eviction(node);
         for member in &self.members {
-            let mut device = resume(node, member, &member.userid);
+            let mut device = node.resume_session(member, &member.userid);
             let first: usize = device.message().text().parse().unwrap();
             assert!(first < self.published / 10, "the first of {} messages is {first}", self.published);
             for number in first + 1..self.published {
                 device.expect(&format!("chat/{}/room", member.userid), &number.to_string());
             }
         }
-        let mut pusher = resume(node, &self.root, "room-pusher");
-        assert_eq!(event("offline", &pusher.message())["reason"], "offline");
+        let mut pusher = node.resume_session(&self.root, "room-pusher");
+        assert_eq!(pusher.message().event("offline")["reason"], "offline");
     }
 
     fn publish_until_eviction(&mut self, node: &Broker) {

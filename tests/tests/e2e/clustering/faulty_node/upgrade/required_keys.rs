@@ -3,13 +3,13 @@
 use std::fs;
 use std::process::Command;
 
+use ciqadamq_tests::auth_http::{PASSWORD, Service};
 use ciqadamq_tests::fixtures::Release;
+use ciqadamq_tests::http_group::Application;
 use ciqadamq_tests::kafka::Kafka;
 use ciqadamq_tests::{Account, Broker, BrokerOptions, Cluster, Connect, Link, Version, eventually_within, interface};
 
 use super::{LATEST, PATIENCE, wait_for_version};
-use crate::backends::http_groups::application::Application;
-use crate::logins::auth_http::service::{PASSWORD, Service};
 
 const EGRESS: &str = "rmqtt-bridge-egress-kafka";
 const CHECK: [&str; 3] = ["--config", "ciqadamq.toml", "check-config"];

@@ -8,14 +8,13 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Stdio};
 
-use ciqadamq_tests::eventually;
 use ciqadamq_tests::fixtures::Release;
 use ciqadamq_tests::programs::chat_python;
+use ciqadamq_tests::{Account, eventually, unix_millis};
 use serde_json::{Value, json};
 
-use super::trial::{Trial, now_ms};
+use super::trial::Trial;
 use super::{Operator, link_example, link_python};
-use crate::storage::store::wait_for_problem;
 
 const PAGE_TEXTS: usize = 50;
 const HOUR_MS: u64 = 3_600_000;
@@ -27,7 +26,7 @@ const LOCK: &str = "import sqlite3, sys; db = sqlite3.connect(sys.argv[1], timeo
 #[test]
 fn the_released_examples_work_unchanged_without_batches() {
     for release in Release::V2_7.and_later() {
-        chat_without_batches(&operator_with_released_example(release));
+        chat_without_batches(&operator_with_released_example(release), "");
     }
 }
 
@@ -36,14 +35,33 @@ fn the_released_examples_work_unchanged_with_the_preset() {
     for release in Release::V2_8.and_later() {
         let operator = operator_with_released_example(release);
         let mut trial = Trial::start(&operator, "--preset chat");
-        trial.start_app();
+        trial.start_app("");
         chat(&trial);
     }
 }
 
 #[test]
 fn the_example_works_without_batches() {
-    chat_without_batches(&operator_with_example());
+    chat_without_batches(&operator_with_example(), "--demo");
+}
+
+#[test]
+fn the_demonstrations_passwords_are_random_and_outlast_a_restart() {
+    let operator = operator_with_example();
+    let mut trial = Trial::start(&operator, "--preset chat");
+    let mut login_after_a_start = || {
+        trial.start_app("--demo");
+        let card = trial.get("/devices", None).json()["devices"][0].take();
+        let [username, userid, password] =
+            ["username", "userid", "password"].map(|key| card[key].as_str().unwrap().into());
+        let account = Account { username, userid, password };
+        trial.disconnect(trial.device_of(&account));
+        account
+    };
+    let first = login_after_a_start();
+    assert_eq!(login_after_a_start(), first);
+    operator.write("site/backend.env", &format!("{}CHAT_DATABASE=other.db\n", operator.read("site/backend.env")));
+    assert_ne!(login_after_a_start().password, first.password);
 }
 
 #[test]
@@ -154,7 +172,7 @@ fn the_senders_own_text_and_an_old_event_cause_no_push() {
     let reply = trial.wait_for_line("push to u1 (no_session): u2 wrote \"reply\"");
     assert_eq!(trial.printed("push to u1"), [reply]);
 
-    let events = [push_event("old", now_ms() - HOUR_MS), push_event("new", now_ms())];
+    let events = [push_event("old", unix_millis() - HOUR_MS), push_event("new", unix_millis())];
     assert_eq!(trial.post_list(&events), json!(["old", "new"]));
     assert_eq!(trial.printed("push to new").len(), 1);
     assert_eq!(trial.printed("push to old").len(), 0);
@@ -215,7 +233,7 @@ fn a_push_service_that_hangs_holds_no_text_and_no_other_push() {
     sender.send(&to_person("u2", "second"));
     sender.expect("sent", "first");
     sender.expect("sent", "second");
-    assert_eq!(trial.post_list(&[push_event("u2", now_ms()), push_event("u3", now_ms())]), json!(["u3"]));
+    assert_eq!(trial.post_list(&[push_event("u2", unix_millis()), push_event("u3", unix_millis())]), json!(["u3"]));
 
     fs::remove_file(operator.path("hang-u2")).unwrap();
     trial.wait_for_line("push to u2 (no_session): u1 wrote \"second\"");
@@ -237,7 +255,7 @@ fn texts_wait_while_the_database_is_down() {
     sender.send(&to_person("u2", "second"));
     assert_eq!(trial.post(&probe).status, 503);
     eventually("status names the outage", || {
-        let problem = wait_for_problem(&trial.broker, "bridge", "HTTP group backend");
+        let problem = trial.broker.rest.wait_for_problem("bridge", "HTTP group backend");
         problem["cause"].as_str()?.contains("the backend responded with 503").then_some(())
     });
     let failing = trial.broker.rest.get("/api/v1/groups/http%2Bbackend%2Fchatsync%2F%2B/failed?state=failing").json();
@@ -259,9 +277,9 @@ fn a_probe_fails_while_the_api_refuses_the_token() {
     assert_eq!(trial.post(&json!({"type": "batch", "items": []})).status, 503);
 }
 
-fn chat_without_batches(operator: &Operator) {
+fn chat_without_batches(operator: &Operator, flags: &str) {
     let mut trial = Trial::start_edited(operator, "", |file| file.replace("batches = true", "batches = false"));
-    trial.start_app();
+    trial.start_app(flags);
     chat(&trial);
 }
 
@@ -328,7 +346,7 @@ fn item(sender: &str, body: &Value) -> Value {
         "topic": format!("chatsync/{sender}"),
         "sender": sender,
         "payload": body.to_string(),
-        "at": now_ms(),
+        "at": unix_millis(),
     })
 }
 

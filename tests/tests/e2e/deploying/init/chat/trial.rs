@@ -2,20 +2,19 @@
 
 use std::net::SocketAddr;
 use std::process::Command;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ciqadamq_tests::programs::script;
 use ciqadamq_tests::{
-    Account, Broker, Client, Response, Server, eventually, eventually_within, free_addresses, request,
+    Account, Broker, Client, Response, Server, eventually, eventually_within, free_addresses, request, unix_millis,
 };
 use hmac::{Hmac, Mac as _};
 use serde_json::{Value, json};
 use sha2::Sha256;
 
 use super::{Node, Operator, loopback_host};
-use crate::backends::chat::resume;
 
 const README: &str = include_str!("../../../../../../examples/chat-http/README.md");
 const GUIDE: &str = include_str!("../../../../../../docs/chat-backend.md");
@@ -53,9 +52,10 @@ impl<'a> Trial<'a> {
         Self { broker, operator, backend_addr, backend: None, _node: node }
     }
 
-    /// Runs the command that `init` prints.
-    pub fn start_app(&mut self) {
-        self.start_backend(self.operator.shell("exec venv/bin/python examples/chat-http/app.py site/backend.env"));
+    /// Runs the command that `init` prints. The examples of earlier releases take no `--demo`.
+    pub fn start_app(&mut self, flags: &str) {
+        let line = format!("exec venv/bin/python examples/chat-http/app.py site/backend.env {flags}");
+        self.start_backend(self.operator.shell(&line));
     }
 
     /// Runs the command of the example's README, with further rooms. It replaces a running backend.
@@ -91,7 +91,7 @@ impl<'a> Trial<'a> {
 
     /// Connects a user's only device, and resumes its session if it has one.
     pub fn device_of(&self, user: &Account) -> Device {
-        let mut client = resume(&self.broker, user, &user.userid);
+        let mut client = self.broker.resume_session(user, &user.userid);
         client.subscribe(&[&format!("chat/{}/#", user.userid)]);
         Device { client, userid: user.userid.clone() }
     }
@@ -105,7 +105,7 @@ impl<'a> Trial<'a> {
     /// Signs a request as the broker does.
     pub fn post(&self, body: &Value) -> Response {
         let body = body.to_string();
-        let timestamp = (now_ms() / 1000).to_string();
+        let timestamp = (unix_millis() / 1000).to_string();
         let secret = self.operator.variable("WEBHOOK_SECRET");
         let key = STANDARD.decode(secret.strip_prefix("whsec_").unwrap()).unwrap();
         let signature = format!("v1,{}", STANDARD.encode(hmac(&key, &format!("test.{timestamp}.{body}"))));
@@ -123,10 +123,9 @@ impl<'a> Trial<'a> {
         self.post(&json!({"type": "batch", "items": items})).json()["done"].take()
     }
 
-    /// The password that the example gives to one of its devices.
+    /// The password that `chat_gunicorn.py` gives to one of the demonstration's devices.
     pub fn password_of(&self, username: &str) -> String {
-        let digest = hmac(self.operator.variable("API_TOKEN").as_bytes(), username);
-        digest.iter().map(|byte| format!("{byte:02x}")).collect()
+        format!("password-of-{username}")
     }
 
     /// Asks the backend for a page. `login` is `USERNAME:PASSWORD`.
@@ -146,7 +145,8 @@ impl<'a> Trial<'a> {
         eventually(&format!("the backend prints `{start}`"), || self.printed(start).pop())
     }
 
-    fn start_backend(&mut self, mut command: Command) {
+    /// Replaces a running backend.
+    pub fn start_backend(&mut self, mut command: Command) {
         // The previous backend must leave the port first.
         self.backend = None;
         command.env("PYTHONDONTWRITEBYTECODE", "1");
@@ -172,10 +172,6 @@ impl Device {
         assert_eq!((message.topic, body["id"].as_str()), (format!("chat/{}/{level}", self.userid), Some(id)));
         body
     }
-}
-
-pub fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
 
 fn hmac(key: &[u8], text: &str) -> Vec<u8> {

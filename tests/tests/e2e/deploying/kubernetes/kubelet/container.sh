@@ -2,8 +2,11 @@
 #
 #   container.sh ROOT BINARY HOST_NETWORK LINK MAC ADDRESSES USER MOUNTS VARIABLES ARGUMENT...
 #
-# ADDRESSES, MOUNTS (each SOURCE:TARGET:ro or rw) and VARIABLES are lists separated by spaces.
+# ADDRESSES, MOUNTS (each SOURCE:TARGET:ro or rw) and VARIABLES are lists separated by spaces. The variable ENTRYPOINT
+# names another program than the broker.
 set -eu
+# The container's user must enter the new directories, whatever the caller's mask is.
+umask 022
 root=$1 binary=$2 host_network=$3 link=$4 mac=$5 addresses=$6 user=$7 mounts=$8 variables=$9
 shift 9
 
@@ -35,4 +38,5 @@ done
 # The directories of PATH are outside the new root.
 setpriv=$(realpath "$(command -v setpriv)")
 exec chroot "$root" "$setpriv" --reuid="$user" --regid="$user" --clear-groups --no-new-privs --bounding-set=-all \
-  /usr/bin/env -i -C /var/lib/ciqadamq PATH=/image CIQADAMQ_CONFIG=/etc/ciqadamq/ciqadamq.toml $variables ciqadamq "$@"
+  /usr/bin/env -i -C /var/lib/ciqadamq PATH=/image:/bin CIQADAMQ_CONFIG=/etc/ciqadamq/ciqadamq.toml $variables \
+  "${ENTRYPOINT:-ciqadamq}" "$@"

@@ -1,12 +1,11 @@
 //! The chart's preset and its restore, by the manual's steps.
 
-use ciqadamq_tests::{Random, Traffic};
+use ciqadamq_tests::{Random, Traffic, in_namespace};
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::site::Site;
 use super::{CONFIG, with};
-use crate::clustering::middleboxes::in_namespace;
 
 #[test]
 #[ignore = "takes three minutes"]
@@ -50,8 +49,8 @@ fn the_chart_awaits_a_restore() {
         let backup = dir.path().join("broker.backup").display().to_string();
         site.shell(&format!("kubectl -n mqtt exec ciqadamq-1 -- ciqadamq backup - > {backup}")).unwrap();
 
-        site.helm(&["uninstall", "ciqadamq", "--cascade=foreground", "--wait"]).unwrap();
-        site.shell("kubectl -n mqtt delete pvc data-ciqadamq-1 data-ciqadamq-2 data-ciqadamq-3").unwrap();
+        site.shell("kubectl -n mqtt delete statefulset ciqadamq --cascade=foreground").unwrap();
+        let values = with(&values, "volume", json!({"name": "data-2"}));
         let awaiting = with(&values, "awaitRestore", true.into());
         let said = site.upgrade_with(&[], &awaiting).unwrap();
         assert!(said.contains("all pods await a restore"), "{said}");

@@ -6,7 +6,8 @@ use std::process::Command;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ciqadamq_tests::{Broker, Traffic, Version, eventually_within, programs, random_token};
+use ciqadamq_tests::programs::{self, text};
+use ciqadamq_tests::{Broker, Traffic, Version, eventually_within, random_token};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
@@ -14,7 +15,6 @@ use crate::deploying::helm::CHART;
 use crate::deploying::kubernetes::control_plane::{ControlPlane, PATIENCE};
 use crate::deploying::kubernetes::kubelet::{self, Kubelet, fixed_address};
 use crate::deploying::kubernetes::{is_serving, pods};
-use crate::vaults::secrets::text;
 
 pub struct Site {
     // The kubelet stops first, because it needs the control plane.

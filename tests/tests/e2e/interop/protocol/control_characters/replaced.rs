@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use ciqadamq_tests::amqp::{self, Confirm, Queue, table};
+use ciqadamq_tests::amqp::{self, Confirm, Native, Queue, table};
 use ciqadamq_tests::eventually;
 use serde_json::json;
 
 use super::*;
-use crate::backends::amqp::native::Native;
-use crate::process::official_plugins;
 
 const INBOX: &str = "chat/ua/inbox";
 
@@ -115,7 +113,7 @@ fn a_bridged_mosquitto_gets_spaces_and_loses_no_later_message() {
         remote.qos = 1"#,
         remote.addr()
     );
-    let broker = official_plugins::start(BrokerOptions::new(), "rmqtt-bridge-egress-mqtt", &settings);
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), "rmqtt-bridge-egress-mqtt", &settings);
     let mut backend = broker.client(&broker.superuser("root"), Version::V5, "backend");
     eventually("the bridge is connected", || {
         backend.publish_ok("chat/probe", "", 1);

@@ -1,4 +1,4 @@
-//! `cargo xtask perf-amqp`: CPU time per message between MQTT devices and an AMQP backend, beside RabbitMQ.
+//! `cargo xtask perf amqp`: CPU time per message between MQTT devices and an AMQP backend, beside RabbitMQ.
 //!
 //! The backend has a quorum queue. The devices have persistent MQTT 5 sessions, for which RabbitMQ uses classic queues.
 //! The later cases pass through exchanges of the backend.
@@ -8,11 +8,8 @@ use std::{env, fs, thread};
 
 use ciqadamq_tests::amqp::{self, Exchange, Message, Queue, TOPIC};
 use ciqadamq_tests::mqtt::Publish;
+use ciqadamq_tests::rabbitmq::{RabbitMq, Site, login};
 use ciqadamq_tests::{BrokerOptions, Client, Outcome};
-
-use crate::backends::amqp::site::Site;
-use crate::migrations::rabbitmq::live::server::RabbitMq;
-use crate::migrations::rabbitmq::support::login;
 
 /// The brokers take turns, so that a change in the machine's speed affects both.
 const ROUNDS: usize = 5;
@@ -27,7 +24,7 @@ const OUTBOUND: &str = "outbound";
 const JOBS: &str = "jobs";
 
 #[test]
-#[ignore = "a measurement that needs RabbitMQ; run `cargo xtask perf-amqp`"]
+#[ignore = "a measurement that needs RabbitMQ; run `cargo xtask perf amqp`"]
 fn cpu_per_message_beside_rabbitmq() {
     let messages: usize = env::var("CIQADAMQ_AMQP_MESSAGES").map_or(50_000, |count| count.parse().unwrap());
     let per_device = messages.div_ceil(ROUNDS * DEVICES);

@@ -1,16 +1,14 @@
-//! `cargo xtask perf-auth-http`: a storm of logins through a slow authentication service, on both brokers.
+//! `cargo xtask perf auth-http`: a storm of logins through a slow authentication service, on both brokers.
 
 use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ciqadamq_tests::auth_http::{PASSWORD, Service};
 use ciqadamq_tests::mqtt::{Event, Packet};
+use ciqadamq_tests::rabbitmq::RabbitMq;
 use ciqadamq_tests::{Broker, BrokerOptions, Client, Connect, Link, Version};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
-use crate::logins::auth_http::asking;
-use crate::logins::auth_http::service::{PASSWORD, Service};
-use crate::migrations::rabbitmq::live::auth_http::rabbitmq_asking;
 
 const DEVICES: usize = 1000;
 const REQUESTS_PER_SEC: u32 = 100;
@@ -19,7 +17,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const STORM_WAIT: Duration = Duration::from_secs(300);
 
 #[test]
-#[ignore = "a measurement; run `cargo xtask perf-auth-http`"]
+#[ignore = "a measurement; run `cargo xtask perf auth-http`"]
 fn all_devices_log_in_through_a_slow_service() {
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
@@ -28,11 +26,11 @@ fn all_devices_log_in_through_a_slow_service() {
         let service = Service::start();
         // All devices have one address here.
         let options = BrokerOptions::new().minimal().set("limits.unauthenticated_per_address", 0);
-        let broker = Broker::start(asking(&service, options));
+        let broker = Broker::start(options.asking(&service));
         storm("ciqadamq", &service, broker.tcp)
     };
     let service = Service::start();
-    let rabbit = rabbitmq_asking(&service, "auth_backends.1 = http");
+    let rabbit = RabbitMq::start_asking(&service, "auth_backends.1 = http");
     let theirs = storm("RabbitMQ", &service, rabbit.mqtt);
     println!("ratio: {:.2} (target: at most 1.2)", ours / theirs);
 }

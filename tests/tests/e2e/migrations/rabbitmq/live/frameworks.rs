@@ -5,11 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, thread};
 
+use ciqadamq_tests::rabbitmq::{PASSWORD, RabbitMq, Site};
 use ciqadamq_tests::{BrokerOptions, happens_within, programs};
-
-use super::server::RabbitMq;
-use crate::backends::amqp::site::Site;
-use crate::migrations::rabbitmq::support::PASSWORD;
 
 const PROGRAMS: [&str; 4] = ["nest_app.js", "faststream_app.py", "celery_app.py", "dramatiq_app.py"];
 /// Longer than the Celery program's own waits, after which it stops its worker.

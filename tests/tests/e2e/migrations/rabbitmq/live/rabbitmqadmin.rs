@@ -4,10 +4,8 @@ use std::env;
 use std::process::Command;
 
 use ciqadamq_tests::amqp::{Confirm, Message, Queue};
+use ciqadamq_tests::rabbitmq::{ADMIN, PASSWORD, Site, login};
 use ciqadamq_tests::{Broker, BrokerOptions};
-
-use crate::backends::amqp::site::{Site, closes_channel};
-use crate::migrations::rabbitmq::support::{ADMIN, PASSWORD, login};
 
 struct Node {
     broker: Broker,
@@ -109,5 +107,5 @@ fn queues_and_bindings_are_declared_listed_moved_and_deleted() {
     old.admin(&format!("bindings delete {binding}"));
     assert_eq!(backend.publish(&message), Ok(Confirm::Returned));
     old.admin("queues delete --name inbox");
-    closes_channel(&mut backend, 404, |backend| backend.inspect("inbox"));
+    backend.expect_channel_close(404, |backend| backend.inspect("inbox"));
 }

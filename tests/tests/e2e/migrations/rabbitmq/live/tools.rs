@@ -3,12 +3,10 @@
 use std::process::Command;
 use std::{env, fs};
 
+use ciqadamq_tests::rabbitmq::{ADMIN, Management, PASSWORD, RabbitMq, login, start_cluster};
 use ciqadamq_tests::vault::OpenBao;
 use ciqadamq_tests::{Broker, programs};
 use serde_json::json;
-
-use super::server::RabbitMq;
-use crate::migrations::rabbitmq::support::{ADMIN, Management, PASSWORD, login, start_cluster};
 
 #[test]
 #[ignore = "needs RabbitMQ and its tools; run `cargo xtask rabbitmq`"]

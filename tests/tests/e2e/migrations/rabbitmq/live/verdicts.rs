@@ -5,11 +5,11 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::net::SocketAddr;
 use std::{env, thread};
 
+use ciqadamq_tests::rabbitmq::{ADMIN, Management, PASSWORD, RabbitMq, allows, compatible, import, login};
 use ciqadamq_tests::{Broker, Client, Connect, Link, Version};
 use serde_json::{Value, json};
 
-use super::server::RabbitMq;
-use crate::migrations::rabbitmq::support::{ADMIN, Management, PASSWORD, allows, compatible, import, login, narrowed};
+use crate::migrations::rabbitmq::narrowed;
 
 const USERS: usize = 80;
 const QUESTIONS_PER_USER: usize = 40;

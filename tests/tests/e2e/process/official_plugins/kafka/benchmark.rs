@@ -1,4 +1,4 @@
-//! `cargo xtask perf-kafka`: the rate of both bridges on one node, and the broker's CPU time.
+//! `cargo xtask perf kafka`: the rate of both bridges on one node, and the broker's CPU time.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ type Times = (Duration, Duration);
 type Direction = fn(Option<PathBuf>, usize) -> Times;
 
 #[test]
-#[ignore = "a benchmark; run `cargo xtask perf-kafka`"]
+#[ignore = "a benchmark; run `cargo xtask perf kafka`"]
 fn both_directions() {
     let count = env_number("CIQADAMQ_KAFKA_MESSAGES").unwrap_or(100_000) as usize;
     let baseline = env::var_os("CIQADAMQ_KAFKA_BASELINE").map(|path| ("baseline", Some(PathBuf::from(path))));
@@ -46,7 +46,7 @@ fn both_directions() {
 /// `None` is the binary under test.
 fn start(binary: Option<PathBuf>, plugin: &str, file: &str) -> Broker {
     let options = BrokerOptions::new().set("mqtt.max_mqueue_bytes", 512 << 20);
-    let mut broker = crate::process::official_plugins::start(options, plugin, "bridges = []");
+    let mut broker = Broker::start_with_plugin(options, plugin, "bridges = []");
     broker.kill9();
     fs::remove_dir_all(broker.dir().join("data")).unwrap();
     fs::write(broker.dir().join(format!("plugins/{plugin}.toml")), file).unwrap();

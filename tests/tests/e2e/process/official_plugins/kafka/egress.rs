@@ -33,7 +33,7 @@ fn a_file_of_the_official_plugin_gives_records_in_its_format() {
     );
     kafka.topic += "-ua-m";
     kafka.order(&format!("topic {}", kafka.topic));
-    let broker = crate::process::official_plugins::start(BrokerOptions::new(), EGRESS, &file);
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), EGRESS, &file);
     let mut other = broker.client(&broker.user("ub"), Version::V5, "other");
     assert_ne!(other.publish(&Publish::new("chat/ua/m", "forbidden", 1)), Outcome::Acked(0));
     let mut client = backend(&broker);
@@ -63,7 +63,7 @@ fn only_an_entry_that_asks_for_them_forwards_properties() {
     };
     let entries = entry("plain", "") + &entry("whole", "remote.forward_properties = true");
     let file = format!("[[bridges]]\nenable = true\nservers = '{}'\n{entries}", kafka.addr);
-    let broker = crate::process::official_plugins::start(BrokerOptions::new(), EGRESS, &file);
+    let broker = Broker::start_with_plugin(BrokerOptions::new(), EGRESS, &file);
     let mut client = backend(&broker);
     for topic in ["plain", "whole"] {
         let message = Publish::new(topic, topic, 1)

@@ -5,17 +5,13 @@ use std::ops::Range;
 
 use ciqadamq_tests::kafka::Record;
 use ciqadamq_tests::mqtt::{Value, id};
-use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Host, Random, Signal, Version, programs};
+use ciqadamq_tests::{Account, Broker, BrokerOptions, Client, Host, Random, Signal, Version, memory_alarm, programs};
 
 use super::{
     INGRESS, Kafka, WAIT, repeats_in, sample, start, start_cluster, start_nodes, wait_for_count, wait_for_log,
     wait_for_problem,
 };
-use crate::backends::chat::{event, leave_session, resume};
-use crate::backends::rooms::user_properties;
-use crate::overload::resources::alarm;
 use crate::process::official_plugins::backend;
-use crate::storage::store::texts_until;
 
 const HAS_LEFT: &str = "has left the Kafka consumer group";
 
@@ -109,7 +105,7 @@ fn a_record_chooses_its_events_and_can_be_online_only() {
     let edits = [("fanout/${kafka.key}", "chat/${kafka.key}/room"), ("local.qos = 1", "")];
     let broker = start(BrokerOptions::new(), INGRESS, &kafka, &edits);
     let user = broker.user("ua");
-    leave_session(&broker, &user, "asleep", &["chat/ua/#"]);
+    broker.leave_session(&user, "asleep", &["chat/ua/#"]);
     let mut tab = broker.client(&user, Version::V5, "tab");
     tab.subscribe(&["chat/ua/#"]);
     let mut backend = backend(&broker);
@@ -124,10 +120,10 @@ fn a_record_chooses_its_events_and_can_be_online_only() {
         record("pushed", "x-userids=ua x-ciqadamq-events=offline"),
     ]);
     for text in ["quiet", "typing", "pushed"] {
-        assert!(!format!("{:?}", user_properties(&tab.expect("chat/ua/room", text))).contains("x-ciqadamq"));
+        assert!(!format!("{:?}", tab.expect("chat/ua/room", text).user_properties()).contains("x-ciqadamq"));
     }
-    assert_eq!(event("offline", &backend.message())["payload"], "pushed");
-    assert_eq!(texts_until(&mut resume(&broker, &user, "asleep"), "chat/ua/room", "pushed"), ["quiet"]);
+    assert_eq!(backend.message().event("offline")["payload"], "pushed");
+    assert_eq!(broker.resume_session(&user, "asleep").texts_until("chat/ua/room", "pushed"), ["quiet"]);
     wait_for_problem(&broker, "2 messages (invalid x-ciqadamq header)");
 }
 
@@ -225,7 +221,7 @@ fn the_offset_says_where_a_new_group_begins_and_a_restart_goes_on_from_there() {
     for (offset, first) in [("beginning", 0), ("end", 10), ("-3", 7), ("4", 4)] {
         let kafka = Kafka::start();
         write(&kafka, 0..10);
-        let mut broker = crate::process::official_plugins::start(BrokerOptions::new(), INGRESS, "bridges = []");
+        let mut broker = Broker::start_with_plugin(BrokerOptions::new(), INGRESS, "bridges = []");
         let root = broker.superuser("root");
         worker(&broker, &root).disconnect();
         let file =
@@ -276,7 +272,7 @@ fn three_nodes_read_a_range_once_and_miss_nothing_without_a_quorum() {
 fn a_node_in_a_memory_alarm_leaves_its_partitions_to_the_others_until_the_alarm_ends() {
     let kafka = Kafka::start();
     let host = Host::build();
-    let options = |node| if node == 2 { alarm::options(&host) } else { BrokerOptions::new() };
+    let options = |node| if node == 2 { memory_alarm::options(&host) } else { BrokerOptions::new() };
     // Each rebalance of the mock takes almost the session timeout.
     let timers = "[bridges.properties]\n'session.timeout.ms' = '6000'\n'heartbeat.interval.ms' = '500'";
     let cluster = start_nodes(2, options, &[(INGRESS, sample(INGRESS, &kafka, &[("[bridges.properties]", timers)]))]);
@@ -290,7 +286,7 @@ fn a_node_in_a_memory_alarm_leaves_its_partitions_to_the_others_until_the_alarm_
     wait_for_partitions([2.0, 2.0]);
     kafka.wait_for_offsets(4, 0);
 
-    alarm::raise(&host, &cluster[2]);
+    memory_alarm::raise(&host, &cluster[2]);
     write(&kafka, 0..150);
     receive(&mut client, &[0, 1, 2, 3], 0..150);
     wait_for_partitions([4.0, 0.0]);

@@ -6,8 +6,6 @@ use ciqadamq_tests::kafka::Record;
 use ciqadamq_tests::{Account, Broker, BrokerOptions};
 
 use super::{INGRESS, Kafka, WAIT, count, sample, wait_for_log};
-use crate::backends::chat::{leave_session, resume};
-use crate::process::official_plugins::start;
 
 /// Creates a topic, and writes its name to each partition.
 fn create(kafka: &mut Kafka, topic: &str) {
@@ -18,7 +16,7 @@ fn create(kafka: &mut Kafka, topic: &str) {
 
 #[track_caller]
 fn expect_first_records(broker: &Broker, root: &Account, topic: &str) {
-    let mut reader = resume(broker, root, "reader");
+    let mut reader = broker.resume_session(root, "reader");
     let mut partitions = BTreeSet::new();
     while partitions.len() < 4 {
         let message = reader.message_within(WAIT).unwrap();
@@ -40,9 +38,9 @@ fn a_new_entry_passes_over_the_history_but_reads_a_later_topic_from_its_beginnin
         )
     };
     let file = sample(INGRESS, &kafka, &[]) + &entry("while-up") + &entry("while-down");
-    let mut broker = start(BrokerOptions::new(), INGRESS, &file);
+    let mut broker = Broker::start_with_plugin(BrokerOptions::new(), INGRESS, &file);
     let root = broker.superuser("root");
-    leave_session(&broker, &root, "reader", &["fanout/#"]);
+    broker.leave_session(&root, "reader", &["fanout/#"]);
     kafka.wait_for_offsets(4, 4);
     wait_for_log(&broker, "Subscribed topic not available");
     assert_eq!(count(&broker, "records"), 0);

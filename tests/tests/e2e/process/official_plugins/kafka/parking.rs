@@ -9,15 +9,9 @@ use super::{
     BEYOND_WINDOW, EGRESS, Kafka, WAIT, count, start, wait_for_count, wait_for_problem, wait_for_problems_to_end,
 };
 use crate::process::official_plugins::backend;
-use crate::storage::backup::run;
 
 const GROUP: &str = "kafka+to_kafka/updates";
 const INVALID_RECORD: u8 = 87;
-
-/// A record is then parked after 6 s.
-fn short_timers() -> BrokerOptions {
-    BrokerOptions::new().env("CIQADAMQ_TEST_SHORT_TIMERS", "1")
-}
 
 fn refuse_all(kafka: &mut Kafka) {
     kafka.order(&format!("fail{}", format!(" {INVALID_RECORD}").repeat(1000)));
@@ -34,7 +28,7 @@ fn values(kafka: &Kafka, count: usize) -> BTreeSet<String> {
 #[test]
 fn records_that_a_wrong_schema_refuses_are_parked_through_a_crash_until_the_operator_retries_them() {
     let mut kafka = Kafka::start_mock();
-    let mut broker = start(short_timers(), EGRESS, &kafka, &[]);
+    let mut broker = start(BrokerOptions::short_timers(), EGRESS, &kafka, &[]);
     let texts = ["a", "b", "c", "d", "e"];
     refuse_all(&mut kafka);
     let user = broker.user("ua");
@@ -49,7 +43,7 @@ fn records_that_a_wrong_schema_refuses_are_parked_through_a_crash_until_the_oper
     broker.client(&user, Version::V5, "phone").publish_ok("updates", "later", 0);
     assert_eq!(values(&kafka, 1), ["later".to_owned()].into());
 
-    run(&broker, &format!("groups parked {GROUP} --retry"), 0);
+    broker.cli(&format!("groups parked {GROUP} --retry"), 0);
     assert!(values(&kafka, 6).iter().eq(texts.iter().chain(&["later"])));
     eventually_within(WAIT, "the group is a plain one again", || (!is_work_queue(&broker)).then_some(()));
     wait_for_problems_to_end(&broker);
@@ -74,7 +68,8 @@ fn a_short_refusal_of_a_backlog_needs_no_operator() {
 fn parked_records_count_against_their_sender_and_stop_nobody_else() {
     let kafka = Kafka::start_mock();
     let limit = ("[bridges.properties]", "[bridges.properties]\n'message.max.bytes' = '10000'");
-    let broker = start(short_timers().set("limits.input_messages_per_user", 3), EGRESS, &kafka, &[limit]);
+    let broker =
+        start(BrokerOptions::short_timers().set("limits.input_messages_per_user", 3), EGRESS, &kafka, &[limit]);
     let [mut abuser, mut other] = ["ua", "ub"].map(|userid| broker.client(&broker.user(userid), Version::V5, userid));
     let large = Publish::new("updates", "confidential".repeat(1000), 1);
     eventually_within(WAIT, "the sender is refused", || (abuser.publish(&large) == Outcome::Acked(0x97)).then_some(()));

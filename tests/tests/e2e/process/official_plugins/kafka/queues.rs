@@ -42,7 +42,7 @@ fn only_a_durable_entry_keeps_its_messages_beyond_the_expiry() {
     let mut kafka = Kafka::start();
     kafka.order("down");
     let options = BrokerOptions::new().set("mqtt.message_expiry_secs", 2);
-    let mut broker = super::super::start(options, EGRESS, &(sample(EGRESS, &kafka, &[]) + SECOND_ENTRY));
+    let mut broker = Broker::start_with_plugin(options, EGRESS, &(sample(EGRESS, &kafka, &[]) + SECOND_ENTRY));
     let root = broker.superuser("root");
     publish(&broker, &root, "updates", 0..BEYOND_WINDOW);
     publish(&broker, &root, "other", 0..BEYOND_WINDOW);
@@ -107,7 +107,8 @@ fn a_queue_that_loses_its_entry_keeps_its_messages_and_takes_no_more() {
 fn a_removed_entry_is_listed_until_its_queue_is_deleted_and_an_empty_queue_goes() {
     let mut kafka = Kafka::start();
     kafka.order("down");
-    let mut broker = super::super::start(BrokerOptions::new(), EGRESS, &(sample(EGRESS, &kafka, &[]) + SECOND_ENTRY));
+    let mut broker =
+        Broker::start_with_plugin(BrokerOptions::new(), EGRESS, &(sample(EGRESS, &kafka, &[]) + SECOND_ENTRY));
     publish(&broker, &broker.superuser("root"), "updates", 0..100);
     write_file(&broker, EGRESS, "");
     broker.restart();

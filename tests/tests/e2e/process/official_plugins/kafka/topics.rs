@@ -13,7 +13,6 @@ use super::{
     wait_for_problem, write_file,
 };
 use crate::process::official_plugins::backend;
-use crate::storage::backup::run;
 
 const UNKNOWN_TOPIC_OR_PARTITION: u8 = 3;
 const INVALID_TOPIC: u8 = 17;
@@ -29,12 +28,12 @@ const OLD_PRODUCER: &str = "'topic.metadata.propagation.max.ms' = '0'";
 fn start(kafka: &Kafka, property: &str) -> Broker {
     let properties = format!("[bridges.properties]\n{property}");
     let file = sample(EGRESS, kafka, &[("[bridges.properties]", &properties)]) + ENTRY + "durable = false\n";
-    crate::process::official_plugins::start(BrokerOptions::new(), EGRESS, &file)
+    Broker::start_with_plugin(BrokerOptions::new(), EGRESS, &file)
 }
 
 /// A topic then fails for 6 s before its messages are skipped or tried again, and for 2 s before it is a problem.
 fn start_with_short_timers(file: &str) -> Broker {
-    crate::process::official_plugins::start(BrokerOptions::new().env("CIQADAMQ_TEST_SHORT_TIMERS", "1"), EGRESS, file)
+    Broker::start_with_plugin(BrokerOptions::new().env("CIQADAMQ_TEST_SHORT_TIMERS", "1"), EGRESS, file)
 }
 
 fn durable_file(kafka: &Kafka) -> String {
@@ -175,7 +174,7 @@ fn a_durable_entry_waits_for_the_topics_that_have_worked_and_parks_the_messages_
     wait_for_row(&broker, "has parked 15 messages");
 
     kafka.order("deny invented 0");
-    run(&broker, "groups parked kafka+renamed/to/+ --retry", 0);
+    broker.cli("groups parked kafka+renamed/to/+ --retry", 0);
     kafka.topic = "invented".into();
     assert_eq!(BTreeSet::from_iter(kafka.read(10).into_iter().map(|record| record.value)).len(), 10);
     assert_eq!(count(&broker, "skipped"), 0);
@@ -191,7 +190,7 @@ fn a_durable_entry_parks_a_message_with_an_illegal_topic_name_until_the_entry_is
 
     write_file(&broker, EGRESS, &durable_file(&kafka).replace("'${local.topic}'", &format!("'{}'", kafka.topic)));
     broker.restart();
-    run(&broker, "groups parked kafka+to_kafka/to/+ --retry", 0);
+    broker.cli("groups parked kafka+to_kafka/to/+ --retry", 0);
     repeats(&kafka, 1);
 }
 

@@ -7,7 +7,6 @@ use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Version, eventually};
 
 use super::super::backend;
-use super::problems;
 
 #[test]
 fn a_slow_worker_of_a_plain_group_is_listed_while_the_first_message_is_young() {
@@ -20,7 +19,7 @@ fn a_slow_worker_of_a_plain_group_is_listed_while_the_first_message_is_young() {
     let problem = eventually("the group is listed", || {
         worker.expect("chatsync", "job");
         thread::sleep(Duration::from_millis(100));
-        problems(&broker).pop()
+        broker.rest.problems().pop()
     });
     assert_eq!([&problem["kind"], &problem["name"]], ["old_backlog", "workers/chatsync"]);
     assert!(problem["cause"].as_str().unwrap().contains("At their present rate, they need"), "{problem}");

@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use ciqadamq_tests::amqp::{Confirm, Message, Queue};
 use ciqadamq_tests::mqtt::{Packet, Publish};
+use ciqadamq_tests::rabbitmq::Site;
 use ciqadamq_tests::{Broker, BrokerOptions, Outcome, Version, eventually};
 
 use super::super::{QUOTA_EXCEEDED, backend, store};
-use super::{expect_problem, only_problem, problems};
-use crate::backends::amqp::site::Site;
-use crate::backends::chat::{leave_session, resume};
-use crate::storage::backup::run;
+use super::{expect_problem, only_problem};
 
 #[test]
 fn a_queue_of_the_latest_messages_and_a_parked_letter_need_no_consumer_but_a_workers_queue_does() {
@@ -60,9 +58,9 @@ fn a_queue_with_a_ttl_or_a_former_worker_needs_a_consumer_also_after_a_restore()
     app.reject(poison.tag, false);
     eventually("the letter has moved", || (app.inspect("retry").unwrap().messages == 1).then_some(()));
     ["latest", "recent", "work"].into_iter().for_each(|name| app.fill(name, &["waiting"]));
-    run(&broker, "backup queues.backup", 0);
+    broker.cli("backup queues.backup", 0);
     let restored = Broker::start_default();
-    run(&restored, &format!("restore {}", broker.dir().join("queues.backup").display()), 0);
+    restored.cli(&format!("restore {}", broker.dir().join("queues.backup").display()), 0);
 
     for node in [&broker, &restored] {
         let needs_consumer = |name| node.rest.metric("ciqadamq_backend_queue_needs_consumer", &[name]);
@@ -100,20 +98,20 @@ fn a_message_that_has_reached_its_own_expiration_behind_another_is_no_loss() {
     let discarded = || broker.rest.metric("ciqadamq_session_store_discarded_total", &["expired"]);
     eventually("the expiry is counted", || (discarded() == 1.0).then_some(()));
     assert_eq!(broker.rest.metric("ciqadamq_backend_lost_total", &[]), 0.0);
-    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+    assert_eq!(broker.cli("status", 0).trim(), "no problems");
 }
 
 #[test]
 fn a_restored_member_that_ends_reports_no_loss_of_what_its_declared_group_still_has() {
     let broker = Broker::start_default();
-    run(&broker, "groups declare workers/chatsync", 0);
-    let mut worker = resume(&broker, &broker.superuser("root"), "worker");
+    broker.cli("groups declare workers/chatsync", 0);
+    let mut worker = broker.resume_session(&broker.superuser("root"), "worker");
     assert_eq!(worker.try_subscribe(&[("$share/workers/chatsync", 2)]), [2]);
     broker.client(&broker.user("ann"), Version::V5, "phone").publish_ok("chatsync", "unconfirmed", 2);
     assert!(matches!(worker.packet(), Packet::Publish(_)));
-    run(&broker, "backup workers.backup", 0);
+    broker.cli("backup workers.backup", 0);
     let restored = Broker::start_default();
-    run(&restored, &format!("restore {}", broker.dir().join("workers.backup").display()), 0);
+    restored.cli(&format!("restore {}", broker.dir().join("workers.backup").display()), 0);
 
     assert_eq!(restored.rest.delete("/api/v1/sessions/worker").status, 204);
     expect_problem(&restored, "no_consumer", "workers/chatsync", &["1 message"]);
@@ -125,7 +123,7 @@ fn a_restored_member_that_ends_reports_no_loss_of_what_its_declared_group_still_
 fn a_declared_length_or_age_is_no_problem_but_a_missing_worker_is() {
     let broker = Broker::start_default();
     for group in ["latest/chatsync --max-messages 2", "recent/chatsync --max-age-secs 1", "workers/chatsync"] {
-        run(&broker, &format!("groups declare {group}"), 0);
+        broker.cli(&format!("groups declare {group}"), 0);
     }
     backend(&broker).publish_burst(vec![Publish::new("chatsync", "private", 1); 5]);
     let discarded = |reason| broker.rest.metric("ciqadamq_session_store_discarded_total", &[reason]);
@@ -135,7 +133,7 @@ fn a_declared_length_or_age_is_no_problem_but_a_missing_worker_is() {
 
     expect_problem(&broker, "no_consumer", "workers/chatsync", &["5 messages", "It loses none"]);
     expect_problem(&broker, "no_consumer", "latest/chatsync", &["2 messages", "limits.trusted_users"]);
-    let rows = problems(&broker);
+    let rows = broker.rest.problems();
     assert_eq!(rows.len(), 2);
     assert!(
         rows.iter().all(|row| !row["remedy"].to_string().contains("declare") && !row.to_string().contains("discarded"))
@@ -151,12 +149,12 @@ fn a_full_store_that_drops_its_oldest_messages_is_no_problem() {
     // The last device has a large queue, which the crowded store limits.
     for (device, count) in [20; 45].into_iter().chain([200]).enumerate() {
         let topic = format!("chat/ann/{device}");
-        leave_session(&broker, &ann, &format!("device{device}"), &[&topic]);
+        broker.leave_session(&ann, &format!("device{device}"), &[&topic]);
         backend.publish_burst(vec![Publish::new(&topic, "old", 1); count]);
     }
     assert!(store(&broker)["evicted"].as_u64().unwrap() > 0);
     assert!(broker.rest.metric("ciqadamq_session_store_usage_ratio", &[]) > 0.9);
-    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+    assert_eq!(broker.cli("status", 0).trim(), "no problems");
     assert_eq!(broker.rest.metric("ciqadamq_session_store_drops_oldest", &[]), 1.0);
 }
 
@@ -167,7 +165,7 @@ fn a_full_store_that_refuses_is_one_problem() {
     let mut backend = backend(&broker);
     for device in 0..20 {
         let topic = format!("chat/ann/{device}");
-        leave_session(&broker, &ann, &format!("device{device}"), &[&topic]);
+        broker.leave_session(&ann, &format!("device{device}"), &[&topic]);
         backend.publish_burst(vec![Publish::new(&topic, "old", 1); 20]);
     }
     assert_eq!(backend.publish(&Publish::new("chat/ann/0", "new", 1)), Outcome::Acked(QUOTA_EXCEEDED));

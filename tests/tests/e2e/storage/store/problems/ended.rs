@@ -5,9 +5,7 @@ use ciqadamq_tests::{Broker, BrokerOptions, Cluster, Version, eventually};
 use serde_json::json;
 
 use super::super::{backend, wait_for_line};
-use super::{expect_problem, only_problem, problems};
-use crate::backends::chat::{leave_session, resume};
-use crate::storage::backup::run;
+use super::{expect_problem, only_problem};
 
 const GROUP: &str = "workers/chatsync";
 const SHARED: &str = "$share/workers/chatsync";
@@ -33,7 +31,7 @@ fn missed(broker: &Broker) -> f64 {
 #[test]
 fn a_new_password_that_ends_a_group_is_one_problem_with_the_later_messages() {
     let broker = Broker::start_default();
-    leave_session(&broker, &broker.superuser("root"), "worker", &[SHARED]);
+    broker.leave_session(&broker.superuser("root"), "worker", &[SHARED]);
     let mut phone = broker.client(&broker.user("ann"), Version::V5, "phone");
     // A user's message would make the group an input queue, which outlasts its members.
     let mut sender = broker.client(&broker.superuser("sender"), Version::V5, "sender");
@@ -45,7 +43,7 @@ fn a_new_password_that_ends_a_group_is_one_problem_with_the_later_messages() {
     let parts = ["discarded 100 messages", "3 messages reached no backend", "groups declare"];
     expect_problem(&broker, "discarded", GROUP, &parts);
     assert_eq!(only_problem(&broker)["severity"], "critical");
-    let status = run(&broker, "status", 1);
+    let status = broker.cli("status", 1);
     assert!(
         status.starts_with("discarded: The group workers/chatsync") && status.contains(" [critical]\n"),
         "{status}"
@@ -55,13 +53,13 @@ fn a_new_password_that_ends_a_group_is_one_problem_with_the_later_messages() {
 #[test]
 fn cluster_version_6_gets_a_remedy_that_it_can_follow() {
     let broker = Broker::start(BrokerOptions::new().set("cluster.version_max", 6));
-    leave_session(&broker, &broker.superuser("root"), "worker", &[SHARED]);
+    broker.leave_session(&broker.superuser("root"), "worker", &[SHARED]);
     broker.client(&broker.user("ann"), Version::V5, "phone").publish_ok("chatsync", "private", 1);
     expect_problem(&broker, "no_consumer", GROUP, &["delete the sessions of its members"]);
-    let status = run(&broker, "status", 1);
+    let status = broker.cli("status", 1);
     assert!(!status.contains("groups declare") && !status.contains("groups delete"), "{status}");
 
-    run(&broker, "sessions kick worker", 0);
+    broker.cli("sessions kick worker", 0);
     wait_for_end_of_group(&broker);
     let listed = broker.rest.get("/api/v1/problems");
     assert!(!listed.text().contains("groups declare"), "{}", listed.text());
@@ -78,7 +76,7 @@ fn every_node_counts_what_a_worker_with_a_clean_session_misses_until_it_returns(
     let mut phones = [(first, "one"), (second, "two")]
         .map(|(node, client_id)| node.connect_when_available(&ann.connect(Version::V5, client_id)).0);
     wait_for_end_of_group(second);
-    eventually("an empty group that ends is no problem", || problems(second).is_empty().then_some(()));
+    eventually("an empty group that ends is no problem", || second.rest.problems().is_empty().then_some(()));
 
     for phone in &mut phones {
         [0, 1, 2].into_iter().for_each(|qos| phone.publish_ok("chatsync", "private", qos));
@@ -112,7 +110,7 @@ fn an_ended_group_is_remembered_across_a_restart_and_only_a_backend_replaces_it(
     clean.subscribe(&["chatsync"]);
     sender.publish_ok("chatsync", "for a clean session", 1);
     clean.disconnect();
-    leave_session(&broker, &service, "persistent", &["chatsync"]);
+    broker.leave_session(&service, "persistent", &["chatsync"]);
     sender.publish_ok("chatsync", "for a persistent session", 1);
     assert_eq!(missed(&broker), 1.0);
 }
@@ -126,7 +124,7 @@ fn watching_the_topics_of_devices_is_no_problem_but_an_ended_group_of_the_backen
     watcher.disconnect();
     wait_for_end_of_group(&broker);
 
-    leave_session(&broker, &broker.user("ann"), "phone", &["chat/ann/#"]);
+    broker.leave_session(&broker.user("ann"), "phone", &["chat/ann/#"]);
     broker.user("bob");
     let mut sender = backend(&broker);
     sender.publish_ok("chat/unknown/inbox", "before the filter is known as the devices'", 1);
@@ -134,7 +132,7 @@ fn watching_the_topics_of_devices_is_no_problem_but_an_ended_group_of_the_backen
     for topic in ["chat/unknown/inbox", "chat/bob/inbox", "fanout/news"] {
         sender.publish_ok(topic, "no device has subscribed", 1);
     }
-    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+    assert_eq!(broker.cli("status", 0).trim(), "no problems");
     assert_eq!(missed(&broker), 1.0);
 
     sender.publish_ok("jobs/resize", "picture", 1);
@@ -154,7 +152,7 @@ fn a_watched_filter_hides_no_loss_of_the_backends_jobs() {
         worker.disconnect();
         wait_for_end_of_group(&broker);
     }
-    leave_session(&broker, &broker.user("ann"), "phone", &["chat/ann/#"]);
+    broker.leave_session(&broker.user("ann"), "phone", &["chat/ann/#"]);
     let mut sender = backend(&broker);
     for topic in ["jobs", "chat/ann/inbox", "jobs", "chat/jobs"] {
         sender.publish_ok(topic, "text", 1);
@@ -174,11 +172,11 @@ fn without_an_acl_the_readings_that_miss_an_ended_group_are_a_problem_and_a_dash
     sensor.publish_burst(vec![Publish::new("sensors/dev1/temp", "21", 1); 50]);
     expect_problem(&broker, "discarded", "workers/sensors/#", &["50 messages reached no backend"]);
 
-    leave_session(&broker, &broker.user("dashboard"), "dashboard", &["$share/ui/#"]);
-    leave_session(&broker, &broker.superuser("service"), "service", &["$share/switches/lamp"]);
+    broker.leave_session(&broker.user("dashboard"), "dashboard", &["$share/ui/#"]);
+    broker.leave_session(&broker.superuser("service"), "service", &["$share/switches/lamp"]);
     sensor.publish_ok("lamp", "on", 1);
     expect_problem(&broker, "no_consumer", "switches/lamp", &[]);
-    assert!(problems(&broker).iter().all(|problem| problem["name"] != "ui/#"));
+    assert!(broker.rest.problems().iter().all(|problem| problem["name"] != "ui/#"));
 }
 
 #[test]
@@ -188,17 +186,17 @@ fn deleting_an_ended_group_stops_the_count_of_its_messages() {
     let mut sender = backend(&broker);
     sender.publish_ok("chatsync", "counted", 1);
     expect_problem(&broker, "discarded", GROUP, &["`ciqadamq groups delete` stops counting"]);
-    run(&broker, "groups delete workers/chatsync", 0);
+    broker.cli("groups delete workers/chatsync", 0);
     sender.publish_ok("chatsync", "not counted", 1);
     assert_eq!(missed(&broker), 1.0);
-    assert!(problems(&broker).is_empty());
+    assert!(broker.rest.problems().is_empty());
 }
 
 #[test]
 fn the_drops_of_a_backend_without_a_group_are_a_problem_and_those_of_a_phone_are_none() {
     let broker = Broker::start(BrokerOptions::new().set("mqtt.max_mqueue_len", 10));
-    leave_session(&broker, &broker.user("ann"), "phone", &["chat/ann/#"]);
-    leave_session(&broker, &broker.superuser("root"), "archive", &["chat/#"]);
+    broker.leave_session(&broker.user("ann"), "phone", &["chat/ann/#"]);
+    broker.leave_session(&broker.superuser("root"), "archive", &["chat/#"]);
     backend(&broker).publish_burst(vec![Publish::new("chat/ann/inbox", "private", 1); 510]);
 
     let parts = ["500 messages", "10 messages or 64 MiB", "mqtt.max_mqueue_len", "$share"];
@@ -211,8 +209,8 @@ fn the_drops_of_a_backend_without_a_group_are_a_problem_and_those_of_a_phone_are
 fn a_backends_session_that_ends_with_messages_is_a_problem_and_a_phones_is_none() {
     let broker = Broker::start_default();
     let ann = broker.user("ann");
-    leave_session(&broker, &ann, "phone", &["chat/ann/#"]);
-    leave_session(&broker, &broker.superuser("revoked"), "revoked", &["chat/#"]);
+    broker.leave_session(&ann, "phone", &["chat/ann/#"]);
+    broker.leave_session(&broker.superuser("revoked"), "revoked", &["chat/#"]);
     backend(&broker).publish_burst(vec![Publish::new("chat/ann/inbox", "private", 1); 3]);
     for name in [ann.username.as_str(), "revoked"] {
         broker.rest.delete_user(name);
@@ -225,8 +223,8 @@ fn a_backends_session_that_ends_with_messages_is_a_problem_and_a_phones_is_none(
 #[test]
 fn a_backend_that_has_moved_to_a_declared_group_still_reports_the_loss_of_its_earlier_messages() {
     let broker = Broker::start_default();
-    run(&broker, &format!("groups declare {GROUP}"), 0);
-    let mut worker = resume(&broker, &broker.superuser("root"), "worker");
+    broker.cli(&format!("groups declare {GROUP}"), 0);
+    let mut worker = broker.resume_session(&broker.superuser("root"), "worker");
     worker.subscribe(&["chat/#", SHARED]);
     backend(&broker).publish_burst(vec![Publish::new("chat/ann/inbox", "unacknowledged", 1); 3]);
     (0..3).for_each(|_| assert!(matches!(worker.packet(), Packet::Publish(_))));

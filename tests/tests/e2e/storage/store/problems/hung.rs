@@ -2,15 +2,12 @@
 
 use ciqadamq_tests::amqp::Queue;
 use ciqadamq_tests::mqtt::{Packet, Publish, kind};
+use ciqadamq_tests::rabbitmq::Site;
 use ciqadamq_tests::{Broker, BrokerOptions, Version, eventually};
 use serde_json::Value;
 
 use super::super::backend;
-use super::{expect_problem, only_problem, problems};
-use crate::backends::amqp::site::Site;
-use crate::backends::chat::{leave_session, resume};
-use crate::process::reload::reload;
-use crate::storage::backup::run;
+use super::{expect_problem, only_problem};
 
 #[test]
 fn a_consumer_without_a_prefetch_limit_is_listed_until_it_acknowledges() {
@@ -28,27 +25,27 @@ fn a_consumer_without_a_prefetch_limit_is_listed_until_it_acknowledges() {
     assert!(gauge("unacknowledged_seconds") >= 1.0 && gauge("unacknowledged_bytes") >= 1000.0);
 
     worker.ack_up_to(last);
-    eventually("the problem is gone", || problems(&broker).is_empty().then_some(()));
+    eventually("the problem is gone", || broker.rest.problems().is_empty().then_some(()));
     assert_eq!((gauge("unacknowledged"), gauge("unacknowledged_seconds")), (0.0, 0.0));
 }
 
 #[test]
 fn a_hung_worker_of_a_group_is_named_and_a_reload_allows_longer_jobs() {
     let broker = Broker::start(BrokerOptions::new().set("limits.old_backlog_secs", 1));
-    let mut worker = resume(&broker, &broker.superuser("root"), "resizer");
+    let mut worker = broker.resume_session(&broker.superuser("root"), "resizer");
     worker.subscribe(&["$share/workers/chatsync"]);
     worker.auto_ack = false;
     backend(&broker).publish_burst(vec![Publish::new("chatsync", "private", 1); 5]);
     expect_problem(&broker, "hung_consumer", "workers/chatsync", &["5 messages", "The client resizer"]);
 
-    reload(&broker, &[("old_backlog_secs = 1", "old_backlog_secs = 3600")], "configuration reloaded");
-    assert!(problems(&broker).is_empty());
+    broker.reload(&[("old_backlog_secs = 1", "old_backlog_secs = 3600")], "configuration reloaded");
+    assert!(broker.rest.problems().is_empty());
 }
 
 #[test]
 fn a_worker_that_hangs_after_its_pubrec_is_named() {
     let broker = Broker::start(BrokerOptions::new().set("limits.old_backlog_secs", 1));
-    let mut worker = resume(&broker, &broker.superuser("root"), "resizer");
+    let mut worker = broker.resume_session(&broker.superuser("root"), "resizer");
     assert_eq!(worker.try_subscribe(&[("$share/workers/chatsync", 2)]), [2]);
     backend(&broker).publish_ok("chatsync", "private", 2);
     worker.expect("chatsync", "private");
@@ -61,8 +58,8 @@ fn dead_and_hung_workers_are_named_in_short_groups_and_in_those_of_ordinary_logi
     let options = BrokerOptions::new().set("limits.old_backlog_secs", 2).set("acl.admin_prefixes", ["chatsync"]);
     let broker = Broker::start(options.set("acl.publish_topics", ["chatsync/{userid}"]));
     for group in ["short/chatsync/+ --max-messages 1", "young/chatsync/+ --max-age-secs 1"] {
-        run(&broker, &format!("groups declare dead-{group}"), 0);
-        run(&broker, &format!("groups declare hung-{group}"), 0);
+        broker.cli(&format!("groups declare dead-{group}"), 0);
+        broker.cli(&format!("groups declare hung-{group}"), 0);
     }
     let (root, admin, ann) = (broker.superuser("root"), broker.admin("staff"), broker.user("ann"));
     let _hung = [(&root, "hung-short"), (&root, "hung-young"), (&admin, "hung-untrusted")].map(|(account, name)| {
@@ -71,8 +68,8 @@ fn dead_and_hung_workers_are_named_in_short_groups_and_in_those_of_ordinary_logi
         worker.subscribe(&[&format!("$share/{name}/chatsync/+")]);
         worker
     });
-    leave_session(&broker, &admin, "dead", &["$share/dead-untrusted/chatsync/#"]);
-    leave_session(&broker, &ann, "tab", &["$share/tabs/+/ann/#"]);
+    broker.leave_session(&admin, "dead", &["$share/dead-untrusted/chatsync/#"]);
+    broker.leave_session(&ann, "tab", &["$share/tabs/+/ann/#"]);
 
     let mut phone = broker.client(&ann, Version::V5, "phone");
     let expected = [
@@ -86,7 +83,7 @@ fn dead_and_hung_workers_are_named_in_short_groups_and_in_those_of_ordinary_logi
     eventually("the list has each group of workers, and not that of the tabs", || {
         phone.publish_ok("chatsync/ann", "private", 1);
         let row = |problem: &Value| ["kind", "name"].map(|key| problem[key].as_str().unwrap()).join(" ");
-        let mut rows: Vec<_> = problems(&broker).iter().map(row).collect();
+        let mut rows: Vec<_> = broker.rest.problems().iter().map(row).collect();
         rows.sort();
         (rows == expected).then_some(())
     });
@@ -96,8 +93,8 @@ fn dead_and_hung_workers_are_named_in_short_groups_and_in_those_of_ordinary_logi
 #[test]
 fn the_remedy_for_an_offline_member_with_qos_2_messages_is_to_end_its_session() {
     let broker = Broker::start(BrokerOptions::new().set("limits.old_backlog_secs", 1));
-    run(&broker, "groups declare workers/chatsync", 0);
-    let mut worker = resume(&broker, &broker.superuser("root"), "resizer");
+    broker.cli("groups declare workers/chatsync", 0);
+    let mut worker = broker.resume_session(&broker.superuser("root"), "resizer");
     worker.auto_ack = false;
     assert_eq!(worker.try_subscribe(&[("$share/workers/chatsync", 2)]), [2]);
     backend(&broker).publish_ok("chatsync", "private", 2);
@@ -110,7 +107,7 @@ fn the_remedy_for_an_offline_member_with_qos_2_messages_is_to_end_its_session() 
 #[test]
 fn a_worker_that_fails_and_reconnects_is_named() {
     let broker = Broker::start(BrokerOptions::new().set("limits.old_backlog_secs", 3));
-    run(&broker, "groups declare workers/chatsync", 0);
+    broker.cli("groups declare workers/chatsync", 0);
     let root = broker.superuser("root");
     backend(&broker).publish_ok("chatsync", "poison", 1);
     eventually("the worker is listed", || {
@@ -118,10 +115,10 @@ fn a_worker_that_fails_and_reconnects_is_named() {
         worker.auto_ack = false;
         worker.subscribe(&["$share/workers/chatsync"]);
         worker.expect("chatsync", "poison");
-        let is_listed = problems(&broker).iter().any(|problem| problem["kind"] == "hung_consumer");
+        let is_listed = broker.rest.problems().iter().any(|problem| problem["kind"] == "hung_consumer");
         worker.cut();
         broker.rest.wait_gone("worker");
-        assert!(problems(&broker).iter().all(|problem| problem["kind"] != "hung_consumer"));
+        assert!(broker.rest.problems().iter().all(|problem| problem["kind"] != "hung_consumer"));
         is_listed.then_some(())
     });
 }
@@ -130,12 +127,12 @@ fn a_worker_that_fails_and_reconnects_is_named() {
 fn a_worker_that_polls_is_no_problem() {
     let broker = Broker::start_default();
     for group in ["dead/updates", "workers/chatsync"] {
-        run(&broker, &format!("groups declare {group}"), 0);
+        broker.cli(&format!("groups declare {group}"), 0);
     }
     let root = broker.superuser("root");
     let mut sender = backend(&broker);
     sender.publish_ok("chatsync", "job", 1);
-    assert!(problems(&broker).is_empty());
+    assert!(broker.rest.problems().is_empty());
     sender.publish_ok("updates", "never taken", 1);
     let listed = eventually("the group without a worker is listed", || {
         let mut worker = broker.client(&root, Version::V5, "worker");
@@ -144,7 +141,7 @@ fn a_worker_that_polls_is_no_problem() {
         worker.disconnect();
         broker.rest.wait_gone("worker");
         sender.publish_ok("chatsync", "job", 1);
-        Some(problems(&broker)).filter(|listed| !listed.is_empty())
+        Some(broker.rest.problems()).filter(|listed| !listed.is_empty())
     });
     assert!(listed.iter().all(|problem| problem["name"] == "dead/updates"), "{listed:?}");
 }

@@ -3,9 +3,7 @@
 use ciqadamq_tests::{Broker, BrokerOptions, Version};
 
 use super::super::{QUOTA_EXCEEDED, backend};
-use super::{expect_problem, only_problem, problems};
-use crate::backends::chat::{leave_session, resume};
-use crate::storage::backup::run;
+use super::{expect_problem, only_problem};
 
 const SESSIONS_MAX: u8 = 25;
 
@@ -13,12 +11,12 @@ const SESSIONS_MAX: u8 = 25;
 fn a_login_that_closed_tabs_lock_out_is_named_and_the_remedy_lets_it_in() {
     let broker = Broker::start(BrokerOptions::new().set("limits.sessions_per_user", i64::from(SESSIONS_MAX)));
     let (ann, bob) = (broker.user("ann"), broker.user("bob"));
-    leave_session(&broker, &bob, "other", &["chat/bob/#"]);
-    let mut phone = resume(&broker, &ann, "phone");
+    broker.leave_session(&bob, "other", &["chat/bob/#"]);
+    let mut phone = broker.resume_session(&ann, "phone");
     for tab in 0..SESSIONS_MAX {
-        leave_session(&broker, &ann, &format!("tab{tab}"), &["chat/ann/#"]);
+        broker.leave_session(&ann, &format!("tab{tab}"), &["chat/ann/#"]);
     }
-    assert!(problems(&broker).is_empty(), "a new tab evicts an empty session");
+    assert!(broker.rest.problems().is_empty(), "a new tab evicts an empty session");
 
     backend(&broker).publish_ok("chat/ann/inbox", "private", 1);
     let new_tab = ann.connect(Version::V5, "new").persistent(3600);
@@ -27,10 +25,10 @@ fn a_login_that_closed_tabs_lock_out_is_named_and_the_remedy_lets_it_in() {
 
     let problem = only_problem(&broker);
     let command = problem["remedy"].as_str().unwrap().split('`').nth(1).unwrap();
-    let said = run(&broker, command.strip_prefix("ciqadamq ").unwrap(), 0);
+    let said = broker.cli(command.strip_prefix("ciqadamq ").unwrap(), 0);
     assert!(said.contains("deleted 24 offline sessions and 24 messages of ann-token"), "{said}");
     let _tab = broker.connect(&new_tab).accepted();
-    assert_eq!(run(&broker, "status", 0).trim(), "no problems");
+    assert_eq!(broker.cli("status", 0).trim(), "no problems");
     assert!(phone.ping() && broker.rest.session("other").is_some());
 }
 
@@ -41,17 +39,17 @@ fn a_login_whose_clients_are_all_connected_gets_no_remedy_that_deletes() {
     let first = broker.client(&fleet, Version::V5, "first");
     assert_eq!(broker.connect(&fleet.connect(Version::V5, "second")).refused(), QUOTA_EXCEEDED);
     expect_problem(&broker, "too_many_sessions", "fleet", &["a login of its own", "change limits.sessions_per_user"]);
-    assert!(!run(&broker, "status", 1).contains("prune"));
+    assert!(!broker.cli("status", 1).contains("prune"));
 
     let spare = broker.create("spare", "fleet", false, false);
     let third = broker.client(&spare, Version::V5, "third");
     assert_eq!(broker.connect(&spare.connect(Version::V5, "fourth")).refused(), QUOTA_EXCEEDED);
-    let status = run(&broker, "status", 1);
+    let status = broker.cli("status", 1);
     assert!(status.contains("login fleet-token") && status.contains("login spare"), "{status}");
 
     third.disconnect();
     broker.rest.wait_gone("third");
     first.disconnect();
     broker.rest.wait_gone("first");
-    assert!(problems(&broker).is_empty());
+    assert!(broker.rest.problems().is_empty());
 }

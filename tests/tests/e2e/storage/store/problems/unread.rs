@@ -3,9 +3,7 @@
 use ciqadamq_tests::mqtt::Publish;
 use ciqadamq_tests::{Broker, BrokerOptions, Version, eventually};
 
-use super::{expect_problem, only_problem, problems};
-use crate::process::reload::reload;
-use crate::storage::backup::run;
+use super::{expect_problem, only_problem};
 
 #[test]
 fn a_topic_that_no_declared_group_reads_is_listed_until_one_does() {
@@ -15,21 +13,21 @@ fn a_topic_that_no_declared_group_reads_is_listed_until_one_does() {
     let mut phone = broker.client(&broker.user("ann"), Version::V5, "phone");
     let mut backend = super::super::backend(&broker);
     phone.publish_ok("chatsync", "no group is declared", 1);
-    assert!(problems(&broker).is_empty());
+    assert!(broker.rest.problems().is_empty());
 
     for (declared, topic, filter) in
         [("chatsync/+", "chatsync", "chatsync"), ("chatsync", "chatsync/ann", "chatsync/+")]
     {
-        run(&broker, &format!("groups declare routers/{declared}"), 0);
+        broker.cli(&format!("groups declare routers/{declared}"), 0);
         [0, 1, 2].into_iter().for_each(|qos| phone.publish_ok(topic, "private", qos));
         let remedy = format!("groups declare workers/{filter}");
         expect_problem(&broker, "no_subscriber", filter, &[topic, "2 messages", &format!("`ciqadamq {remedy}`")]);
         let problem = only_problem(&broker);
         assert_eq!([&problem["severity"], &problem["holder"]], ["warning", "topic"]);
 
-        run(&broker, &remedy, 0);
-        assert_eq!(run(&broker, "status", 0).trim(), "no problems");
-        run(&broker, &format!("groups delete routers/{declared}"), 0);
+        broker.cli(&remedy, 0);
+        assert_eq!(broker.cli("status", 0).trim(), "no problems");
+        broker.cli(&format!("groups delete routers/{declared}"), 0);
     }
     assert_eq!(lost(), 4.0);
 
@@ -39,7 +37,7 @@ fn a_topic_that_no_declared_group_reads_is_listed_until_one_does() {
     phone.publish_ok("before/ann", "for a clean session", 1);
     assert_eq!(lost(), 4.0);
 
-    reload(&broker, &[("before/", "after/")], "configuration reloaded");
+    broker.reload(&[("before/", "after/")], "configuration reloaded");
     phone.publish_ok("after/ann", "private", 1);
     eventually("the new topic counts", || (lost() == 5.0).then_some(()));
 }
@@ -48,7 +46,7 @@ fn a_topic_that_no_declared_group_reads_is_listed_until_one_does() {
 fn presence_is_no_loss_but_input_that_only_its_sender_gets_is() {
     let topics = ["chatsync/{userid}", "presence/{userid}/{clientid}"];
     let broker = Broker::start(BrokerOptions::new().set("acl.publish_topics", topics));
-    run(&broker, "groups declare workers/chatsync", 0);
+    broker.cli("groups declare workers/chatsync", 0);
     let ann = broker.user("ann");
     let will = Publish::new("presence/ann/tablet", "off", 1);
     broker.connect(&ann.connect(Version::V5, "tablet").will(will)).accepted().0.cut();
@@ -70,7 +68,7 @@ fn presence_is_no_loss_but_input_that_only_its_sender_gets_is() {
 #[test]
 fn one_senders_echo_hides_no_other_users_loss() {
     let broker = Broker::start(BrokerOptions::new().set("acl.publish_topics", ["chatsync/{userid}"]));
-    run(&broker, "groups declare workers/chat-sync/+", 0);
+    broker.cli("groups declare workers/chat-sync/+", 0);
     let ann = broker.user("ann");
     let mut laptop = broker.client(&ann, Version::V5, "laptop");
     laptop.subscribe(&["+/ann/#"]);

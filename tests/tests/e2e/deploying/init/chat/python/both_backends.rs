@@ -2,14 +2,12 @@
 
 use std::fs;
 
-use ciqadamq_tests::{WAIT, eventually, eventually_within, request};
+use ciqadamq_tests::{SmallDisk, WAIT, eventually, eventually_within, request, unix_millis};
 use serde_json::{Value, json};
 
 use super::{item, lock_database, operator_with_example, push_event};
 use crate::deploying::init::Operator;
-use crate::deploying::init::chat::trial::{Trial, now_ms};
-use crate::storage::disk::SmallDisk;
-use crate::storage::store::wait_for_problem;
+use crate::deploying::init::chat::trial::Trial;
 
 /// The directory of the database.
 const DATABASE: &str = "database";
@@ -92,7 +90,7 @@ fn texts_wait_for_free_space(backend: Backend) {
         sender.send(&text("lobby", id, &"\u{e9}".repeat(10_000)));
     }
     let problem = eventually("status names the outage", || {
-        let problem = wait_for_problem(&trial.broker, "bridge", "HTTP group backend");
+        let problem = trial.broker.rest.wait_for_problem("bridge", "HTTP group backend");
         problem["cause"].as_str()?.contains("the backend responded with 503").then_some(problem)
     });
     assert_eq!(problem["severity"], "critical", "{problem}");
@@ -114,7 +112,7 @@ fn pushes_run_together(backend: Backend) {
     let trial = backend.start(&operator, &json!({}));
     let userids: Vec<_> = (0..PUSHES).map(|number| format!("together{number}")).collect();
     let event_for = |userid: &String| {
-        let mut item = push_event(userid, now_ms());
+        let mut item = push_event(userid, unix_millis());
         item["event"]["topic"] = format!("chat/{userid}/{}", backend.level()).into();
         item
     };
