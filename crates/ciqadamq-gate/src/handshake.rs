@@ -155,11 +155,9 @@ async fn secure(
     let Ok(Greeting::Bytes { record_bytes_max: requested }) = hello::peek(&socket).await else { return Err(None) };
     let limit = requested.into_iter().chain(configured_record_bytes).min();
     let acceptor = tls.acceptor.clone();
-    let accepting = tls.pool.run(client, socket, move |socket| match limit {
-        Some(bytes) => acceptor.accept_limited(socket, bytes),
-        None => acceptor.accept(socket),
-    });
-    Ok(ClientIo::Tls(Box::new(TlsIo::new(accepting.await?, is_mqtt && limit.is_none()))))
+    let starts_small = is_mqtt && limit.is_none();
+    let accept = move |socket| TlsIo::accept(acceptor.config(limit), socket, starts_small);
+    Ok(ClientIo::Tls(Box::new(tls.pool.run(client, socket, accept).await?)))
 }
 
 /// Performs the WebSocket upgrade, and returns any bytes that followed the request. `X-Forwarded-For` replaces

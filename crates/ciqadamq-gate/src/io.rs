@@ -29,7 +29,7 @@ impl ClientIo {
     pub(crate) fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Plain(tcp) => Some(tcp),
-            Self::Tls(tls) => Some(tls.stream.get_ref().0),
+            Self::Tls(tls) => Some(tls.connection.socket()),
             Self::Other(_) => None,
         }
     }
@@ -119,11 +119,7 @@ impl AsyncRead for ClientIo {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
             Self::Other(other) => Pin::new(other).poll_read(cx, buf),
-            Self::Tls(tls) => match Pin::new(&mut tls.stream).poll_read(cx, buf) {
-                // Many clients close without a close_notify. MQTT packets carry their length, so truncation still shows.
-                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
-                other => other,
-            },
+            Self::Tls(tls) => tls.connection.poll_read(cx, buf),
         }
     }
 }
@@ -133,7 +129,7 @@ impl AsyncWrite for ClientIo {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_write(cx, buf),
             Self::Other(other) => Pin::new(other).poll_write(cx, buf),
-            Self::Tls(tls) => tls.poll_write(cx, buf),
+            Self::Tls(tls) => tls.poll_write(cx, &[io::IoSlice::new(buf)]),
         }
     }
 
@@ -145,7 +141,7 @@ impl AsyncWrite for ClientIo {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_write_vectored(cx, bufs),
             Self::Other(other) => Pin::new(other).poll_write_vectored(cx, bufs),
-            Self::Tls(tls) => tls.poll_write_vectored(cx, bufs),
+            Self::Tls(tls) => tls.poll_write(cx, bufs),
         }
     }
 
@@ -157,7 +153,7 @@ impl AsyncWrite for ClientIo {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_flush(cx),
             Self::Other(other) => Pin::new(other).poll_flush(cx),
-            Self::Tls(tls) => Pin::new(&mut tls.stream).poll_flush(cx),
+            Self::Tls(tls) => tls.connection.poll_flush(cx),
         }
     }
 
@@ -165,7 +161,7 @@ impl AsyncWrite for ClientIo {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_shutdown(cx),
             Self::Other(other) => Pin::new(other).poll_shutdown(cx),
-            Self::Tls(tls) => Pin::new(&mut tls.stream).poll_shutdown(cx),
+            Self::Tls(tls) => tls.connection.poll_shutdown(cx),
         }
     }
 }

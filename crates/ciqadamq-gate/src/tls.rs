@@ -4,6 +4,7 @@ mod api_trust;
 pub(crate) mod ca_file;
 mod causes;
 pub(crate) mod chain;
+mod connection;
 pub(crate) mod hello;
 #[cfg(feature = "openssl")]
 mod legacy;

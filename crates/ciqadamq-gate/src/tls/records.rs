@@ -3,27 +3,32 @@
 //! A client must buffer a whole record before it can read any of it, and a small device has about 1 kB for that. A client
 //! that is sent a larger packet needs a larger buffer with any broker. From then on it gets full records, which cost less.
 
-use std::io::{self, IoSlice, Read as _, Write as _};
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::borrow::Cow;
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
-use tokio::io::AsyncWrite as _;
 use tokio::net::TcpStream;
-use tokio_rustls::server::TlsStream;
+use tokio_rustls::rustls::ServerConfig;
+
+use super::connection::Connection;
 
 /// With the header, the nonce and the tag of any cipher suite, such a record is under 1,024 bytes.
 const SMALL_RECORD_BYTES: usize = 992;
+/// The most bytes that one write takes. Their records wait in memory while the socket is full.
+const WRITE_BYTES_MAX: usize = 64 * 1024;
 
 /// A client's TLS connection.
 pub(crate) struct TlsIo {
-    pub(crate) stream: TlsStream<TcpStream>,
+    pub(crate) connection: Connection,
     /// Set while its records are small: the offset of the next unread packet header in the unwritten MQTT bytes.
     next_header: Option<usize>,
 }
 
 impl TlsIo {
-    pub(crate) fn new(stream: TlsStream<TcpStream>, starts_small: bool) -> Self {
-        Self { stream, next_header: starts_small.then_some(0) }
+    /// Runs the handshake. The caller limits its time.
+    pub(crate) async fn accept(config: Arc<ServerConfig>, socket: TcpStream, starts_small: bool) -> io::Result<Self> {
+        Ok(Self { connection: Connection::accept(config, socket).await?, next_header: starts_small.then_some(0) })
     }
 
     /// Looks at the MQTT bytes that the next write offers.
@@ -38,60 +43,27 @@ impl TlsIo {
         self.next_header = self.next_header.map(|offset| offset.saturating_sub(written));
     }
 
-    pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        if self.next_header.is_none() || buf.len() <= SMALL_RECORD_BYTES {
-            return Pin::new(&mut self.stream).poll_write(cx, buf);
-        }
-        self.poll_write_small(cx, &[IoSlice::new(buf)])
+    /// All records of a write go to the socket in one system call.
+    pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        ready!(self.connection.poll_flush(cx))?;
+        let data = join(bufs);
+        let record_bytes = if self.next_header.is_some() { SMALL_RECORD_BYTES } else { WRITE_BYTES_MAX };
+        self.connection.send(cx, data.chunks(record_bytes))?;
+        Poll::Ready(Ok(data.len()))
     }
+}
 
-    pub(crate) fn poll_write_vectored(
-        &mut self,
-        cx: &mut Context<'_>,
-        bufs: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        if self.next_header.is_none() || bufs.iter().map(|buf| buf.len()).sum::<usize>() <= SMALL_RECORD_BYTES {
-            return Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        }
-        self.poll_write_small(cx, bufs)
+/// The bytes that one write takes, in one piece. A WebSocket frame's header would otherwise get a record of its own.
+fn join<'a>(bufs: &'a [IoSlice<'_>]) -> Cow<'a, [u8]> {
+    if let [only] = bufs {
+        return Cow::Borrowed(&only[..only.len().min(WRITE_BYTES_MAX)]);
     }
-
-    /// All records go to the socket in one system call.
-    fn poll_write_small(&mut self, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        loop {
-            let taken = self.encrypt(bufs)?;
-            let flushed = Pin::new(&mut self.stream).poll_flush(cx)?;
-            if taken > 0 {
-                return Poll::Ready(Ok(taken));
-            }
-            if flushed.is_pending() {
-                return Poll::Pending;
-            }
-        }
+    let len = bufs.iter().map(|buf| buf.len()).sum::<usize>().min(WRITE_BYTES_MAX);
+    let mut joined = Vec::with_capacity(len);
+    for buf in bufs {
+        joined.extend_from_slice(&buf[..buf.len().min(len - joined.len())]);
     }
-
-    /// Makes small records until the buffer of rustls is full, and returns how many bytes they hold.
-    fn encrypt(&mut self, bufs: &[IoSlice<'_>]) -> io::Result<usize> {
-        let mut writer = self.stream.get_mut().1.writer();
-        let mut parts = bufs.iter().map(|buf| &**buf);
-        let mut part: &[u8] = &[];
-        let mut record = [0; SMALL_RECORD_BYTES];
-        let mut taken = 0;
-        loop {
-            let mut len = part.read(&mut record)?;
-            while len < SMALL_RECORD_BYTES
-                && let Some(next) = parts.next()
-            {
-                part = next;
-                len += part.read(&mut record[len..])?;
-            }
-            let written = writer.write(&record[..len])?;
-            taken += written;
-            if written < SMALL_RECORD_BYTES {
-                return Ok(taken);
-            }
-        }
-    }
+    Cow::Owned(joined)
 }
 
 /// The length of the packet that starts here. `None` unless it fits into a small record.

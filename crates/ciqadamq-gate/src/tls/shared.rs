@@ -35,15 +35,17 @@ impl ServerTls {
 
     /// Runs the handshake. The caller limits its time.
     pub fn accept<S: Duplex>(&self, socket: S) -> Accept<S> {
-        TlsAcceptor::from(self.0.read().clone()).accept(socket)
+        TlsAcceptor::from(self.config(None)).accept(socket)
     }
 
-    /// Like [`Self::accept`], but no record carries more than `record_bytes_max` of data, not even in the handshake.
-    pub(crate) fn accept_limited<S: Duplex>(&self, socket: S, record_bytes_max: usize) -> Accept<S> {
+    /// The settings for one handshake. With a limit, no record carries more data than that, not even in the handshake.
+    pub(crate) fn config(&self, record_bytes_max: Option<usize>) -> Arc<ServerConfig> {
         const HEADER_BYTES: usize = 5;
-        let mut config = ServerConfig::clone(&self.0.read());
-        config.max_fragment_size = Some(record_bytes_max.clamp(32, 16_384) + HEADER_BYTES);
-        TlsAcceptor::from(Arc::new(config)).accept(socket)
+        let mut config = self.0.read().clone();
+        if let Some(bytes) = record_bytes_max {
+            Arc::make_mut(&mut config).max_fragment_size = Some(bytes.clamp(32, 16_384) + HEADER_BYTES);
+        }
+        config
     }
 }
 

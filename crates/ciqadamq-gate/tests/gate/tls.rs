@@ -61,7 +61,7 @@ impl Files {
         tls_config(&self.path("server.pem"), &self.path("server.key"), client_ca.then_some(&ca)).unwrap()
     }
 
-    fn site(&self, transport: Transport, client_ca: bool) -> Site {
+    pub fn site(&self, transport: Transport, client_ca: bool) -> Site {
         let tls = self.server(client_ca);
         let door = GateListener { tls: Some(tls), ..listener("door", transport, false) };
         let mut config = GateConfig::new(vec![door]);
