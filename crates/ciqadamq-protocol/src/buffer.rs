@@ -53,6 +53,15 @@ impl Buffer {
         self.bytes.extend_from_slice(bytes);
     }
 
+    /// Appends output. An empty buffer takes over the other's memory, which saves the copy.
+    pub(crate) fn extend(&mut self, other: Self) {
+        if self.pending().is_empty() {
+            *self = other;
+        } else {
+            self.reserve(other.pending().len()).extend_from_slice(other.pending());
+        }
+    }
+
     /// Makes room for `len` bytes of output and returns the vector to push them to.
     pub(crate) fn reserve(&mut self, len: usize) -> &mut Vec<u8> {
         if self.bytes.capacity() - self.bytes.len() < len {

@@ -9,7 +9,7 @@ use crate::encode::{Payload, Writer};
 use crate::inflight::{Awaiting, Inbound, Outbound};
 use crate::server_aliases::ServerAliases;
 use crate::wire::{Version, first_byte};
-use crate::{Accept, Connect, Event, Outgoing, QoS, TooLarge, Violation, code, connack};
+use crate::{Accept, Batch, Connect, Event, Outgoing, QoS, TooLarge, Violation, code, connack};
 
 /// Milliseconds on the driver's monotonic clock.
 pub type Millis = u64;
@@ -318,6 +318,19 @@ impl Connection {
     pub fn publish_without_payload(&mut self, outgoing: Outgoing<'_>) -> Result<bool, TooLarge> {
         self.write_publish(outgoing, Payload::Omitted)?;
         Ok(self.writing == Writing::Packets)
+    }
+
+    /// An empty batch for this client. `None` if the connection sends no packets, or if it gives Topic Aliases, because
+    /// each packet then depends on the earlier ones.
+    pub fn batch(&self) -> Option<Batch> {
+        let Writer { version, max_packet_size, ref aliases, .. } = self.writer;
+        let is_possible = self.writing == Writing::Packets && aliases.is_none();
+        version.filter(|_| is_possible).map(|version| Batch { buffer: Buffer::default(), version, max_packet_size })
+    }
+
+    /// Sends the packets of a batch that this connection has made.
+    pub fn append(&mut self, batch: Batch) {
+        self.send(|writer| writer.buffer.extend(batch.buffer));
     }
 
     fn write_publish(&mut self, outgoing: Outgoing<'_>, payload: Payload) -> Result<(), TooLarge> {

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod aliases;
+mod batch;
 mod buffer;
 pub mod code;
 mod connack;
@@ -22,6 +23,7 @@ pub use bytestring::ByteString;
 pub use rmqtt_codec::types::{Publish, QoS};
 pub use rmqtt_codec::{v3, v5};
 
+pub use batch::Batch;
 pub use connack::Accept;
 pub use connection::{Config, Connection, Millis};
 pub use decode::{Filters, UnsubscribeFilters, peek_client_id};

@@ -37,6 +37,46 @@ fn a_delivery_without_its_payload_lacks_only_the_payload() {
     assert_eq!(connection.publish_without_payload(outgoing(&message, 1, 6)), Ok(false));
 }
 
+#[test]
+fn a_batch_has_the_bytes_that_its_connection_would_write() {
+    let message = published(&mut open(V5), &packet("30 't' [03 'x'] aabb"));
+    let delivery = Outgoing { subscription_ids: &[7], expiry: Expiry::Server(9), ..outgoing(&message, 0, 0) };
+    for level in LEVELS {
+        let (mut direct, mut batched) = (open(level), open(level));
+        // The first batch meets an empty output, and the second does not.
+        for _ in 0..2 {
+            let mut batch = batched.batch().unwrap();
+            for _ in 0..3 {
+                direct.publish(delivery).unwrap();
+                batch.publish(delivery).unwrap();
+            }
+            batched.append(batch);
+            assert_eq!(batched.output(), direct.output());
+        }
+    }
+}
+
+#[test]
+fn a_batch_keeps_the_limits_of_its_connection() {
+    let mut message = message();
+    message.payload = vec![0; 100].into();
+    let mut small = open_with(CONFIG, V5, "27 00000064").batch().unwrap();
+    assert_eq!((small.publish(outgoing(&message, 0, 0)), small.bytes()), (Err(TooLarge), 0));
+
+    let mut with_aliases = logging_in(CONFIG, V5, "22 0005");
+    assert!(with_aliases.batch().is_none());
+    with_aliases.send_topic_aliases(5);
+    with_aliases.accept(ACCEPT, 0);
+    assert!(with_aliases.batch().is_none());
+
+    let mut closed = open(V311);
+    let mut batch = closed.batch().unwrap();
+    batch.publish(outgoing(&message, 0, 0)).unwrap();
+    closed.close(code::SUCCESS);
+    closed.append(batch);
+    assert_eq!(closed.output(), b"");
+}
+
 /// MQTT-3.1.2-24, MQTT-3.3.2-6
 #[test]
 fn maximum_packet_size_is_exact_and_only_the_servers_expiry_is_optional() {
