@@ -14,6 +14,7 @@ pub(crate) mod retention;
 pub(crate) mod rewrites;
 pub(crate) mod session;
 mod shards;
+pub(crate) mod shared_queues;
 pub(crate) mod slots;
 pub(crate) mod table;
 

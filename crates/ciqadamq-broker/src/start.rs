@@ -48,11 +48,11 @@ use crate::front::login::client_events::{self, ClientEvents};
 use crate::front::login::handover::HandoverService;
 use crate::publish::shortcuts::HookShortcuts;
 use crate::replica::Replica;
-use crate::sessions::Sessions;
 use crate::sessions::access::owners::ChangedUsers;
 use crate::sessions::adoption::adopt_messages;
 use crate::sessions::log_watch::LogWatch;
 use crate::sessions::retention::{RetainedBy, Retention};
+use crate::sessions::{Sessions, shared_queues};
 
 /// What the broker works with.
 pub struct Deps {
@@ -220,6 +220,7 @@ impl Start {
         self.events.add_hooks().await;
         replica.log.joined().await;
         env.scx().extends.hook_mgr().before_startup().await;
+        shared_queues::install(env.scx()).await;
         importer.import(old, &self.rebuilt, broker.parked()).await?;
         broker.owners().check_all_owners().await;
         let (sessions, messages) = replica.read(|state| (state.session_count(), state.usage().messages));

@@ -11,6 +11,7 @@ use rmqtt::inflight::{MomentStatus, OutInflightMessage};
 
 use crate::base::message::Message;
 use crate::sessions::session::{EngineSession, Session};
+use crate::sessions::shared_queues::are_shared;
 
 /// Makes the session show these numbers of waiting and unacknowledged messages until the next sweep.
 pub(crate) fn fill(session: &Session, counts: (usize, usize)) {
@@ -31,6 +32,9 @@ pub(crate) fn clear(session: &Session) {
 /// The collections count their entries in the node's gauges. This function undoes that, because the real queue already
 /// counts its messages there.
 pub(crate) fn resize(engine: &EngineSession, (waiting, in_flight): (usize, usize)) {
+    if are_shared(engine) {
+        return;
+    }
     let (queue, stats, blank) = (engine.deliver_queue(), &engine.scx.stats, LazyCell::new(Message::placeholder));
     while queue.len() > waiting && queue.pop().is_some() {
         stats.message_queues.inc();
