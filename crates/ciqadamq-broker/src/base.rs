@@ -7,6 +7,7 @@ pub(crate) mod directives;
 pub(crate) mod dollar_levels;
 pub(crate) mod env;
 pub(crate) mod failure;
+pub(crate) mod lifetime;
 pub(crate) mod limits;
 pub(crate) mod mailbox;
 pub(crate) mod message;

@@ -3,6 +3,7 @@
 
 pub(crate) mod backlog;
 pub(crate) mod cluster;
+pub(crate) mod early;
 pub(crate) mod maintenance;
 pub(crate) mod replay;
 pub(crate) mod routing;
@@ -293,20 +294,24 @@ impl Dispatcher {
 
     /// Queues deliveries for their connections. Never waits for a client.
     pub(crate) async fn enqueue(&self, deliveries: Vec<(Arc<Mailbox>, Delivery)>) {
-        self.env.metrics().delivered.inc_by(deliveries.len() as u64);
+        let recipients = deliveries.len();
+        self.env.metrics().delivered.inc_by(recipients as u64);
         let follows = self.replica.last_id();
         let is_fanout = |topic: &str| self.replica.log.settings().is_fanout(topic);
         for (mailbox, delivery) in deliveries {
-            let (dropped, reason) = mailbox.with(|state| {
+            let lost = mailbox.with(|state| {
                 match () {
-                    () if state.has_ended => return (vec![delivery], Reason::ConnectRemoteClose),
+                    () if state.has_ended => return Some((vec![delivery], Reason::ConnectRemoteClose)),
                     () if state.is_blocked => self.env.metrics().deferred.inc(),
                     () => state.wake(),
                 }
+                if self.encode_early(state, &delivery, recipients) {
+                    return None;
+                }
                 let dropped = self.backlog.push(&mut state.queue, Delivery { follows, ..delivery }, is_fanout);
-                (dropped, Reason::MessageQueueFull)
+                (!dropped.is_empty()).then(|| (dropped, Reason::MessageQueueFull))
             });
-            if !dropped.is_empty() {
+            if let Some((dropped, reason)) = lost {
                 Box::pin(self.discard(&mailbox, dropped, DropCause::Other(reason))).await;
             }
         }

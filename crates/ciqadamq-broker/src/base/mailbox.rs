@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::Instant;
 
-use ciqadamq_protocol::code;
+use ciqadamq_protocol::{Batch, code};
 use ciqadamq_session_state::{CloseReason, ConnectionId, Outbox};
 use parking_lot::Mutex;
 use rmqtt::context::ServerContext;
@@ -53,6 +53,8 @@ pub(crate) struct Mailbox {
 
 #[derive(Default)]
 pub(crate) struct State {
+    /// Encoded messages, which precede the queue. `None` while the connection takes none; see [`crate::delivery::early`].
+    pub(crate) batch: Option<Batch>,
     pub(crate) queue: Queue,
     /// The log may have something to send.
     pub(crate) is_signalled: bool,

@@ -104,6 +104,11 @@ impl Recorder {
         self.traces.poll(trace)
     }
 
+    #[inline]
+    pub(crate) fn is_tracing(&self) -> bool {
+        self.traces.is_active()
+    }
+
     pub(crate) fn connecting(&self, info: &ConnectInfo) {
         self.traces.record(info.id(), "in", || {
             let address = info.id().remote_addr.map(|address| address.to_string()).unwrap_or_default();

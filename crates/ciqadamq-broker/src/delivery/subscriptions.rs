@@ -245,6 +245,8 @@ impl<'a> Changes<'a> {
                 kept.push(subscription);
             } else {
                 self.session.may_hold_forbidden.store(true, Ordering::Release);
+                // The signal ends the early encoding, which would bypass the check of each message.
+                self.session.mailbox.signal();
                 self.remove(&subscription.topic_filter, subscription.opts.shared_group()).await?;
             }
         }

@@ -220,20 +220,31 @@ impl Client {
         Poll::Pending
     }
 
-    /// Returns whether messages can be sent, and the request to close if there is one.
-    fn poll_session(&self, cx: &Context<'_>) -> (bool, Option<Box<Close>>) {
+    /// Returns whether messages can be sent, and the request to close if there is one. Also takes the messages that other
+    /// tasks have encoded, and offers them a new batch.
+    fn poll_session(&mut self, cx: &mut Context<'_>) -> (bool, Option<Box<Close>>) {
         let is_writable = self.socket.is_writable();
         if self.session.is_revoked() {
             return (false, Some(Close::revoked()));
         }
-        self.session.mailbox.with(|state| {
+        let (can_send, close, encoded) = self.session.mailbox.with(|state| {
             let can_send = is_writable && state.close.is_none() && state.subscribing == 0 && self.can_send(state);
             state.is_blocked = !can_send && state.queue.counts().0 > 0;
             if !can_send {
                 state.waker.get_or_insert_with(|| cx.waker().clone());
             }
-            (can_send, state.close.clone())
-        })
+            let offered = if is_writable && !can_send { self.empty_batch() } else { None };
+            (can_send, state.close.clone(), std::mem::replace(&mut state.batch, offered))
+        });
+        if let Some(batch) = encoded.filter(|batch| batch.bytes() > 0) {
+            self.socket.mqtt.append(batch);
+            // The messages in the queue follow at once, and share the write.
+            if !can_send {
+                self.socket.flush(cx);
+                self.count_buffers();
+            }
+        }
+        (can_send, close)
     }
 
     /// Enforces the deadlines that have passed, and returns whether the timer fired.

@@ -182,6 +182,32 @@ fn a_burst_at_qos_2_arrives_whole_and_in_order() {
     burst(2, 1_500);
 }
 
+/// A small QoS 0 message is encoded at once, a large one is queued, and a QoS 1 message may go through the log.
+#[test]
+fn messages_of_mixed_sizes_and_levels_keep_their_order() {
+    const COUNT: usize = 600;
+    let broker = Broker::start_default();
+    let (root, ua) = (broker.superuser("root"), broker.user("ua"));
+    let logins = [ua.connect(Version::V5, "clean"), ua.connect(Version::V5, "persistent").persistent(600)];
+    let readers = logins.map(|login| {
+        let (mut reader, _) = broker.connect(&login).accepted();
+        assert_eq!(reader.try_subscribe(&[("chat/ua/x", 1)]), [1]);
+        reader
+    });
+    let text = |i: usize| format!("{i} {}", "x".repeat(if i % 7 == 3 { 5000 } else { 50 }));
+    let mut publisher = broker.client(&root, Version::V5, "publisher");
+    thread::scope(|scope| {
+        for mut reader in readers {
+            scope.spawn(move || (0..COUNT).for_each(|i| drop(reader.expect("chat/ua/x", &text(i)))));
+        }
+        for first in (0..COUNT).step_by(20) {
+            let message = |i: usize| Publish::new("chat/ua/x", text(i), u8::from(i % 20 == 12));
+            let ids: Vec<u16> = (first..first + 20).map(|i| publisher.send_publish(&message(i))).collect();
+            finish(&mut publisher, 1, &ids[12..=12]);
+        }
+    });
+}
+
 #[test]
 fn many_publishers_keep_their_own_order() {
     let broker = Broker::start_default();

@@ -53,8 +53,13 @@ impl Traces {
     }
 
     #[inline]
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Relaxed)
+    }
+
+    #[inline]
     pub(super) fn record(&self, id: &Id, kind: &str, detail: impl Fn() -> String) {
-        if self.is_active.load(Ordering::Relaxed) {
+        if self.is_active() {
             self.push(id, kind, &detail);
         }
     }

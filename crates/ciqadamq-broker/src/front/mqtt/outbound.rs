@@ -1,11 +1,12 @@
 //! Sends the mailbox and the session's window in the log to the client, and handles the client's acknowledgements.
 
 use std::num::NonZeroU16;
+use std::sync::atomic::Ordering;
 
 use ciqadamq_codec::to_qos;
 use ciqadamq_core::FailureReason;
 use ciqadamq_gate::transfer::SMALL_BYTES;
-use ciqadamq_protocol::Millis;
+use ciqadamq_protocol::{Batch, Millis};
 use ciqadamq_session_state::{self as state, Feature, Nack, PACKET_IDS, PayloadId};
 use rmqtt::types::{HashMap, QoS};
 use tracing::error;
@@ -120,6 +121,18 @@ impl Client {
         // Most polls find the queue empty, and need no window.
         let has_direct = || mailbox.queue.has_waiting() && self.logged.can_send_direct(&mailbox.queue, self.window());
         mailbox.is_signalled || self.large.is_none() && (self.logged.is_due || has_direct())
+    }
+
+    /// The batch for [`crate::delivery::early`]. `None` if an older message waits outside the mailbox, or if each message
+    /// needs a hook or a check.
+    pub(super) fn empty_batch(&self) -> Option<Batch> {
+        let has_older = self.large.is_some() || self.logged.is_due || self.logged.next.is_some();
+        let unused = self.broker.unused_hooks();
+        let has_hooks = !(unused.delivery && unused.undelivered);
+        if has_older || has_hooks || self.session.may_hold_forbidden.load(Ordering::Acquire) {
+            return None;
+        }
+        self.socket.mqtt.batch()
     }
 
     pub(super) fn window(&self) -> Window {

@@ -1,20 +1,18 @@
 //! Encodes one PUBLISH, after the checks and hooks of its delivery.
 
-use std::num::NonZeroU32;
-use std::time::Duration;
-
 use bytes::Bytes;
 use ciqadamq_gate::transfer::SMALL_BYTES;
 use ciqadamq_protocol::{Expiry, Outgoing};
 use ciqadamq_session_state::Millis;
-use rmqtt::types::{From, MessageExpiryCheckResult, Publish, QoS, Reason};
+use rmqtt::types::{From, MessageExpiryCheckResult, Publish, Reason};
 
 use super::Client;
 use super::socket::Body;
 use crate::base::control_characters::without_controls;
 use crate::base::directives::for_recipient;
+use crate::base::lifetime::{expiry, remaining_lifetime};
 use crate::base::mailbox::queue::Outbound;
-use crate::base::message::{Delivery, DropCause, seconds, tie};
+use crate::base::message::{DropCause, tie};
 use crate::replica::SKEW_TOLERATED;
 use crate::replica::content::Reader;
 use crate::sessions::access::kept;
@@ -60,7 +58,8 @@ impl Client {
             return Box::pin(self.send_with_hooks(next, source, now, skew)).await;
         }
         let expiry_max = self.broker.env().listener().message_expiry_interval;
-        let expiry = expiry(next, remaining_lifetime(delivery, expiry_max, now), expiry_max, now)?;
+        let remaining = remaining_lifetime(delivery, expiry_max, now);
+        let expiry = expiry(delivery, next.dup, remaining, expiry_max, now).ok_or_else(expired)?;
         self.write_publish(next, source, &delivery.message.publish, delivery.retain, expiry)?;
         self.broker.recorder().sent_publish_with(&self.engine.id, || as_sent(next).1);
         Ok(())
@@ -84,7 +83,7 @@ impl Client {
             // The wall clock has jumped during this batch.
             remaining = Box::pin(self.check_expiry(&from, &mut publish, current + extension)).await;
         }
-        let expiry = expiry(next, remaining, expiry_max, now)?;
+        let expiry = expiry(&next.delivery, next.dup, remaining, expiry_max, now).ok_or_else(expired)?;
         let publish = self.hooks.message_delivered(from, &publish).await.unwrap_or(publish);
         self.write_publish(next, source, &publish, publish.retain, expiry)?;
         self.broker.recorder().sent_publish(&self.engine.id, &publish);
@@ -157,45 +156,6 @@ fn as_sent(next: &Outbound) -> (From, Publish) {
     (from, publish)
 }
 
-/// The result of MessageExpiryCheck if it has no handler.
-fn remaining_lifetime(delivery: &Delivery, expiry_max: Duration, now: Millis) -> MessageExpiryCheckResult {
-    let message = &delivery.message;
-    let lifetime =
-        message.expiry_interval().map_or(expiry_max.as_millis() as Millis, |secs| Millis::from(secs.get()) * 1000);
-    if lifetime == 0 {
-        return MessageExpiryCheckResult::Remaining(None);
-    }
-    let age =
-        message.publish.create_time.map_or(0, |created| now.saturating_sub(created) - delivery.extension(expiry_max));
-    match lifetime.saturating_sub(age) {
-        left @ 1.. => MessageExpiryCheckResult::Remaining(NonZeroU32::new((left / 1000) as u32)),
-        _ => MessageExpiryCheckResult::Expiry,
-    }
-}
-
-/// The Message Expiry Interval to send, unless the message has expired.
-fn expiry(
-    Outbound { delivery, dup, .. }: &Outbound,
-    remaining: MessageExpiryCheckResult,
-    expiry_max: Duration,
-    now: Millis,
-) -> Result<Expiry, Dropped> {
-    // A QoS 2 exchange that has begun must be completed, even if the message has expired (MQTT-4.3.3-7).
-    let has_begun = *dup && delivery.qos == QoS::ExactlyOnce;
-    if (remaining.is_expiry() || delivery.expires_at <= now) && !has_begun {
-        return Err(DropCause::Other(Reason::MessageExpiration).into());
-    }
-    let remaining = remaining.message_expiry_interval().map(NonZeroU32::get);
-    Ok(match delivery.message.expiry_interval() {
-        // A Retained Message stays valid for as long as its publisher says, so the node's limit does not shorten it.
-        Some(_) if delivery.message.publish.retain => Expiry::Publisher(remaining.unwrap_or(0)),
-        Some(own) if seconds(delivery.message.lifetime(expiry_max)) < own.get() => {
-            // The queue's deadline has the node's limit, unless the message has waited in a declared group.
-            let left_secs = u32::try_from(delivery.expires_at.saturating_sub(now).max(0) / 1000).unwrap_or(u32::MAX);
-            Expiry::Publisher(remaining.unwrap_or(0).min(left_secs).max(1))
-        }
-        Some(_) => Expiry::Publisher(remaining.unwrap_or(0)),
-        None if delivery.message.publish.retain || delivery.expires_at == Millis::MAX => Expiry::None,
-        None => remaining.map_or(Expiry::None, Expiry::Server),
-    })
+fn expired() -> Dropped {
+    DropCause::Other(Reason::MessageExpiration).into()
 }
