@@ -43,6 +43,8 @@ pub enum Kind {
     Mosquitto,
     /// FlashMQ with one thread, everybody allowed
     Flashmq,
+    /// The MQTT listener of NATS, everybody allowed; JetStream syncs before each acknowledgement
+    Nats,
     /// rmqttd, everybody allowed, its own defaults
     Rmqttd,
     /// ciqadamq 1.0, with logins and the access rule
@@ -59,6 +61,7 @@ impl Kind {
             Self::OwnNodelay => "ciqadamq-nodelay",
             Self::Mosquitto => "mosquitto",
             Self::Flashmq => "flashmq",
+            Self::Nats => "nats",
             Self::Rmqttd => "rmqttd",
             Self::Ciqadamq => "ciqadamq-1.0",
             Self::Rabbitmq => "rabbitmq",
@@ -71,6 +74,7 @@ impl Kind {
             Self::Own | Self::OwnNodelay => return own.unwrap_or(Path::new("ciqadamq")).into(),
             Self::Mosquitto => "PERF_MOSQUITTO",
             Self::Flashmq => "PERF_FLASHMQ",
+            Self::Nats => "PERF_NATS",
             Self::Rmqttd => "PERF_RMQTTD",
             Self::Ciqadamq => "PERF_CIQADAMQ",
             Self::Rabbitmq => "PERF_RABBITMQ",
@@ -78,6 +82,7 @@ impl Kind {
         let usual = match self {
             Self::Mosquitto => "mosquitto",
             Self::Flashmq => "flashmq",
+            Self::Nats => "nats-server",
             Self::Rmqttd => "rmqttd",
             Self::Rabbitmq => return given(variable).unwrap_or_else(rabbitmq::usual),
             Self::Own | Self::OwnNodelay | Self::Ciqadamq => "ciqadamq",
@@ -91,6 +96,7 @@ impl Kind {
             Self::Own | Self::OwnNodelay => "is it installed?",
             Self::Mosquitto => "install the package `mosquitto`, or name the program in PERF_MOSQUITTO",
             Self::Flashmq => "put it on the PATH, or name the program in PERF_FLASHMQ",
+            Self::Nats => "put nats-server 2.10 or later on the PATH, or name the program in PERF_NATS",
             Self::Rmqttd => "put it on the PATH, or name the program in PERF_RMQTTD",
             Self::Ciqadamq => "put it on the PATH, or name the program in PERF_CIQADAMQ",
             Self::Rabbitmq => "install the package `rabbitmq-server`, or name the program in PERF_RABBITMQ",
@@ -430,7 +436,7 @@ fn version(kind: Kind, program: &Path) -> String {
     // It is for the chart's legend; the measurement goes on without.
     let text = process::output(Command::new(program).arg(argument), VERSION).unwrap_or_default();
     let digits = |word: &&str| word.starts_with(|c: char| c.is_ascii_digit()) && word.contains('.');
-    text.split_whitespace().find(digits).unwrap_or_default().to_owned()
+    text.split_whitespace().map(|word| word.trim_start_matches('v')).find(digits).unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]

@@ -103,9 +103,10 @@ pub fn configure(
             let db = dir.join(db);
             let nodelay = if kind == Kind::OwnNodelay { "tcp_nodelay = true\n" } else { "" };
             let mut more = if kind.is_own() { setup.mqtt.clone() } else { String::new() };
-            if setup.transport == Transport::Tls {
+            if setup.transport.has_tls() {
                 crate::tls::write_identity(dir, "tls.pem")?;
-                more += &format!("tls_addr = \"{tls}\"\ntls_cert = \"tls.pem\"\ntls_key = \"tls.pem\"\n");
+                let key = if setup.transport == Transport::Tls { "tls_addr" } else { "wss_addr" };
+                more += &format!("{key} = \"{tls}\"\ntls_cert = \"tls.pem\"\ntls_key = \"tls.pem\"\n");
             }
             let mut text = format!(
                 "[mqtt]\ntcp_addr = \"{mqtt}\"\nws_addr = \"{ws}\"\n{nodelay}{more}[api]\naddr = \"{api}\"\n[db]\nurl = \"{scheme}://{}\"\n",
@@ -137,6 +138,14 @@ pub fn configure(
         Kind::Flashmq => {
             // It keeps a lock file in its home directory.
             command.env("HOME", dir).arg("--config-file").arg(write("flashmq.conf", of_flashmq(&places[node]))?);
+        }
+        Kind::Nats => {
+            // By default it syncs every two minutes, and so acknowledges messages that are not on the disk.
+            let text = format!(
+                "server_name: perf\nlisten: \"{api}\"\nmqtt {{ listen: \"{mqtt}\" }}\n\
+                 jetstream {{ store_dir: {dir:?}, sync_interval: always }}\n"
+            );
+            command.arg("-c").arg(write("nats.conf", text)?);
         }
         Kind::Rmqttd => {
             let plugins = dir.join("plugins");

@@ -65,7 +65,7 @@ impl ExternalArgs {
         if self.external.is_empty() {
             return Ok(None);
         }
-        ensure!(transport != Transport::Tls, "--tls is not supported with --external");
+        ensure!(!transport.has_tls(), "--tls is not supported with --external");
         ensure!(transport == Transport::Tcp || !self.external_ws.is_empty(), "--websocket needs --external-ws");
         for pid in &self.external_pid {
             ensure!(process::cpu(&[*pid]).is_some(), "--external-pid: cannot read the CPU time of process {pid}");

@@ -100,7 +100,7 @@ struct Common {
     /// KEY=VALUE for our broker's `[mqtt]`, such as durability="memory"; may be repeated
     #[arg(long, value_parser = variable)]
     mqtt: Vec<(String, String)>,
-    /// Nodes of a cluster, clients and publishers spread over all; not for Mosquitto, FlashMQ and RabbitMQ. Their CPU time is all nodes' together
+    /// Nodes of a cluster, clients and publishers spread over all; not for Mosquitto, FlashMQ, NATS and RabbitMQ. Their CPU time is all nodes' together
     #[arg(long, env = "PERF_NODES", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: u8,
     /// Subscribers use persistent sessions (Clean Session 0)
@@ -109,8 +109,8 @@ struct Common {
     /// Subscribers connect over WebSocket; publishers stay on TCP
     #[arg(long, env = "PERF_WEBSOCKET", value_parser = BoolishValueParser::new())]
     websocket: bool,
-    /// Subscribers connect over TLS 1.3; publishers stay on TCP. Only for our broker
-    #[arg(long, conflicts_with = "websocket")]
+    /// Subscribers connect over TLS 1.3; publishers stay on TCP. Only for our broker. May be combined with --websocket
+    #[arg(long)]
     tls: bool,
     /// Limit on each publisher's unacknowledged QoS 1 and 2 messages
     #[arg(long, env = "PERF_WINDOW", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
@@ -128,9 +128,10 @@ impl Common {
 
     fn transport(&self) -> Transport {
         match (self.tls, self.websocket) {
-            (true, _) => Transport::Tls,
-            (_, true) => Transport::WebSocket,
-            _ => Transport::Tcp,
+            (false, false) => Transport::Tcp,
+            (true, false) => Transport::Tls,
+            (false, true) => Transport::WebSocket,
+            (true, true) => Transport::WebSocketTls,
         }
     }
 

@@ -1,10 +1,10 @@
-//! The byte stream under an MQTT connection: TCP, TLS or WebSocket.
+//! The byte stream under an MQTT connection: TCP, TLS, or a WebSocket on either.
 
 use std::io;
 use std::net::SocketAddr;
 
 use futures_util::{SinkExt as _, StreamExt as _};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
@@ -20,12 +20,20 @@ pub enum Transport {
     Tcp,
     Tls,
     WebSocket,
+    WebSocketTls,
+}
+
+impl Transport {
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Tls | Self::WebSocketTls)
+    }
 }
 
 /// A broker's listeners, one of each kind per node.
 #[derive(Debug, Clone)]
 pub struct Listeners {
     pub tcp: Vec<SocketAddr>,
+    /// A broker has one listener with TLS, which speaks WebSocket if the subscribers do.
     pub tls: Vec<SocketAddr>,
     pub websocket: Vec<SocketAddr>,
 }
@@ -35,7 +43,7 @@ impl Listeners {
     pub fn for_client(&self, transport: Transport, client: usize) -> io::Result<SocketAddr> {
         let addrs = match transport {
             Transport::Tcp => &self.tcp,
-            Transport::Tls => &self.tls,
+            Transport::Tls | Transport::WebSocketTls => &self.tls,
             Transport::WebSocket => &self.websocket,
         };
         let addr = client.checked_rem(addrs.len()).map(|node| addrs[node]);
@@ -47,19 +55,25 @@ impl Listeners {
 pub enum Stream {
     Tcp(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
-    WebSocket(Box<WebSocketStream<TcpStream>>),
+    WebSocket(Box<WebSocketStream<Box<dyn Duplex>>>),
 }
+
+/// The connection under a WebSocket.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
 
 impl Stream {
     /// Connects. WebSocket uses the path `/mqtt` and the subprotocol `mqtt` (MQTT 3.1.1 §6).
     pub async fn connect(addr: SocketAddr, transport: Transport) -> io::Result<Self> {
         let socket = TcpStream::connect(addr).await?;
         socket.set_nodelay(true)?;
-        match transport {
+        let socket: Box<dyn Duplex> = match transport {
             Transport::Tcp => return Ok(Self::Tcp(socket)),
             Transport::Tls => return Ok(Self::Tls(Box::new(crate::tls::connect(socket).await?))),
-            Transport::WebSocket => {}
-        }
+            Transport::WebSocket => Box::new(socket),
+            Transport::WebSocketTls => Box::new(crate::tls::connect(socket).await?),
+        };
         let uri = format!("ws://{addr}/mqtt").parse().map_err(io::Error::other)?;
         let request = ClientRequestBuilder::new(uri).with_sub_protocol("mqtt");
         let config = WebSocketConfig::default().read_buffer_size(READ_BUFFER_BYTES);

@@ -45,12 +45,14 @@ fn every_storm_scenario_is_measured() {
 
 #[test]
 fn tls_subscribers_receive_every_message() {
-    let dir = tempfile::tempdir().unwrap();
-    measure("deliveries", &["--subs", "4", "--msgs", "30", "--tls"], dir.path());
-    let rows = rows(&dir.path().join("perf-results.csv"));
-    assert_eq!(rows.len(), 2);
-    for row in &rows {
-        assert_eq!(["delivered", "transport"].map(|name| cell(row, name)), ["60", "tls"]);
+    for (options, transport) in [(&["--tls"][..], "tls"), (&["--tls", "--websocket"], "websocket-tls")] {
+        let dir = tempfile::tempdir().unwrap();
+        measure("deliveries", &[&["--subs", "4", "--msgs", "30"], options].concat(), dir.path());
+        let rows = rows(&dir.path().join("perf-results.csv"));
+        assert_eq!(rows.len(), 2);
+        for row in &rows {
+            assert_eq!(["delivered", "transport"].map(|name| cell(row, name)), ["60", transport]);
+        }
     }
 }
 

@@ -81,6 +81,7 @@ fn transport(args: &Args) -> &'static str {
         Transport::Tcp => "tcp",
         Transport::Tls => "tls",
         Transport::WebSocket => "websocket",
+        Transport::WebSocketTls => "websocket-tls",
     }
 }
 
