@@ -40,6 +40,23 @@ pub const CHECKS: [(&str, Check); 18] = [
     ("workflows", workflows),
 ];
 
+/// Installs the programs of the checks, for a caller that then runs those at the lowest priority beside the tests.
+///
+/// A download at that priority can get so little CPU time that the server gives up on it. An installation would also
+/// change the Python packages that running tests use.
+pub fn install_tools() {
+    let linters = [
+        &tools::MDFORMAT,
+        &tools::CONSOLE_LINTERS,
+        &tools::PYTHON_LINTERS,
+        &tools::CARGO_DENY,
+        &tools::WORKFLOW_LINTERS,
+    ];
+    // A failure is left to the check that needs the program. That check tries again, and then fails or is skipped.
+    linters.into_iter().for_each(|tool| drop(tool.provide()));
+    drop(chat::install());
+}
+
 /// Runs every check, even after one has failed, and reports at the end.
 pub fn run() -> anyhow::Result<()> {
     require_kafka()?;

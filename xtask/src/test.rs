@@ -87,7 +87,13 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 /// in two background threads. Cargo locks `target/debug`, so one of them has all builds that use that directory.
 fn run_all(phases: &Phases, with_checks: bool, plan: &Plan) {
     let (suite, setup) = thread::scope(|scope| {
-        let setup = scope.spawn(|| phases.run("install tools", || Setup::prepare(false)));
+        let install = || {
+            if with_checks {
+                lint::install_tools();
+            }
+            Setup::prepare(false)
+        };
+        let setup = scope.spawn(move || phases.run("install tools", install));
         let suite = phases.run("build", || Suite::build("tests", Selection::all(), &[], false));
         (suite, setup.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
