@@ -227,7 +227,9 @@ impl Extra {
 
     /// `None` if every field is empty.
     fn boxed(self) -> Option<Box<Self>> {
-        (self != Self::default()).then(|| Box::new(self))
+        let Self { ids, source, affinity, event, trail, userid, job } = &self;
+        let has_route = !ids.is_empty() || source.is_some() || affinity.is_some() || userid.is_some();
+        (has_route || event.is_some() || trail.is_some() || job.is_some()).then(|| Box::new(self))
     }
 }
 
