@@ -26,7 +26,7 @@ pub(crate) const NODE_MEMORY: f64 = 100e6;
 /// The memory that a store takes during a checkpoint, a backup or a catch-up, for each byte that it is charged.
 pub(crate) const STORE_PEAK: f64 = 4.0 / 3.0;
 /// The memory of an idle WebSocket connection with TLS, with its socket.
-const TLS_CONNECTION_BYTES: u64 = 19_000;
+const TLS_CONNECTION_BYTES: u64 = 15_000;
 
 /// The charge of a session with UUIDs and two subscriptions.
 pub(crate) const SESSION_MEMORY: u64 = 2200;

@@ -111,5 +111,6 @@ fn a_connection_with_tls_takes_more_memory() {
     let mut own = Config::default();
     assert_eq!(Sizing::new(4 << 30, 20 << 30, &own).connections, 86_700);
     own.mqtt.wss_addr = own.mqtt.ws_addr;
-    assert_eq!(Sizing::new(4 << 30, 20 << 30, &own).connections, 54_700);
+    assert_eq!(Sizing::new(4 << 30, 20 << 30, &own).connections, 69_300);
+    assert_eq!(Sizing::new(4 << 30, 2 << 30, &own).connections, 124_800);
 }

@@ -66,7 +66,7 @@ fn init_prints_the_users_that_the_manual_lists() {
             operator.run(&format!("init {memory}-{disk} {TLS} --preset chat --memory {memory} --disk {disk}"));
         for part in [
             format!("store: up to {messages} messages"),
-            format!("connections: up to {connections}, at 19 kB"),
+            format!("connections: up to {connections}, at 15 kB"),
             format!("users: {users}, before"),
         ] {
             assert!(printed.contains(&part), "no `{part}` in:\n{printed}");

@@ -171,7 +171,7 @@ impl Site {
 
 impl Phones {
     /// What the formula allows for one.
-    pub const CONNECTION_BYTES: u64 = 19_000;
+    pub const CONNECTION_BYTES: u64 = 15_000;
 
     pub fn listen() -> Self {
         let [addr] = free_addresses();
