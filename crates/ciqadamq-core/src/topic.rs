@@ -192,17 +192,22 @@ pub fn filter_matches(filter: &str, topic: &str) -> bool {
     }
     // Searching bytes takes a third of the instructions that `str::split` takes for short levels.
     let is_separator = |byte: &u8| *byte == b'/';
-    let mut filter = filter.as_bytes().split(is_separator);
-    let mut topic = topic.as_bytes().split(is_separator);
-    loop {
-        match (filter.next(), topic.next()) {
-            (Some(b"#"), _) => return true,
-            (Some(b"+"), Some(_)) => {}
-            (Some(f), Some(t)) if f == t => {}
-            (None, None) => return true,
+    // The levels of the topic that the filter has not matched yet.
+    let mut unmatched = Some(topic.as_bytes());
+    for level in filter.as_bytes().split(is_separator) {
+        let (level_len, levels) = match (level, unmatched) {
+            (b"#", _) => return true,
+            (b"+", Some(levels)) => (levels.iter().position(is_separator).unwrap_or(levels.len()), levels),
+            (_, Some(levels)) if levels.starts_with(level) => (level.len(), levels),
             _ => return false,
-        }
+        };
+        unmatched = match &levels[level_len..] {
+            [] => None,
+            [b'/', later @ ..] => Some(later),
+            _ => return false,
+        };
     }
+    unmatched.is_none()
 }
 
 /// Whether every topic that `filter` can match is matched by `grant`. Both must be well-formed.

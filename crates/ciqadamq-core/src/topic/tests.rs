@@ -63,6 +63,15 @@ fn prefixes_are_taken_off_once_and_only_when_well_formed() {
 }
 
 #[test]
+fn a_level_does_not_match_a_longer_or_shorter_one() {
+    for (filter, topic) in
+        [("chat/u1", "chat/u10"), ("chat/u1/#", "chat/u10/x"), ("chat/u10", "chat/u1"), ("/x", "a/x")]
+    {
+        assert!(!filter_matches(filter, topic), "{filter} {topic}");
+    }
+}
+
+#[test]
 fn leading_wildcards_do_not_see_dollar_topics() {
     for filter in ["#", "+/x", "+/#"] {
         assert!(!filter_matches(filter, "$SYS/x"), "{filter}");
