@@ -37,6 +37,8 @@ pub struct Matches {
     pub readers: usize,
     /// The named queues.
     pub queues: Vec<ShareId>,
+    /// Whether a subscription of a clean session matches. The state knows only those that ask for events or have a limit.
+    pub has_clean_subscribers: bool,
 }
 
 impl Matches {
@@ -231,14 +233,6 @@ impl Routes {
         has_match
     }
 
-    pub(crate) fn has_clean_match(&self, topic: &str) -> bool {
-        let mut has_match = false;
-        self.visit_matching(topic, |_, subscribers| {
-            has_match |= subscribers.iter().any(|(subscriber, _)| matches!(subscriber, Subscriber::Clean(_)));
-        });
-        has_match
-    }
-
     /// The subscribers of exactly this filter.
     pub(crate) fn of(&self, filter: &str) -> impl Iterator<Item = (Subscriber, &Options)> + use<'_> {
         self.get(filter).into_iter().flat_map(|filter| filter.subscribers.iter())
@@ -266,7 +260,10 @@ impl Routes {
                     Subscriber::Persistent(id) => subscriptions.push((id, options)),
                     Subscriber::Share(id) => matches.route.shares.push(id),
                     Subscriber::Stream => matches.streams.push(filter.into()),
-                    Subscriber::Clean(_) => break,
+                    Subscriber::Clean(_) => {
+                        matches.has_clean_subscribers = true;
+                        break;
+                    }
                 }
             }
         });

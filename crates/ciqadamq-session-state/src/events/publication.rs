@@ -14,6 +14,9 @@ use crate::{
     QoS, Refusal, Retain, StreamNotice, UserEvent, amqp, publish, sessions, store,
 };
 
+/// The first word in the routing key of an event.
+const FIRST_WORD: &str = EVENT_PREFIX.split_at(EVENT_PREFIX.len() - 1).0;
+
 pub(crate) enum PendingEvent {
     User(UserEvent),
     /// The delivery holds a reference to its payload. The flag says that its expiry applies in named queues too.
@@ -95,7 +98,7 @@ fn publish_message_event(cx: &mut Apply<'_>, delivery: Delivery, has_own_expiry:
     } else {
         cx.out.notify(StreamNotice::Dropped(1, DropReason::QueueFull));
     }
-    if cx.index.routes.has_clean_match(&topic) {
+    if matches.has_clean_subscribers {
         let for_clean_sessions = event_message(cx, &UserEvent::About(delivery), u32::MAX);
         cx.out.effects.wills.extend(for_clean_sessions);
     }
@@ -105,14 +108,12 @@ fn publish_message_event(cx: &mut Apply<'_>, delivery: Delivery, has_own_expiry:
 impl Index {
     /// Whether any event may have a subscriber or a queue.
     pub(crate) fn has_event_takers(&self) -> bool {
-        let first_word = EVENT_PREFIX.trim_end_matches('/');
-        (self.routes.has_event_filters() || self.has_binding_under(first_word)) && !self.are_events_muted
+        (self.routes.has_event_filters() || self.has_binding_under(FIRST_WORD)) && !self.are_events_muted
     }
 
     /// Whether an event of this kind may have a subscriber or a queue.
     pub(crate) fn has_takers_of(&self, kind: EventKind) -> bool {
-        let first_word = EVENT_PREFIX.trim_end_matches('/');
         self.has_event_takers()
-            && (self.routes.has_event_filter(kind.as_str()) || self.may_bind_under(first_word, kind.as_str()))
+            && (self.routes.has_event_filter(kind.as_str()) || self.may_bind_under(FIRST_WORD, kind.as_str()))
     }
 }

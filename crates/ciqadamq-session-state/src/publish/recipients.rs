@@ -45,10 +45,10 @@ pub(super) fn session_recipients(
 
 /// The recipients of a copy that a stream cannot take, because its payload is not new. Its readers get private copies.
 pub(crate) fn private_recipients(cx: &Apply<'_>, topic: &str, publisher: &str) -> Matches {
-    let Matches { mut route, streams, queues, .. } = cx.index.matches(cx.data, topic, publisher);
+    let Matches { mut route, streams, queues, has_clean_subscribers, .. } = cx.index.matches(cx.data, topic, publisher);
     let readers = streams::readers_of(cx, &streams);
     route.recipients.extend(readers.flat_map(|session| session.recipients(topic, publisher)));
-    Matches { route, queues, ..Matches::default() }
+    Matches { route, queues, has_clean_subscribers, ..Matches::default() }
 }
 
 /// Whether a message will leave its queues soon.
