@@ -1,5 +1,6 @@
 //! The unreplicated half: one process's connections and proposals.
 
+mod acks;
 mod deferred;
 mod outbound;
 mod outbox;

@@ -81,7 +81,7 @@ impl Node {
             self.proposer.push_for(session, |handle| Nack::encode(handle, declined));
         }
         if !acks.is_empty() {
-            self.proposer.push_request(session, Request::Acknowledge(acks.into_iter().collect()));
+            self.proposer.push_request(session, Request::Acknowledge(acks.into_list()));
         }
     }
 

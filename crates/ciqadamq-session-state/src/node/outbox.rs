@@ -1,9 +1,10 @@
 //! One connection's progress through its session's window. It has a lock of its own, so connections send in parallel.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::num::NonZeroU16;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 
+use super::acks::Acks;
 use super::deferred::DeferredLanes;
 use crate::streams::next_in;
 use crate::{
@@ -84,7 +85,7 @@ pub(super) struct Progress {
 #[derive(Debug, Default)]
 pub(super) struct Unproposed {
     pub(super) requests: Vec<Request>,
-    pub(super) acks: BTreeMap<u64, Ack>,
+    pub(super) acks: Acks,
     pub(super) declined: Vec<(u64, Nack)>,
     /// The settlements and the credit for named queues.
     pub(super) flow: Option<Box<QueueFlow>>,
@@ -164,7 +165,7 @@ impl OutboxGuard<'_> {
         let mut slot = window.first_from(progress.unsent)?;
         // The client may have acknowledged a message before this connection could send it again.
         while slot.is_received
-            || progress.unproposed.as_ref().is_some_and(|unproposed| unproposed.acks.contains_key(&slot.position))
+            || progress.unproposed.as_ref().is_some_and(|unproposed| unproposed.acks.contains(slot.position))
             || progress.releases.contains(&slot.position)
         {
             progress.unsent = slot.position + 1;
@@ -183,7 +184,7 @@ impl OutboxGuard<'_> {
         }
         progress.unsent = slot.position + 1;
         if packet_id.is_none() {
-            self.unproposed(Urgency::Soon).acks.insert(slot.position, Ack::Settled);
+            self.unproposed(Urgency::Soon).acks.add(slot.position, Ack::Settled);
         }
         Some(Outbound::Publish { delivery: slot.delivery.clone(), packet_id, dup: slot.position < link.start })
     }
@@ -250,7 +251,7 @@ impl OutboxGuard<'_> {
             // A resumed exchange that this connection has yet to send needs its entry in `acks`, or it would be sent.
             // The `Decline` is proposed first, so that entry then has no effect.
             if is_sent {
-                unproposed.acks.remove(&position);
+                unproposed.acks.remove(position);
             }
             unproposed.declined.push((position, decline));
         }
@@ -266,8 +267,7 @@ impl OutboxGuard<'_> {
             Ack::Settled => self.progress.releases.remove(&slot.position),
         };
         let is_awaited = self.is_awaited(&slot.delivery);
-        let acks = &mut self.unproposed(if is_awaited { Urgency::Now } else { Urgency::Soon }).acks;
-        acks.entry(slot.position).and_modify(|known| *known = ack.max(*known)).or_insert(ack);
+        self.unproposed(if is_awaited { Urgency::Now } else { Urgency::Soon }).acks.add(slot.position, ack);
         if !is_awaited && let Some((source, job)) = slot.delivery.source().zip(slot.delivery.job()) {
             self.outbox.0.deferred_lanes.insert(source.share, job.lane);
         }
