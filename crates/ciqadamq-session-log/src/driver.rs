@@ -7,6 +7,8 @@ use ciqadamq_session_state::{Change, Effects, OfflineNotices, State, StreamNotic
 pub struct Changes {
     /// May be empty.
     pub changes: Vec<Change>,
+    /// Their encoded size.
+    pub bytes: usize,
     /// Whether a single node syncs them before it applies them. A cluster always does.
     pub needs_sync: bool,
     /// Whether a client cannot go on before the commit, so that the batch must not wait for further changes.
@@ -17,9 +19,19 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Wraps the result of [`ciqadamq_session_state::Node::poll_changes`].
+    /// Wraps the result of [`ciqadamq_session_state::Node::poll_changes`], and takes a pass over it to find its size.
     pub fn new(changes: Vec<Change>, needs_sync: bool) -> Self {
-        Self { changes, needs_sync, is_urgent: false, awaited_acks: 0 }
+        Self { bytes: changes.iter().map(Change::encoded_len).sum(), changes, needs_sync, ..Self::default() }
+    }
+
+    pub(crate) fn append(&mut self, mut other: Self) {
+        self.changes.append(&mut other.changes);
+        self.needs_sync |= other.needs_sync;
+        self.bytes += other.bytes;
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.changes.is_empty()
     }
 }
 

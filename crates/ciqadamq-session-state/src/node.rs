@@ -369,6 +369,12 @@ impl Node {
         self.proposer.poll(state, now_millis, bytes_max)
     }
 
+    /// The encoded size of the changes that [`Self::poll_changes`] has last returned. It can be a few bytes off for each
+    /// change, because the node measures a proposal before that gets its sequence number.
+    pub fn polled_bytes(&self) -> usize {
+        self.proposer.polled_bytes()
+    }
+
     /// Sends all pending proposals again without waiting. Call it when the leader changes or a send fails.
     pub fn retry(&mut self) {
         self.proposer.rewind();

@@ -33,10 +33,8 @@ impl Driver for Replica {
         let is_flushed = |sequence| inner.node.ticket(sequence).is_none_or(|ticket| ticket <= inner.sync_until);
         let needs_sync =
             changes.iter().any(|change| change.sequence().is_none_or(is_flushed) || must_be_synced(state, change));
-        let mut batch = Changes::new(changes, needs_sync);
-        batch.is_urgent = is_urgent;
-        batch.awaited_acks = self.schedule.take_awaited();
-        batch
+        let (bytes, awaited_acks) = (inner.node.polled_bytes(), self.schedule.take_awaited());
+        Changes { changes, bytes, needs_sync, is_urgent, awaited_acks }
     }
 
     fn retry(&self) {

@@ -34,7 +34,7 @@ impl Group {
         }
         let has_news = (self.can_upgrade() || self.has_new_limits()) && self.fault().is_none();
         let is_needed = !changes.is_empty() || self.replica.has_work() || has_news;
-        if is_needed && self.write(Changes::new(changes, false), 0).await.is_some() {
+        if is_needed && self.write(Changes::new(changes, false)).await.is_some() {
             silent.iter().for_each(|process| tracing::warn!(node = process.node, "node is marked down"));
             self.report_dropped(&unreadable);
             self.duties.notify_one();

@@ -8,11 +8,11 @@ use ciqadamq_session_state::{Blob, Change};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::batch::SizedChanges;
 use super::congestion::Congestion;
 use super::sequencer::{Queue, submit};
 use super::window::Window;
 use super::{Group, Leader};
+use crate::Changes;
 use crate::pipeline::Pipeline;
 use crate::protocol::{MemberCall, Reply};
 use crate::types::GROUP;
@@ -117,7 +117,7 @@ impl<'a> Flight<'a> {
     }
 
     /// Sends a batch, if [there is room](Self::room). `None` if that has failed.
-    pub(super) fn send(&mut self, batch: SizedChanges) -> Option<()> {
+    pub(super) fn send(&mut self, batch: Changes) -> Option<()> {
         let now = Instant::now();
         self.window = self.group.window(self.leader.vote.node);
         self.bytes += batch.bytes;
@@ -126,7 +126,7 @@ impl<'a> Flight<'a> {
         match &mut self.route {
             Route::Local(queue, indexes) => indexes.push_back(submit(queue, batch)),
             Route::Remote(pipeline) => {
-                let encoded = Change::encode_all(GROUP, self.group.replica.version(), &batch.content.changes).ok()?;
+                let encoded = Change::encode_all(GROUP, self.group.replica.version(), &batch.changes).ok()?;
                 let link = self.group.link(self.leader.vote.node, self.leader.incarnation);
                 pipeline.send(&link, MemberCall::Propose(Blob(encoded.into())), self.window.overlaps()).ok()?;
             }

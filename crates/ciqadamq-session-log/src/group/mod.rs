@@ -2,7 +2,6 @@
 
 mod appends;
 mod barrier;
-mod batch;
 mod congestion;
 mod contacts;
 mod departure;

@@ -8,16 +8,15 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::batch::SizedChanges;
 use super::flight::{Flight, Progress};
 use super::sequencer::Queue;
 use super::window::BATCH_BYTES_MAX;
 use super::{Group, Leader, TICK};
-use crate::Driver;
 use crate::lease::LEASE;
 use crate::pacing::{Load, Pacing, STEP};
 use crate::protocol::MemberCall;
 use crate::types::{Vote, transfer_time};
+use crate::{Changes, Driver};
 
 /// The pause after the first failure under one leader. It doubles with each further one, up to a [`TICK`].
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -98,15 +97,14 @@ impl Group {
     }
 
     /// Polls the driver for the next batch, which may be empty.
-    async fn next_batch(&self, leader: Leader, bytes_max: usize, pacing: Option<&mut Pacing>) -> SizedChanges {
+    async fn next_batch(&self, leader: Leader, bytes_max: usize, pacing: Option<&mut Pacing>) -> Changes {
         let Some(driver) = self.replica.driver().filter(|_| self.current_leader() == Some(leader)) else {
-            return SizedChanges::default();
+            return Changes::default();
         };
         // This poll gets the changes that have asked to skip the pause so far.
         let is_urgent = self.replica.skip_pause.notified().now_or_never().is_some();
-        let mut changes = driver.poll_changes(&self.replica.state.read(), bytes_max);
-        changes.is_urgent |= is_urgent;
-        let mut batch = SizedChanges::new(changes);
+        let mut batch = driver.poll_changes(&self.replica.state.read(), bytes_max);
+        batch.is_urgent |= is_urgent;
         if let Some(pacing) = pacing
             && !batch.is_empty()
         {
@@ -116,7 +114,7 @@ impl Group {
     }
 
     /// Starts the watchdog's wait. Returns `false` for an empty batch that is not needed as a canary.
-    fn note_proposal(&self, batch: &SizedChanges, is_first: bool) -> bool {
+    fn note_proposal(&self, batch: &Changes, is_first: bool) -> bool {
         let allowance = (!batch.is_empty()).then(|| transfer_time(batch.bytes));
         let mut contacts = self.contacts.lock();
         let is_needed = allowance.is_some() || (is_first && contacts.watchdog.needs_canary());
@@ -138,15 +136,15 @@ impl Group {
     }
 
     /// Pauses for as long as `pacing` says, and adds the proposals that arrive meanwhile.
-    async fn gather(&self, driver: &dyn Driver, batch: &mut SizedChanges, pacing: &mut Pacing) {
+    async fn gather(&self, driver: &dyn Driver, batch: &mut Changes, pacing: &mut Pacing) {
         let mut load = Load { is_urgent: batch.bytes >= BATCH_BYTES_MAX / 2, ..Load::default() };
-        load.add_changes(&batch.content);
+        load.add_changes(batch);
         let mut next = pacing.begin(Instant::now(), load);
         while let Some(pause) = next {
             let is_cut_short = timeout(STEP, self.replica.skip_pause.notified()).await.is_ok();
             let more = driver.poll_changes(&self.replica.state.read(), BATCH_BYTES_MAX / 2);
             load.add_changes(&more);
-            batch.append(SizedChanges::new(more));
+            batch.append(more);
             load.is_urgent |= is_cut_short || batch.bytes >= BATCH_BYTES_MAX / 2;
             next = pacing.after_step(Instant::now(), pause, load);
         }

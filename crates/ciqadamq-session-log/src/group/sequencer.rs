@@ -15,7 +15,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use super::Group;
-use super::batch::SizedChanges;
 use super::flush::Level;
 use super::window::Window;
 use crate::Changes;
@@ -30,11 +29,11 @@ const UNCOMMITTED_BYTES_MAX: usize = 32 << 20;
 const FLUSH_WAIT: Duration = Duration::from_secs(1);
 
 /// A batch, and a channel for the index of its entry.
-pub(super) type Queued = (SizedChanges, oneshot::Sender<u64>);
+pub(super) type Queued = (Changes, oneshot::Sender<u64>);
 pub(super) type Queue = mpsc::Sender<Queued>;
 
 /// Queues a batch at the leader. The channel closes without an index if the result is unknown.
-pub(super) fn submit(queue: &Queue, batch: SizedChanges) -> oneshot::Receiver<u64> {
+pub(super) fn submit(queue: &Queue, batch: Changes) -> oneshot::Receiver<u64> {
     let (done, index) = oneshot::channel();
     // A full queue drops `done`.
     let _ = queue.try_send((batch, done));
@@ -86,8 +85,8 @@ impl Group {
         Some(written.boxed())
     }
 
-    async fn write_batches(&self, merged: SizedChanges, waiting: Vec<oneshot::Sender<u64>>) {
-        let Some(index) = self.write(merged.content, merged.bytes).await else { return };
+    async fn write_batches(&self, merged: Changes, waiting: Vec<oneshot::Sender<u64>>) {
+        let Some(index) = self.write(merged).await else { return };
         for done in waiting {
             // A proposer that has given up sends its records again.
             let _ = done.send(index);
@@ -103,7 +102,7 @@ impl Group {
     }
 
     /// Commits one entry as the leader, and returns its index once it is applied.
-    pub(super) async fn write(&self, Changes { mut changes, needs_sync, .. }: Changes, bytes: usize) -> Option<u64> {
+    pub(super) async fn write(&self, Changes { mut changes, bytes, needs_sync, .. }: Changes) -> Option<u64> {
         let leads = self.current_leader().is_some_and(|leader| leader.vote.node == self.config.node);
         let raft = self.raft().filter(|_| leads && self.has_room() && !self.leadership().is_handing_over())?;
         let _lap = self.writes.start(bytes);
@@ -140,7 +139,7 @@ impl Group {
 fn take_batches(
     (mut merged, done): Queued,
     queue: &mut mpsc::Receiver<Queued>,
-) -> (SizedChanges, Vec<oneshot::Sender<u64>>) {
+) -> (Changes, Vec<oneshot::Sender<u64>>) {
     let mut waiting = vec![done];
     while merged.bytes < ENTRY_BYTES
         && let Ok((next, done)) = queue.try_recv()

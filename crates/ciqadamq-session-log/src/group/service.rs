@@ -15,7 +15,6 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::{Instant, timeout};
 
 use super::Group;
-use super::batch::SizedChanges;
 use super::flush::Level;
 use super::install::ABANDONED_AFTER;
 use super::sequencer::{Queue, submit};
@@ -132,7 +131,7 @@ impl Service {
             }
             MemberCall::Propose(bytes) => {
                 let changes = Change::decode_all(GROUP, &bytes.0).map_err(invalid)?;
-                let batch = SizedChanges { content: Changes::new(changes, true), bytes: bytes.0.len() };
+                let batch = Changes { changes, bytes: bytes.0.len(), needs_sync: true, ..Changes::default() };
                 drop(bytes);
                 Ok(Reply::Index(submit(&self.queue, batch).await.ok()))
             }

@@ -59,6 +59,8 @@ pub(super) struct Proposer {
     sent_gap: u64,
     has_joined: bool,
     retry_at: Option<u64>,
+    /// The size of the changes that the last poll has returned.
+    polled_bytes: usize,
 }
 
 impl Proposer {
@@ -79,6 +81,7 @@ impl Proposer {
             sent_gap: 0,
             has_joined: false,
             retry_at: None,
+            polled_bytes: 0,
         }
     }
 
@@ -92,6 +95,10 @@ impl Proposer {
 
     pub(super) fn take_turns(&mut self, from_bytes: usize) {
         self.turns_from = Some(from_bytes);
+    }
+
+    pub(super) fn polled_bytes(&self) -> usize {
+        self.polled_bytes
     }
 
     pub(super) fn last_ticket(&self) -> u64 {
@@ -218,6 +225,7 @@ impl Proposer {
     }
 
     pub(super) fn poll(&mut self, state: &State, now: u64, bytes_max: usize) -> Vec<Change> {
+        self.polled_bytes = 0;
         if !self.has_joined && state.data.member(self.process).is_some() {
             self.has_joined = true;
             self.rewind();
@@ -229,6 +237,7 @@ impl Proposer {
         let in_log = state.data.member(self.process).map_or(self.applied, |member| member.sequence);
         if in_log < self.applied {
             records = self.fill_gap(in_log);
+            self.polled_bytes = records.iter().map(Change::encoded_len).sum();
         } else if self.has_joined {
             records = self.take_batch(bytes_max);
         } else {
@@ -236,6 +245,7 @@ impl Proposer {
             let join = Record::Join { process: self.process, replaces };
             if self.sent_join.as_ref() != Some(&join) {
                 records.push(self.sent_join.insert(join).clone().into());
+                self.polled_bytes = records.iter().map(Change::encoded_len).sum();
             }
         }
         if self.sent > 0 || !self.has_joined || in_log < self.applied {
@@ -262,6 +272,7 @@ impl Proposer {
         let batch = self.pending.range(self.sent..self.sent + count).map(|next| next.change.clone()).collect();
         self.sent += count;
         self.unsent_bytes -= bytes;
+        self.polled_bytes = bytes;
         batch
     }
 
