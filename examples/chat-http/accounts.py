@@ -53,7 +53,8 @@ def blueprint(settings: Settings, database: Database, broker: Broker) -> Bluepri
 
     @accounts.get("/account")
     def show_account() -> Json:
-        return {"name": account_of(database, authenticate(database)).name, "brokerUrls": settings.ws_urls}
+        account = account_of(database, authenticate(database))
+        return {"name": account.name, "brokerUrls": broker.home_of(account.userid).ws_urls}
 
     @accounts.delete("/account")
     @place_in(places)
@@ -89,14 +90,15 @@ def blueprint(settings: Settings, database: Database, broker: Broker) -> Bluepri
         broker.ensure_user(login)
         if database.userid_of(login.username, login.password) is None:
             # The device has signed out in between.
-            broker.delete_user(login.username)
+            broker.home_of(login.userid).delete_user(login.username)
             raise signed_out()
         return {}
 
     @accounts.delete("/device")
     @place_in(places)
     def sign_out() -> Json:
-        remove_device(database, broker, authenticate(database).username)
+        login = authenticate(database)
+        remove_device(database, broker.home_of(login.userid), login.username)
         return {}
 
     @accounts.get("/person")
@@ -114,8 +116,7 @@ def blueprint(settings: Settings, database: Database, broker: Broker) -> Bluepri
         """Returns the account that has the name afterwards. Of two concurrent sign-ups, only one creates it."""
         address = visitor_address(settings.is_behind_proxy)
         count_attempt(database, {f"sign-ups from {address}": SIGN_UPS_PER_ADDRESS, "sign-ups": SIGN_UPS_PER_SITE})
-        # The preset lets the backend's token create any userid of 20 or more characters.
-        account = Account(secrets.token_hex(12), name, generate_password_hash(password))
+        account = Account(broker.new_userid(), name, generate_password_hash(password))
         with database.transaction(writes=True) as transaction:
             return transaction.account_named(name) or transaction.add_account(account)
 
@@ -183,7 +184,7 @@ def add_device(database: Database, broker: Broker, account: Account) -> Json:
         broker.erase(account.userid)
         raise signed_out()
     for username in surplus:
-        remove_device(database, broker, username)
+        remove_device(database, broker.home_of(account.userid), username)
     return vars(login)
 
 

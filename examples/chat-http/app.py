@@ -18,6 +18,7 @@ from werkzeug.exceptions import HTTPException
 
 import accounts
 import backups
+import cells
 import chat
 import demo
 import history
@@ -52,21 +53,22 @@ def create_app(settings: Settings, is_demo: bool) -> Flask:
     except (OSError, sqlite3.Error) as error:
         raise SettingsError(f"cannot use {settings.database}: {error}; CHAT_DATABASE names another file") from error
     has_backup_failed = backups.start(database, settings.backups) if settings.backups else None
-    broker = Broker(settings)
+    # A site of one cluster has one broker.
+    brokers = cells.connect(settings, database)
     app = Flask(__name__, static_folder=None)
     app.config["MAX_CONTENT_LENGTH"] = REQUEST_BYTES_MAX
     app.register_blueprint(history.blueprint(database))
     app.add_url_rule("/<name>", view_func=page.send)
     if is_demo:
-        app.register_blueprint(demo.start(settings, database, broker))
+        app.register_blueprint(demo.start(settings, database, brokers[0]))
     else:
-        app.register_blueprint(accounts.blueprint(settings, database, broker))
+        app.register_blueprint(accounts.blueprint(settings, database, brokers[0]))
         app.add_url_rule("/", "index", lambda: page.send_page("app.html"))
 
     @app.post(unquote(urlsplit(settings.backend_url).path) or "/", strict_slashes=False)
     def receive() -> tuple[Json, HTTPStatus]:
         """The broker sends each item again until `done` lists it. Without batches, it reads only the status."""
-        body = verify(settings)
+        broker, body = verify(brokers)
         is_batch = body["type"] == "batch"
         done = chat.handle(database, broker, body["items"] if is_batch else [body])
         return {"done": done}, HTTPStatus.OK if is_batch or done else HTTPStatus.INTERNAL_SERVER_ERROR
@@ -116,13 +118,14 @@ def create_app(settings: Settings, is_demo: bool) -> Flask:
     return app
 
 
-def verify(settings: Settings) -> Json:
-    """Returns the request's body, if any value of the secret has signed it."""
-    *older, newest = settings.webhooks.values()
-    for webhook in older:
+def verify(brokers: list[Broker]) -> tuple[Broker, Json]:
+    """Returns the broker that has signed the request with any value of its secret, and the request's body."""
+    *others, last = [(broker, webhook) for broker in brokers for webhook in broker.webhooks.values()]
+    for broker, webhook in others:
         with suppress(WebhookVerificationError):
-            return dict(webhook.verify(request.get_data(), dict(request.headers)))
-    return dict(newest.verify(request.get_data(), dict(request.headers)))
+            return broker, dict(webhook.verify(request.get_data(), dict(request.headers)))
+    broker, webhook = last
+    return broker, dict(webhook.verify(request.get_data(), dict(request.headers)))
 
 
 def default_address(settings: Settings) -> str:
@@ -132,12 +135,12 @@ def default_address(settings: Settings) -> str:
     return url.netloc if url.port else f"{url.netloc}:80"
 
 
-def serve(app: Flask, address: str) -> None:
+def serve(app: Flask, address: str, threads: int) -> None:
     try:
         server = create_server(
             app,
             listen=address,
-            threads=THREADS,
+            threads=threads,
             connection_limit=CONNECTIONS_MAX,
             max_request_body_size=REQUEST_BYTES_MAX,
             # CHAT_BEHIND_PROXY decides whether X-Forwarded-For counts.
@@ -161,7 +164,7 @@ def main() -> None:
     try:
         settings = load(args.file)
         address = args.listen or default_address(settings)
-        serve(create_app(settings, args.demo), address)
+        serve(create_app(settings, args.demo), address, THREADS * cells.count(settings))
     except (SettingsError, BrokerError) as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:

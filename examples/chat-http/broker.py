@@ -1,6 +1,7 @@
 """A client of the broker's REST API. It moves to the next node when one fails."""
 
 import logging
+import secrets
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
@@ -52,6 +53,8 @@ class Broker:
         self.urls = settings.api_urls
         self.last_good_url = self.urls[0]
         self.token = settings.api_token
+        self.ws_urls = settings.ws_urls
+        self.webhooks = settings.webhooks
         self.client = httpx.Client(verify=settings.tls, timeout=REQUEST_SECS, trust_env=False)
 
     def publish(self, messages: dict[str, list[Json]]) -> list[str]:
@@ -81,6 +84,14 @@ class Broker:
 
     def presence(self, userids: list[str]) -> Json:
         return self.post("presence", {"userids": userids})
+
+    def new_userid(self) -> str:
+        """The preset lets the backend's token create any userid of 20 or more characters."""
+        return secrets.token_hex(12)
+
+    def home_of(self, userid: str) -> "Broker":
+        """The cluster to which the user's devices connect. Only a site with cells has more than one."""
+        return self
 
     def ensure_user(self, login: Login) -> bool:
         """Returns False if the username existed already."""

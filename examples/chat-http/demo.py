@@ -74,7 +74,7 @@ def create_user(database: Database, broker: Broker, username: str, userid: str) 
     if stored is None:
         if not was_created:
             # The user has the password of another database.
-            broker.set_password(login)
+            broker.home_of(userid).set_password(login)
         with database.transaction(writes=True) as transaction:
             transaction.keep_demo_password(login)
             transaction.add_device(login)

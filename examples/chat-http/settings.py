@@ -28,12 +28,17 @@ class Settings:
     database: Path
     backups: Path | None
     is_behind_proxy: bool
+    # `cell_settings.py` reads these two. They are empty on a site of one cluster.
+    cells: str
+    sign_up_cells: str
 
 
 def load(path: Path | None) -> Settings:
     """A variable of the environment overrides the file."""
-    values = (read_variables(path) if path else {}) | dict(os.environ)
+    return parse_variables((read_variables(path) if path else {}) | dict(os.environ), path)
 
+
+def parse_variables(values: dict[str, str], path: Path | None) -> Settings:
     def required(name: str) -> str:
         value = values.get(name)
         if not value:
@@ -71,6 +76,8 @@ def load(path: Path | None) -> Settings:
         database=Path(values.get("CHAT_DATABASE") or (path.with_name("chat.db") if path else "chat.db")),
         backups=Path(values["CHAT_BACKUPS"]) if values.get("CHAT_BACKUPS") else None,
         is_behind_proxy=behind_proxy == "true",
+        cells=values.get("CHAT_CELLS", ""),
+        sign_up_cells=values.get("CHAT_SIGN_UP_CELLS", ""),
     )
 
 

@@ -43,7 +43,7 @@ async function showChat(login) {
     filters: [`chat/${userid}/#`],
     storage: ciqadamq.indexedDbStorage(`outbox-${username}`),
     async credentials({ refused }) {
-      if (refused) await call("PUT", "device", { login }).catch(leaveIfSignedOut);
+      if (refused) await renewLogin().catch(leaveIfSignedOut);
       return login;
     },
     decode,
@@ -69,6 +69,13 @@ async function showChat(login) {
   /** @param {Text[]} changes */
   async function save(changes) {
     await conversations.show(await store.merge(changes));
+  }
+
+  /** The broker also refuses a user who has moved to another cell. The outbox outlasts the reload. */
+  async function renewLogin() {
+    await call("PUT", "device", { login });
+    const account = await call("GET", "account", { login });
+    if (String(account.brokerUrls) !== String(brokerUrls)) location.reload();
   }
 
   async function leave() {
