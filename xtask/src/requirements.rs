@@ -35,6 +35,9 @@ const RESTORED_APPS_TEST: &str = "await_restore::apps::";
 /// The promise run with `examples/chat-http` behind nginx, and devices on `clients/js`.
 const HTTP_PROMISE_TEST: &str = "promise::the_http_example_";
 
+/// The promise run with that example and those devices on two cells.
+const CELLS_PROMISE_TEST: &str = "promise::cells::";
+
 /// The tests of an HTTP group with gunicorn behind nginx.
 const GUNICORN_TESTS: &[&str] =
     &[BACKEND_ADDRESS_TESTS, "servers::bad_texts::", "servers::outages::", "servers::overload::", "servers::pushes::"];
@@ -103,6 +106,7 @@ const REQUIRED: &[Row] = &[
             "::documented_examples_",
             "real_provider::mqtt_js_",
             HTTP_PROMISE_TEST,
+            CELLS_PROMISE_TEST,
             INIT_CHAT_TESTS,
             DEPLOYED_CHAT_TESTS,
             RECIPES_TEST,
@@ -145,6 +149,7 @@ const REQUIRED: &[Row] = &[
         &[Tool(tools::CHAT_PYTHON)],
         &[
             HTTP_PROMISE_TEST,
+            CELLS_PROMISE_TEST,
             INIT_CHAT_TESTS,
             DEPLOYED_CHAT_TESTS,
             "chat::python::",

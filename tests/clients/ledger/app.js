@@ -4,12 +4,15 @@
 // - `storage` is the client's storage, or lists the changes of its SQLite database.
 // - `calls` lists the client's calls to the app, and the outcome of each `send`.
 
+const { renewLogin } = require("./account.js");
 const { fileStorage } = require("./file_storage.js");
 const { historyPages } = require("./history.js");
 const { LineFile } = require("./line_file.js");
 const { sqliteStorage } = require("./sqlite_storage.js");
 
 class App {
+  /** Resolves when the app has the client for its latest cell. An order must wait for that. */
+  moved = Promise.resolve();
   #connect;
   #settings;
   #client;
@@ -78,9 +81,11 @@ class App {
       filters: [`chat/${userid}/#`],
       storage: this.#storage,
       outboxLimit,
-      credentials: () => {
+      // The printed client passes no argument, and awaits no result.
+      credentials: ({ refused } = {}) => {
         this.#note("credentials");
-        return { username, password };
+        const login = { username, password };
+        return refused && this.#settings.backendUrl ? this.#followMove().then(() => login) : login;
       },
       onMessage: (message, delivery) => this.#track(this.#handle(message, delivery)),
       onGap: () => this.#track(this.#reloadHistory()),
@@ -90,6 +95,14 @@ class App {
       // The run also sends payloads that are no JSON objects.
       encode: (body) => ("base64" in body ? Buffer.from(body.base64, "base64") : JSON.stringify(body)),
     });
+  }
+
+  /** It does not await the reload, because the old client is still waiting for its credentials. */
+  async #followMove() {
+    const urls = await renewLogin(this.#settings);
+    if (String(urls) === String(this.#settings.urls)) return;
+    this.#settings.urls = urls;
+    this.moved = this.reload();
   }
 
   /** A tick and the backend's refusal have no text. */

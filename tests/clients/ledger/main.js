@@ -12,6 +12,7 @@ async function main() {
   const app = new App(connect, settings);
   for await (const line of readline.createInterface({ input: process.stdin })) {
     const { order, ...details } = JSON.parse(line);
+    await app.moved;
     await app[order](details);
   }
   // The run has ended.

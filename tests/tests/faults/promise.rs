@@ -8,12 +8,14 @@
 //!
 //! Another run has the HTTP [`example`], on the site that the manual recommends. That site has batches if the seed is
 //! odd. Its devices are [`apps`] on the package `ciqadamq-client`, which fail too, and have a ledger of their own.
+//! The same apps also chat across two [`cells`], in a run that always has one round.
 //!
 //! A run has one round, and further ones until `CIQADAMQ_FAULTS_SECS` are over. `CIQADAMQ_FAULTS_WITHOUT` checks the
 //! ledgers themselves: with the value `keys`, `work-queue` or `client`, a run lacks that part and must fail. Without
 //! the client, the apps use the one that the manual of 2.7.0 printed. That value does not change the first run.
 
 mod apps;
+mod cells;
 mod example;
 mod forward;
 mod ledger;

@@ -10,6 +10,7 @@ mod mishaps;
 pub mod relay;
 
 use std::fs;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread;
 
@@ -55,12 +56,27 @@ impl Apps {
         let of_nodes = fs::read_to_string(cluster[1].dir().join(TlsFiles::CA)).unwrap();
         fs::write(&authorities, of_nodes + &backend.authority()).unwrap();
 
+        let all = PLANS.into_iter().map(|plan| Arc::new(App::start(plan, cluster, dir.path(), &authorities))).collect();
+        Self::enrol(all, dir, violations)
+    }
+
+    /// Each device is a userid with a form. It starts with `url`, and learns the URL of its cell from the backend.
+    pub fn start_in_cells(
+        devices: impl Iterator<Item = (&'static str, Form)>,
+        url: &str,
+        backend: SocketAddr,
+        violations: &Arc<Violations>,
+    ) -> Self {
+        let dir = TempDir::with_prefix("ciqadamq-devices-").unwrap();
+        let start = |(userid, form)| Arc::new(App::start_in_cells(userid, form, url, backend, dir.path()));
+        let all = devices.map(start).collect();
+        Self::enrol(all, dir, violations)
+    }
+
+    fn enrol(all: Vec<Arc<App>>, dir: TempDir, violations: &Arc<Violations>) -> Self {
         let ledger = Arc::new(Ledger::new(violations.clone()));
-        let mut all = Vec::new();
-        for plan in PLANS {
-            let app = App::start(plan, cluster, dir.path(), &authorities);
+        for app in &all {
             ledger.enrol(&app.name, app.userid, app.form, &dir.path().join(&app.name));
-            all.push(Arc::new(app));
         }
         Self { mishaps: Mishaps::new(ledger.clone()), all, ledger, confirmations: 0, dir }
     }

@@ -19,7 +19,7 @@ use super::apps::RELAY_HOST;
 use super::{runs_without, userids};
 use crate::violations::PATIENCE;
 
-const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/chat-http");
+pub const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/chat-http");
 /// The instances create a login with this password for each user.
 pub const PASSWORD: &str = "the password of every app";
 /// `nginx.conf` has all ports too. They are free, because the site has its own network.

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard};
@@ -81,7 +82,6 @@ impl App {
     /// The device keeps its files in a directory of its name below `parent`.
     pub fn start(plan: Plan, cluster: &Cluster, parent: &Path, authorities: &Path) -> Self {
         let Plan(userid, form, transport, route, storage) = plan;
-        let name = format!("{userid}-{form:?}").to_lowercase();
         let nodes = cluster.nodes().iter().map(|node| if transport == Transport::Tls { node.tcp } else { node.ws });
         let relay = (route == Route::Relayed).then(|| Relay::start(nodes.clone()));
         let urls: Vec<_> = match &relay {
@@ -91,26 +91,24 @@ impl App {
         let settings = json!({
             "urls": urls,
             "historyUrl": format!("https://{}/history", Site::BACKEND_HOST),
-            "userid": userid,
-            "username": format!("{userid}-app"),
-            "password": PASSWORD,
-            "clientId": (form == Form::Phone).then_some(&name),
-            "outboxLimit": OUTBOX_LIMIT,
             "hasSqlite": storage == Storage::Sqlite,
             "hasPrintedClient": runs_without("client"),
         });
-
-        let dir = parent.join(&name);
-        fs::create_dir(&dir).unwrap();
-        let output = File::create(dir.join("output")).unwrap();
-        let mut command = programs::client_js();
-        // The optimising compiler would nearly double the CPU time of each start.
-        command.arg("--no-opt").arg(programs::script("ledger/main.js")).arg(settings.to_string());
-        command.current_dir(dir).env("NODE_EXTRA_CA_CERTS", authorities);
-        command.stdin(Stdio::piped()).stdout(output.try_clone().unwrap()).stderr(output);
+        let mut command = command(userid, form, settings, parent);
+        command.env("NODE_EXTRA_CA_CERTS", authorities);
         cluster.site().use_name_servers(&mut command);
-        let child = command.spawn().unwrap();
-        Self { name, userid, form, transport, relay, process: Mutex::new(Process { command, child }) }
+        Self { name: name_of(userid, form), userid, form, transport, relay, process: Process::start(command) }
+    }
+
+    /// Like [`Self::start`], for a device that asks the backend for its login and its cell when a broker refuses it.
+    pub fn start_in_cells(userid: &'static str, form: Form, url: &str, backend: SocketAddr, parent: &Path) -> Self {
+        let settings = json!({
+            "urls": [url],
+            "backendUrl": format!("http://{backend}"),
+            "historyUrl": format!("http://{backend}/history"),
+        });
+        let process = Process::start(command(userid, form, settings, parent));
+        Self { name: name_of(userid, form), userid, form, transport: Transport::WebSocket, relay: None, process }
     }
 
     /// A kill loses the orders that the process has not read yet.
@@ -168,10 +166,40 @@ impl Transport {
     }
 }
 
+impl Process {
+    fn start(mut command: Command) -> Mutex<Self> {
+        let child = command.spawn().unwrap();
+        Mutex::new(Self { command, child })
+    }
+}
+
 impl Drop for Process {
     fn drop(&mut self) {
         // The process may have ended already.
         self.child.kill().ok();
         self.child.wait().ok();
     }
+}
+
+fn name_of(userid: &str, form: Form) -> String {
+    format!("{userid}-{form:?}").to_lowercase()
+}
+
+/// Creates the device's directory, and adds the settings that all devices have.
+fn command(userid: &str, form: Form, mut settings: Value, parent: &Path) -> Command {
+    let name = name_of(userid, form);
+    settings["userid"] = json!(userid);
+    settings["username"] = json!(format!("{userid}-app"));
+    settings["password"] = json!(PASSWORD);
+    settings["clientId"] = json!((form == Form::Phone).then_some(&name));
+    settings["outboxLimit"] = json!(OUTBOX_LIMIT);
+
+    let dir = parent.join(&name);
+    fs::create_dir(&dir).unwrap();
+    let output = File::create(dir.join("output")).unwrap();
+    let mut command = programs::client_js();
+    // The optimising compiler would nearly double the CPU time of each start.
+    command.arg("--no-opt").arg(programs::script("ledger/main.js")).arg(settings.to_string()).current_dir(dir);
+    command.stdin(Stdio::piped()).stdout(output.try_clone().unwrap()).stderr(output);
+    command
 }

@@ -2,8 +2,8 @@
 //!
 //! A letter is due when its `send` has resolved. It must then reach the storage of each device of its recipients and
 //! of its sender. A copy from the history would hide a loss, so it counts only for a letter that is older than a purge,
-//! a tab's new session, or the nodes' return on old copies of their disks. That return excuses the letters which were
-//! acknowledged after the copy, unless the backend has stored them.
+//! a new session after a tab's reload or a move to another cell, or the nodes' return on old copies of their disks.
+//! That return excuses the letters which were acknowledged after the copy, unless the backend has stored them.
 //!
 //! The rules for the client's [`calls`] and the stored [`texts`] have their own files.
 
@@ -16,6 +16,7 @@ mod texts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use ciqadamq_tests::happens_within;
 use serde_json::Value;
@@ -100,6 +101,19 @@ impl Ledger {
     pub fn expect_gap(&self, name: &str) {
         let books = &mut *self.read();
         books.devices.get_mut(name).unwrap().calls.expect_gap(books.common.letters.len());
+    }
+
+    /// Announces that a phone moves to another cell. The history counts for the letters before its new session.
+    pub fn expect_new_session(&self, name: &str) {
+        self.read().devices.get_mut(name).unwrap().calls.expect_new_session();
+    }
+
+    /// The number of a sender's letters, and the longest time from the writing of one to a handler's first call for it.
+    pub fn longest_wait_of(&self, sender: &str) -> (usize, Duration) {
+        let books = self.read();
+        let own = books.common.letters.due().filter(|entry| entry.letter.sender == sender);
+        let waits: Vec<_> = own.map(|entry| entry.longest_wait).collect();
+        (waits.len(), waits.into_iter().max().unwrap_or_default())
     }
 
     /// The numbers of the letters that the nodes have acknowledged.

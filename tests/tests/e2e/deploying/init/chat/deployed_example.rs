@@ -1,6 +1,7 @@
 //! `examples/chat-http` as its Dockerfile lays it out and starts it, with settings only from the environment.
 
 mod accounts;
+mod cells;
 mod rotation;
 
 use std::fs;
@@ -26,6 +27,19 @@ fn chromium_signs_up_chats_and_erases_an_account() {
         .env("API_TOKEN", &trial.broker.rest.token)
         .env("SCREENSHOTS", concat!(env!("CARGO_TARGET_TMPDIR"), "/accounts"));
     assert!(node.status().unwrap().success());
+}
+
+#[test]
+fn chromium_follows_a_move_to_another_cell() {
+    let operator = Operator::new();
+    let mut trial = Trial::start(&operator, "--preset chat");
+    let (second, _second_node) = trial.start_second_cell();
+    install(&operator);
+    cells::start_with_cells(&operator, &mut trial, "first");
+    let mut node = with_browser("accounts/move.js");
+    node.arg(format!("http://{}", trial.backend_addr)).arg(cells::MOVE).current_dir(operator.path(""));
+    assert!(node.status().unwrap().success());
+    assert_eq!(second.rest.get("/api/v1/users").json()["users"].as_array().unwrap().len(), 1);
 }
 
 #[test]

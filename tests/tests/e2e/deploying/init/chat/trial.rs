@@ -41,15 +41,13 @@ impl<'a> Trial<'a> {
     /// Like [`Self::start`], with an edit of the configuration that `init` has written.
     pub fn start_edited(operator: &'a Operator, flags: &str, edit: fn(String) -> String) -> Self {
         let [backend_addr] = free_addresses();
-        let host = loopback_host(backend_addr, 1);
-        let printed = operator.run(&format!("init site --node {host} --backend http://{backend_addr}/events {flags}"));
-        operator.write("site/ciqadamq.toml", &edit(operator.read("site/ciqadamq.toml")));
-        let serve = super::commands(&printed).find(|line| line.contains(" serve ")).unwrap();
-        let node = Node::start(operator, 0, serve);
-        let addresses = PORTS.map(|port| SocketAddr::from((host, port)));
-        let broker = Broker::external(addresses, operator.read("site/secrets/api-token").trim());
-        eventually_within(START, "the node is ready", || broker.is_ready().then_some(()));
+        let (broker, node) = start_site(operator, "site", 1, backend_addr, flags, edit);
         Self { broker, operator, backend_addr, backend: None, _node: node }
+    }
+
+    /// Starts another site, in the directory `second`, which posts to the same backend.
+    pub fn start_second_cell(&self) -> (Broker, Node<'a>) {
+        start_site(self.operator, "second", 2, self.backend_addr, "--preset chat", |file| file)
     }
 
     /// Runs the command that `init` prints. The examples of earlier releases take no `--demo`.
@@ -91,9 +89,7 @@ impl<'a> Trial<'a> {
 
     /// Connects a user's only device, and resumes its session if it has one.
     pub fn device_of(&self, user: &Account) -> Device {
-        let mut client = self.broker.resume_session(user, &user.userid);
-        client.subscribe(&[&format!("chat/{}/#", user.userid)]);
-        Device { client, userid: user.userid.clone() }
+        Device::connect(&self.broker, user)
     }
 
     /// Returns when the broker has the device's last acknowledgement.
@@ -145,10 +141,14 @@ impl<'a> Trial<'a> {
         eventually(&format!("the backend prints `{start}`"), || self.printed(start).pop())
     }
 
+    pub fn stop_backend(&mut self) {
+        self.backend = None;
+    }
+
     /// Replaces a running backend.
     pub fn start_backend(&mut self, mut command: Command) {
         // The previous backend must leave the port first.
-        self.backend = None;
+        self.stop_backend();
         command.env("PYTHONDONTWRITEBYTECODE", "1");
         self.backend = Some(Server::start(command, self.backend_addr, self.operator.path(LOG)));
     }
@@ -160,6 +160,12 @@ pub struct Device {
 }
 
 impl Device {
+    pub fn connect(broker: &Broker, user: &Account) -> Self {
+        let mut client = broker.resume_session(user, &user.userid);
+        client.subscribe(&[&format!("chat/{}/#", user.userid)]);
+        Self { client, userid: user.userid.clone() }
+    }
+
     pub fn send(&mut self, body: &Value) {
         self.client.publish_ok(&format!("chatsync/{}", self.userid), &body.to_string(), 1);
     }
@@ -172,6 +178,27 @@ impl Device {
         assert_eq!((message.topic, body["id"].as_str()), (format!("chat/{}/{level}", self.userid), Some(id)));
         body
     }
+}
+
+/// Runs `init` for the directory `dir`, and starts its node. `number` chooses the node's address and its log.
+fn start_site<'a>(
+    operator: &'a Operator,
+    dir: &str,
+    number: u8,
+    backend: SocketAddr,
+    flags: &str,
+    edit: fn(String) -> String,
+) -> (Broker, Node<'a>) {
+    let host = loopback_host(backend, number);
+    let printed = operator.run(&format!("init {dir} --node {host} --backend http://{backend}/events {flags}"));
+    let file = format!("{dir}/ciqadamq.toml");
+    operator.write(&file, &edit(operator.read(&file)));
+    let serve = super::commands(&printed).find(|line| line.contains(" serve ")).unwrap();
+    let node = Node::start(operator, usize::from(number - 1), serve);
+    let addresses = PORTS.map(|port| SocketAddr::from((host, port)));
+    let broker = Broker::external(addresses, operator.read(&format!("{dir}/secrets/api-token")).trim());
+    eventually_within(START, "the node is ready", || broker.is_ready().then_some(()));
+    (broker, node)
 }
 
 fn hmac(key: &[u8], text: &str) -> Vec<u8> {

@@ -67,6 +67,10 @@ impl Calls {
         self.excused_below = letters_so_far;
     }
 
+    pub fn expect_new_session(&mut self) {
+        self.gap = Gap::NewSession;
+    }
+
     /// The nodes send letters again that the device may know only from the history.
     pub fn expect_rewind(&mut self, letters_so_far: usize) {
         self.expect_gap(letters_so_far);
@@ -155,8 +159,10 @@ impl Calls {
         if line["attempt"] == 1 && !self.on_connection.insert(entry.letter.number) {
             violations.add(Kind::Repeated, format!("{got} twice on one connection"));
         }
-        if let Arrival::After(later) = self.first_calls.add(&entry.letter) {
-            violations.add(Kind::Reordered, format!("{got} after letter {later}"));
+        match self.first_calls.add(&entry.letter) {
+            Arrival::InOrder => entry.note_arrival(line["at"].as_u64().unwrap()),
+            Arrival::Repeated => {}
+            Arrival::After(later) => violations.add(Kind::Reordered, format!("{got} after letter {later}")),
         }
     }
 

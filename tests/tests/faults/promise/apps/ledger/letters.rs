@@ -1,7 +1,7 @@
 //! The letters that the run has written, and what their senders have learnt of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 
@@ -22,6 +22,8 @@ pub struct Entry {
     pub is_stored: bool,
     /// The nodes acknowledged it after the copy of their disks on which they then returned.
     pub is_forgotten: bool,
+    /// The time from its writing to its arrival at the last device so far.
+    pub longest_wait: Duration,
     text: String,
     written_at_ms: u64,
 }
@@ -55,6 +57,7 @@ impl Letters {
             is_settled: false,
             is_stored: false,
             is_forgotten: false,
+            longest_wait: Duration::ZERO,
             text,
             written_at_ms,
         };
@@ -99,6 +102,12 @@ impl Letters {
 }
 
 impl Entry {
+    /// Takes the time since 1970 at which a device has first got the letter.
+    pub fn note_arrival(&mut self, time_ms: u64) {
+        let wait = Duration::from_millis(time_ms.saturating_sub(self.written_at_ms));
+        self.longest_wait = self.longest_wait.max(wait);
+    }
+
     /// The topic on which a user gets the letter, if the user does. The example also gives the sender a copy.
     pub fn topic_of(&self, userid: &str) -> Option<String> {
         if self.letter.to.iter().any(|recipient| recipient == userid) {

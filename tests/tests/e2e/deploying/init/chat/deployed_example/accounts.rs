@@ -4,12 +4,12 @@ use std::fs;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ciqadamq_tests::{Account, Response, request};
+use ciqadamq_tests::{Account, Broker, Response, request};
 use serde_json::{Value, json};
 
 use super::{Operator, Trial, deploy, deploy_with_limits};
 
-const PASSWORD: &str = "a long password";
+pub const PASSWORD: &str = "a long password";
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 const DEVICES_MAX: usize = 2;
 const SIGN_UPS_PER_ADDRESS: usize = 2;
@@ -32,7 +32,7 @@ fn an_erasure_leaves_no_trace_in_the_database_and_keeps_other_peoples_texts() {
     assert!(push.ends_with("wrote a text"), "the log quotes a text: {push}");
 
     assert_eq!(call(&trial, "DELETE", "/account", &leaver, &credentials("leaver", PASSWORD)).status, 200);
-    assert_eq!(logins_of(&trial, &leaver), 0);
+    assert_eq!(logins_in(&trial.broker, &leaver), 0);
     assert_eq!(trial.broker.rest.session(&leaver.userid), None);
     assert_eq!(call(&trial, "PUT", "/device", &leaver, &json!({})).status, 401);
     let body = json!({"id": "late", "to": stayer.userid, "text": "secret-3"}).to_string();
@@ -57,7 +57,7 @@ fn repeats_add_no_account_and_only_the_newest_devices_stay() {
     assert!(devices.iter().all(|device| device.userid == devices[0].userid));
     assert_eq!(call(&trial, "PUT", "/device", &devices[0], &json!({})).status, 401);
     assert_eq!(call(&trial, "PUT", "/device", &devices[1], &json!({})).status, 200);
-    assert_eq!(logins_of(&trial, &devices[0]), DEVICES_MAX);
+    assert_eq!(logins_in(&trial.broker, &devices[0]), DEVICES_MAX);
 }
 
 #[test]
@@ -152,7 +152,7 @@ pub fn basic(account: &Account) -> String {
     format!("{}:{}", account.username, account.password)
 }
 
-fn credentials(name: &str, password: &str) -> Value {
+pub fn credentials(name: &str, password: &str) -> Value {
     json!({"name": name, "password": password})
 }
 
@@ -161,13 +161,13 @@ fn post_from(trial: &Trial<'_>, address: &str, path: &str, body: &str) -> Respon
     request(trial.backend_addr, "POST", path, &[JSON, ("X-Forwarded-For", address)], Some(body.as_bytes())).unwrap()
 }
 
-fn call(trial: &Trial<'_>, method: &str, path: &str, account: &Account, body: &Value) -> Response {
+pub fn call(trial: &Trial<'_>, method: &str, path: &str, account: &Account, body: &Value) -> Response {
     let authorization = format!("Basic {}", STANDARD.encode(basic(account)));
     let headers = [JSON, ("Authorization", authorization.as_str())];
     request(trial.backend_addr, method, path, &headers, Some(body.to_string().as_bytes())).unwrap()
 }
 
-fn logins_of(trial: &Trial<'_>, account: &Account) -> usize {
-    let list = trial.broker.rest.get(&format!("/api/v1/users?userid={}", account.userid)).json();
+pub fn logins_in(broker: &Broker, account: &Account) -> usize {
+    let list = broker.rest.get(&format!("/api/v1/users?userid={}", account.userid)).json();
     list["users"].as_array().unwrap().len()
 }
