@@ -11,8 +11,9 @@
 //! | `proxy`, `tls`, `ws` | the transport protocols |
 //! | `stream`, `io` | the byte stream and the socket under it |
 //! | [`transfer`] | reading and writing that stream for a connection, with large payloads in pieces |
-//! | `pending`, `eviction`, `tls::pool`, `metrics` | limits and counters |
+//! | `pending`, `eviction`, `allowance`, `tls::pool`, `metrics` | limits and counters |
 
+mod allowance;
 mod config;
 mod connection;
 mod eviction;

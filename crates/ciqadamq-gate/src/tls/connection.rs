@@ -23,6 +23,8 @@ use tokio_rustls::rustls::unbuffered::{
 };
 use tokio_rustls::rustls::{Error, ServerConfig};
 
+use crate::allowance::ReadAllowance;
+
 /// The most bytes that one read takes from the socket.
 const READ_BYTES_MAX: usize = 16 * 1024;
 /// The most received bytes that may wait for the rest of their record or handshake message.
@@ -77,10 +79,13 @@ impl Connection {
         let taken = room.min(self.unread.len());
         buf.put_slice(&self.unread[..taken]);
         consume(&mut self.unread, taken);
-        // Endless records without data cannot hold the thread: tokio's task budget makes the socket return `Pending`.
+        let mut allowance = ReadAllowance::default();
         while room > 0 && buf.remaining() == room {
             match &self.input {
-                Input::Open => ready!(self.poll_receive(cx, buf))?,
+                Input::Open => {
+                    ready!(allowance.poll_left(cx));
+                    allowance.spend(ready!(self.poll_receive(cx, buf))?);
+                }
                 Input::Ended => break,
                 Input::Failed(error) => return Poll::Ready(Err(violation(error))),
             }
@@ -139,20 +144,25 @@ impl Connection {
         self.poll_flush(cx)
     }
 
-    /// Reads from the socket once, and decrypts into `data`.
-    fn poll_receive(&mut self, cx: &mut Context<'_>, data: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    /// Reads from the socket once, and decrypts into `data`. Returns the number of bytes that the socket had.
+    fn poll_receive(&mut self, cx: &mut Context<'_>, data: &mut ReadBuf<'_>) -> Poll<io::Result<usize>> {
         let mut space = [MaybeUninit::uninit(); READ_BYTES_MAX];
         let mut received = ReadBuf::uninit(&mut space);
         ready!(Pin::new(&mut self.socket).poll_read(cx, &mut received))?;
         if received.filled().is_empty() {
             self.input = Input::Ended;
-            return Poll::Ready(Ok(()));
+            return Poll::Ready(Ok(0));
         }
         self.incomplete.extend_from_slice(received.filled());
+        let unsent_before = self.unsent.len();
         if let Err(error) = self.process(data) {
-            self.fail(cx, error);
+            self.fail(error);
         }
-        Poll::Ready(Ok(()))
+        if self.unsent.len() > unsent_before {
+            // The client may wait for this response, such as an alert. The next write reports a failure of the socket.
+            let _ = self.poll_flush(cx);
+        }
+        Poll::Ready(Ok(received.filled().len()))
     }
 
     /// Gives rustls the received bytes until it needs more.
@@ -189,14 +199,12 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends the input, and sends the alert of rustls that tells the client why.
-    fn fail(&mut self, cx: &mut Context<'_>, error: Error) {
+    /// Ends the input, and queues the alert of rustls that tells the client why.
+    fn fail(&mut self, error: Error) {
         while self.tls.wants_write()
             && let Ok(ConnectionState::EncodeTlsData(alert)) = self.tls.process_tls_records(&mut self.incomplete).state
             && append_own(&mut self.unsent, alert).is_ok()
         {}
-        // The connection ends even if the client cannot be told.
-        let _ = self.poll_flush(cx);
         self.incomplete = BytesMut::new();
         self.input = Input::Failed(Box::new(error));
     }

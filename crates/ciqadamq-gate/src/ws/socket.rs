@@ -12,6 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::code;
 use super::frame::{Decoder, End, close_frame, data_header};
+use crate::allowance::ReadAllowance;
 
 /// Reading pauses while more pongs than this wait for a client that does not read.
 const PONG_BYTES_MAX: usize = 4 * 1024;
@@ -89,7 +90,7 @@ impl WebSocket {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let start = buf.filled().len();
-        // Endless control frames cannot hold the thread here: tokio's task budget makes the socket return `Pending`.
+        let mut allowance = ReadAllowance::default();
         loop {
             // A write error is kept for the next write. It must not hide data that has been received.
             let blocked = self.pong_bytes > 0 && self.poll_queue(io, cx).is_pending();
@@ -106,7 +107,9 @@ impl WebSocket {
                 None if blocked && self.pong_bytes > PONG_BYTES_MAX => return Poll::Pending,
                 None => {}
             }
+            ready!(allowance.poll_left(cx));
             ready!(Pin::new(&mut *io).poll_read(cx, buf))?;
+            allowance.spend(buf.filled().len() - start);
             if buf.filled().len() == start {
                 return Poll::Ready(Ok(()));
             }

@@ -87,6 +87,14 @@ fn read_is_one_call_and_leaves_the_rest_of_the_buffer_alone() {
 }
 
 #[test]
+fn endless_empty_frames_do_not_hold_the_thread() {
+    let (mut ws, mut io) = open(&[&b"\x82\x80\0\0\0\0".repeat(20_000), DATA].concat(), 0);
+    assert!(read(&mut ws, &mut io, 4096).is_pending());
+    assert!(!io.input.is_empty());
+    assert_eq!(read(&mut ws, &mut io, 4096), Poll::Ready(b"hi".to_vec()));
+}
+
+#[test]
 fn blocked_write_can_be_retried_with_more_data_and_is_then_one_call() {
     let (mut ws, mut io) = open(b"", 0);
     assert!(ws.poll_write(&mut io, &mut cx(), b"ab").is_pending());
