@@ -46,7 +46,13 @@ impl Client {
         let takeover = self.note_end(&close);
         self.note_memberships_at_qos_0();
         let mailbox = session.mailbox.clone();
-        mailbox.with(|state| state.has_ended = true);
+        let encoded = mailbox.with(|state| {
+            state.has_ended = true;
+            state.batch.take()
+        });
+        if let Some(batch) = encoded.filter(|_| !session.is_revoked()) {
+            self.socket.mqtt.append(batch);
+        }
         if close.is_shed() {
             self.socket.abandon_if_full();
         }
