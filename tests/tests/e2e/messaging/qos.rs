@@ -204,6 +204,8 @@ fn messages_of_mixed_sizes_and_levels_keep_their_order() {
             let message = |i: usize| Publish::new("chat/ua/x", text(i), u8::from(i % 20 == 12));
             let ids: Vec<u16> = (first..first + 20).map(|i| publisher.send_publish(&message(i))).collect();
             finish(&mut publisher, 1, &ids[12..=12]);
+            // A QoS 1 message may overtake a QoS 0 message for a persistent session that still waits for an earlier commit.
+            assert!(publisher.ping());
         }
     });
 }
