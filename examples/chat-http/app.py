@@ -70,7 +70,9 @@ def create_app(settings: Settings, is_demo: bool) -> Flask:
         """The broker sends each item again until `done` lists it. Without batches, it reads only the status."""
         broker, body = verify(brokers)
         is_batch = body["type"] == "batch"
-        done = chat.handle(database, broker, body["items"] if is_batch else [body])
+        items = body["items"] if is_batch else [body]
+        cells.expel_strays(broker, items)
+        done = chat.handle(database, broker, items)
         return {"done": done}, HTTPStatus.OK if is_batch or done else HTTPStatus.INTERNAL_SERVER_ERROR
 
     @app.get("/health")

@@ -13,11 +13,8 @@ from settings import SettingsError
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS homes (userid TEXT PRIMARY KEY, cell TEXT NOT NULL) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS former_homes (
-    userid TEXT NOT NULL,
-    cell TEXT NOT NULL,
-    PRIMARY KEY (userid, cell)
-) WITHOUT ROWID;
+-- The cells with which the backend has last started. It cannot serve a user in any other.
+CREATE TABLE IF NOT EXISTS served_cells (cell TEXT PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS moves (userid TEXT PRIMARY KEY, until REAL NOT NULL) WITHOUT ROWID;
 
 -- A text's split is the home that each recipient had when the text was stored. A retry must use the same split,
@@ -39,14 +36,18 @@ END;
 
 
 def prepare(database: Database, cells: list[str]) -> None:
-    """Checks that the settings name all cells that the database knows, and creates the tables if there are several."""
-    with database.transaction(writes=False) as transaction:
-        missing = Directory(transaction).cells() - set(cells)
-    if missing:
-        raise SettingsError(f"CHAT_CELLS lacks {', '.join(sorted(missing))}, where users live or have lived")
+    """Records the cells of a starting backend. A site of one cluster gets no tables."""
     if len(cells) > 1:
         with closing(database.connect()) as connection:
             connection.executescript(SCHEMA)
+    with database.transaction(writes=False) as transaction:
+        if not Directory(transaction).exists():
+            return
+    with database.transaction(writes=True) as transaction:
+        directory = Directory(transaction)
+        if missing := directory.inhabited_cells() - set(cells):
+            raise SettingsError(f"CHAT_CELLS lacks {', '.join(sorted(missing))}, where users live")
+        directory.set_served_cells(cells)
 
 
 class Directory:
@@ -55,12 +56,20 @@ class Directory:
     def __init__(self, transaction: Transaction) -> None:
         self.connection = transaction.connection
 
-    def cells(self) -> set[str]:
-        """The cells in which a user lives or has lived. The tables need not exist yet."""
-        if not self.connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'former_homes'").fetchone():
-            return set()
-        rows = self.connection.execute("SELECT cell FROM homes UNION SELECT cell FROM former_homes")
-        return {cell for (cell,) in rows}
+    def exists(self) -> bool:
+        return self.connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'served_cells'").fetchone() is not None
+
+    def inhabited_cells(self) -> set[str]:
+        return {cell for (cell,) in self.connection.execute("SELECT DISTINCT cell FROM homes")}
+
+    def served_cells(self) -> set[str]:
+        if not self.exists():
+            return {FIRST}
+        return {cell for (cell,) in self.connection.execute("SELECT cell FROM served_cells")}
+
+    def set_served_cells(self, cells: list[str]) -> None:
+        self.connection.execute("DELETE FROM served_cells")
+        self.connection.executemany("INSERT INTO served_cells VALUES (?)", [(cell,) for cell in cells])
 
     def home(self, userid: str) -> str:
         return self.homes([userid]).get(userid, FIRST)
@@ -75,20 +84,11 @@ class Directory:
         query = "SELECT userid, cell FROM texts JOIN splits USING (position) WHERE sender = ? AND id = ?"
         return dict(self.connection.execute(query, (sender, text_id)))
 
-    def former_homes(self, userid: str) -> set[str]:
-        """The user may have returned to one of them."""
-        return {
-            cell for (cell,) in self.connection.execute("SELECT cell FROM former_homes WHERE userid = ?", (userid,))
-        }
-
     def set_home(self, userid: str, cell: str) -> None:
         if cell == FIRST:
             self.connection.execute("DELETE FROM homes WHERE userid = ?", (userid,))
         else:
             self.connection.execute("REPLACE INTO homes VALUES (?, ?)", (userid, cell))
-
-    def add_former_home(self, userid: str, cell: str) -> None:
-        self.connection.execute("REPLACE INTO former_homes VALUES (?, ?)", (userid, cell))
 
     def moving_until(self, userid: str) -> float | None:
         """The time limit of the user's current move, in seconds since 1970."""
@@ -104,5 +104,5 @@ class Directory:
         self.connection.execute("DELETE FROM moves WHERE userid = ? AND until = ?", (userid, until))
 
     def forget(self, userid: str) -> None:
-        for table in ("homes", "former_homes", "moves"):
+        for table in ("homes", "moves"):
             self.connection.execute(f"DELETE FROM {table} WHERE userid = ?", (userid,))

@@ -42,6 +42,27 @@ def connect(settings: Settings, database: Database) -> list[Broker]:
     return [Router(name, cells[name], brokers, database, sign_up_cells) for name in cells]
 
 
+def expel_strays(broker: Broker, items: list[Json]) -> None:
+    """Erases the users who are active in the cell of a request, but live in another.
+
+    A restore of the database or of a cell can leave a login in the wrong cell, where its device would get no texts.
+    The erasure makes that device ask for its cell again.
+    """
+    if not isinstance(broker, Router):
+        return
+    senders = [item["sender"] for item in items if item["type"] == "message" and item["sender"]]
+    arrivals = [item["event"]["userid"] for item in items if item["type"] == "presence" and item["event"]["online"]]
+    userids = list({*senders, *arrivals})
+    with broker.database.transaction(writes=False) as transaction:
+        homes = Directory(transaction).homes(userids)
+        foreign = [userid for userid in userids if homes.get(userid, FIRST) != broker.name]
+        # A cell can also have users that are not this backend's, such as the probe of its monitoring.
+        strays = [userid for userid in foreign if transaction.account(userid) or transaction.devices(userid)]
+    for userid in strays:
+        log.warning("%s does not live in the cell %s, and is erased there", userid, broker.name)
+        broker.brokers[broker.name].erase(userid)
+
+
 class Router(Broker):
     """Serves the requests of one cell. It inherits `check`, so a probe tests only the cell that has sent it."""
 
@@ -105,9 +126,12 @@ class Router(Broker):
         return {"presence": presence}
 
     def new_userid(self) -> str:
+        """A lost cell fails the sign-up here. The name would otherwise stay with an account that cannot sign in."""
         userid = super().new_userid()
+        cell = random.choice(self.sign_up_cells)
+        self.brokers[cell].check()
         with self.database.transaction(writes=True) as transaction:
-            Directory(transaction).set_home(userid, random.choice(self.sign_up_cells))
+            Directory(transaction).set_home(userid, cell)
         return userid
 
     def home_of(self, userid: str) -> Broker:
@@ -125,18 +149,17 @@ class Router(Broker):
         raise Unavailable(f"{login.userid} is moving to another cell")
 
     def erase(self, userid: str) -> None:
-        """An erasure calls this before and after it deletes the account. Only the second call forgets the cells."""
+        """An erasure calls this before and after it deletes the account. Only the second call forgets the home."""
         with self.database.transaction(writes=True) as transaction:
-            directory = Directory(transaction)
-            cells = directory.former_homes(userid) | {directory.home(userid)}
             is_account_gone = transaction.account(userid) is None
             if is_account_gone:
-                directory.forget(userid)
+                Directory(transaction).forget(userid)
         if is_account_gone:
             # This clears the forgotten rows from SQLite's log.
             self.database.erase(userid)
-        for cell in cells:
-            self.broker_of(cell).erase(userid)
+        # After a restore, any cell can have a login of the user.
+        for broker in self.brokers.values():
+            broker.erase(userid)
 
     def settled_home_of(self, userid: str) -> Broker | None:
         """Returns None while the user is moving."""

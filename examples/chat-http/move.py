@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from broker import Broker, BrokerError, Json
-from cell_directory import Directory, prepare
+from cell_directory import Directory
 from cell_settings import load_cells
 from chat import ID
 from database import Database
@@ -43,7 +43,6 @@ def move(database: Database, brokers: dict[str, Broker], userid: str, target: st
             directory = Directory(transaction)
             if directory.moving_until(userid) != until or directory.home(userid) != source:
                 raise MoveError(f"the move took over {MOVE_SECS} s, or {userid} was erased or moved meanwhile")
-            directory.add_former_home(userid, source)
             directory.set_home(userid, target)
 
 
@@ -80,13 +79,11 @@ def wait_for_texts(broker: Broker, userid: str) -> None:
         time.sleep(POLL_SECS)
 
 
-def clear_former_homes(database: Database, brokers: dict[str, Broker], userid: str) -> None:
-    """A former home can have a login again: after a restore, or from a call that took effect after its timeout."""
-    with database.transaction(writes=False) as transaction:
-        directory = Directory(transaction)
-        cells = directory.former_homes(userid) - {directory.home(userid)}
-    for cell in cells:
-        brokers[cell].erase(userid)
+def clear_other_cells(brokers: dict[str, Broker], userid: str, home: str) -> None:
+    """Another cell can have a login too: after a restore, or from a call that took effect after its timeout."""
+    for cell, broker in brokers.items():
+        if cell != home:
+            broker.erase(userid)
 
 
 def state_of(broker: Broker, userid: str) -> Json:
@@ -103,7 +100,9 @@ def open_site(file: Path | None, target: str) -> tuple[Database, dict[str, Broke
     if not settings.database.is_file():
         raise SettingsError(f"{settings.database} does not exist; CHAT_DATABASE must name the backend's database")
     database = Database(settings.database)
-    prepare(database, list(cells))
+    with database.transaction(writes=False) as transaction:
+        if Directory(transaction).served_cells() != set(cells):
+            raise SettingsError("the backend runs with other cells than these; restart it with the same CHAT_CELLS")
     return database, {name: Broker(cells[name]) for name in cells}
 
 
@@ -117,7 +116,7 @@ def main() -> None:
         database, brokers = open_site(args.file, args.cell)
         move(database, brokers, args.userid, args.cell)
         say(f"{args.userid} lives in the cell {args.cell}")
-        clear_former_homes(database, brokers, args.userid)
+        clear_other_cells(brokers, args.userid, args.cell)
     except (SettingsError, MoveError) as error:
         sys.exit(f"error: {error}")
     except BrokerError as error:

@@ -48,6 +48,8 @@ fn wrong_settings_and_impossible_moves_are_refused() {
     let refuse_move =
         |arguments: &str, reason| assert_refused(&mut operator.shell(&format!("{MOVE} {arguments}")), reason);
     refuse_move(&format!("{userid} third"), "there is no cell third; the cells are first, second");
+    refuse_move(&format!("{userid} second"), "restart it with the same CHAT_CELLS");
+    start_with_cells(&operator, &mut trial, "second");
     refuse_move("writer second", "nobody has the userid 'writer'");
     trial.broker.rest.set_banned(userid, true);
     refuse_move(&format!("{userid} second"), "is banned in the cell first");
@@ -58,13 +60,45 @@ fn wrong_settings_and_impossible_moves_are_refused() {
     trial.device_of(&account).send(&json!({"id": "waiting", "to": userid, "text": ""}));
     operator.write("app/move.py", &operator.read("app/move.py").replace("DRAIN_SECS = 30", "DRAIN_SECS = 1"));
     refuse_move(&format!("{userid} second"), "still wait in the old cell");
-    start_with_cells(&operator, &mut trial, "first");
+    start_with_cells(&operator, &mut trial, "second");
     assert_eq!(call(&trial, "PUT", "/device", &account, &json!({})).status, 200);
     assert_eq!([&trial.broker, &second].map(|cell| logins_in(cell, &account)), [1, 0]);
 
     drop(second_node);
     refuse_move(&format!("{userid} second"), "a call to a cell failed");
     assert_eq!(logins_in(&trial.broker, &account), 1);
+
+    // A sign-up in the lost cell leaves the name free for another cell.
+    assert_eq!(call(&trial, "POST", "/account", &account, &credentials("newcomer", PASSWORD)).status, 503);
+    start_with_cells(&operator, &mut trial, "first");
+    assert_eq!(logins_in(&trial.broker, &sign_up(&trial, "newcomer")), 1);
+}
+
+#[test]
+fn a_user_whose_move_the_database_has_forgotten_is_sent_home() {
+    let operator = Operator::new();
+    let mut trial = deploy(&operator);
+    let (second, _second_node) = trial.start_second_cell();
+    start_with_cells(&operator, &mut trial, "first");
+    let account = sign_up(&trial, "mover");
+    trial.stop_backend();
+    output(&mut operator.shell("cp -R data backup"));
+    output(&mut operator.shell(&format!("{MOVE} {} second", account.userid)));
+    start_with_cells(&operator, &mut trial, "first");
+    let logins = |trial: &Trial<'_>| [&trial.broker, &second].map(|cell| logins_in(cell, &account));
+    assert_eq!(call(&trial, "PUT", "/device", &account, &json!({})).status, 200);
+    assert_eq!(logins(&trial), [0, 1]);
+
+    trial.stop_backend();
+    let mut stray = Device::connect(&second, &account);
+    stray.send(&json!({"id": "stray", "to": account.userid, "text": ""}));
+    output(&mut operator.shell("rm -r data && mv backup data"));
+    start_with_cells(&operator, &mut trial, "first");
+    eventually("the wrong cell refuses the user", || (logins(&trial) == [0, 0]).then_some(()));
+    assert_eq!(call(&trial, "PUT", "/device", &account, &json!({})).status, 200);
+    assert_eq!(logins(&trial), [1, 0]);
+    let history = || trial.get("/history", Some(&basic(&account))).json()["texts"].take();
+    eventually("the text is stored", || (history()[0]["id"] == "stray").then_some(()));
 }
 
 #[test]
