@@ -5,8 +5,10 @@
 
 use std::task::{Context, Poll};
 
-/// Several TLS records of the largest size, so that a client with data never reaches it.
+/// Several TLS records of the largest size, so that a client with data rarely reaches it.
 const BYTES_MAX: usize = 64 * 1024;
+/// A read counts as at least this much, because one byte of a WebSocket can come in a padded TLS record of 16 KiB.
+const READ_BYTES_MIN: usize = 1024;
 
 /// Counts the bytes that one read has taken from the connection below.
 #[derive(Default)]
@@ -16,7 +18,7 @@ pub(crate) struct ReadAllowance {
 
 impl ReadAllowance {
     pub(crate) fn spend(&mut self, bytes: usize) {
-        self.spent += bytes;
+        self.spent += bytes.max(READ_BYTES_MIN);
     }
 
     /// Once the allowance is spent, the task goes on after the other tasks have run.
