@@ -60,7 +60,10 @@ class Directory:
         return self.connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'served_cells'").fetchone() is not None
 
     def inhabited_cells(self) -> set[str]:
-        return {cell for (cell,) in self.connection.execute("SELECT DISTINCT cell FROM homes")}
+        """A sign-up that has failed can leave a home without a user."""
+        query = """SELECT DISTINCT cell FROM homes
+            WHERE userid IN (SELECT userid FROM accounts UNION SELECT userid FROM devices)"""
+        return {cell for (cell,) in self.connection.execute(query)}
 
     def served_cells(self) -> set[str]:
         if not self.exists():

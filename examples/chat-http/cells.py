@@ -9,7 +9,7 @@ import random
 import time
 from collections import defaultdict
 
-from broker import Broker, Json, Login, Unavailable
+from broker import Broker, BrokerError, Json, Login, Unavailable
 from cell_courier import Courier
 from cell_directory import Directory, prepare
 from cell_settings import FIRST, entries, load_cells, load_sign_up_cells
@@ -60,7 +60,11 @@ def expel_strays(broker: Broker, items: list[Json]) -> None:
         strays = [userid for userid in foreign if transaction.account(userid) or transaction.devices(userid)]
     for userid in strays:
         log.warning("%s does not live in the cell %s, and is erased there", userid, broker.name)
-        broker.brokers[broker.name].erase(userid)
+        try:
+            broker.brokers[broker.name].erase(userid)
+        except BrokerError as error:
+            # The request's texts must not wait for this. The user's next text causes another attempt.
+            log.warning("cannot erase %s: %s", userid, error)
 
 
 class Router(Broker):
@@ -111,7 +115,9 @@ class Router(Broker):
     def recipients_by_cell(self, directory: Directory, message: Json) -> dict[str, list[str]]:
         if message["topic"] in TEXT_TOPICS:
             sender, _, text_id = message["idempotency_key"].rpartition(":")
-            return group_by_cell(message["userids"], directory.split(sender, text_id))
+            groups = group_by_cell(message["userids"], directory.split(sender, text_id))
+            # An old text can name a cell that was removed. Its users have moved, and get the text from the history.
+            return {cell: groups[cell] for cell in groups if cell in self.brokers or cell in directory.served_cells()}
         # After a move, the old cell's "offline" could arrive behind the new cell's "online".
         if is_presence(message) and directory.home(message["topic"].removeprefix(PRESENCE_PREFIX)) != self.name:
             return {}

@@ -38,6 +38,8 @@ def move(database: Database, brokers: dict[str, Broker], userid: str, target: st
             raise MoveError(f"{userid} is banned in the cell {cell}")
     with locked_out(database, userid) as until:
         brokers[source].erase(userid)
+        # After a restore, a device can be in the target already. It has missed texts, so it needs a new session too.
+        brokers[target].erase(userid)
         wait_for_texts(brokers[source], userid)
         with database.transaction(writes=True) as transaction:
             directory = Directory(transaction)

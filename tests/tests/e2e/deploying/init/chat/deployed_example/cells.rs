@@ -99,6 +99,11 @@ fn a_user_whose_move_the_database_has_forgotten_is_sent_home() {
     assert_eq!(logins(&trial), [1, 0]);
     let history = || trial.get("/history", Some(&basic(&account))).json()["texts"].take();
     eventually("the text is stored", || (history()[0]["id"] == "stray").then_some(()));
+
+    // A repeated move also ends the session of a device that is in the target already, and has missed texts there.
+    second.create(&account.username, &account.userid, false, false);
+    output(&mut operator.shell(&format!("{MOVE} {} second", account.userid)));
+    assert_eq!(logins(&trial), [0, 0]);
 }
 
 #[test]
